@@ -3,101 +3,39 @@
 //! Cheap to clone; each call may be made from any runtime and ends in bounded time. Nothing of openraft shows.
 
 use std::{
-    collections::BTreeMap,
+    convert::Infallible,
     fmt,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
+    path::PathBuf,
+    sync::{Arc, PoisonError, atomic::Ordering},
 };
 
 use mainstay_core::{
-    cluster::{control::Renewal, membership::Policy},
-    ids::{Incarnation, Index, LogPosition, NodeId},
-    state::replica::Entry,
-    time::{Moment, WallTime},
+    cluster::control::Renewal,
+    ids::{Incarnation, Index, NodeId},
+    state::replica::{Entry, FeatureLevel},
+    time::WallTime,
 };
-use mainstay_proto::internal::v1::{ReadIndexRequest, RenewRequest};
-use openraft::{LinearizerOption, async_runtime::WatchReceiver};
-use tokio::{
-    sync::{mpsc, oneshot, watch},
-    task::JoinHandle,
-};
-use tokio_util::sync::CancellationToken;
+use mainstay_proto::internal::v1::RenewRequest;
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::{oneshot, watch};
 
 use super::{
-    clocks::Clocks,
-    disk::Disks,
     group_view::GroupView,
-    member_places::MemberPlaces,
-    metrics,
-    newcomers::Newcomers,
+    membership::{ANSWER_WITHIN, DECIDED_WITHIN, MemberDetails, MembershipState, RemovalError},
+    missing_node::MissingNode,
     proposals::{Proposal, ProposeError},
-    quorum::{NoQuorum, Quorum},
-    releases::Releases,
-    status::{Member, Status, VotingRole},
-    types::MemberAddress,
+    quorum::NoQuorum,
+    shared::{ASK_TIMEOUT, SharedRaft},
+    status::{Member, Status},
     wire::GROUP,
 };
-use crate::{
-    cluster::{
-        raft::{machine::RaftNode, missing_node::MissingNode},
-        transport::{Channels, ClusterStub, Endpoint, SharedClusterId},
-    },
-    runtime::tasks::clock,
-};
-
-/// An answer of the leader is waited for this long; control asks again after half a second anyway.
-pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A voter that lacks more entries takes the leadership only if no other can.
-const HANDOVER_LAG: u64 = 1_000;
-
-/// A renewal that reached this node, with the way back.
-pub type IncomingRenewal = (Renewal, oneshot::Sender<bool>);
+use crate::{cluster::transport::Endpoint, runtime::tasks::clock};
 
 /// The consensus, as other modules see it.
 #[derive(Clone)]
 pub struct RaftHandle {
     pub(super) shared: Arc<SharedRaft>,
-}
-
-pub(super) struct SharedRaft {
-    pub(super) me: NodeId,
-    pub(super) raft: RaftNode,
-    pub(super) channels: Arc<Channels>,
-    pub(super) cluster_id: SharedClusterId,
-    pub(super) proposals: mpsc::Sender<Proposal>,
-    pub(super) renewals: mpsc::Sender<IncomingRenewal>,
-    pub(super) clocks: Clocks,
-    pub(super) group_view: watch::Receiver<GroupView>,
-    pub(super) failure: watch::Receiver<Option<Arc<str>>>,
-    pub(super) incarnation: AtomicU64,
-    pub(super) disks: Disks,
-    /// Nodes without which this one cannot go on.
-    pub(super) waiting: Mutex<Vec<MissingNode>>,
-    pub(super) quorum: Arc<Quorum>,
-    pub(super) places: Arc<MemberPlaces>,
-    pub(super) newcomers: Newcomers,
-    /// Where others reach this node, host:port.
-    pub(super) advertise: String,
-    pub(super) policy: Policy,
-    /// Since when this node leads, if it does.
-    pub(super) leads_since: Mutex<Option<(u64, Instant)>>,
-    /// This node leaves the cluster, and is not to be taken in again before its process has ended.
-    pub(super) is_leaving: AtomicBool,
-    /// Cancelled once the leader has dropped this node from the members.
-    pub(super) has_left: CancellationToken,
-    /// The members that this node has let go as the leader, and when: the log may not say so yet.
-    pub(super) let_go: Mutex<BTreeMap<NodeId, Moment>>,
-    /// When other nodes were last heard, by ID.
-    pub(super) heard: Mutex<BTreeMap<u64, Moment>>,
-    /// The names in `cluster.seeds`.
-    pub(super) seeds: Vec<String>,
-    pub(super) releases: Releases,
-    pub(super) stop: CancellationToken,
-    pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
+    pub(super) membership: Arc<MembershipState>,
 }
 
 impl RaftHandle {
@@ -218,7 +156,7 @@ impl RaftHandle {
     pub fn hear(&self, nodes: impl Iterator<Item = NodeId>) {
         let now = clock::now();
         for node in nodes {
-            self.shared.hear(node.0, now);
+            self.membership.hear(node.0, now);
         }
     }
 
@@ -233,7 +171,7 @@ impl RaftHandle {
         if self.shared.quorum.is_proven(clock::now()) {
             return Vec::new();
         }
-        let waiting = self.shared.waiting.lock();
+        let waiting = self.membership.waiting.lock();
         waiting.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -261,34 +199,7 @@ impl RaftHandle {
     /// Hands the leadership to the voter that has the most of the log; whether another node leads soon after.
     /// Nothing happens on a node that does not lead.
     pub async fn transfer_leader(&self) -> bool {
-        let status = self.status();
-        let others = status.members.iter().filter(|m| m.node != self.shared.me);
-        let target = others
-            .filter(|m| m.role == VotingRole::Voter)
-            // Of those that have nearly all, the next one round: if it drains too, the leadership reaches one that stays.
-            .min_by_key(|m| {
-                let lags = m.lag.is_none_or(|lag| lag > HANDOVER_LAG);
-                (lags, m.node <= self.shared.me, m.node)
-            });
-        let Some(target) = target.filter(|_| self.leads()) else {
-            return false;
-        };
-        if self
-            .shared
-            .raft
-            .trigger()
-            .transfer_leader(target.node.0)
-            .await
-            .is_err()
-        {
-            return false;
-        }
-        let me = self.shared.me;
-        let mut group_view = self.group_view();
-        let moved = group_view.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
-        tokio::time::timeout(ASK_TIMEOUT * 2, moved)
-            .await
-            .is_ok_and(|moved| moved.is_ok())
+        self.shared.transfer_leader().await
     }
 
     /// Stops the consensus on this node; the log is whole and closed at the return.
@@ -315,159 +226,73 @@ impl RaftHandle {
     }
 }
 
-impl SharedRaft {
-    /// As [`RaftHandle::read_index`].
-    pub(super) async fn read_index(&self) -> Option<Index> {
-        if self.group_view.borrow().leads {
-            return self.read_index_here().await;
-        }
-        let (_, mut leader) = self.leader_client()?;
-        let ask = leader.read_index(ReadIndexRequest { group: GROUP });
-        let answer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
-        Some(Index(answer.into_inner().index))
+impl RaftHandle {
+    /// What the cluster uses, as far as this node has applied; to be called about once a second, within a runtime.
+    pub fn set_level(&self, level: FeatureLevel) {
+        self.membership.releases.set_level(level);
     }
 
-    /// Whether a majority follows a leader. Costs nothing while this node gets leases.
-    pub(super) async fn has_quorum(&self) -> bool {
-        if self.quorum.is_proven(clock::now()) {
-            return true;
-        }
-        let is_there = self.read_index().await.is_some();
-        if is_there {
-            self.quorum.prove(clock::now());
-        }
-        is_there
+    /// Tells the other members whether this node sends its clients to them.
+    pub fn set_drains(&self, drains: bool) {
+        self.membership.releases.set_drains(drains);
     }
 
-    /// A lease is granted only after a majority has confirmed the leader.
-    fn note_renewal(&self, granted: bool) -> bool {
-        if granted {
-            self.quorum.prove(clock::now());
-        }
-        granted
+    /// The newest feature level to which the cluster may rise by itself, as far as this node is concerned.
+    pub fn rises_to(&self) -> FeatureLevel {
+        self.membership.releases.rises_to()
     }
 
-    pub(super) fn hear(&self, node: u64, now: Moment) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.insert(node, now);
+    /// All members as they describe themselves, this node included. Takes less than half a second.
+    pub async fn member_details(&self) -> Vec<MemberDetails> {
+        self.membership.member_details(ANSWER_WITHIN).await
     }
 
-    pub(super) fn last_heard(&self, node: u64) -> Option<Moment> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.get(&node).copied()
+    /// The same for a decision, so that a busy member is not taken for a silent one. Takes up to three seconds.
+    pub async fn patient_member_details(&self) -> Vec<MemberDetails> {
+        self.membership.member_details(DECIDED_WITHIN).await
     }
 
-    /// Whether another node was heard within this time.
-    pub(super) fn hears_others(&self, now: Moment, within: Duration) -> bool {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut others = heard.iter().filter(|(node, _)| **node != self.me.0);
-        others.any(|(_, at)| now.since(*at) <= within)
+    /// Why something that needs a feature level cannot be done yet: the members that hold the cluster back, or that an operator
+    /// has to raise the level. `None` if the cluster uses it.
+    pub async fn level_objection(&self, needed: FeatureLevel) -> Option<String> {
+        let used = self.membership.releases.level();
+        self.membership.level_objection(used, needed).await
     }
 
-    /// The gauge of the leader: one that a majority does not follow leads nobody.
-    pub(super) fn record_leader(&self) {
-        let is_known = self.group_view.borrow().leader.is_some();
-        metrics::has_leader(is_known && self.quorum.absent(clock::now()).is_none());
+    /// Asks the leader whether a member may go. `leaves` says that the member itself asks; else it has to be dead.
+    ///
+    /// # Errors
+    /// If it has to stay, or if no leader responds.
+    pub async fn check_removal(&self, node: NodeId, leaves: bool) -> Result<(), RemovalError> {
+        self.membership.check_removal(node, leaves).await
     }
 
-    /// Where the leader is reached, if one is known.
-    pub(super) fn leader(&self) -> Option<Endpoint> {
-        let leader = self.group_view.borrow().leader?;
-        Some(self.places.of(leader.0)?.endpoint())
+    /// `cluster.max_voters` of this node.
+    pub fn max_voters(&self) -> usize {
+        self.membership.policy.max_voters
     }
 
-    /// The leader's name, and the way to it.
-    pub(super) fn leader_client(&self) -> Option<(String, ClusterStub)> {
-        let endpoint = self.leader()?;
-        let client = self.channels.client(&endpoint).ok()?;
-        Some((endpoint.name, client))
+    /// Keeps this node from being admitted again until its process exits.
+    pub fn begin_leaving(&self) {
+        self.membership.begin_leaving();
     }
 
-    /// How long this node has led in this term.
-    pub(super) fn leads_for(&self) -> Duration {
-        let now = self.group_view.borrow().clone();
-        let mut since = self
-            .leads_since
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if !now.leads {
-            *since = None;
-            return Duration::ZERO;
-        }
-        let (term, at) = *since.get_or_insert((now.term, Instant::now()));
-        if term == now.term {
-            return at.elapsed();
-        }
-        *since = Some((now.term, Instant::now()));
-        Duration::ZERO
+    /// Waits until the leader has dropped this node from the members. It has to run no incarnation for that.
+    pub async fn left(&self) {
+        self.membership.left().await;
     }
 
-    /// Name and address of this node by its settings.
-    pub(super) fn own_place(&self) -> MemberAddress {
-        MemberAddress {
-            name: self.channels.name().to_owned(),
-            addr: self.advertise.clone(),
-        }
+    /// Whether a node responded too recently to be taken for dead.
+    pub fn was_heard_lately(&self, node: NodeId) -> bool {
+        self.membership.was_heard_lately(node)
     }
 
-    pub(super) async fn read_index_here(&self) -> Option<Index> {
-        // A majority must answer a heartbeat that goes out after this call: no earlier answer counts.
-        let option =
-            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(ASK_TIMEOUT);
-        let ask = self.raft.get_read_linearizer(option);
-        let linearizer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
-        Some(Index(linearizer.read_log_id().index()))
-    }
-
-    pub(super) async fn renew_here(&self, renewal: Renewal) -> bool {
-        let (answer, granted) = oneshot::channel();
-        if self.renewals.send((renewal, answer)).await.is_err() {
-            return false;
-        }
-        tokio::time::timeout(ASK_TIMEOUT, granted)
-            .await
-            .is_ok_and(|granted| granted.unwrap_or(false))
-    }
-
-    pub(super) fn incarnation(&self) -> Incarnation {
-        Incarnation(LogPosition(self.incarnation.load(Ordering::Relaxed)))
-    }
-
-    pub(super) fn set_waiting(&self, waiting: Vec<MissingNode>) {
-        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = waiting;
-    }
-
-    pub(super) fn spawn(
-        &self,
-        runtime: &tokio::runtime::Handle,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let task = runtime.spawn(task);
-        self.tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(task);
-    }
-
-    /// Notes whether the cluster has room and whose disks are low, and says so when the former changes.
-    pub(super) fn learn_disks(&self, full: bool, low: Vec<String>) {
-        let nodes = low.join(", ");
-        if !self.disks.set_cluster(full, low) {
-            return;
-        }
-        metrics::disks_full(full);
-        if full {
-            tracing::warn!(
-                nodes,
-                "the disks of the cluster are nearly full: what makes its state larger is refused"
-            );
-        } else {
-            tracing::info!("the disks of the cluster have room again: everything is stored");
-        }
-    }
-
-    pub(super) fn status(&self) -> Status {
-        Status::of(self.me, &self.raft.metrics().borrow_watched())
+    /// Keeps the file `last-heard` up to date; for a task of its own.
+    ///
+    /// # Errors
+    /// None; it never returns.
+    pub async fn keep_last_heard(self, data: PathBuf) -> Result<(), Infallible> {
+        self.membership.keep_last_heard(data).await
     }
 }
 

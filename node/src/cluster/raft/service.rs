@@ -22,10 +22,11 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    handle::SharedRaft,
+    membership::MembershipState,
     metrics::{self, Direction},
     node_file::NodeFile,
     proposals::{propose_here, status_of},
+    shared::SharedRaft,
     snapshot::{self, Head, SnapshotOf},
     types::{MemberAddress, TypeConfig},
     wire::{self, GROUP, Kind},
@@ -45,6 +46,7 @@ const MOST_ADDRESSES: usize = 2;
 /// The one service of the cluster listener.
 pub struct RaftService {
     pub(super) shared: Arc<SharedRaft>,
+    pub(super) membership: Arc<MembershipState>,
     pub(super) file: Arc<NodeFile>,
     pub(super) snapshots: Snapshots,
     /// One snapshot is received at a time: a second would write the same file, and be of no use.
@@ -131,7 +133,7 @@ impl RaftService {
             return CallerStanding::Removed;
         }
         let may_join = says_address && state.level() >= FeatureLevel::MEMBERS;
-        if may_join || self.shared.seeds.contains(&caller.name) {
+        if may_join || self.membership.seeds.contains(&caller.name) {
             return CallerStanding::Seed;
         }
         if let Some(left_out) = UNKNOWN.take(&caller.name) {
@@ -200,7 +202,7 @@ impl Cluster for RaftService {
                 self.shared.places.say(node_id, MemberAddress::from(&place));
             }
             CallerStanding::Seed if says_address => {
-                self.shared.newcomers.note(node_id, place, clock::now());
+                self.membership.newcomers.note(node_id, place, clock::now());
             }
             _ => {}
         }
@@ -212,8 +214,8 @@ impl Cluster for RaftService {
             caller: caller.into(),
             leader_name,
             leader_address,
-            is_leaving: self.shared.is_leaving.load(Ordering::Relaxed),
-            ..self.shared.introduction()
+            is_leaving: self.membership.is_leaving.load(Ordering::Relaxed),
+            ..self.membership.introduction()
         }))
     }
 
@@ -367,7 +369,7 @@ impl Cluster for RaftService {
         let mut is_reached = Vec::new();
         for (name, address) in places.take(MOST_ADDRESSES) {
             let place = Endpoint { name, address };
-            is_reached.push(self.shared.is_reached(request.node_id, &place).await);
+            is_reached.push(self.membership.is_reached(request.node_id, &place).await);
         }
         Ok(Response::new(CheckAddressesResponse { is_reached }))
     }
@@ -383,7 +385,7 @@ impl Cluster for RaftService {
             return Err(Status::failed_precondition("this node does not lead"));
         }
         let objection = self
-            .shared
+            .membership
             .removal_objection(NodeId(request.node_id), request.leaves);
         Ok(Response::new(CheckRemovalResponse {
             objection: objection.await.unwrap_or_default(),

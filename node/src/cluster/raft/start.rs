@@ -3,10 +3,7 @@
 use std::{
     io,
     path::Path,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64},
-    },
+    sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
 use openraft::ConfigError;
@@ -20,20 +17,18 @@ use super::{
     clocks::Clocks,
     disk::Disks,
     group_view::{GroupView, Watcher},
-    handle::{IncomingRenewal, RaftHandle, SharedRaft},
+    handle::RaftHandle,
     log_store::LogStore,
     machine::{AppliedRun, Machine, PrepareInstall},
     member_places::MemberPlaces,
-    members::Members,
+    membership::{Members, MembershipState, ReleaseFile, Releases, TooOld},
     network::Network,
-    newcomers::Newcomers,
     node_file::{NodeFile, NodeFileError},
     proposals::{self, Submitter},
     quorum::Quorum,
-    release_file::{ReleaseFile, TooOld},
-    releases::Releases,
     service::RaftService,
     settings::Settings,
+    shared::{IncomingRenewal, SharedRaft},
     upkeep::Upkeep,
 };
 use crate::{
@@ -190,26 +185,16 @@ impl Starter {
             failure,
             incarnation: AtomicU64::new(0),
             disks: Disks::default(),
-            waiting: Mutex::default(),
             quorum: Arc::clone(&quorum),
             places: Arc::clone(&places),
-            newcomers: Newcomers::default(),
-            advertise: settings.advertise.clone(),
-            policy: settings.policy(),
-            leads_since: Mutex::default(),
-            is_leaving: AtomicBool::new(false),
-            let_go: Mutex::default(),
-            has_left: CancellationToken::new(),
-            heard: Mutex::default(),
-            seeds: settings
-                .seeds
-                .iter()
-                .map(|seed| seed.name.clone())
-                .collect(),
-            releases,
             stop: CancellationToken::new(),
             tasks: Mutex::default(),
         });
+        let membership = Arc::new(MembershipState::new(
+            Arc::clone(&shared),
+            &settings,
+            releases,
+        ));
         let stop = shared.stop.clone();
         let watcher = Watcher {
             raft: raft.clone(),
@@ -240,15 +225,16 @@ impl Starter {
             keep_entries: settings.keep_entries,
         };
         shared.spawn(&runtime, upkeep.run());
-        let members = Members::new(Arc::clone(&shared), Arc::clone(&file), settings);
+        let members = Members::new(Arc::clone(&membership), Arc::clone(&file), settings);
         shared.spawn(&runtime, members.run());
         let service = RaftService {
             shared: Arc::clone(&shared),
+            membership: Arc::clone(&membership),
             file,
             snapshots,
             installing: tokio::sync::Mutex::default(),
         };
-        Ok((RaftHandle { shared }, service))
+        Ok((RaftHandle { shared, membership }, service))
     }
 }
 

@@ -17,9 +17,9 @@ use openraft::async_runtime::WatchReceiver;
 use super::{
     compaction::CompactionSizes,
     disk::{self, Found, Level, MinFree},
-    handle::{ASK_TIMEOUT, SharedRaft},
     machine::NewestSnapshot,
     metrics,
+    shared::{ASK_TIMEOUT, SharedRaft},
     status::VotingRole,
     wire::GROUP,
 };

@@ -4,7 +4,7 @@
 //! module by either path, and a line always has the released one.
 
 /// Paths of modules and files below `mainstay::`: as released, and in the source.
-const PATHS: [(&str, &str); 23] = [
+const PATHS: [(&str, &str); 31] = [
     ("api::server", "api::transport::server"),
     ("app", "commands::serve"),
     ("auth", "mqtt::auth"),
@@ -19,6 +19,26 @@ const PATHS: [(&str, &str); 23] = [
     ("local", "commands::socket"),
     ("observe", "cluster::monitoring"),
     ("peer", "cluster::links"),
+    ("raft::admission", "cluster::raft::membership::admission"),
+    ("raft::members", "cluster::raft::membership::members"),
+    (
+        "raft::moved_members",
+        "cluster::raft::membership::moved_members",
+    ),
+    (
+        "raft::own_place_check",
+        "cluster::raft::membership::own_place_check",
+    ),
+    ("raft::probe", "cluster::raft::membership::probe"),
+    (
+        "raft::quorum_watch",
+        "cluster::raft::membership::quorum_watch",
+    ),
+    (
+        "raft::release_file",
+        "cluster::raft::membership::release_file",
+    ),
+    ("raft::founding", "cluster::raft::membership::bootstrap"),
     ("raft::leadership", "cluster::raft::group_view"),
     ("raft", "cluster::raft"),
     ("shards::notes", "mqtt::shards::client_events"),
@@ -37,6 +57,11 @@ pub(super) fn filter_of_source(filter: &str) -> String {
         let start = directive.len() - directive.trim_start().len();
         let (space, directive) = directive.split_at(start);
         let path = directive.strip_prefix(CRATE);
+        // The source paths of 0.2.0 are released too.
+        let path = path.map(|path| match path.starts_with("cluster::raft::") {
+            true => &path["cluster::".len()..],
+            false => path,
+        });
         let renamed = path.and_then(|path| replaced(path, PATHS.iter().copied()));
         space.to_owned() + &renamed.unwrap_or_else(|| directive.to_owned())
     });
@@ -85,6 +110,15 @@ mod tests {
             of_source("info,mainstay::raft=debug, mainstay::store::log=trace,openraft=off"),
             "info,mainstay::cluster::raft=debug, mainstay::storage::raft_log::log=trace,openraft=off"
         );
+        for released in [
+            "mainstay::raft::probe=debug",
+            "mainstay::cluster::raft::probe=debug",
+        ] {
+            assert_eq!(
+                of_source(released),
+                "mainstay::cluster::raft::membership::probe=debug"
+            );
+        }
         for same in [
             "info",
             "mainstay::cluster::raft=debug",

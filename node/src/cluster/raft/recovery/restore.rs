@@ -13,7 +13,7 @@ use std::{
 
 use mainstay_core::{ids::Index, state::replica::Replica};
 
-use super::{
+use crate::cluster::raft::{
     codec,
     node_file::{NodeFile, NodeFileError, UNFINISHED_RESTORE, random_cluster},
     snapshot,

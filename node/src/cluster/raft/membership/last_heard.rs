@@ -13,7 +13,7 @@ use std::{
 
 use mainstay_core::{cluster::membership::ANSWERS_WITHIN, ids::NodeId, time::WallTime};
 
-use super::handle::RaftHandle;
+use super::state::MembershipState;
 use crate::runtime::tasks::clock;
 
 const FILE: &str = "last-heard";
@@ -54,10 +54,10 @@ impl LastHeard {
     }
 }
 
-impl RaftHandle {
+impl MembershipState {
     /// Whether a node has given a sign of life that is too new to take it for dead. A busy one may still miss a question.
-    pub fn was_heard_lately(&self, node: NodeId) -> bool {
-        let heard = self.shared.last_heard(node.0);
+    pub(crate) fn was_heard_lately(&self, node: NodeId) -> bool {
+        let heard = self.last_heard(node.0);
         heard.is_some_and(|at| clock::now().since(at) < ANSWERS_WITHIN)
     }
 
@@ -65,18 +65,18 @@ impl RaftHandle {
     ///
     /// # Errors
     /// None; it never ends.
-    pub async fn keep_last_heard(self, data: PathBuf) -> Result<(), Infallible> {
+    pub(crate) async fn keep_last_heard(&self, data: PathBuf) -> Result<(), Infallible> {
         let mut known = LastHeard::read(&data);
         loop {
             let heard = known.0.len();
-            let is_complete = heard > 0 && heard + 1 >= self.members().len();
+            let is_complete = heard > 0 && heard + 1 >= self.shared.status().members.len();
             let pause = if is_complete {
                 INTERVAL
             } else {
                 FIRST_INTERVAL
             };
             tokio::time::sleep(pause).await;
-            let newest = self.last_heard(&known);
+            let newest = self.last_heard_of_all(&known);
             if newest != known {
                 known = newest;
                 let (known, data) = (known.clone(), data.clone());
@@ -88,12 +88,12 @@ impl RaftHandle {
     }
 
     /// The members without this node; what was known of one counts until it is heard again.
-    fn last_heard(&self, known: &LastHeard) -> LastHeard {
+    fn last_heard_of_all(&self, known: &LastHeard) -> LastHeard {
         let (now, time) = (clock::now(), clock::wall());
-        let members = self.members().into_iter();
-        let others = members.filter(|member| member.node != self.node());
+        let members = self.shared.status().members.into_iter();
+        let others = members.filter(|member| member.node != self.shared.me);
         let times = others.filter_map(|member| {
-            let heard = self.shared.last_heard(member.node.0).map(|at| {
+            let heard = self.last_heard(member.node.0).map(|at| {
                 let ago = i64::try_from(now.since(at).as_nanos()).unwrap_or(i64::MAX);
                 // Without what only the moment of this look adds.
                 WallTime(time.0.saturating_sub(ago).div_euclid(SECOND) * SECOND)

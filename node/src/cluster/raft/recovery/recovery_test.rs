@@ -8,7 +8,7 @@ use mainstay_core::{
 };
 use tempfile::TempDir;
 
-use super::{
+use crate::cluster::raft::{
     FormerMember, NodeFile, NodeFileError, Presence, Recovery, RecoveryError, Survivor,
     ask_former_members,
     node_file::{UNFINISHED_RECOVERY, random_cluster},

@@ -14,10 +14,8 @@ use mainstay_core::{
 use mainstay_proto::internal::v1::{CallerStanding, CheckRemovalRequest};
 use tonic::Code;
 
-use super::{
-    handle::{ASK_TIMEOUT, RaftHandle, SharedRaft},
-    wire::GROUP,
-};
+use super::state::MembershipState;
+use crate::cluster::raft::{shared::ASK_TIMEOUT, wire::GROUP};
 use crate::runtime::tasks::clock;
 
 /// Between two questions whether this node has left.
@@ -36,17 +34,20 @@ pub enum RemovalError {
     NoLeader,
 }
 
-impl RaftHandle {
+impl MembershipState {
     /// Asks the leader whether a member may go. `leaves` says that the member itself asks; else it has to be dead.
     ///
     /// # Errors
     /// If it has to stay, or if no leader answers.
-    pub async fn check_removal(&self, node: NodeId, leaves: bool) -> Result<(), RemovalError> {
-        let shared = &self.shared;
-        let objection = if shared.group_view.borrow().leads {
-            shared.removal_objection(node, leaves).await
+    pub(crate) async fn check_removal(
+        self: &Arc<Self>,
+        node: NodeId,
+        leaves: bool,
+    ) -> Result<(), RemovalError> {
+        let objection = if self.shared.group_view.borrow().leads {
+            self.removal_objection(node, leaves).await
         } else {
-            let (_, mut leader) = shared.leader_client().ok_or(RemovalError::NoLeader)?;
+            let (_, mut leader) = self.shared.leader_client().ok_or(RemovalError::NoLeader)?;
             let ask = leader.check_removal(CheckRemovalRequest {
                 group: GROUP,
                 node_id: node.0,
@@ -64,33 +65,29 @@ impl RaftHandle {
         objection.map_or(Ok(()), |why| Err(RemovalError::Refused(why)))
     }
 
-    /// `cluster.max_voters` of this node.
-    pub fn max_voters(&self) -> usize {
-        self.shared.policy.max_voters
-    }
-
     /// From here on this node is not to be taken in, until its process has ended.
-    pub fn begin_leaving(&self) {
-        self.shared.is_leaving.store(true, Ordering::Relaxed);
+    pub(crate) fn begin_leaving(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the leader has dropped this node from the members. It has to run no incarnation for that.
-    pub async fn left(&self) {
-        let shared = &self.shared;
+    pub(crate) async fn left(&self) {
         // Whoever waits beside this caller hears of it at the same moment.
         tokio::select! {
-            () = shared.has_left.cancelled() => {}
-            () = self.ask_until_left() => shared.has_left.cancel(),
+            () = self.has_left.cancelled() => {}
+            () = self.ask_until_left() => self.has_left.cancel(),
         }
     }
 
     async fn ask_until_left(&self) {
-        let shared = &self.shared;
         loop {
-            let members = self.members();
-            let others = members.iter().filter(|member| member.node != shared.me);
-            let places = others.filter_map(|member| self.endpoint(member.node));
-            for (place, answer) in shared.probe(places).await {
+            let members = self.shared.status().members;
+            let others = members
+                .iter()
+                .filter(|member| member.node != self.shared.me);
+            let places =
+                others.filter_map(|member| Some(self.shared.places.of(member.node.0)?.endpoint()));
+            for (place, answer) in self.probe(places).await {
                 let Ok(answer) = answer else { continue };
                 let leads = answer.leader_name == place.name && !place.name.is_empty();
                 let is_member = matches!(
@@ -104,16 +101,14 @@ impl RaftHandle {
             tokio::time::sleep(ASK_PERIOD).await;
         }
     }
-}
 
-impl SharedRaft {
     /// Why a member has to stay, as this node sees it while it leads.
-    pub(super) async fn removal_objection(
+    pub(crate) async fn removal_objection(
         self: &Arc<Self>,
         node: NodeId,
         leaves: bool,
     ) -> Option<String> {
-        let Some(state) = self.replica().await else {
+        let Some(state) = self.shared.replica().await else {
             return Some("this node stops".to_owned());
         };
         let needed = FeatureLevel::MEMBERS;

@@ -2,7 +2,7 @@
 
 use mainstay_core::{ids::NodeId, state::replica::Command};
 
-use super::{
+use crate::cluster::raft::{
     RemovalError, VotingRole,
     testing::{Node, Nodes, eventually},
 };
@@ -144,7 +144,7 @@ async fn a_member_leaves_and_comes_back_and_a_removed_one_does_not() {
     gone.handle.check_removal(id, true).await.unwrap();
     gone.handle.begin_leaving();
     nodes[0].run(leaves(id, true)).await;
-    tokio::time::timeout(super::testing::DEADLINE, gone.handle.left())
+    tokio::time::timeout(crate::cluster::raft::testing::DEADLINE, gone.handle.left())
         .await
         .expect("it has left in time");
     gone.stop().await;
@@ -168,7 +168,7 @@ async fn a_member_leaves_and_comes_back_and_a_removed_one_does_not() {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
-    let found = tokio::time::timeout(super::testing::DEADLINE, is_dead).await;
+    let found = tokio::time::timeout(crate::cluster::raft::testing::DEADLINE, is_dead).await;
     found.expect("it counts as dead in time");
     nodes[0].run(leaves(id, false)).await;
     eventually("three members", || nodes[0].handle.members().len() == 3).await;

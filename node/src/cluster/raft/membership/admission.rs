@@ -13,7 +13,8 @@ use mainstay_core::{
 use mainstay_proto::internal::v1::ProbeResponse;
 use openraft::ChangeMembers;
 
-use super::{members::Members, releases::lacks_level, types::MemberAddress};
+use super::{members::Members, releases::lacks_level};
+use crate::cluster::raft::types::MemberAddress;
 use crate::{
     cluster::transport::{ClusterId, Endpoint},
     runtime::tasks::clock,
@@ -56,13 +57,13 @@ impl Members {
                 places.push(renamed.endpoint());
             }
         }
-        let newcomers = self.shared.newcomers.waiting(clock::now());
+        let newcomers = self.membership.newcomers.waiting(clock::now());
         places.extend(newcomers.into_iter().map(|(_, place)| place));
         places.sort_by(|a, b| (&a.name, &a.address).cmp(&(&b.name, &b.address)));
         places.dedup();
 
         let mut taken_in = BTreeMap::new();
-        for (place, answer) in self.shared.probe(places.into_iter()).await {
+        for (place, answer) in self.membership.probe(places.into_iter()).await {
             match answer {
                 Ok(answer) => {
                     let known = members.iter().find(|one| one.id.0 == answer.node_id);
@@ -93,7 +94,7 @@ impl Members {
         members: &[MemberState],
         state: &Replica,
     ) -> bool {
-        let is_seed = self.shared.seeds.contains(&place.name);
+        let is_seed = self.membership.seeds.contains(&place.name);
         let is_expected = self.settings.seeds.contains(place) || {
             let same = members.iter().filter(|member| member.name == place.name);
             same.filter_map(|member| self.shared.places.of(member.id.0))

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use mainstay_core::cluster::membership::MemberState;
 use mainstay_proto::internal::v1::{CheckAddressesRequest, ProbeResponse};
 
-use super::{handle::ASK_TIMEOUT, members::Members, probe::PROBE_TIMEOUT, types::MemberAddress};
+use super::{members::Members, probe::PROBE_TIMEOUT};
+use crate::cluster::raft::{shared::ASK_TIMEOUT, types::MemberAddress};
 use crate::cluster::transport::Endpoint;
 
 impl Members {
@@ -21,7 +22,7 @@ impl Members {
         if member.answers() && place.name == member.name {
             return;
         }
-        self.shared.note_answer(answer, place).await;
+        self.membership.note_answer(answer, place).await;
     }
 
     /// The members that are reached elsewhere than the membership says. None gets the name of another one that answers: two
@@ -44,7 +45,7 @@ impl Members {
 
     /// This node's name and address by its settings, if the others reach it there, and do not where the membership says.
     async fn own_correction(&self, members: &[MemberState]) -> Option<MemberAddress> {
-        let own = self.shared.own_place();
+        let own = self.membership.own_place();
         let known = self.shared.places.of(self.shared.me.0)?;
         // A node alone has no address. After a restore it has no name either.
         if known == own || (own.addr.is_empty() && !known.name.is_empty()) {

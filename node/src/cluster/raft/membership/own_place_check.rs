@@ -10,7 +10,7 @@ use std::{
 
 use mainstay_proto::internal::v1::ProbeRequest;
 
-use super::{handle::SharedRaft, probe::PROBE_TIMEOUT};
+use super::{probe::PROBE_TIMEOUT, state::MembershipState};
 use crate::{cluster::transport::ConnectError, runtime::tasks::clock};
 
 /// Between two questions to the others whether they reach this node where its settings say: the answer may be no for good.
@@ -60,7 +60,7 @@ impl Unreached {
     }
 }
 
-impl SharedRaft {
+impl MembershipState {
     /// Warns while this node is not reached at its own `cluster.advertise`, though it hears others. Nothing else depends on it:
     /// some networks do not let a node reach itself by its outer address.
     pub(super) async fn watch_own_place(&self) -> Infallible {
@@ -88,7 +88,7 @@ impl SharedRaft {
             // A node without others.
             return None;
         }
-        let mut client = match self.channels.client(&place.endpoint()) {
+        let mut client = match self.shared.channels.client(&place.endpoint()) {
             Ok(client) => client,
             Err(error) => return Some(error.to_string()),
         };
@@ -97,7 +97,8 @@ impl SharedRaft {
         match tokio::time::timeout(PROBE_TIMEOUT, call).await {
             Ok(Ok(answer)) => {
                 let answer = answer.into_inner();
-                (answer.node_id != self.me.0).then(|| format!("{} answers there", answer.name))
+                (answer.node_id != self.shared.me.0)
+                    .then(|| format!("{} answers there", answer.name))
             }
             Ok(Err(status)) => Some(match ConnectError::among(&status) {
                 Some(error) => error.to_string(),
@@ -133,7 +134,7 @@ mod tests {
         })
         .await;
         let nodes = cluster.start_all().await;
-        let [right, wrong] = [&nodes[0], &nodes[1]].map(|node| &node.handle.shared);
+        let [right, wrong] = [&nodes[0], &nodes[1]].map(|node| &node.handle.membership);
         eventually("they hear each other", || {
             [right, wrong].map(|shared| shared.hears_others(clock::now(), HEARD_WITHIN))
                 == [true; 2]

@@ -18,10 +18,10 @@ const MOST: usize = 64;
 
 /// Who asked this node lately, by ID, and where it is reached.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers(Mutex<BTreeMap<u64, (Endpoint, Moment)>>);
+pub(crate) struct Newcomers(Mutex<BTreeMap<u64, (Endpoint, Moment)>>);
 
 impl Newcomers {
-    pub(super) fn note(&self, node: u64, at: Endpoint, now: Moment) {
+    pub(crate) fn note(&self, node: u64, at: Endpoint, now: Moment) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, (_, asked)| now.since(*asked) < ASKS_WITHIN);
         if all.len() < MOST || all.contains_key(&node) {

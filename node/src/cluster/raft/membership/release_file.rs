@@ -56,7 +56,7 @@ struct Content {
 }
 
 #[derive(Debug)]
-pub(super) struct ReleaseFile {
+pub(crate) struct ReleaseFile {
     path: PathBuf,
     /// What the file says, as the next.
     first_level: AtomicU32,
@@ -70,7 +70,7 @@ impl ReleaseFile {
     ///
     /// # Errors
     /// [`TooOld`]: a newer release has written the folder.
-    pub(super) fn open(folder: &Path, is_new: bool) -> Result<Self, TooOld> {
+    pub(crate) fn open(folder: &Path, is_new: bool) -> Result<Self, TooOld> {
         let path = folder.join(NAME);
         let read = fs::read_to_string(&path);
         let known = read.ok().and_then(|text| {

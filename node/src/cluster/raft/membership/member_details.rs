@@ -10,31 +10,28 @@ use mainstay_core::{
 };
 use mainstay_proto::internal::v1::{CallerStanding, ProbeResponse};
 
-use super::{
-    handle::{RaftHandle, SharedRaft},
-    releases::MemberDetails,
-    status::Member,
-};
+use super::{releases::MemberDetails, state::MembershipState};
+use crate::cluster::raft::status::Member;
 use crate::cluster::transport::Endpoint;
 
 /// A member that is up answers in milliseconds, and whoever asks `cluster status` waits for a second at most.
-const ANSWER_WITHIN: Duration = Duration::from_millis(400);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(400);
 /// The same where something is decided by it.
-const DECIDED_WITHIN: Duration = Duration::from_secs(3);
+pub(crate) const DECIDED_WITHIN: Duration = Duration::from_secs(3);
 /// Between two questions of a node that has joined, until a member has told it what it needs.
 const LEARN_PERIOD: Duration = Duration::from_secs(1);
 
-impl SharedRaft {
+impl MembershipState {
     /// What this node answers to others that ask who it is.
-    pub(super) fn introduction(&self) -> ProbeResponse {
-        let cluster = self.cluster_id.get();
-        let status = self.status();
+    pub(crate) fn introduction(&self) -> ProbeResponse {
+        let cluster = self.shared.cluster_id.get();
+        let status = self.shared.status();
         let details = self.releases.details(status.applied, status.committed);
         ProbeResponse {
-            name: self.channels.name().to_owned(),
-            node_id: self.me.0,
+            name: self.shared.channels.name().to_owned(),
+            node_id: self.shared.me.0,
             cluster_id: cluster.map(|id| id.as_str().to_owned()).unwrap_or_default(),
-            incarnation: self.incarnation().0.0,
+            incarnation: self.shared.incarnation().0.0,
             feature_level: FeatureLevel::NEWEST.0,
             caller: CallerStanding::Unspecified.into(),
             last_log: status.last_log.0,
@@ -45,7 +42,7 @@ impl SharedRaft {
 
     /// Why something that needs a feature level cannot be done yet, while the cluster uses a lower one: which members hold it
     /// back, or that an operator has to raise it. `None` if it can.
-    pub(super) async fn level_objection(
+    pub(crate) async fn level_objection(
         self: &Arc<Self>,
         used: FeatureLevel,
         needed: FeatureLevel,
@@ -86,17 +83,17 @@ impl SharedRaft {
         }
     }
 
-    async fn member_details(self: &Arc<Self>, within: Duration) -> Vec<MemberDetails> {
-        let members = self.status().members.into_iter();
+    pub(crate) async fn member_details(self: &Arc<Self>, within: Duration) -> Vec<MemberDetails> {
+        let members = self.shared.status().members.into_iter();
         join_all(members.map(|one| self.ask(one, within))).await
     }
 
     async fn ask(self: &Arc<Self>, member: Member, within: Duration) -> MemberDetails {
-        if member.node == self.me {
+        if member.node == self.shared.me {
             return self.releases.hear(&member.name, &self.introduction());
         }
         // Not where the membership says, if it has moved since.
-        let known = self.places.of(member.node.0).map(|at| at.endpoint());
+        let known = self.shared.places.of(member.node.0).map(|at| at.endpoint());
         let endpoint = known.unwrap_or_else(|| Endpoint {
             name: member.name.clone(),
             address: member.address,
@@ -118,39 +115,5 @@ impl SharedRaft {
             None => "this node has taken its name".to_owned(),
         };
         self.releases.remember(member.node, member.name, reason)
-    }
-}
-
-impl RaftHandle {
-    /// What the cluster uses, as far as this node has applied; to be called about once a second, within a runtime.
-    pub fn set_level(&self, level: FeatureLevel) {
-        self.shared.releases.set_level(level);
-    }
-
-    /// Tells the other members whether this node sends its clients to them.
-    pub fn set_drains(&self, drains: bool) {
-        self.shared.releases.set_drains(drains);
-    }
-
-    /// The newest feature level to which the cluster may rise by itself, as far as this node is concerned.
-    pub fn rises_to(&self) -> FeatureLevel {
-        self.shared.releases.rises_to()
-    }
-
-    /// All members as they describe themselves, this node included. Takes less than half a second.
-    pub async fn member_details(&self) -> Vec<MemberDetails> {
-        self.shared.member_details(ANSWER_WITHIN).await
-    }
-
-    /// The same for a decision, so that a busy member is not taken for a silent one. Takes up to three seconds.
-    pub async fn patient_member_details(&self) -> Vec<MemberDetails> {
-        self.shared.member_details(DECIDED_WITHIN).await
-    }
-
-    /// Why something that needs a feature level cannot be done yet: the members that hold the cluster back, or that an operator
-    /// has to raise the level. `None` if the cluster uses it.
-    pub async fn level_objection(&self, needed: FeatureLevel) -> Option<String> {
-        let used = self.shared.releases.level();
-        self.shared.level_objection(used, needed).await
     }
 }

@@ -13,14 +13,17 @@ use mainstay_core::{
 use openraft::{ChangeMembers, Instant as _, async_runtime::WatchReceiver};
 
 use super::{
-    founding::found,
-    handle::{RaftHandle, SharedRaft},
+    bootstrap::found,
     lag_warnings::{LAGS_AFTER, LagWatch},
-    node_file::NodeFile,
     own_place_check::OwnPlaceCheck,
     probe::WaitLog,
     quorum_watch::QuorumWatch,
+    state::MembershipState,
+};
+use crate::cluster::raft::{
+    node_file::NodeFile,
     settings::Settings,
+    shared::SharedRaft,
     status::{Member, VotingRole},
     types::MemberAddress,
 };
@@ -38,8 +41,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A pause between two looks that lasts longer is none of ours.
 const STANDSTILL: Duration = Duration::from_secs(3);
 
-pub(super) struct Members {
+pub(crate) struct Members {
     pub(super) shared: Arc<SharedRaft>,
+    pub(super) membership: Arc<MembershipState>,
     pub(super) file: Arc<NodeFile>,
     pub(super) settings: Settings,
     /// Nodes that are not taken in.
@@ -50,11 +54,12 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(
-        shared: Arc<SharedRaft>,
+    pub(crate) fn new(
+        membership: Arc<MembershipState>,
         file: Arc<NodeFile>,
         mut settings: Settings,
     ) -> Self {
+        let shared = Arc::clone(&membership.shared);
         if settings.seeds.is_empty() {
             let name = shared.channels.name().to_owned();
             settings.seeds = vec![Endpoint {
@@ -64,6 +69,7 @@ impl Members {
         }
         Self {
             shared,
+            membership,
             file,
             settings,
             refused: Repeats::new(),
@@ -72,11 +78,11 @@ impl Members {
         }
     }
 
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let stop = self.shared.stop.clone();
         tokio::select! {
             () = self.live() => {}
-            _ = self.shared.watch_own_place() => {}
+            _ = self.membership.watch_own_place() => {}
             () = stop.cancelled() => {}
         }
     }
@@ -84,8 +90,8 @@ impl Members {
     async fn live(&self) {
         let mut waits = WaitLog::default();
         while !self.is_founded().await {
-            match found(&self.shared, &self.file, &self.settings).await {
-                Ok(waiting) => waits.show(&self.shared, waiting),
+            match found(&self.membership, &self.file, &self.settings).await {
+                Ok(waiting) => waits.show(&self.membership, waiting),
                 Err(error) => tracing::error!(
                     error = %crate::runtime::causes::WithCauses(&error),
                     "cannot found the cluster"
@@ -94,8 +100,12 @@ impl Members {
             tokio::time::sleep(FOUND_PERIOD).await;
         }
         self.elect_alone().await;
-        let watch = QuorumWatch::new(&self.shared, &self.settings.seeds, waits);
-        tokio::join!(self.lead(), watch.run(), self.shared.learn_first_level());
+        let watch = QuorumWatch::new(&self.membership, &self.settings.seeds, waits);
+        tokio::join!(
+            self.lead(),
+            watch.run(),
+            self.membership.learn_first_level()
+        );
     }
 
     /// Does the leader's part whenever this node leads; never returns.
@@ -152,7 +162,7 @@ impl Members {
         if self.hands_over_without_vote().await {
             return;
         }
-        let members = self.shared.members_as_leader(state);
+        let members = self.membership.members_as_leader(state);
         let corrections = self.corrections(&members).await;
         if !corrections.is_empty() {
             let members: Vec<String> = corrections.values().map(ToString::to_string).collect();
@@ -162,10 +172,10 @@ impl Members {
             return;
         }
         self.look_for_nodes(&members, state).await;
-        self.shared.learn_zones(&members).await;
-        let members = self.shared.members_as_leader(state);
+        self.membership.learn_zones(&members).await;
+        let members = self.membership.members_as_leader(state);
         let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
-        match plan(&members, &self.shared.policy_at(state.level())) {
+        match plan(&members, &self.membership.policy_at(state.level())) {
             Some(MembershipChange::Voters(voters)) => {
                 if !self.majority_answers(&voters).await {
                     tracing::info!(
@@ -198,8 +208,7 @@ impl Members {
             return false;
         }
         tracing::info!("handing the leadership over, since this node votes no more");
-        let shared = Arc::clone(&self.shared);
-        RaftHandle { shared }.transfer_leader().await
+        self.shared.transfer_leader().await
     }
 
     /// Whether a majority of these answers at this moment: the last sign of life of one may be two seconds old, and a change to
@@ -208,7 +217,7 @@ impl Members {
         let me = self.shared.me;
         let places = voters.iter().filter(|voter| **voter != me);
         let places = places.filter_map(|voter| Some(self.shared.places.of(voter.0)?.endpoint()));
-        let answers = self.shared.probe(places).await;
+        let answers = self.membership.probe(places).await;
         let answers = answers
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok());
@@ -230,7 +239,7 @@ impl Members {
 
     fn say_lagging(&self, lagging: &mut LagWatch, state: &Replica) {
         let last = self.shared.status().last_log.0;
-        let members = self.shared.members_as_leader(state);
+        let members = self.membership.members_as_leader(state);
         // Of one that does not answer at all this is said already.
         let answering = members.iter().filter(|member| member.answers());
         let reached: Vec<(u64, u64)> = answering
@@ -265,16 +274,7 @@ impl Members {
     }
 }
 
-impl SharedRaft {
-    /// What this node has applied; nothing if raft has stopped.
-    pub(super) async fn replica(&self) -> Option<Replica> {
-        let state = self.raft.with_state_machine(|machine| {
-            let state = machine.state();
-            Box::pin(async move { state })
-        });
-        state.await.ok()
-    }
-
+impl MembershipState {
     /// What an operator has set, as far as it holds at this level: releases before [`FeatureLevel::MEMBERS`] would take a node
     /// in again that was dropped.
     pub(super) fn policy_at(&self, level: FeatureLevel) -> Policy {
@@ -290,7 +290,7 @@ impl SharedRaft {
 
     /// The members as this node sees them while it leads. `state` is the replicated state.
     pub(super) fn members_as_leader(&self, state: &Replica) -> Vec<MemberState> {
-        let metrics = self.raft.metrics();
+        let metrics = self.shared.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -301,13 +301,13 @@ impl SharedRaft {
             let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(id));
             // One that has not answered this leader yet may have answered the one before.
             let silent = match heard.copied().flatten() {
-                _ if node == self.me => Duration::ZERO,
+                _ if node == self.shared.me => Duration::ZERO,
                 Some(at) => at.elapsed(),
                 None => leads_for.max(ANSWERS_WITHIN),
             };
             let stored = metrics.replication.as_ref().and_then(|all| all.get(id));
             let stored = stored.copied().flatten().map_or(0, |id| id.index);
-            self.places.store(*id, stored);
+            self.shared.places.store(*id, stored);
             MemberState {
                 id: node,
                 name: at.name.clone(),
@@ -316,7 +316,7 @@ impl SharedRaft {
                     .node(node)
                     .is_some_and(|node| node.incarnation.is_some()),
                 silent,
-                lag: match node == self.me {
+                lag: match node == self.shared.me {
                     true => 0,
                     false => last.saturating_sub(stored),
                 },

@@ -82,7 +82,7 @@ impl MemberDetails {
 
 /// Shared by those that ask and answer.
 #[derive(Debug)]
-pub(super) struct Releases {
+pub(crate) struct Releases {
     file: Arc<ReleaseFile>,
     zone: Option<String>,
     is_manual: bool,
@@ -95,7 +95,7 @@ pub(super) struct Releases {
 
 impl Releases {
     /// `is_manual`: the level waits for an operator.
-    pub(super) fn new(file: ReleaseFile, zone: Option<String>, is_manual: bool) -> Self {
+    pub(crate) fn new(file: ReleaseFile, zone: Option<String>, is_manual: bool) -> Self {
         Self {
             file: Arc::new(file),
             zone,
@@ -107,26 +107,26 @@ impl Releases {
     }
 
     /// What the cluster uses.
-    pub(super) fn level(&self) -> FeatureLevel {
+    pub(crate) fn level(&self) -> FeatureLevel {
         FeatureLevel(self.level.load(Ordering::Relaxed))
     }
 
     /// Takes what the cluster uses; to be called within a runtime.
-    pub(super) fn set_level(&self, level: FeatureLevel) {
+    pub(crate) fn set_level(&self, level: FeatureLevel) {
         if self.level.swap(level.0, Ordering::Relaxed) != level.0 {
             let file = Arc::clone(&self.file);
             tokio::task::spawn_blocking(move || file.raise(level));
         }
     }
 
-    pub(super) fn set_drains(&self, drains: bool) {
+    pub(crate) fn set_drains(&self, drains: bool) {
         self.drains.store(drains, Ordering::Relaxed);
     }
 
     /// The newest level to which the cluster may rise by itself, as far as this node is concerned. A new cluster begins at the
     /// newest one also where an operator raises it: there is no earlier release to go back to. What an older cluster began with
     /// holds also for nodes that join it.
-    pub(super) fn rises_to(&self) -> FeatureLevel {
+    pub(crate) fn rises_to(&self) -> FeatureLevel {
         if !self.is_manual {
             return FeatureLevel::NEWEST;
         }

@@ -10,10 +10,13 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    handle::SharedRaft,
     lag_warnings::{LAGS_AFTER, LagWatch},
     probe::WaitLog,
+    state::MembershipState,
+};
+use crate::cluster::raft::{
     quorum::{NoQuorum, QuorumChange, QuorumHistory},
+    shared::SharedRaft,
 };
 use crate::{
     cluster::{raft::missing_node::MissingNode, transport::Endpoint},
@@ -25,6 +28,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct QuorumWatch<'a> {
     shared: &'a SharedRaft,
+    membership: &'a MembershipState,
     /// Asked by a node that knows no member yet.
     seeds: &'a [Endpoint],
     waits: WaitLog,
@@ -41,9 +45,14 @@ struct KnownMember {
 
 impl<'a> QuorumWatch<'a> {
     /// `waits` has what was said before the node belonged to a cluster.
-    pub(super) fn new(shared: &'a SharedRaft, seeds: &'a [Endpoint], waits: WaitLog) -> Self {
+    pub(super) fn new(
+        membership: &'a MembershipState,
+        seeds: &'a [Endpoint],
+        waits: WaitLog,
+    ) -> Self {
         Self {
-            shared,
+            shared: &membership.shared,
+            membership,
             seeds,
             waits,
             has_warned_of_seeds: false,
@@ -70,9 +79,11 @@ impl<'a> QuorumWatch<'a> {
         let (mut no_quorum, mut missing) = (None, Vec::new());
         if self.history.is_missing() {
             (no_quorum, missing) = self.ask_members().await;
-        } else if self.shared.places.of(self.shared.me.0) != Some(self.shared.own_place()) {
+        } else if self.shared.places.of(self.shared.me.0) != Some(self.membership.own_place()) {
             // The leader looks whether this node was moved.
-            self.shared.probe(self.shared.leader().into_iter()).await;
+            self.membership
+                .probe(self.shared.leader().into_iter())
+                .await;
         }
         match change {
             Some(QuorumChange::Lost) => say_lost(no_quorum, &missing),
@@ -83,10 +94,10 @@ impl<'a> QuorumWatch<'a> {
         }
         if was_there {
             // The line about the loss has named them.
-            self.shared.set_waiting(missing);
+            self.membership.set_waiting(missing);
         } else {
             // The first quorum ends the wait, and the log says so.
-            self.waits.show(self.shared, missing);
+            self.waits.show(self.membership, missing);
         }
         // Last: whoever reads that there is no quorum asks next for whom this node waits.
         self.shared.quorum.set_absent(no_quorum);
@@ -113,16 +124,20 @@ impl<'a> QuorumWatch<'a> {
             .collect();
         let mut answering = BTreeSet::from([self.shared.me.0]);
         let mut missing = Vec::new();
-        let asked = self.shared.probe_with_leaders(nodes.into_iter()).await;
+        let asked = self.membership.probe_with_leaders(nodes.into_iter()).await;
         let answers = asked.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let heard: BTreeSet<u64> = answers.map(|answer| answer.node_id).collect();
         let is_silent = |id: u64| id != self.shared.me.0 && !heard.contains(&id);
         if members.iter().any(|one| is_silent(one.id)) {
-            for (place, answer) in self.shared.probe_with_leaders(elsewhere.into_iter()).await {
+            for (place, answer) in self
+                .membership
+                .probe_with_leaders(elsewhere.into_iter())
+                .await
+            {
                 if let Ok(answer) = answer
                     && is_silent(answer.node_id)
                 {
-                    self.shared.note_answer(&answer, &place).await;
+                    self.membership.note_answer(&answer, &place).await;
                 }
             }
         }
@@ -130,7 +145,7 @@ impl<'a> QuorumWatch<'a> {
             let answer = answer.as_ref();
             answer.is_ok_and(|answer| answer.caller() == CallerStanding::Removed)
         });
-        let own_place = self.shared.own_place().endpoint();
+        let own_place = self.membership.own_place().endpoint();
         let is_without_data = |one: &KnownMember| {
             let at_its_place = asked.iter().filter(|(node, _)| *node == one.endpoint);
             let mut answers = at_its_place.filter_map(|(_, answer)| answer.as_ref().ok());
@@ -195,7 +210,9 @@ impl<'a> QuorumWatch<'a> {
 
     fn last_heard(&self, members: &[KnownMember], name: &str) -> Option<Moment> {
         let named = members.iter().filter(|one| one.endpoint.name == name);
-        named.filter_map(|one| self.shared.last_heard(one.id)).max()
+        named
+            .filter_map(|one| self.membership.last_heard(one.id))
+            .max()
     }
 
     /// A node that knows nobody else would found a second cluster if it lost its disk.
@@ -276,7 +293,7 @@ mod tests {
         assert!(!waits.is_due(true, start));
         assert!(waits.is_due(true, after(5)), "the wait is logged");
         {
-            let mut watch = QuorumWatch::new(&node.handle.shared, &[], waits);
+            let mut watch = QuorumWatch::new(&node.handle.membership, &[], waits);
             let first_quorum = async {
                 while !watch.history.was_there() {
                     watch.look().await;

@@ -19,14 +19,14 @@ use mainstay_core::{
 use openraft::EntryPayload;
 use tokio::sync::mpsc;
 
-use super::{
+use super::restore::{RestoreError, only_member, remove, sync};
+use crate::cluster::raft::{
     log_reader,
     machine::Machine,
     node_file::{
         self, FORMER_CLUSTERS, NodeFile, NodeFileError, UNFINISHED_RECOVERY, former_clusters,
         random_cluster, random_node,
     },
-    restore::{RestoreError, only_member, remove, sync},
     snapshot,
     types::{LogId, MemberAddress, Membership},
 };

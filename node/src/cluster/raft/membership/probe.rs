@@ -9,7 +9,8 @@ use mainstay_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use super::{handle::SharedRaft, types::MemberAddress};
+use super::state::MembershipState;
+use crate::cluster::raft::types::MemberAddress;
 use crate::{
     cluster::{
         raft::missing_node::MissingNode,
@@ -36,14 +37,14 @@ static OLD_COPIES: Repeats = Repeats::new();
 /// A node that was asked, and its answer or why there is none.
 pub(super) type ProbedNode = (Endpoint, Result<ProbeResponse, String>);
 
-impl SharedRaft {
+impl MembershipState {
     /// Asks all of them at once, but for this node itself.
     pub(super) async fn probe(&self, nodes: impl Iterator<Item = Endpoint>) -> Vec<ProbedNode> {
         let mut asking = JoinSet::new();
-        for node in nodes.filter(|node| node.name != self.channels.name()) {
-            let client = self.channels.client(&node);
+        for node in nodes.filter(|node| node.name != self.shared.channels.name()) {
+            let client = self.shared.channels.client(&node);
             let request = self.probe_request();
-            let is_recovered = self.cluster_id.is_recovered();
+            let is_recovered = self.shared.cluster_id.is_recovered();
             asking.spawn(async move {
                 let ask = async {
                     let mut client = client.map_err(|error| error.to_string())?;
@@ -95,8 +96,8 @@ impl SharedRaft {
     }
 
     /// Whether a node with this ID answers at a place.
-    pub(super) async fn is_reached(&self, node: u64, place: &Endpoint) -> bool {
-        let Ok(mut client) = self.channels.client(place) else {
+    pub(crate) async fn is_reached(&self, node: u64, place: &Endpoint) -> bool {
+        let Ok(mut client) = self.shared.channels.client(place) else {
             return false;
         };
         let asked = tokio::time::timeout(PROBE_TIMEOUT, client.probe(self.probe_request())).await;
@@ -110,7 +111,7 @@ impl SharedRaft {
         let node = answer.node_id;
         // Builds before this one do not say it.
         let says_log = answer.last_log != 0 || answer.details.is_some();
-        let stored = self.places.stored(node);
+        let stored = self.shared.places.stored(node);
         // It may have stored more since it answered.
         if says_log && answer.last_log < stored && !self.has_stored(node, place, stored).await {
             if let Some(left_out) = OLD_COPIES.take(&place.name) {
@@ -124,13 +125,13 @@ impl SharedRaft {
             }
             return;
         }
-        let Some(known) = self.places.of(node).map(|at| at.endpoint()) else {
+        let Some(known) = self.shared.places.of(node).map(|at| at.endpoint()) else {
             return;
         };
         let is_there =
             known == *place || known.name == place.name && self.is_reached(node, &known).await;
         if !is_there {
-            self.places.find(node, &MemberAddress::from(place));
+            self.shared.places.find(node, &MemberAddress::from(place));
         }
     }
 
@@ -144,8 +145,8 @@ impl SharedRaft {
 
     fn probe_request(&self) -> ProbeRequest {
         ProbeRequest {
-            name: self.channels.name().to_owned(),
-            node_id: self.me.0,
+            name: self.shared.channels.name().to_owned(),
+            node_id: self.shared.me.0,
             address: self.advertise.clone(),
         }
     }
@@ -198,7 +199,7 @@ pub(super) struct WaitLog {
 
 impl WaitLog {
     /// Shows it to people who ask, and says it in the log once it has lasted, then now and again.
-    pub(super) fn show(&mut self, shared: &SharedRaft, waiting: Vec<MissingNode>) {
+    pub(super) fn show(&mut self, membership: &MembershipState, waiting: Vec<MissingNode>) {
         if waiting.is_empty() && self.said.is_some() {
             tracing::info!("this node waits for no other node any more");
         }
@@ -208,7 +209,7 @@ impl WaitLog {
                 tracing::warn!(node, address, reason, "waiting for a node");
             }
         }
-        shared.set_waiting(waiting);
+        membership.set_waiting(waiting);
     }
 
     pub(super) fn is_due(&mut self, waits: bool, now: Instant) -> bool {

@@ -9,11 +9,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use mainstay_core::{cluster::membership::ordinal, ids::NodeId, state::replica::FeatureLevel};
 use mainstay_proto::internal::v1::CallerStanding;
 
-use super::{
-    handle::SharedRaft,
+use super::{probe::ProbedNode, releases::too_old, state::MembershipState};
+use crate::cluster::raft::{
     node_file::{Founder, NodeFile, NodeFileError, random_cluster},
-    probe::ProbedNode,
-    releases::too_old,
     settings::Settings,
     types::MemberAddress,
 };
@@ -24,10 +22,11 @@ type Founders = Vec<(u64, MemberAddress)>;
 
 /// Looks once whether it is this node's turn, and then founds the cluster. Gives for whom it waits.
 pub(super) async fn found(
-    shared: &SharedRaft,
+    membership: &MembershipState,
     file: &Arc<NodeFile>,
     settings: &Settings,
 ) -> Result<Vec<MissingNode>, NodeFileError> {
+    let shared = &membership.shared;
     let mut founders = file.founders();
     if founders.is_empty() {
         let seeds = match &settings.pods {
@@ -36,14 +35,14 @@ pub(super) async fn found(
                 Ok(seeds) => seeds,
                 Err(missing) => {
                     // Nobody has to count the pods to join a cluster that is there.
-                    shared
+                    membership
                         .probe_with_leaders(settings.seeds.iter().cloned())
                         .await;
                     return Ok(vec![missing]);
                 }
             },
         };
-        let asked = shared.probe_with_leaders(seeds.iter().cloned()).await;
+        let asked = membership.probe_with_leaders(seeds.iter().cloned()).await;
         let me = Endpoint {
             name: shared.channels.name().to_owned(),
             address: settings.advertise.clone(),
@@ -70,7 +69,10 @@ pub(super) async fn found(
         founders = planned;
     }
     // The others learn it from this node.
-    shared.releases.set_first_level(FeatureLevel::NEWEST).await;
+    membership
+        .releases
+        .set_first_level(FeatureLevel::NEWEST)
+        .await;
     let voters: BTreeMap<u64, MemberAddress> = founders.into_iter().collect();
     tracing::info!(?voters, "founding the cluster");
     if let Err(error) = shared.raft.initialize(voters).await {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 
-use super::{
+use crate::cluster::raft::{
     NoQuorum,
     testing::{Node, Nodes, eventually},
 };

@@ -1,0 +1,217 @@
+//! What the tasks around openraft share: the Raft node, the channels to the other members, and who leads.
+//!
+//! Created by `start`. It knows nothing of admission, promotion or removal: that state is in `membership`.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mainstay_core::{
+    cluster::control::Renewal,
+    ids::{Incarnation, Index, LogPosition, NodeId},
+    state::replica::Replica,
+};
+use mainstay_proto::internal::v1::ReadIndexRequest;
+use openraft::{LinearizerOption, async_runtime::WatchReceiver};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    task::JoinHandle,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    clocks::Clocks,
+    disk::Disks,
+    group_view::GroupView,
+    machine::RaftNode,
+    member_places::MemberPlaces,
+    metrics,
+    proposals::Proposal,
+    quorum::Quorum,
+    status::{Status, VotingRole},
+    wire::GROUP,
+};
+use crate::{
+    cluster::transport::{Channels, ClusterStub, Endpoint, SharedClusterId},
+    runtime::tasks::clock,
+};
+
+/// An answer of the leader is waited for this long; control asks again after half a second anyway.
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A voter that lacks more entries takes the leadership only if no other can.
+const HANDOVER_LAG: u64 = 1_000;
+
+/// A renewal that reached this node, with the way back.
+pub type IncomingRenewal = (Renewal, oneshot::Sender<bool>);
+
+pub(super) struct SharedRaft {
+    pub(super) me: NodeId,
+    pub(super) raft: RaftNode,
+    pub(super) channels: Arc<Channels>,
+    pub(super) cluster_id: SharedClusterId,
+    pub(super) proposals: mpsc::Sender<Proposal>,
+    pub(super) renewals: mpsc::Sender<IncomingRenewal>,
+    pub(super) clocks: Clocks,
+    pub(super) group_view: watch::Receiver<GroupView>,
+    pub(super) failure: watch::Receiver<Option<Arc<str>>>,
+    pub(super) incarnation: AtomicU64,
+    pub(super) disks: Disks,
+    pub(super) quorum: Arc<Quorum>,
+    pub(super) places: Arc<MemberPlaces>,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl SharedRaft {
+    /// The leader's committed index, confirmed by a majority since this call.
+    pub(super) async fn read_index(&self) -> Option<Index> {
+        if self.group_view.borrow().leads {
+            return self.read_index_here().await;
+        }
+        let (_, mut leader) = self.leader_client()?;
+        let ask = leader.read_index(ReadIndexRequest { group: GROUP });
+        let answer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
+        Some(Index(answer.into_inner().index))
+    }
+
+    /// Whether a majority follows a leader. Costs nothing while this node gets leases.
+    pub(super) async fn has_quorum(&self) -> bool {
+        if self.quorum.is_proven(clock::now()) {
+            return true;
+        }
+        let is_there = self.read_index().await.is_some();
+        if is_there {
+            self.quorum.prove(clock::now());
+        }
+        is_there
+    }
+
+    /// A lease is granted only after a majority has confirmed the leader.
+    pub(super) fn note_renewal(&self, granted: bool) -> bool {
+        if granted {
+            self.quorum.prove(clock::now());
+        }
+        granted
+    }
+
+    /// The gauge of the leader: one that a majority does not follow leads nobody.
+    pub(super) fn record_leader(&self) {
+        let is_known = self.group_view.borrow().leader.is_some();
+        metrics::has_leader(is_known && self.quorum.absent(clock::now()).is_none());
+    }
+
+    /// Where the leader is reached, if one is known.
+    pub(super) fn leader(&self) -> Option<Endpoint> {
+        let leader = self.group_view.borrow().leader?;
+        Some(self.places.of(leader.0)?.endpoint())
+    }
+
+    /// The leader's name, and the way to it.
+    pub(super) fn leader_client(&self) -> Option<(String, ClusterStub)> {
+        let endpoint = self.leader()?;
+        let client = self.channels.client(&endpoint).ok()?;
+        Some((endpoint.name, client))
+    }
+
+    pub(super) async fn read_index_here(&self) -> Option<Index> {
+        // A majority must answer a heartbeat that goes out after this call: no earlier answer counts.
+        let option =
+            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(ASK_TIMEOUT);
+        let ask = self.raft.get_read_linearizer(option);
+        let linearizer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
+        Some(Index(linearizer.read_log_id().index()))
+    }
+
+    pub(super) async fn renew_here(&self, renewal: Renewal) -> bool {
+        let (answer, granted) = oneshot::channel();
+        if self.renewals.send((renewal, answer)).await.is_err() {
+            return false;
+        }
+        tokio::time::timeout(ASK_TIMEOUT, granted)
+            .await
+            .is_ok_and(|granted| granted.unwrap_or(false))
+    }
+
+    /// Hands the leadership to the voter that has the most of the log; whether another node leads soon after.
+    /// Nothing happens on a node that does not lead.
+    pub(super) async fn transfer_leader(&self) -> bool {
+        let status = self.status();
+        let others = status.members.iter().filter(|m| m.node != self.me);
+        let target = others
+            .filter(|m| m.role == VotingRole::Voter)
+            // Of those that have nearly all, the next one round: if it drains too, the leadership reaches one that stays.
+            .min_by_key(|m| {
+                let lags = m.lag.is_none_or(|lag| lag > HANDOVER_LAG);
+                (lags, m.node <= self.me, m.node)
+            });
+        let Some(target) = target.filter(|_| self.group_view.borrow().leads) else {
+            return false;
+        };
+        if self
+            .raft
+            .trigger()
+            .transfer_leader(target.node.0)
+            .await
+            .is_err()
+        {
+            return false;
+        }
+        let me = self.me;
+        let mut group_view = self.group_view.clone();
+        let moved = group_view.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
+        tokio::time::timeout(ASK_TIMEOUT * 2, moved)
+            .await
+            .is_ok_and(|moved| moved.is_ok())
+    }
+
+    /// What this node has applied; nothing if raft has stopped.
+    pub(super) async fn replica(&self) -> Option<Replica> {
+        let state = self.raft.with_state_machine(|machine| {
+            let state = machine.state();
+            Box::pin(async move { state })
+        });
+        state.await.ok()
+    }
+
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation(LogPosition(self.incarnation.load(Ordering::Relaxed)))
+    }
+
+    pub(super) fn spawn(
+        &self,
+        runtime: &tokio::runtime::Handle,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = runtime.spawn(task);
+        self.tasks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(task);
+    }
+
+    /// Notes whether the cluster has room and whose disks are low, and says so when the former changes.
+    pub(super) fn learn_disks(&self, full: bool, low: Vec<String>) {
+        let nodes = low.join(", ");
+        if !self.disks.set_cluster(full, low) {
+            return;
+        }
+        metrics::disks_full(full);
+        if full {
+            tracing::warn!(
+                nodes,
+                "the disks of the cluster are nearly full: what makes its state larger is refused"
+            );
+        } else {
+            tracing::info!("the disks of the cluster have room again: everything is stored");
+        }
+    }
+
+    pub(super) fn status(&self) -> Status {
+        Status::of(self.me, &self.raft.metrics().borrow_watched())
+    }
+}
