@@ -34,6 +34,9 @@ pub struct Status {
     pub feature_level: u32,
     /// What the cluster is doing besides serving, in words.
     pub under_way: Vec<String>,
+    /// Problems that an operator should fix; absent before 0.3.0.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// Clients of the asked node, while it drains.
     #[serde(default)]
     pub draining_connections: Option<u64>,

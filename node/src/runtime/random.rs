@@ -20,6 +20,10 @@ pub fn fill(bytes: &mut [u8]) -> io::Result<()> {
 /// # Errors
 /// As [`fill`].
 pub fn number() -> io::Result<u64> {
+    #[cfg(test)]
+    if let Some(number) = super::tasks::simulated::random() {
+        return Ok(number);
+    }
     let mut bytes = [0; 8];
     fill(&mut bytes)?;
     Ok(u64::from_le_bytes(bytes))

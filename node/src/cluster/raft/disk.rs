@@ -10,10 +10,11 @@ use std::{
         Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU8, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use mainstay_core::ids::NodeId;
+use tokio::time::Instant;
 
 use crate::storage::raft_log::{ByteCount, DiskSpace};
 

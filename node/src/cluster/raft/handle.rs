@@ -267,6 +267,11 @@ impl RaftHandle {
         self.membership.check_removal(node, leaves).await
     }
 
+    /// Problems that an operator should fix, as this node and these members see them.
+    pub fn warnings(&self, members: &[MemberDetails]) -> Vec<String> {
+        self.membership.warnings(members)
+    }
+
     /// `cluster.max_voters` of this node.
     pub fn max_voters(&self) -> usize {
         self.membership.policy.max_voters

@@ -1,6 +1,7 @@
 //! Reads entries of the log for openraft.
 
 use super::{codec, types::LogEntry};
+use crate::runtime::tasks::blocking;
 use crate::storage::raft_log::{ByteCount, Index, Plan, Reader};
 use std::fmt::Debug;
 use std::io;
@@ -24,7 +25,7 @@ impl LogReader {
         if plan.is_in_memory() {
             return load(plan);
         }
-        tokio::task::spawn_blocking(move || load(plan)).await?
+        blocking(move || load(plan)).await?
     }
 }
 

@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     cluster::raft::types::Raft,
+    runtime::tasks::blocking,
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, Snapshot, Snapshots},
@@ -364,14 +365,14 @@ impl RaftStateMachine<TypeConfig> for Machine {
             .map_err(|_| gone(()))?;
         prepared.await.map_err(|_| gone(()))?;
         let (from, mut contents) = (snapshot.clone(), self.contents.anew());
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = blocking(move || {
             snapshot::read(&from, &mut contents).map(|replica| (replica, contents))
         });
         (self.replica, self.contents) = reading.await??;
         let (snapshots, keep) = (self.snapshots.clone(), snapshot.clone());
         self.adopt(meta.clone(), snapshot);
         self.publish_version();
-        tokio::task::spawn_blocking(move || remove_older(&snapshots, &keep)).await?;
+        blocking(move || remove_older(&snapshots, &keep)).await?;
         tracing::info!(
             index = index.0,
             "state replaced by a snapshot of the leader"
@@ -431,7 +432,7 @@ impl Builder {
     async fn write(&self) -> io::Result<Snapshot> {
         let replica = self.replica.clone();
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
-        let written = tokio::task::spawn_blocking(move || -> io::Result<Snapshot> {
+        let written = blocking(move || -> io::Result<Snapshot> {
             let snapshot = snapshot::write(&replica, &meta, &snapshots)?;
             remove_older(&snapshots, &snapshot);
             Ok(snapshot)
@@ -474,10 +475,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         }
         // As often as the log is cut: so the disk holds no more for consumed messages here than there.
         let (replica, contents) = (self.replica.clone(), self.contents.anew());
-        tokio::task::spawn_blocking(move || {
-            contents.tidy(replica.persistent_sessions().messages())
-        })
-        .await??;
+        blocking(move || contents.tidy(replica.persistent_sessions().messages())).await??;
         Ok(SnapshotOf {
             meta: self.meta.clone(),
             snapshot,

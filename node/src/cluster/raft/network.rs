@@ -3,11 +3,7 @@
 //! Made by openraft, one connection object a peer and use; the channels below are shared. Never connects to this
 //! node itself, and never grants a vote that the peer did not grant: openraft's own `pre_vote` would.
 
-use std::{
-    future::Future,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use mainstay_proto::internal::v1::RaftRequest;
 use openraft::{
@@ -21,6 +17,7 @@ use openraft::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
@@ -33,6 +30,7 @@ use super::{
 };
 use crate::{
     cluster::transport::{self, Channels, ClusterStub, Endpoint},
+    runtime::tasks::blocking,
     storage::raft_log::Snapshot,
 };
 
@@ -128,9 +126,8 @@ impl Connection {
         let mut client = self.client()?;
         let (chunks, outgoing) = mpsc::channel(CHUNKS_AHEAD);
         let ids = (self.me, self.target);
-        let reading = tokio::task::spawn_blocking(move || {
-            snapshot::feed(&snapshot.snapshot, vote, snapshot.meta, ids, &chunks)
-        });
+        let reading =
+            blocking(move || snapshot::feed(&snapshot.snapshot, vote, snapshot.meta, ids, &chunks));
         let sending = client.install_snapshot(ReceiverStream::new(outgoing));
         let answer = tokio::time::timeout(patience, sending).await;
         if let Ok(Err(error)) = reading.await {

@@ -12,11 +12,13 @@ use std::{
 };
 
 use mainstay_core::ids::NodeId;
-use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use super::types::MemberAddress;
-use crate::cluster::transport::{ClusterId, SharedClusterId};
+use crate::{
+    cluster::transport::{ClusterId, SharedClusterId},
+    runtime::random,
+};
 
 pub(super) const NAME: &str = "node.toml";
 /// Is in a folder from the beginning of a restore until all of it is durable. A node does not start beside it.
@@ -288,11 +290,7 @@ pub(super) fn random_cluster() -> Result<ClusterId, NodeFileError> {
 }
 
 fn random_u64() -> Result<u64, NodeFileError> {
-    let mut bytes = [0; 8];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| NodeFileError::Random)?;
-    Ok(u64::from_le_bytes(bytes))
+    random::number().map_err(|_| NodeFileError::Random)
 }
 
 fn parse(path: &Path, text: &str) -> Result<Content, NodeFileError> {

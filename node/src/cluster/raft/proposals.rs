@@ -4,13 +4,7 @@
 //! elsewhere over the network. The order is kept as far as a network of single calls keeps it: core's lanes
 //! mend what is left (a batch that comes too early is answered `Gap`).
 
-use std::{
-    future::Future,
-    pin::Pin,
-    sync::Arc,
-    task::Poll,
-    time::{Duration, Instant},
-};
+use std::{future::Future, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use mainstay_core::ids::Index;
@@ -20,6 +14,7 @@ use openraft::{
     impls::ProgressResponder,
     raft::ClientWriteResult,
 };
+use tokio::time::Instant;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     task::JoinSet,

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     cluster::transport::{CallingNode, ClusterId, Endpoint, Repeats},
-    runtime::tasks::clock,
+    runtime::tasks::{blocking, clock},
     storage::raft_log::Snapshots,
 };
 
@@ -151,8 +151,11 @@ impl RaftService {
             // The check of the caller has compared them.
             return Ok(());
         }
+        if let Some(why) = self.membership.join_objection(cluster) {
+            return Err(Status::failed_precondition(why));
+        }
         let (file, cluster) = (Arc::clone(&self.file), cluster.clone());
-        tokio::task::spawn_blocking(move || file.join(&cluster))
+        blocking(move || file.join(&cluster))
             .await
             .map_err(|_| Status::internal("the node file could not be written"))?
             .map_err(|error| {

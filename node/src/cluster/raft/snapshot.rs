@@ -16,6 +16,7 @@ use super::{
     codec,
     types::{NodeId, SnapshotMeta, TypeConfig, Vote},
 };
+use crate::runtime::tasks::blocking;
 use crate::storage::{
     queued_messages::ContentCache,
     raft_log::{self, Index, Snapshot, SnapshotWriter, Snapshots},
@@ -117,7 +118,7 @@ pub(super) async fn receive(
         ));
     }
     let (data, incoming) = mpsc::channel(CHUNKS_AHEAD);
-    let writing = tokio::task::spawn_blocking(move || {
+    let writing = blocking(move || {
         let writer = snapshots.create(index, &meta)?;
         save(writer, incoming, length)
     });

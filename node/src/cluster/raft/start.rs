@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     cluster::{raft::machine::RaftNode, transport::Channels},
+    runtime::tasks::blocking,
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, DiskFolder, Folder, Options, RaftLog, Snapshots},
@@ -147,8 +148,7 @@ impl Starter {
         let releases = Releases::new(release, settings.zone.clone(), by_operator);
         let folder = settings.folder.clone();
         let (runs, prepare) = (self.runs, self.prepare);
-        let opened =
-            tokio::task::spawn_blocking(move || open(&folder, contents, (runs, prepare))).await;
+        let opened = blocking(move || open(&folder, contents, (runs, prepare))).await;
         let (log, snapshots, machine) =
             opened.map_err(|e| StartError::Raft(io::Error::other(e)))??;
         let (reader, newest) = (log.reader(), machine.newest());

@@ -4,15 +4,12 @@
 //! One task a node, which also tells the leader how the disk is. It looks ten times a second, since a disk takes some
 //! ten megabytes in that time. A leader whose disk is low hands over to a voter that has room.
 
-use std::{
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use mainstay_core::ids::NodeId;
 use mainstay_proto::internal::v1::ReportDiskRequest;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
 
 use super::{
     compaction::CompactionSizes,
@@ -23,6 +20,7 @@ use super::{
     status::VotingRole,
     wire::GROUP,
 };
+use crate::runtime::tasks::blocking;
 use crate::storage::raft_log::{ByteCount, DiskSpace, Index, Reader, Snapshots};
 
 const PERIOD: Duration = Duration::from_millis(100);
@@ -93,7 +91,7 @@ impl Upkeep {
         loop {
             let folder = self.folder.clone();
             // A disk that hangs must hold up nothing but this task.
-            match tokio::task::spawn_blocking(move || DiskSpace::of(&folder)).await {
+            match blocking(move || DiskSpace::of(&folder)).await {
                 Ok(Ok(room)) => self.look(room, &mut last).await,
                 Ok(Err(error)) => complain(&error, &mut last),
                 Err(error) => complain(&error, &mut last),

@@ -85,6 +85,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
         });
         let low_disks = status.low_disks.iter().map(|name| name.as_str().into());
         let under_way = status.under_way.iter().map(|line| line.as_str().into());
+        let warnings = status.warnings.iter().map(|line| line.as_str().into());
         let all = map(
             printer,
             [
@@ -99,6 +100,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
                 ("no_quorum", no_quorum.unwrap_or(Value::Null)),
                 ("feature_level", u64::from(status.feature_level).into()),
                 ("under_way", Value::List(under_way.collect())),
+                ("warnings", Value::List(warnings.collect())),
                 (
                     "draining_connections",
                     status.draining_connections.map_or(Value::Null, Value::from),
@@ -139,6 +141,9 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
     }
     if !status.low_disks.is_empty() {
         writeln!(out, "disks nearly full: {}", status.low_disks.join(", "))?;
+    }
+    for line in &status.warnings {
+        writeln!(out, "warning: {line}")?;
     }
     for line in &status.under_way {
         writeln!(out, "under way: {line}")?;

@@ -63,6 +63,7 @@ fn without_numbers(status: &StatusResponse) -> StatusResponse {
     }
     let text = |line: &String| line.replace(|c: char| c.is_ascii_digit(), "");
     steady.under_way = steady.under_way.iter().map(text).collect();
+    steady.warnings = steady.warnings.iter().map(text).collect();
     steady
 }
 

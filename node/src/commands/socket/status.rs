@@ -166,6 +166,7 @@ pub(super) async fn status(
         }),
         feature_level: state.level().0,
         under_way,
+        warnings: raft.warnings(&details),
         draining_connections: draining.map(|left| left as u64),
     }
 }
@@ -245,6 +246,8 @@ mod tests {
             applied: Some(Index(1)),
             committed: Index(1),
             drains: false,
+            max_voters: None,
+            warnings: Vec::new(),
         }
     }
 

@@ -13,6 +13,10 @@ pub fn now() -> Moment {
 
 /// The same clock in nanoseconds since boot; only differences mean anything.
 pub fn nanos() -> u64 {
+    #[cfg(test)]
+    if let Some(nanos) = super::simulated::nanos() {
+        return nanos;
+    }
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let rest = u64::try_from(time.tv_nsec).unwrap_or(0);
@@ -21,6 +25,10 @@ pub fn nanos() -> u64 {
 
 /// The time of day; for people and the API only.
 pub fn wall() -> WallTime {
+    #[cfg(test)]
+    if let Some(nanos) = super::simulated::nanos() {
+        return WallTime(nanos.cast_signed());
+    }
     let time = clock_gettime(ClockId::Realtime);
     let nanos = time
         .tv_sec

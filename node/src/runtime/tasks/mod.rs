@@ -3,11 +3,15 @@
 //! Every module spawns through [`Tasks`] with a [`Kind`]; the kind's policy is the one place that says what a
 //! stop and a failure mean. Nothing else in the package starts a task or reads a clock.
 
+mod blocking;
 pub mod clock;
 #[cfg(debug_assertions)]
 mod clock_offset;
 mod kind;
+#[cfg(test)]
+pub(crate) mod simulated;
 mod spawn;
 
+pub use blocking::blocking;
 pub use kind::{Kind, OnFailure, OnStop};
 pub use spawn::{Failure, Tasks};

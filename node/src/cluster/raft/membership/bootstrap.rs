@@ -16,6 +16,7 @@ use crate::cluster::raft::{
     types::MemberAddress,
 };
 use crate::cluster::{raft::missing_node::MissingNode, transport::Endpoint};
+use crate::runtime::tasks::blocking;
 
 /// The first voters, by ID.
 type Founders = Vec<(u64, MemberAddress)>;
@@ -64,7 +65,7 @@ pub(super) async fn found(
             .collect();
         let (file, cluster) = (Arc::clone(file), random_cluster()?);
         // From here on this node is not empty any more, and finishes what it began also after a crash.
-        let recorded = tokio::task::spawn_blocking(move || file.found(&cluster, record)).await;
+        let recorded = blocking(move || file.found(&cluster, record)).await;
         recorded.map_err(|_| NodeFileError::Random)??;
         founders = planned;
     }

@@ -14,7 +14,7 @@ use std::{
 use mainstay_core::{cluster::membership::ANSWERS_WITHIN, ids::NodeId, time::WallTime};
 
 use super::state::MembershipState;
-use crate::runtime::tasks::clock;
+use crate::runtime::tasks::{blocking, clock};
 
 const FILE: &str = "last-heard";
 /// How exact the times are.
@@ -82,7 +82,7 @@ impl MembershipState {
                 let (known, data) = (known.clone(), data.clone());
                 // One that fails is followed by the next.
                 let write = move || drop(known.write(&data));
-                let _ = tokio::task::spawn_blocking(write).await;
+                let _ = blocking(write).await;
             }
         }
     }

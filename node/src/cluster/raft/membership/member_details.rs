@@ -8,7 +8,7 @@ use mainstay_core::{
     cluster::membership::{MemberState, has_number},
     state::replica::FeatureLevel,
 };
-use mainstay_proto::internal::v1::{CallerStanding, ProbeResponse};
+use mainstay_proto::internal::v1::{CallerStanding, NodeDetails, ProbeResponse};
 
 use super::{releases::MemberDetails, state::MembershipState};
 use crate::cluster::raft::status::Member;
@@ -26,7 +26,11 @@ impl MembershipState {
     pub(crate) fn introduction(&self) -> ProbeResponse {
         let cluster = self.shared.cluster_id.get();
         let status = self.shared.status();
-        let details = self.releases.details(status.applied, status.committed);
+        let details = NodeDetails {
+            max_voters: u32::try_from(self.policy.max_voters).ok(),
+            warnings: self.own_warnings(),
+            ..self.releases.details(status.applied, status.committed)
+        };
         ProbeResponse {
             name: self.shared.channels.name().to_owned(),
             node_id: self.shared.me.0,

@@ -18,6 +18,7 @@ mod release_file;
 mod releases;
 mod removal;
 mod state;
+mod warnings;
 
 #[cfg(test)]
 mod members_test;

@@ -5,10 +5,11 @@
 use std::{
     convert::Infallible,
     sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use mainstay_proto::internal::v1::ProbeRequest;
+use tokio::time::Instant;
 
 use super::{probe::PROBE_TIMEOUT, state::MembershipState};
 use crate::{cluster::transport::ConnectError, runtime::tasks::clock};

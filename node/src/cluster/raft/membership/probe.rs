@@ -1,12 +1,10 @@
 //! Asks other nodes who they are, before any consensus with them; and for whom this node waits.
 
-use std::{
-    error::Error,
-    time::{Duration, Instant},
-};
+use std::{error::Error, time::Duration};
 
 use mainstay_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::state::MembershipState;

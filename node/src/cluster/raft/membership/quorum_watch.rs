@@ -288,7 +288,7 @@ mod tests {
         let cluster = Nodes::new(1, |_| {}).await;
         let node = cluster.start(0).await;
         node.write(1).await;
-        let (mut waits, start) = (WaitLog::default(), std::time::Instant::now());
+        let (mut waits, start) = (WaitLog::default(), Instant::now());
         let after = |seconds| start + Duration::from_secs(seconds);
         assert!(!waits.is_due(true, start));
         assert!(waits.is_due(true, after(5)), "the wait is logged");

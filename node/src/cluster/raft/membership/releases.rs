@@ -39,6 +39,10 @@ pub struct MemberDetails {
     pub committed: Index,
     /// Whether it sends its clients to other nodes.
     pub drains: bool,
+    /// Its `cluster.max_voters`; `None` before 0.3.0.
+    pub max_voters: Option<usize>,
+    /// Problems that it sees, in words.
+    pub warnings: Vec<String>,
 }
 
 impl MemberDetails {
@@ -57,6 +61,8 @@ impl MemberDetails {
             applied: None,
             committed: Index(0),
             drains: false,
+            max_voters: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -115,7 +121,7 @@ impl Releases {
     pub(crate) fn set_level(&self, level: FeatureLevel) {
         if self.level.swap(level.0, Ordering::Relaxed) != level.0 {
             let file = Arc::clone(&self.file);
-            tokio::task::spawn_blocking(move || file.raise(level));
+            blocking(move || file.raise(level));
         }
     }
 
@@ -143,7 +149,7 @@ impl Releases {
     pub(super) async fn set_first_level(&self, level: FeatureLevel) {
         let file = Arc::clone(&self.file);
         // It ends early only if the node does.
-        let _ = tokio::task::spawn_blocking(move || file.set_first_level(level)).await;
+        let _ = blocking(move || file.set_first_level(level)).await;
     }
 
     /// What this node tells of itself.
@@ -159,6 +165,7 @@ impl Releases {
             applied: applied.0,
             committed: committed.0,
             drains: self.drains.load(Ordering::Relaxed),
+            ..NodeDetails::default()
         }
     }
 
@@ -182,6 +189,12 @@ impl Releases {
             applied: details.map(|told| Index(told.applied)),
             committed: Index(details.map_or(0, |told| told.committed)),
             drains: details.is_some_and(|told| told.drains),
+            max_voters: details
+                .and_then(|told| told.max_voters)
+                .map(|max| max as usize),
+            warnings: details
+                .map(|told| told.warnings.clone())
+                .unwrap_or_default(),
         };
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         told.insert(answer.node_id, heard.clone());

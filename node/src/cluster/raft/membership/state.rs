@@ -13,8 +13,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{newcomers::Newcomers, releases::Releases};
-use crate::cluster::raft::missing_node::MissingNode;
-use crate::cluster::raft::{settings::Settings, shared::SharedRaft, types::MemberAddress};
+use crate::cluster::{
+    raft::{
+        missing_node::MissingNode, settings::Settings, shared::SharedRaft, types::MemberAddress,
+    },
+    transport::ClusterId,
+};
 
 pub(crate) struct MembershipState {
     pub(super) shared: Arc<SharedRaft>,
@@ -100,6 +104,11 @@ impl MembershipState {
             name: self.shared.channels.name().to_owned(),
             addr: self.advertise.clone(),
         }
+    }
+
+    /// Why this node, which belongs to no cluster yet, does not join the one that calls it.
+    pub(crate) fn join_objection(&self, _cluster: &ClusterId) -> Option<String> {
+        None
     }
 
     pub(super) fn set_waiting(&self, waiting: Vec<MissingNode>) {
