@@ -15,6 +15,7 @@ use mainstay_core::{
 use mainstay_proto::internal::v1::{NodeDetails, ProbeResponse};
 
 use super::release_file::{ReleaseFile, TooOld, VERSION, since};
+use crate::runtime::tasks::blocking;
 
 /// A member, as it describes itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
