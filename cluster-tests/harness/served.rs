@@ -260,6 +260,14 @@ impl ServedCluster {
         process.ended(within).await.code
     }
 
+    /// The process of a node.
+    ///
+    /// # Panics
+    /// If the node was not started.
+    pub fn pid(&self, node: usize) -> u32 {
+        self.nodes[node].as_ref().expect("the node runs").pid()
+    }
+
     /// Sends a signal to a node.
     pub fn signal(&self, node: usize, signal: Signal) {
         self.nodes[node]
