@@ -92,6 +92,9 @@ impl Settings {
             max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             enable_pre_vote: Some(true),
+            // Entries are replicated before the leader has synced them. A leader that resumed its term after a crash would
+            // give their log IDs to other entries.
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         Ok(Arc::new(config.validate()?))
