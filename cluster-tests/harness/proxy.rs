@@ -38,6 +38,8 @@ pub enum Wire {
     #[default]
     Pass,
     Delay(Duration),
+    /// Bytes per second, for each connection.
+    Limit(u32),
     /// Nothing passes, nobody is told; what is on the way arrives when the wire passes again.
     Silent,
     /// Connections are reset, new ones too, after they were accepted.
@@ -253,6 +255,10 @@ async fn pump(mut read: OwnedReadHalf, mut write: OwnedWriteHalf, mut wire: watc
     let writing = async move {
         while let Some((due, bytes)) = receiver.recv().await {
             sleep_until(due).await;
+            let now = *wire.borrow();
+            if let Wire::Limit(rate) = now {
+                tokio::time::sleep(Duration::from_secs(bytes.len() as u64) / rate).await;
+            }
             if passes(&mut wire).await.is_err() || write.write_all(&bytes).await.is_err() {
                 return;
             }

@@ -172,7 +172,7 @@ config:
   admin:
     # -- How many registries and brokers have metrics of their own, at most 100; 0 if not given
     space_metrics: null
-  # -- Milliseconds: `renew_ms`, `stall_after_ms`, `fence_after_ms`, `down_after_ms` (at least 1.5 times `fence_after_ms`)
+  # -- `scale` for slow networks and disks; in milliseconds `renew_ms`, `stall_after_ms`, `fence_after_ms`, `down_after_ms` (at least 1.5 times `fence_after_ms`)
   timing: {}
   limits:
     # -- Most client connections of one node that have logged in; more are answered CONNACK 3

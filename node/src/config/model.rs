@@ -311,7 +311,10 @@ impl Cluster {
     pub const FORGET_AFTER: u64 = 24 * 60 * 60;
 }
 
-/// `[timing]`, all in milliseconds.
+/// With more, a failover would take over half a minute.
+const MAX_TIMING_SCALE: u32 = 10;
+
+/// `[timing]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timing {
@@ -326,6 +329,10 @@ pub struct Timing {
     /// Milliseconds of silence after which the leader declares a node down, at least 1.5 times
     /// `timing.fence_after_ms`. Default: 4,500.
     pub down_after_ms: u64,
+    /// Multiplies the times of this section and Raft's heartbeat and election timeouts, for slow networks and disks. Failover
+    /// takes longer by the same factor. Use the same value on all nodes. Default: 1.
+    #[schemars(range(min = 1, max = MAX_TIMING_SCALE))]
+    pub scale: u32,
 }
 
 impl Default for Timing {
@@ -335,6 +342,7 @@ impl Default for Timing {
             stall_after_ms: 2_000,
             fence_after_ms: 3_000,
             down_after_ms: 4_500,
+            scale: 1,
         }
     }
 }

@@ -196,12 +196,13 @@ impl Config {
 
     /// The time-outs as core takes them.
     pub fn timing(&self) -> time::Timing {
+        let scaled = |millis| Duration::from_millis(millis).saturating_mul(self.timing.scale);
         time::Timing {
-            renew: Duration::from_millis(self.timing.renew_ms),
-            stall_after: Duration::from_millis(self.timing.stall_after_ms),
-            fence_after: Duration::from_millis(self.timing.fence_after_ms),
-            down_after: Duration::from_millis(self.timing.down_after_ms),
-            ..time::Timing::default()
+            renew: scaled(self.timing.renew_ms),
+            stall_after: scaled(self.timing.stall_after_ms),
+            fence_after: scaled(self.timing.fence_after_ms),
+            down_after: scaled(self.timing.down_after_ms),
+            retry_after: time::Timing::default().retry_after * self.timing.scale,
         }
     }
 
@@ -371,6 +372,8 @@ mod tests {
             ("[timing]\nfence_after_ms = 2000", "timing.fence_after_ms"),
             ("[timing]\ndown_after_ms = 4000", "timing.down_after_ms"),
             ("[timing]\nrenew_ms = 2000", "timing.renew_ms"),
+            ("[timing]\nscale = 0", "timing.scale"),
+            ("[timing]\nscale = 11", "timing.scale"),
             (
                 "[limits]\nmax_payload_bytes = 0",
                 "limits.max_payload_bytes",

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Entries of one answer to replication: what a link sends in a few milliseconds.
-const REPLICATION_BYTES: ByteCount = ByteCount::mib(1);
+pub(super) const REPLICATION_BYTES: ByteCount = ByteCount::mib(1);
 
 /// Entries that apply reads at once; a restart replays the log in such pieces.
 const APPLY_BYTES: ByteCount = ByteCount::mib(4);

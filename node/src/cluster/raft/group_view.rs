@@ -62,6 +62,10 @@ impl Watcher {
         }
     }
 
+    pub(super) fn publish_now(&self) {
+        self.publish(&self.raft.metrics().borrow_watched());
+    }
+
     fn publish(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let membership = metrics.membership_config.membership();
         self.places
@@ -105,7 +109,8 @@ impl Watcher {
             tracing::error!(why, "raft stopped, the node cannot go on");
         }
         self.group_view.send_replace(GroupView::default());
-        self.failure.send_replace(Some(why.into()));
+        self.failure
+            .send_modify(|first| *first = first.take().or(Some(why.into())));
     }
 }
 

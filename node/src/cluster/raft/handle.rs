@@ -25,7 +25,7 @@ use super::{
     missing_node::MissingNode,
     proposals::{Proposal, ProposeError},
     quorum::NoQuorum,
-    shared::{ASK_TIMEOUT, SharedRaft},
+    shared::SharedRaft,
     status::{Member, Status},
     wire::GROUP,
 };
@@ -106,8 +106,9 @@ impl RaftHandle {
             applied: renewal.applied.0,
             unreachable: renewal.unreachable.0,
             feature_level: renewal.knows.0,
+            process: self.shared.guard.process,
         });
-        let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, ask).await else {
+        let Ok(Ok(answer)) = tokio::time::timeout(self.shared.ask_timeout(), ask).await else {
             return false;
         };
         let answer = answer.into_inner();
@@ -138,9 +139,10 @@ impl RaftHandle {
     /// must then stop.
     pub async fn failed(&self) -> Arc<str> {
         let mut failure = self.shared.failure.clone();
-        let failed = failure.wait_for(Option::is_some).await;
+        let failed = failure.wait_for(Option::is_some);
+        let failed = self.shared.stop.run_until_cancelled(failed).await;
         failed
-            .ok()
+            .and_then(Result::ok)
             .and_then(|why| why.clone())
             .unwrap_or_else(|| "raft has stopped".into())
     }
@@ -219,6 +221,7 @@ impl RaftHandle {
             // A task that panicked has said so already.
             let _ = task.await;
         }
+        self.shared.guard.log_end.record(None).await;
     }
 
     fn leads(&self) -> bool {
@@ -270,6 +273,11 @@ impl RaftHandle {
     /// Problems that an operator should fix, as this node and these members see them.
     pub fn warnings(&self, members: &[MemberDetails]) -> Vec<String> {
         self.membership.warnings(members)
+    }
+
+    /// Bytes of the snapshot that this node is receiving: so far, and in all.
+    pub fn snapshot_progress(&self) -> Option<(u64, u64)> {
+        *self.shared.snapshot_progress.borrow()
     }
 
     /// `cluster.max_voters` of this node.

@@ -89,6 +89,8 @@ struct Stored {
     snapshot: Snapshot,
     /// The contents of the state in it.
     contents: ByteCount,
+    /// It could not be read back.
+    is_damaged: bool,
 }
 
 /// The state as it was last applied, for those that look at it while the machine goes on. Control holds the same one, so
@@ -115,6 +117,27 @@ pub(super) struct NewestSnapshot {
 }
 
 impl NewestSnapshot {
+    /// The last entry in it; 0 without one.
+    pub(super) fn index(&self) -> u64 {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current
+            .as_ref()
+            .map_or(0, |stored| stored.snapshot.index().0)
+    }
+
+    /// Has `upkeep` replace a snapshot that cannot be read, unless that has happened.
+    pub(super) fn mark_damaged(&self, snapshot: &Snapshot) {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(stored) = &mut *current {
+            stored.is_damaged |= stored.snapshot.index() == snapshot.index();
+        }
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.as_ref().is_some_and(|stored| stored.is_damaged)
+    }
+
     /// The size of the newest snapshot, and by how much the state is smaller now at least; 0 without one.
     pub(super) fn length(&self) -> (ByteCount, ByteCount) {
         let now = {
@@ -214,6 +237,7 @@ impl Machine {
             meta,
             snapshot,
             contents,
+            is_damaged: false,
         });
     }
 
@@ -470,6 +494,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     meta: self.meta.clone(),
                     snapshot: snapshot.clone(),
                     contents: contents(&self.replica),
+                    is_damaged: false,
                 });
             }
         }

@@ -67,7 +67,7 @@ impl MemberPlaces {
         });
     }
 
-    /// A member has stored the log up to here. One that comes back with less has an older copy of its data.
+    /// A member has stored the committed log up to here. One that comes back with less has an older copy of its data.
     pub(super) fn store(&self, node: u64, last_log: u64) {
         self.change(|places| {
             if let Some(place) = places.get_mut(&node) {

@@ -6,12 +6,18 @@
 //! The files of this directory are the openraft adapter. `membership` and `recovery` build on it.
 
 mod clocks;
+mod clones;
 mod codec;
 mod compaction;
+mod data_directory;
 mod disk;
 mod entry_stream;
+mod followers;
 mod group_view;
+mod guard;
 mod handle;
+mod latency;
+mod log_end;
 mod log_reader;
 mod log_store;
 mod machine;
@@ -30,6 +36,7 @@ mod settings;
 mod shared;
 mod snapshot;
 mod start;
+mod startup_check;
 mod status;
 mod types;
 mod upkeep;
@@ -39,6 +46,8 @@ mod wire;
 mod log_store_test;
 #[cfg(test)]
 mod raft_test;
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 pub(crate) mod testing;
 

@@ -1,14 +1,16 @@
 //! openraft's way to the other members: requests over the RPC `Raft`, snapshots as a stream.
 //!
 //! Made by openraft, one connection object a peer and use; the channels below are shared. Never connects to this
-//! node itself, and never grants a vote that the peer did not grant: openraft's own `pre_vote` would.
+//! node itself, and never grants a vote that the peer did not grant: openraft's own `pre_vote` would. Responses that reveal a
+//! clone or lost data never reach openraft.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, io, sync::Arc, time::Duration};
 
-use mainstay_proto::internal::v1::RaftRequest;
+use mainstay_core::ids;
+use mainstay_proto::internal::v1::{RaftRequest, SnapshotChunk};
 use openraft::{
-    OptionalSend, RPCTypes,
-    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
+    EntryPayload, OptionalSend,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -16,36 +18,56 @@ use openraft::{
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, timeout},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::{
+    entry_stream::REPLICATION_BYTES,
+    followers::{Followers, TRANSFER_IDLE_TIMEOUT},
+    group_view::GroupView,
+    guard::Guard,
+    machine::NewestSnapshot,
     member_places::MemberPlaces,
     metrics,
-    snapshot::{self, CHUNKS_AHEAD, SnapshotOf},
-    types::{MemberAddress, NodeId, TypeConfig, Vote},
-    wire::{self, Kind},
+    snapshot::{self, SnapshotOf},
+    types::{LogEntry, LogId, MemberAddress, NodeId, TypeConfig, Vote},
+    wire::{self, GROUP, Kind},
 };
 use crate::{
-    cluster::transport::{self, Channels, ClusterStub, Endpoint},
-    runtime::tasks::blocking,
+    cluster::transport::{self, Channels, ClusterStub, Endpoint, Repeats},
+    runtime::causes::WithCauses,
     storage::raft_log::Snapshot,
 };
 
-/// An append with entries may wait for a slow sync of the peer's disk (178 ms were measured): to cut it short
-/// would only send the same entries again. Heartbeats keep openraft's own, shorter time.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call may wait for a slow sync of the peer's disk: to cut it short would only send the same again. openraft cancels
+/// heartbeats sooner.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The smallest limit of an append; also the bytes per second below which a link counts as dead.
+const MIN_APPEND_BYTES: usize = 16 * 1024;
+/// A larger entry that exceeds the limit by itself goes on the bulk channel, with time for its bytes.
+const BULK_ENTRY_BYTES: usize = 128 * 1024;
+/// From the last chunk of a snapshot to the response: the peer loads a state of gigabytes. The connection notices a dead peer.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// A peer that cannot be reached is tried again after this; short, since it also delays its return.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
+/// Followers that lost entries, and snapshots that cannot be read.
+static DAMAGE: Repeats = Repeats::new();
 
 /// Makes connections for openraft.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Network {
     pub(super) me: NodeId,
+    pub(super) timing_scale: u32,
     pub(super) channels: Arc<Channels>,
     pub(super) places: Arc<MemberPlaces>,
+    pub(super) group_view: watch::Receiver<GroupView>,
+    pub(super) followers: Arc<Followers>,
+    pub(super) guard: Arc<Guard>,
+    pub(super) newest: NewestSnapshot,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -53,11 +75,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: NodeId, peer: &MemberAddress) -> Connection {
         Connection {
-            me: self.me,
+            network: self.clone(),
             target,
             endpoint: peer.endpoint(),
-            channels: Arc::clone(&self.channels),
-            places: Arc::clone(&self.places),
+            append_bytes: REPLICATION_BYTES.0 as usize,
         }
     }
 }
@@ -65,133 +86,77 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// The way to one peer.
 #[derive(Debug)]
 pub(super) struct Connection {
-    me: NodeId,
+    network: Network,
     target: NodeId,
     /// Where it was when openraft made this connection, which it keeps when the member moves.
     endpoint: Endpoint,
-    channels: Arc<Channels>,
-    places: Arc<MemberPlaces>,
+    /// The limit of one append. It shrinks after a timeout and grows while responses are quick.
+    append_bytes: usize,
 }
 
 type Failure = RPCError<TypeConfig>;
-
-impl Connection {
-    fn client(&self) -> Result<ClusterStub, Failure> {
-        if self.target == self.me {
-            return Err(Unreachable::from_string("a node does not call itself").into());
-        }
-        let now = self.places.of(self.target).map(|at| at.endpoint());
-        self.channels
-            .client(now.as_ref().unwrap_or(&self.endpoint))
-            .map_err(|error| Unreachable::new(&error).into())
-    }
-
-    async fn call<Q: Serialize, A: DeserializeOwned>(
-        &self,
-        kind: Kind,
-        message: &Q,
-        patience: Duration,
-    ) -> Result<A, Failure> {
-        let mut client = self.client()?;
-        let request: RaftRequest =
-            wire::request((self.me, self.target), kind, message).map_err(|s| failure(&s))?;
-        let answer = tokio::time::timeout(patience, client.raft(request)).await;
-        let answer = answer
-            .map_err(|_| self.timeout(kind, patience))?
-            .map_err(|s| failure(&s))?;
-        wire::decode(&answer.into_inner().body).map_err(|s| failure(&s))
-    }
-
-    fn timeout(&self, kind: Kind, timeout: Duration) -> Failure {
-        let action = match kind {
-            Kind::Append => RPCTypes::AppendEntries,
-            Kind::Vote | Kind::PreVote => RPCTypes::Vote,
-            Kind::TransferLeader => RPCTypes::TransferLeader,
-        };
-        Timeout {
-            action,
-            id: self.me,
-            target: self.target,
-            timeout,
-        }
-        .into()
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: Vote,
-        snapshot: SnapshotOf,
-        patience: Duration,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client()?;
-        let (chunks, outgoing) = mpsc::channel(CHUNKS_AHEAD);
-        let ids = (self.me, self.target);
-        let reading =
-            blocking(move || snapshot::feed(&snapshot.snapshot, vote, snapshot.meta, ids, &chunks));
-        let sending = client.install_snapshot(ReceiverStream::new(outgoing));
-        let answer = tokio::time::timeout(patience, sending).await;
-        if let Ok(Err(error)) = reading.await {
-            tracing::error!(
-                error = %crate::runtime::causes::WithCauses(&error),
-                "read a snapshot to send it"
-            );
-            return Err(NetworkError::new(&error).into());
-        }
-        let timeout = Timeout {
-            action: RPCTypes::InstallSnapshot,
-            id: self.me,
-            target: self.target,
-            timeout: patience,
-        };
-        let answer = answer.map_err(|_| timeout)?.map_err(|s| failure(&s))?;
-        Ok(wire::decode(&answer.into_inner().body).map_err(|s| failure(&s))?)
-    }
-}
 
 impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = Snapshot;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        mut request: AppendEntriesRequest<TypeConfig>,
+        _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
-        let heartbeat = request.entries.is_empty();
-        let patience = if heartbeat {
-            option.soft_ttl()
-        } else {
-            APPEND_TIMEOUT
-        };
         let sent = Instant::now();
-        let answer = self.call(Kind::Append, &request, patience).await?;
-        if heartbeat {
+        if request.entries.is_empty() {
+            if self.withholds_heartbeats(request.vote.leader_id.term) {
+                return Err(unreachable("no majority responds to this leader"));
+            }
+            let response = self.append(&request, None).await?;
             metrics::round_trip(&self.endpoint.name, sent.elapsed());
+            return Ok(response);
         }
-        Ok(answer)
+        let (count, bytes) = fitting(&request.entries, self.append_bytes);
+        let is_partial = count < request.entries.len();
+        request.entries.truncate(count);
+        let bulk = (bytes > self.append_bytes.max(BULK_ENTRY_BYTES)).then_some(bytes);
+        let response = self.append(&request, bulk).await;
+        let is_quick = sent.elapsed() < self.call_timeout() / 4;
+        self.append_bytes = match (&response, is_quick) {
+            (Ok(_), true) => self
+                .append_bytes
+                .max(bytes * 2)
+                .min(REPLICATION_BYTES.0 as usize),
+            (Err(_), false) => (bytes.min(self.append_bytes) / 4).max(MIN_APPEND_BYTES),
+            _ => self.append_bytes,
+        };
+        Ok(match response? {
+            AppendEntriesResponse::Success if is_partial => AppendEntriesResponse::PartialSuccess(
+                request.entries.last().map(|entry| entry.log_id),
+            ),
+            response => response,
+        })
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.call(Kind::Vote, &request, option.soft_ttl()).await
+        self.ask_for_vote(Kind::Vote, &request).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.call(Kind::PreVote, &request, option.soft_ttl()).await
+        self.ask_for_vote(Kind::PreVote, &request).await
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
-        self.call(Kind::TransferLeader, &request, option.soft_ttl())
+        self.call(self.request(Kind::TransferLeader, &request)?, None)
             .await
     }
 
@@ -200,14 +165,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         vote: Vote,
         snapshot: SnapshotOf,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            sent = self.send_snapshot(vote, snapshot, option.soft_ttl()) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
         };
         metrics::snapshot(metrics::Direction::Sent, sent.is_ok());
-        sent
+        Ok(sent?)
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -215,14 +180,263 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     }
 }
 
-/// A peer that is down, or refuses us, is left alone for a moment; anything else is tried again at once.
-fn failure(status: &Status) -> Failure {
-    transport::metrics::count_answer(status.message());
-    match status.code() {
-        Code::Unavailable
-        | Code::PermissionDenied
-        | Code::Unauthenticated
-        | Code::FailedPrecondition => Unreachable::new(status).into(),
-        _ => NetworkError::new(status).into(),
+impl Connection {
+    async fn append(
+        &self,
+        append: &AppendEntriesRequest<TypeConfig>,
+        bulk: Option<usize>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+        let (term, followers) = (append.vote.leader_id.term, &self.network.followers);
+        let acknowledged = followers.acknowledged(term, self.target);
+        let request = RaftRequest {
+            acknowledged,
+            ..self.request(Kind::Append, append)?
+        };
+        let response = self.call(request, bulk).await?;
+        match &response {
+            AppendEntriesResponse::Success => {
+                let last = append
+                    .entries
+                    .last()
+                    .map(|entry| entry.log_id)
+                    .or(append.prev_log_id);
+                followers.note_response(term, self.target, last.map(|id| id.index));
+                // Entries that are not committed may be truncated under a later leader.
+                let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+                self.network
+                    .places
+                    .store(self.target, index(last).min(index(append.leader_commit)));
+            }
+            AppendEntriesResponse::Conflict if wire::builds_on(append, acknowledged) => {
+                if let Some(left_out) = DAMAGE.take(&self.endpoint.name) {
+                    tracing::error!(
+                        node = self.endpoint.name,
+                        left_out,
+                        "a node has lost log entries that it had acknowledged, as with an older copy of its disk: start it with an empty data directory"
+                    );
+                }
+                return Err(unreachable("the node has lost log entries"));
+            }
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {
+                followers.note_response(term, self.target, None);
+            }
+            AppendEntriesResponse::HigherVote(vote) => self.check_vote(vote).await?,
+        }
+        Ok(response)
     }
+
+    async fn ask_for_vote(
+        &self,
+        kind: Kind,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+        if !self.network.guard.allows(kind, request).await {
+            return Err(unreachable(
+                "this node is behind what its peers knew when it started",
+            ));
+        }
+        let response: VoteResponse<TypeConfig> =
+            self.call(self.request(kind, request)?, None).await?;
+        self.check_vote(&response.vote).await?;
+        Ok(response)
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: SnapshotOf,
+    ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
+        let mut client = self.client(Channels::bulk_client)?;
+        let (chunks, outgoing) = mpsc::channel(1);
+        let feeding = async {
+            self.feed(vote, &snapshot, chunks).await?;
+            tokio::time::sleep(INSTALL_TIMEOUT).await;
+            Err(NetworkError::from_string("the snapshot was not installed in time").into())
+        };
+        let response = tokio::select! {
+            response = client.install_snapshot(ReceiverStream::new(outgoing)) => response.map_err(|status| self.failure(&status)),
+            failed = feeding => failed,
+        };
+        let response: SnapshotResponse<TypeConfig> =
+            wire::decode(&response?.into_inner().body).map_err(|status| self.failure(&status))?;
+        self.check_vote(&response.vote).await?;
+        Ok(response)
+    }
+
+    /// Sends the chunks of a snapshot, as long as the peer takes them.
+    async fn feed(
+        &self,
+        vote: Vote,
+        snapshot: &SnapshotOf,
+        outgoing: mpsc::Sender<SnapshotChunk>,
+    ) -> Result<(), Failure> {
+        let Network {
+            me,
+            guard,
+            followers,
+            ..
+        } = &self.network;
+        let unreadable = |error: io::Error| self.unreadable(&snapshot.snapshot, &error);
+        let head = snapshot::head(vote, snapshot).map_err(unreadable)?;
+        let mut chunk = SnapshotChunk {
+            group: GROUP,
+            from: *me,
+            to: self.target,
+            process: guard.process,
+            head,
+            ..SnapshotChunk::default()
+        };
+        let mut reader = snapshot.snapshot.reader();
+        loop {
+            // Waits until the connection has taken the chunk: a peer that is down must not hold back the purge.
+            let taken = async {
+                outgoing.send(chunk).await.map_err(drop)?;
+                outgoing.reserve().await.map(drop).map_err(drop)
+            };
+            match timeout(TRANSFER_IDLE_TIMEOUT, taken).await {
+                Ok(Ok(())) => followers.note_chunk(
+                    vote.leader_id.term,
+                    self.target,
+                    snapshot.snapshot.index().0,
+                ),
+                // The call has ended, and says why.
+                Ok(Err(_)) => break,
+                Err(_) => {
+                    return Err(
+                        NetworkError::from_string("the snapshot transfer has stalled").into(),
+                    );
+                }
+            }
+            let next;
+            (reader, next) = snapshot::next_chunk(reader).await.map_err(unreadable)?;
+            let Some(next) = next else { break };
+            chunk = next;
+        }
+        Ok(())
+    }
+
+    /// Asks for a new snapshot from memory: sending this one again cannot succeed.
+    fn unreadable(&self, snapshot: &Snapshot, error: &io::Error) -> Failure {
+        if let Some(left_out) = DAMAGE.take("") {
+            tracing::error!(
+                index = snapshot.index().0,
+                error = %WithCauses(error),
+                left_out,
+                "the newest snapshot cannot be read, and is written again from memory; check the disk"
+            );
+        }
+        self.network.newest.mark_damaged(snapshot);
+        Unreachable::new(error).into()
+    }
+
+    fn withholds_heartbeats(&self, term: u64) -> bool {
+        let Network {
+            me,
+            followers,
+            group_view,
+            ..
+        } = &self.network;
+        followers.withholds_heartbeats(term, ids::NodeId(*me), &group_view.borrow().voters)
+    }
+
+    async fn check_vote(&self, vote: &Vote) -> Result<(), Failure> {
+        self.network
+            .guard
+            .check_vote(vote, &self.endpoint.name)
+            .await;
+        self.check_running()
+    }
+
+    fn check_running(&self) -> Result<(), Failure> {
+        match self.network.guard.is_stopped() {
+            true => Err(unreachable("this node has stopped")),
+            false => Ok(()),
+        }
+    }
+
+    fn request(&self, kind: Kind, message: &impl Serialize) -> Result<RaftRequest, Failure> {
+        let Network { me, guard, .. } = &self.network;
+        wire::request((*me, self.target), guard.process, kind, message)
+            .map_err(|status| self.failure(&status))
+    }
+
+    /// `bulk` has the bytes of a request that needs the bulk channel.
+    async fn call<A: DeserializeOwned>(
+        &self,
+        request: RaftRequest,
+        bulk: Option<usize>,
+    ) -> Result<A, Failure> {
+        let (mut client, transfer) = match bulk {
+            Some(bytes) => (
+                self.client(Channels::bulk_client)?,
+                (bytes / MIN_APPEND_BYTES) as u64,
+            ),
+            None => (self.client(Channels::client)?, 0),
+        };
+        let within = self.call_timeout() + Duration::from_secs(transfer);
+        let Ok(response) = timeout(within, client.raft(request)).await else {
+            return Err(NetworkError::from_string(format!("no response within {within:?}")).into());
+        };
+        let response = response.and_then(|response| wire::decode(&response.into_inner().body));
+        response.map_err(|status| self.failure(&status))
+    }
+
+    fn call_timeout(&self) -> Duration {
+        CALL_TIMEOUT * self.network.timing_scale
+    }
+
+    fn client(
+        &self,
+        open: fn(&Channels, &Endpoint) -> Result<ClusterStub, transport::Error>,
+    ) -> Result<ClusterStub, Failure> {
+        let Network {
+            me,
+            channels,
+            places,
+            ..
+        } = &self.network;
+        self.check_running()?;
+        if self.target == *me {
+            return Err(unreachable("a node does not call itself"));
+        }
+        let now = places.of(self.target).map(|at| at.endpoint());
+        open(channels, now.as_ref().unwrap_or(&self.endpoint))
+            .map_err(|error| Unreachable::new(&error).into())
+    }
+
+    /// A peer that is down, or refuses us, is left alone for a moment; anything else is tried again at once.
+    fn failure(&self, status: &Status) -> Failure {
+        transport::metrics::count_answer(status.message());
+        match status.code() {
+            Code::AlreadyExists => {
+                self.network.guard.stop_as_clone(status.message());
+                Unreachable::new(status).into()
+            }
+            Code::Unavailable
+            | Code::PermissionDenied
+            | Code::Unauthenticated
+            | Code::FailedPrecondition => Unreachable::new(status).into(),
+            _ => NetworkError::new(status).into(),
+        }
+    }
+}
+
+/// How many of the entries fit into `limit` bytes, at least one, and their bytes.
+fn fitting(entries: &[LogEntry], limit: usize) -> (usize, usize) {
+    let mut bytes = 0;
+    for (count, entry) in entries.iter().enumerate() {
+        let size = match &entry.payload {
+            EntryPayload::Normal(payload) => payload.0.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        if count > 0 && bytes + size > limit {
+            return (count, bytes);
+        }
+        bytes += size;
+    }
+    (entries.len(), bytes)
+}
+
+fn unreachable(why: &str) -> Failure {
+    Unreachable::from_string(why).into()
 }

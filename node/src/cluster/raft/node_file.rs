@@ -5,10 +5,9 @@
 //! recovered gets a new one.
 
 use std::{
-    fs::{self, File},
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use mainstay_core::ids::NodeId;
@@ -18,6 +17,7 @@ use super::types::MemberAddress;
 use crate::{
     cluster::transport::{ClusterId, SharedClusterId},
     runtime::random,
+    storage::raft_log::{DiskFolder, Folder},
 };
 
 pub(super) const NAME: &str = "node.toml";
@@ -113,7 +113,7 @@ struct Content {
 /// The file, with the node's knowledge of its cluster.
 #[derive(Debug)]
 pub struct NodeFile {
-    path: PathBuf,
+    folder: Arc<dyn Folder>,
     node: NodeId,
     cluster_id: SharedClusterId,
     content: Mutex<Content>,
@@ -168,14 +168,22 @@ impl NodeFile {
             cluster_id: Some(cluster.as_str().to_owned()),
             founders: Vec::new(),
         };
-        write(&folder.join(NAME), &content)
+        write(&*on_disk(folder)?, &content)
     }
 
     /// As [`Self::open`], for the restore and the recovery themselves.
     pub(super) fn open_anyway(folder: &Path) -> Result<Self, NodeFileError> {
-        let path = folder.join(NAME);
-        let content = match fs::read_to_string(&path) {
-            Ok(text) => parse(&path, &text)?,
+        Self::open_in(on_disk(folder)?, former_clusters(folder))
+    }
+
+    /// `former` are the clusters that were recovered as this one.
+    pub(super) fn open_in(
+        folder: Arc<dyn Folder>,
+        former: Vec<ClusterId>,
+    ) -> Result<Self, NodeFileError> {
+        let path = PathBuf::from(folder.path(NAME));
+        let content = match folder.read(NAME) {
+            Ok(bytes) => parse(&path, &String::from_utf8_lossy(&bytes))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let node = random_node()?;
                 let content = Content {
@@ -183,7 +191,7 @@ impl NodeFile {
                     cluster_id: None,
                     founders: Vec::new(),
                 };
-                write(&path, &content)?;
+                write(&*folder, &content)?;
                 content
             }
             Err(source) => {
@@ -199,7 +207,7 @@ impl NodeFile {
             what: what.into(),
         };
         let node = u64::from_str_radix(&content.node_id, 16).map_err(|_| damaged("node_id"))?;
-        let cluster_id = SharedClusterId::recovered_from(former_clusters(folder));
+        let cluster_id = SharedClusterId::recovered_from(former);
         if let Some(cluster) = &content.cluster_id {
             cluster_id.join(&cluster.parse().map_err(|_| damaged("cluster_id"))?);
         }
@@ -207,7 +215,7 @@ impl NodeFile {
             node: NodeId(node),
             cluster_id,
             content: Mutex::new(content),
-            path,
+            folder,
         })
     }
 
@@ -262,7 +270,7 @@ impl NodeFile {
         let mut next = content.clone();
         next.cluster_id = Some(cluster.as_str().to_owned());
         change(&mut next);
-        write(&self.path, &next)?;
+        write(&*self.folder, &next)?;
         *content = next;
         self.cluster_id.join(cluster);
         tracing::info!(node = %self.node, %cluster, "this node belongs to a cluster");
@@ -300,27 +308,23 @@ fn parse(path: &Path, text: &str) -> Result<Content, NodeFileError> {
     })
 }
 
-fn write(path: &Path, content: &Content) -> Result<(), NodeFileError> {
-    let io = |operation| {
-        move |source| NodeFileError::Io {
-            operation,
-            path: path.to_owned(),
-            source,
-        }
-    };
-    let text = toml::to_string(content).map_err(|error| NodeFileError::Damaged {
-        path: path.to_owned(),
-        what: error.to_string(),
-    })?;
-    let part = path.with_extension("toml.part");
-    let mut file = File::create(&part).map_err(io("create"))?;
-    file.write_all(text.as_bytes()).map_err(io("write"))?;
-    file.sync_all().map_err(io("sync"))?;
-    fs::rename(&part, path).map_err(io("replace"))?;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(io("sync the folder of"))
+fn on_disk(folder: &Path) -> Result<Arc<dyn Folder>, NodeFileError> {
+    let opened = DiskFolder::open(folder).map_err(|error| NodeFileError::Io {
+        operation: "open",
+        path: folder.to_owned(),
+        source: error.into(),
+    });
+    Ok(Arc::new(opened?))
+}
+
+fn write(folder: &dyn Folder, content: &Content) -> Result<(), NodeFileError> {
+    let text = toml::to_string(content).map_err(io::Error::other);
+    let written = text.and_then(|text| folder.replace(NAME, text.as_bytes()));
+    written.map_err(|source| NodeFileError::Io {
+        operation: "write",
+        path: folder.path(NAME).into(),
+        source,
+    })
 }
 
 #[cfg(test)]

@@ -67,6 +67,9 @@ pub(super) struct Proposal {
 
 pub(super) struct Submitter {
     pub(super) raft: RaftNode,
+    /// This node and its process.
+    pub(super) caller: (u64, u64),
+    pub(super) timing_scale: u32,
     pub(super) channels: Arc<Channels>,
     pub(super) group_view: watch::Receiver<GroupView>,
     pub(super) places: Arc<MemberPlaces>,
@@ -119,33 +122,40 @@ impl Submitter {
                 .raft
                 .client_write_ff(Payload(entry.clone()), Some(responder))
                 .await;
-            let raft = self.raft.clone();
-            return Box::pin(bounded(async move {
+            let (raft, scale) = (self.raft.clone(), self.timing_scale);
+            return Box::pin(bounded(scale, async move {
                 if submitted.is_err() {
                     return Err(ProposeError::NotLeader);
                 }
                 let first = committed.await.map_err(|_| ProposeError::Unknown)?;
-                finish(&raft, entry, first).await
+                finish(&raft, entry, first, scale).await
             }));
         }
         let channels = Arc::clone(&self.channels);
         let leader = leader.and_then(|leader| self.places.of(leader.0));
         match leader.map(|leader| leader.endpoint()) {
-            Some(leader) => Box::pin(bounded(forward(channels, leader, entry))),
+            Some(leader) => Box::pin(bounded(
+                self.timing_scale,
+                forward(channels, self.caller, leader, entry),
+            )),
             None => Box::pin(std::future::ready(Err(ProposeError::NotLeader))),
         }
     }
 }
 
 /// Proposes on this node, which was asked as the leader.
-pub(super) async fn propose_here(raft: &RaftNode, entry: Bytes) -> Result<Index, ProposeError> {
-    bounded(async {
+pub(super) async fn propose_here(
+    raft: &RaftNode,
+    entry: Bytes,
+    scale: u32,
+) -> Result<Index, ProposeError> {
+    bounded(scale, async {
         let first = match raft.client_write(Payload(entry.clone())).await {
             Ok(written) => Ok(written),
             Err(RaftError::APIError(error)) => Err(error),
             Err(RaftError::Fatal(_)) => return Err(ProposeError::Unknown),
         };
-        finish(raft, entry, first).await
+        finish(raft, entry, first, scale).await
     })
     .await
 }
@@ -155,8 +165,9 @@ async fn finish(
     raft: &RaftNode,
     entry: Bytes,
     first: ClientWriteResult<TypeConfig>,
+    scale: u32,
 ) -> Result<Index, ProposeError> {
-    let until = Instant::now() + LEASE_TIMEOUT;
+    let until = Instant::now() + LEASE_TIMEOUT * scale;
     let mut result = first;
     loop {
         match result {
@@ -179,6 +190,7 @@ async fn finish(
 
 async fn forward(
     channels: Arc<Channels>,
+    (from, process): (u64, u64),
     leader: Endpoint,
     entry: Bytes,
 ) -> Result<Index, ProposeError> {
@@ -188,6 +200,8 @@ async fn forward(
         .propose(ProposeRequest {
             group: GROUP,
             entry,
+            from,
+            process,
         })
         .await
     {
@@ -197,9 +211,10 @@ async fn forward(
 }
 
 async fn bounded(
+    scale: u32,
     result: impl Future<Output = Result<Index, ProposeError>>,
 ) -> Result<Index, ProposeError> {
-    tokio::time::timeout(PROPOSE_TIMEOUT, result)
+    tokio::time::timeout(PROPOSE_TIMEOUT * scale, result)
         .await
         .unwrap_or(Err(ProposeError::Unknown))
 }
@@ -233,9 +248,10 @@ pub(super) fn status_of(error: ProposeError) -> Status {
 
 fn error_of(status: &Status) -> ProposeError {
     match status.code() {
-        Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
-            ProposeError::NotLeader
-        }
+        Code::FailedPrecondition
+        | Code::AlreadyExists
+        | Code::PermissionDenied
+        | Code::Unauthenticated => ProposeError::NotLeader,
         // Nobody was there to take it.
         _ if is_refused(status) => ProposeError::NotLeader,
         _ => ProposeError::Unknown,

@@ -17,7 +17,11 @@ use mainstay_proto::internal::v1::{
     RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
     ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
-use openraft::{async_runtime::WatchReceiver, errors::Fatal, raft::AppendEntriesRequest};
+use openraft::{
+    async_runtime::WatchReceiver,
+    errors::Fatal,
+    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
+};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -69,9 +73,12 @@ impl RaftService {
         &self,
         caller: &CallingNode,
         group: u32,
-        from: u64,
+        (from, process): (u64, u64),
         to: u64,
     ) -> Result<(), Status> {
+        if self.shared.guard.is_stopped() {
+            return Err(Status::unavailable("raft has stopped on this node"));
+        }
         if group != GROUP {
             return Err(Status::invalid_argument("the group does not exist"));
         }
@@ -81,12 +88,55 @@ impl RaftService {
             ));
         }
         self.check_name(caller, from)?;
+        self.shared.clones.admit(from, process).await?;
         match &caller.cluster {
             Some(cluster) => self.join(cluster).await,
             None => Err(Status::failed_precondition(
                 "the caller belongs to no cluster",
             )),
         }
+    }
+
+    async fn append(
+        &self,
+        append: AppendEntriesRequest<TypeConfig>,
+        acknowledged: Option<u64>,
+        leader: &CallingNode,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+        if !append.entries.is_empty() && self.shared.disks.refuses_entries() {
+            return Err(Status::unavailable("the disk of this node is full"));
+        }
+        let must_match = wire::builds_on(&append, acknowledged);
+        let response = self.shared.raft.append_entries(append).await;
+        let response = response.map_err(|error| stopped(&error.unwrap_fatal()))?;
+        if must_match && response == AppendEntriesResponse::Conflict {
+            let how = format!(
+                "this node has acknowledged entry {} to {}, but its log lacks it: the data directory is an older copy",
+                acknowledged.unwrap_or_default(),
+                leader.name
+            );
+            // The leader may cancel this call at any moment.
+            let guard = Arc::clone(&self.shared.guard);
+            let _ = tokio::spawn(async move { guard.stop_for_lost_data(how).await }).await;
+        }
+        Ok(response)
+    }
+
+    async fn vote(
+        &self,
+        kind: Kind,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, Status> {
+        if !self.shared.guard.allows(kind, &request).await {
+            return Err(Status::unavailable(
+                "the candidate is behind what this node's peers knew when it started",
+            ));
+        }
+        let response = match kind {
+            Kind::PreVote => self.shared.raft.pre_vote(request).await,
+            _ => self.shared.raft.vote(request).await,
+        };
+        response.map_err(|error| stopped(&error.unwrap_fatal()))
     }
 
     /// A member may have got another name, but not that of another member.
@@ -192,8 +242,12 @@ impl Cluster for RaftService {
     ) -> Result<Response<ProbeResponse>, Status> {
         let calling = CallingNode::of(&request)?;
         let ProbeRequest {
-            node_id, address, ..
+            node_id,
+            address,
+            process,
+            ..
         } = request.into_inner();
+        self.shared.clones.begin(node_id, process);
         let says_address = !address.is_empty();
         let caller = self.standing_of(&calling, node_id, says_address).await;
         let place = Endpoint {
@@ -217,6 +271,7 @@ impl Cluster for RaftService {
             caller: caller.into(),
             leader_name,
             leader_address,
+            caller_stored: self.shared.places.stored(node_id),
             is_leaving: self.membership.is_leaving.load(Ordering::Relaxed),
             ..self.membership.introduction()
         }))
@@ -226,25 +281,22 @@ impl Cluster for RaftService {
         let caller = CallingNode::of(&request)?;
         let request = request.into_inner();
         let kind = Kind::of(&request)?;
-        self.admit(&caller, request.group, request.from, request.to)
-            .await?;
+        self.admit(
+            &caller,
+            request.group,
+            (request.from, request.process),
+            request.to,
+        )
+        .await?;
         let (raft, body) = (&self.shared.raft, &request.body);
         let response = match kind {
-            Kind::Append => {
-                let append: AppendEntriesRequest<TypeConfig> = wire::decode(body)?;
-                if !append.entries.is_empty() && self.shared.disks.refuses_entries() {
-                    return Err(Status::unavailable("the disk of this node is full"));
-                }
-                let answer = raft.append_entries(append).await;
-                wire::response(&answer.map_err(|error| stopped(&error.unwrap_fatal()))?)
-            }
-            Kind::Vote => {
-                let answer = raft.vote(wire::decode(body)?).await;
-                wire::response(&answer.map_err(|error| stopped(&error.unwrap_fatal()))?)
-            }
-            Kind::PreVote => {
-                let answer = raft.pre_vote(wire::decode(body)?).await;
-                wire::response(&answer.map_err(|error| stopped(&error.unwrap_fatal()))?)
+            Kind::Append => wire::response(
+                &self
+                    .append(wire::decode(body)?, request.acknowledged, &caller)
+                    .await?,
+            ),
+            Kind::Vote | Kind::PreVote => {
+                wire::response(&self.vote(kind, wire::decode(body)?).await?)
             }
             Kind::TransferLeader => {
                 let answer = raft.handle_transfer_leader(wire::decode(body)?).await;
@@ -262,13 +314,15 @@ impl Cluster for RaftService {
         let mut chunks = request.into_inner();
         let first = chunks.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
-        self.admit(&caller, first.group, first.from, first.to)
+        self.admit(&caller, first.group, (first.from, first.process), first.to)
             .await?;
         let head: Head = wire::decode(&first.head)?;
         let Ok(_installing) = self.installing.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
-        let received = snapshot::receive(&head, &mut chunks, self.snapshots.clone()).await;
+        let progress = &self.shared.snapshot_progress;
+        let received =
+            snapshot::receive(&head, &mut chunks, self.snapshots.clone(), progress).await;
         metrics::snapshot(Direction::Received, received.is_ok());
         let snapshot = SnapshotOf {
             meta: head.meta,
@@ -289,10 +343,14 @@ impl Cluster for RaftService {
         let caller = CallingNode::of(&request)?;
         let request = request.into_inner();
         Self::check_cluster(&caller, request.group)?;
+        self.shared
+            .clones
+            .admit(request.from, request.process)
+            .await?;
         // An entry that no node can decode would stop them all: it must not get into the log.
         Entry::decode(&request.entry)
             .map_err(|_| Status::invalid_argument("the entry is malformed"))?;
-        match propose_here(&self.shared.raft, request.entry).await {
+        match propose_here(&self.shared.raft, request.entry, self.shared.timing_scale).await {
             Ok(Index(index)) => Ok(Response::new(ProposeResponse { index })),
             Err(error) => Err(status_of(error)),
         }
@@ -324,6 +382,10 @@ impl Cluster for RaftService {
         let request = request.into_inner();
         Self::check_cluster(&caller, request.group)?;
         self.check_name(&caller, request.node_id)?;
+        self.shared
+            .clones
+            .admit(request.node_id, request.process)
+            .await?;
         if !self.shared.group_view.borrow().leads {
             return Ok(Response::new(RenewResponse::default()));
         }

@@ -3,20 +3,18 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use mainstay_core::cluster::membership::Policy;
-use openraft::{Config, ConfigError, SnapshotPolicy};
+use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 
 use super::{disk::MinFree, pod_seeds::PodSeeds};
 use crate::cluster::transport::Endpoint;
 
-/// Between two heartbeats of the leader, in milliseconds.
-const HEARTBEAT: u64 = 150;
-/// Without a heartbeat for a time between these (and the leader's lease, which is the longer one), a voter asks
-/// to be elected, in milliseconds.
-const ELECTION: (u64, u64) = (400, 600);
-/// Entries in one append: at 64 KiB each, a megabyte.
-const APPEND_ENTRIES: u64 = 16;
-/// A snapshot of gigabytes over a slow network takes minutes; a dead peer is noticed by the connection.
-const SNAPSHOT_TIMEOUT_MS: u64 = 15 * 60 * 1_000;
+/// Between two heartbeats of the leader. openraft also cancels a heartbeat after this, so it limits the round trip between nodes.
+pub(super) const HEARTBEAT: Duration = Duration::from_millis(250);
+/// Without a heartbeat for the longer of these (the leader's lease) and then a time between them, a voter starts an election.
+pub(super) const ELECTION: (Duration, Duration) =
+    (Duration::from_millis(400), Duration::from_millis(600));
+/// A follower gets one append per round trip, so this has to be large; `network` limits the bytes.
+const APPEND_ENTRIES: u64 = 1_024;
 
 /// A voter is replaced after so long a silence; a restart or a short cut must not move votes about.
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
@@ -48,6 +46,8 @@ pub struct Settings {
     pub zone: Option<String>,
     /// Whether an operator raises the feature level after an upgrade, so that nodes can go back until then.
     pub raised_by_operator: bool,
+    /// The factor for all timeouts of Raft: `timing.scale`.
+    pub timing_scale: u32,
 }
 
 impl Settings {
@@ -68,6 +68,7 @@ impl Settings {
             },
             zone: None,
             raised_by_operator: false,
+            timing_scale: 1,
         }
     }
 
@@ -79,23 +80,57 @@ impl Settings {
         }
     }
 
+    /// Lists every field, so that a new option of openraft fails the build: one default has forked logs before.
+    #[expect(deprecated, reason = "send_snapshot_timeout has to be listed too")]
     pub(super) fn config(&self) -> Result<Arc<Config>, ConfigError> {
+        let millis = |time: Duration| (time * self.timing_scale).as_millis() as u64;
         let config = Config {
             cluster_name: "mainstay".to_owned(),
-            heartbeat_interval: HEARTBEAT,
-            election_timeout_min: ELECTION.0,
-            election_timeout_max: ELECTION.1,
-            max_payload_entries: APPEND_ENTRIES,
-            replication_lag_threshold: self.snapshot_entries.saturating_add(self.keep_entries),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
-            // openraft counts entries; `upkeep` purges by their bytes too.
-            max_in_snapshot_log_to_keep: u64::MAX,
-            install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
+            heartbeat_interval: millis(HEARTBEAT),
+            heartbeat_min_interval: Some(0),
+            election_timeout_min: millis(ELECTION.0),
+            election_timeout_max: millis(ELECTION.1),
+            enable_tick: true,
+            enable_heartbeat: true,
+            // `startup_check` enables elections.
+            enable_elect: false,
             enable_pre_vote: Some(true),
             // Entries are replicated before the leader has synced them. A leader that resumed its term after a crash would
             // give their log IDs to other entries.
             enable_leader_restore: Some(false),
-            ..Config::default()
+            // A follower that lost entries may have lost its vote too. It stops instead: see `guard`.
+            allow_log_reversion: Some(false),
+            // `followers` does this with more patience: openraft's check gives up leadership after a stall of 600 ms.
+            quorum_loss_probe_interval: None,
+            removed_leader_step_down: StepDownPolicy::After(millis(HEARTBEAT)),
+            reset_backoff_on_transfer_leader: Some(true),
+            max_payload_entries: APPEND_ENTRIES,
+            max_append_entries: Some(4_096),
+            broadcast_submitted_on_append: Some(false),
+            replication_lag_threshold: self.snapshot_entries.saturating_add(self.keep_entries),
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
+            // openraft counts entries; `upkeep` purges by their bytes too.
+            max_in_snapshot_log_to_keep: u64::MAX,
+            purge_batch_size: 1,
+            api_channel_size: Some(65_536),
+            api_batch_capacity: 4_096,
+            api_batch_linger_ms: 0,
+            notification_channel_size: Some(65_536),
+            state_machine_channel_size: Some(1_024),
+            log_stage_capacity: None,
+            // Unused: `network` has its own backoff, chunks and snapshot timeouts.
+            backoff: "200ms".to_owned(),
+            install_snapshot_timeout: 0,
+            send_snapshot_timeout: 0,
+            snapshot_max_chunk_size: 0,
+        };
+        #[cfg(test)]
+        let config = Config {
+            enable_leader_restore: Some(super::simulation::is_planted(
+                super::simulation::Bug::LeaderRestore,
+            ))
+            .max(config.enable_leader_restore),
+            ..config
         };
         Ok(Arc::new(config.validate()?))
     }

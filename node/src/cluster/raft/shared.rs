@@ -25,13 +25,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     clocks::Clocks,
+    clones::CloneCheck,
     disk::Disks,
+    followers::Followers,
     group_view::GroupView,
+    guard::Guard,
+    latency::Latency,
     machine::RaftNode,
     member_places::MemberPlaces,
     metrics,
     proposals::Proposal,
     quorum::Quorum,
+    snapshot::Progress,
     status::{Status, VotingRole},
     wire::GROUP,
 };
@@ -63,11 +68,21 @@ pub(super) struct SharedRaft {
     pub(super) disks: Disks,
     pub(super) quorum: Arc<Quorum>,
     pub(super) places: Arc<MemberPlaces>,
+    pub(super) timing_scale: u32,
+    pub(super) guard: Arc<Guard>,
+    pub(super) clones: Arc<CloneCheck>,
+    pub(super) followers: Arc<Followers>,
+    pub(super) latency: Latency,
+    pub(super) snapshot_progress: watch::Sender<Progress>,
     pub(super) stop: CancellationToken,
     pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl SharedRaft {
+    pub(super) fn ask_timeout(&self) -> Duration {
+        ASK_TIMEOUT * self.timing_scale
+    }
+
     /// The leader's committed index, confirmed by a majority since this call.
     pub(super) async fn read_index(&self) -> Option<Index> {
         if self.group_view.borrow().leads {
@@ -75,7 +90,10 @@ impl SharedRaft {
         }
         let (_, mut leader) = self.leader_client()?;
         let ask = leader.read_index(ReadIndexRequest { group: GROUP });
-        let answer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
+        let answer = tokio::time::timeout(self.ask_timeout(), ask)
+            .await
+            .ok()?
+            .ok()?;
         Some(Index(answer.into_inner().index))
     }
 
@@ -121,9 +139,12 @@ impl SharedRaft {
     pub(super) async fn read_index_here(&self) -> Option<Index> {
         // A majority must answer a heartbeat that goes out after this call: no earlier answer counts.
         let option =
-            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(ASK_TIMEOUT);
+            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.ask_timeout());
         let ask = self.raft.get_read_linearizer(option);
-        let linearizer = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()?.ok()?;
+        let linearizer = tokio::time::timeout(self.ask_timeout(), ask)
+            .await
+            .ok()?
+            .ok()?;
         Some(Index(linearizer.read_log_id().index()))
     }
 
@@ -132,7 +153,7 @@ impl SharedRaft {
         if self.renewals.send((renewal, answer)).await.is_err() {
             return false;
         }
-        tokio::time::timeout(ASK_TIMEOUT, granted)
+        tokio::time::timeout(self.ask_timeout(), granted)
             .await
             .is_ok_and(|granted| granted.unwrap_or(false))
     }
@@ -164,7 +185,7 @@ impl SharedRaft {
         let me = self.me;
         let mut group_view = self.group_view.clone();
         let moved = group_view.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
-        tokio::time::timeout(ASK_TIMEOUT * 2, moved)
+        tokio::time::timeout(self.ask_timeout() * 2, moved)
             .await
             .is_ok_and(|moved| moved.is_ok())
     }
@@ -192,6 +213,16 @@ impl SharedRaft {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(task);
+    }
+
+    /// As [`Self::spawn`], for a task that is dropped at shutdown.
+    pub(super) fn spawn_until_stop(
+        &self,
+        runtime: &tokio::runtime::Handle,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.stop.clone().run_until_cancelled_owned(task);
+        self.spawn(runtime, async move { task.await.unwrap_or_default() });
     }
 
     /// Notes whether the cluster has room and whose disks are low, and says so when the former changes.

@@ -9,24 +9,24 @@ use bytes::Bytes;
 use mainstay_core::state::replica::Replica;
 use mainstay_proto::internal::v1::SnapshotChunk;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
 use super::{
     codec,
-    types::{NodeId, SnapshotMeta, TypeConfig, Vote},
+    types::{SnapshotMeta, TypeConfig, Vote},
 };
 use crate::runtime::tasks::blocking;
 use crate::storage::{
     queued_messages::ContentCache,
-    raft_log::{self, Index, Snapshot, SnapshotWriter, Snapshots},
+    raft_log::{self, Index, Snapshot, SnapshotReader, SnapshotWriter, Snapshots},
 };
 
 /// openraft's snapshot over our files.
 pub(super) type SnapshotOf = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapshot>;
 
-/// Chunks of 1 MiB between disk and network, each way: one read ahead and one under way.
-pub(super) const CHUNKS_AHEAD: usize = 2;
+/// Bytes of the snapshot that is being received: so far, and in all.
+pub(super) type Progress = Option<(u64, u64)>;
 
 /// What the first chunk says about the rest.
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,6 +44,8 @@ pub(super) fn write(
     snapshots: &Snapshots,
 ) -> io::Result<Snapshot> {
     let index = Index(meta.last_log_id.map_or(0, |id| id.index));
+    #[cfg(test)]
+    let replica = &super::simulation::state_to_snapshot(replica, index.0);
     let mut sink = Sink(snapshots.create(index, &codec::encode(meta)?)?);
     replica.write_snapshot_to(&mut sink)?;
     Ok(sink.0.finish()?)
@@ -62,41 +64,28 @@ pub(super) fn read(snapshot: &Snapshot, contents: &mut ContentCache) -> io::Resu
     )
 }
 
-/// Reads a file's chunks into the channel, the first with the head; blocks on the disk and the channel. Ends
-/// early when nobody listens any more.
-pub(super) fn feed(
-    snapshot: &Snapshot,
-    vote: Vote,
-    meta: SnapshotMeta,
-    (from, to): (NodeId, NodeId),
-    chunks: &mpsc::Sender<SnapshotChunk>,
-) -> io::Result<()> {
-    let head = codec::encode(&Head {
+/// What the first chunk of a transfer says.
+pub(super) fn head(vote: Vote, snapshot: &SnapshotOf) -> io::Result<Bytes> {
+    codec::encode(&Head {
         vote,
-        meta,
-        length: snapshot.length().0,
-    })?;
-    let piece = |head, data: Bytes| SnapshotChunk {
-        group: 0,
-        from,
-        to,
-        head,
-        crc32c: crc32c::crc32c(&data),
-        data,
-    };
-    if chunks.blocking_send(piece(head, Bytes::new())).is_err() {
-        return Ok(());
-    }
-    let mut reader = snapshot.reader();
-    while let Some(data) = reader.next_chunk()? {
-        if chunks
-            .blocking_send(piece(Bytes::new(), data.into()))
-            .is_err()
-        {
-            return Ok(());
-        }
-    }
-    Ok(())
+        meta: snapshot.meta.clone(),
+        length: snapshot.snapshot.length().0,
+    })
+}
+
+/// Reads the next chunk to send; `None` at the end.
+pub(super) async fn next_chunk(
+    mut reader: SnapshotReader,
+) -> io::Result<(SnapshotReader, Option<SnapshotChunk>)> {
+    let reading = blocking(move || {
+        let chunk = reader.next_chunk()?.map(|data| SnapshotChunk {
+            crc32c: crc32c::crc32c(&data),
+            data: data.into(),
+            ..SnapshotChunk::default()
+        });
+        Ok((reader, chunk))
+    });
+    reading.await?
 }
 
 /// Takes the chunks after the first one and makes a file of them.
@@ -104,6 +93,7 @@ pub(super) async fn receive(
     head: &Head,
     chunks: &mut Streaming<SnapshotChunk>,
     snapshots: Snapshots,
+    progress: &watch::Sender<Progress>,
 ) -> Result<Snapshot, Status> {
     let index = Index(head.meta.last_log_id.map_or(0, |id| id.index));
     let meta = codec::encode(&head.meta).map_err(internal)?;
@@ -117,44 +107,41 @@ pub(super) async fn receive(
             "the disk of this node has no room for the snapshot",
         ));
     }
-    let (data, incoming) = mpsc::channel(CHUNKS_AHEAD);
-    let writing = blocking(move || {
-        let writer = snapshots.create(index, &meta)?;
-        save(writer, incoming, length)
-    });
-    while let Some(chunk) = chunks.message().await? {
+    let mut writer = on_disk(move || snapshots.create(index, &meta)).await?;
+    let _clears_progress = ClearProgress(progress);
+    let mut received = 0;
+    loop {
+        progress.send_replace(Some((received, length)));
+        let Some(chunk) = chunks.message().await? else {
+            break;
+        };
         if crc32c::crc32c(&chunk.data) != chunk.crc32c {
             return Err(Status::data_loss(
                 "the checksum of a snapshot chunk is wrong",
             ));
         }
-        if data.send(chunk.data).await.is_err() {
-            // The writer failed, and says why.
-            break;
-        }
+        received += chunk.data.len() as u64;
+        writer = on_disk(move || writer.write(&chunk.data).map(|()| writer)).await?;
     }
-    drop(data);
-    match writing.await.map_err(internal)?.map_err(internal)? {
-        Some(snapshot) => Ok(snapshot),
-        None => Err(Status::data_loss("the snapshot ended early")),
+    if received != length {
+        return Err(Status::data_loss("the snapshot ended early"));
+    }
+    on_disk(move || writer.finish()).await
+}
+
+/// Also when the call is cancelled.
+struct ClearProgress<'a>(&'a watch::Sender<Progress>);
+
+impl Drop for ClearProgress<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
     }
 }
 
-fn save(
-    mut writer: SnapshotWriter,
-    mut incoming: mpsc::Receiver<Bytes>,
-    length: u64,
-) -> Result<Option<Snapshot>, raft_log::Error> {
-    let mut written = 0;
-    while let Some(data) = incoming.blocking_recv() {
-        written += data.len() as u64;
-        writer.write(&data)?;
-    }
-    if written == length {
-        writer.finish().map(Some)
-    } else {
-        Ok(None)
-    }
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, raft_log::Error> + Send + 'static,
+) -> Result<T, Status> {
+    blocking(work).await.map_err(internal)?.map_err(internal)
 }
 
 fn internal(error: impl std::error::Error + 'static) -> Status {

@@ -2,7 +2,6 @@
 
 use std::{
     io,
-    path::Path,
     sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
@@ -15,9 +14,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     clocks::Clocks,
+    clones::CloneCheck,
+    codec,
+    data_directory::{DataDirectory, OpenError, REMEDY, log_continues},
     disk::Disks,
+    followers::Followers,
     group_view::{GroupView, Watcher},
+    guard::Guard,
     handle::RaftHandle,
+    latency::Latency,
+    log_end::LogEndFile,
     log_store::LogStore,
     machine::{AppliedRun, Machine, PrepareInstall},
     member_places::MemberPlaces,
@@ -27,16 +33,17 @@ use super::{
     proposals::{self, Submitter},
     quorum::Quorum,
     service::RaftService,
-    settings::Settings,
+    settings::{ELECTION, Settings},
     shared::{IncomingRenewal, SharedRaft},
+    startup_check::StartupCheck,
     upkeep::Upkeep,
 };
 use crate::{
     cluster::{raft::machine::RaftNode, transport::Channels},
-    runtime::tasks::blocking,
+    runtime::{random, tasks::blocking},
     storage::{
         queued_messages::ContentCache,
-        raft_log::{self, DiskFolder, Folder, Options, RaftLog, Snapshots},
+        raft_log::{self, Index, RaftLog, Snapshots},
     },
 };
 
@@ -57,6 +64,9 @@ pub enum StartError {
         #[source]
         source: raft_log::Error,
     },
+    /// The data directory is damaged, or lacks something that was durable.
+    #[error("this node has lost data: {0}. {REMEDY}")]
+    DataLost(String),
     /// The newest snapshot cannot be read.
     #[error("load the newest snapshot")]
     Snapshot(#[source] io::Error),
@@ -69,6 +79,21 @@ pub enum StartError {
     /// openraft did not start.
     #[error("start raft")]
     Raft(#[source] io::Error),
+}
+
+impl StartError {
+    fn raft(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Raft(io::Error::other(error))
+    }
+}
+
+impl From<OpenError> for StartError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Lost(how) => Self::DataLost(how),
+            OpenError::Store(what, source) => Self::Store { what, source },
+        }
+    }
 }
 
 /// What the consensus sends to control.
@@ -141,36 +166,79 @@ impl Starter {
         channels: Arc<Channels>,
         runtime: Runtime,
     ) -> Result<(RaftHandle, RaftService), StartError> {
+        let path = settings.folder.clone();
+        let directory = blocking(move || DataDirectory::on_disk(&path)).await;
+        let directory = directory.map_err(StartError::raft)??;
+        self.start_in(directory, settings, file, contents, channels, runtime)
+            .await
+    }
+
+    /// As [`Self::start`], on the current runtime and any disk.
+    pub(super) async fn start_in(
+        self,
+        directory: DataDirectory,
+        settings: Settings,
+        file: Arc<NodeFile>,
+        contents: ContentCache,
+        channels: Arc<Channels>,
+        runtime: Runtime,
+    ) -> Result<(RaftHandle, RaftService), StartError> {
         let config = settings.config().map_err(StartError::Config)?;
-        let release = ReleaseFile::open(&settings.folder, file.cluster_id().get().is_none());
+        let (me, root, timing_scale) = (
+            file.node().0,
+            Arc::clone(&directory.root),
+            settings.timing_scale,
+        );
+        let release = ReleaseFile::open(Arc::clone(&root), file.cluster_id().get().is_none());
         let release = release.map_err(StartError::TooOld)?;
         let by_operator = settings.raised_by_operator;
         let releases = Releases::new(release, settings.zone.clone(), by_operator);
-        let folder = settings.folder.clone();
-        let (runs, prepare) = (self.runs, self.prepare);
-        let opened = blocking(move || open(&folder, contents, (runs, prepare))).await;
-        let (log, snapshots, machine) =
-            opened.map_err(|e| StartError::Raft(io::Error::other(e)))??;
+        let (log, snapshots, machine) = open(
+            directory,
+            Arc::clone(&file),
+            contents,
+            (self.runs, self.prepare),
+        )
+        .await?;
         let (reader, newest) = (log.reader(), machine.newest());
+
+        let process = random::number().map_err(StartError::Raft)?.max(1);
+        let (group_view_in, group_view) = watch::channel(GroupView::default());
+        let (failure_in, failure) = watch::channel(None);
+        let log_end = LogEndFile::new(Arc::clone(&root), Arc::clone(&file), log.reader());
+        let guard = Arc::new(Guard::new(
+            me,
+            process,
+            log.reader(),
+            log_end,
+            failure_in.clone(),
+        ));
+        let followers = Arc::new(Followers::new(ELECTION.1 * 2 * timing_scale));
         let places = Arc::new(MemberPlaces::default());
         let network = Network {
-            me: file.node().0,
+            me,
+            timing_scale,
             channels: Arc::clone(&channels),
             places: Arc::clone(&places),
+            group_view: group_view.clone(),
+            followers: Arc::clone(&followers),
+            guard: Arc::clone(&guard),
+            newest: newest.clone(),
         };
-        let raft: RaftNode =
-            RaftNode::new(file.node().0, config, network, LogStore::new(log), machine)
-                .await
-                .map_err(|fatal| StartError::Raft(io::Error::other(fatal)))?;
+        let store = LogStore::new(log);
+        #[cfg(test)]
+        let store = super::simulation::ObservedStore::new(store, me, newest.index()).await;
+        let raft = Box::pin(RaftNode::new(me, config, network, store, machine));
+        #[cfg(test)]
+        let raft = super::types::Runtime::scope(process, raft);
+        let raft = raft.await.map_err(StartError::raft)?;
         // The log is replayed by now.
         raft.with_state_machine(|machine| Box::pin(machine.begin_telling()))
             .await
-            .map_err(|fatal| StartError::Raft(io::Error::other(fatal)))?
+            .map_err(StartError::raft)?
             .map_err(StartError::Raft)?;
         // openraft's `wait_for_recovery` would wait for a leader, which may need this node to be served first. It is
         // not needed: a node serves after its own NodeUp of this life, which lies above all that it ever applied.
-        let (group_view_in, group_view) = watch::channel(GroupView::default());
-        let (failure_in, failure) = watch::channel(None);
         let (proposals, queue) = mpsc::channel(proposals::QUEUE);
         let quorum = Arc::new(Quorum::default());
         let shared = Arc::new(SharedRaft {
@@ -187,6 +255,12 @@ impl Starter {
             disks: Disks::default(),
             quorum: Arc::clone(&quorum),
             places: Arc::clone(&places),
+            timing_scale,
+            guard,
+            clones: Arc::new(CloneCheck::new(Arc::clone(&channels), Arc::clone(&places))),
+            followers,
+            latency: Latency::new(timing_scale),
+            snapshot_progress: watch::Sender::new(None),
             stop: CancellationToken::new(),
             tasks: Mutex::default(),
         });
@@ -204,10 +278,24 @@ impl Starter {
             places: Arc::clone(&places),
             stop,
         };
+        // The other tasks need the members at once.
+        watcher.publish_now();
         shared.spawn(&runtime, watcher.run());
+        let log_end = Arc::clone(&shared.guard.log_end);
+        shared.spawn_until_stop(&runtime, async move { log_end.keep().await });
+        let check = StartupCheck {
+            shared: Arc::clone(&shared),
+            membership: Arc::clone(&membership),
+            log: reader.clone(),
+            newest: newest.clone(),
+            seeds: settings.seeds.clone(),
+        };
+        shared.spawn_until_stop(&runtime, check.run());
         let stop = shared.stop.clone();
         let submitter = Submitter {
             raft,
+            caller: (me, process),
+            timing_scale,
             channels,
             group_view,
             places,
@@ -217,7 +305,7 @@ impl Starter {
         shared.spawn(&runtime, submitter.run());
         let upkeep = Upkeep {
             shared: Arc::clone(&shared),
-            folder: settings.folder.clone(),
+            folder: root,
             log: reader,
             snapshots: snapshots.clone(),
             newest,
@@ -238,29 +326,36 @@ impl Starter {
     }
 }
 
-type OpenedStores = (RaftLog, Snapshots, Machine);
-
-fn open(
-    folder: &Path,
+/// Opens the log and the snapshots, and loads the newest snapshot.
+async fn open(
+    directory: DataDirectory,
+    file: Arc<NodeFile>,
     contents: ContentCache,
     (runs, prepare): (mpsc::Sender<AppliedRun>, mpsc::Sender<PrepareInstall>),
-) -> Result<OpenedStores, StartError> {
-    let part = |what: &'static str| -> Result<Arc<dyn Folder>, StartError> {
-        let folder = DiskFolder::open(&folder.join(what));
-        Ok(Arc::new(
-            folder.map_err(|source| StartError::Store { what, source })?,
-        ))
-    };
-    let log =
-        RaftLog::open(part("log")?, Options::default()).map_err(|source| StartError::Store {
-            what: "log",
-            source,
+) -> Result<(RaftLog, Snapshots, Machine), StartError> {
+    let opening = blocking(move || {
+        let (log, snapshots) = directory.open(&file)?;
+        let machine = Machine::open(snapshots.clone(), contents, runs, prepare);
+        let machine = machine.map_err(|error| match raft_log::is_damage(&error) {
+            true => StartError::DataLost(error.to_string()),
+            false => StartError::Snapshot(error),
         })?;
-    let snapshots = Snapshots::open(part("snapshots")?).map_err(|source| StartError::Store {
-        what: "snapshots",
-        source,
-    })?;
-    let machine = Machine::open(snapshots.clone(), contents, runs, prepare);
-    let machine = machine.map_err(StartError::Snapshot)?;
+        let mut conflicting = machine.reached().0;
+        if let Some(last) = conflicting
+            && log_continues(&log, last).map_err(StartError::Raft)?
+        {
+            conflicting = None;
+        }
+        Ok::<_, StartError>((log, snapshots, machine, conflicting))
+    });
+    let (mut log, snapshots, machine, conflicting) = opening.await.map_err(StartError::raft)??;
+    if let Some(last) = conflicting {
+        // Finishes the installation of the snapshot. openraft would refuse to start on these entries.
+        let id = codec::encode(&last).map_err(StartError::Raft)?;
+        log.truncate(Index(0)).await.map_err(StartError::raft)?;
+        log.purge(Index(last.index), id)
+            .await
+            .map_err(StartError::raft)?;
+    }
     Ok((log, snapshots, machine))
 }

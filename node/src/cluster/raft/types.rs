@@ -18,8 +18,15 @@ openraft::declare_raft_types!(
         NodeId = NodeId,
         Node = MemberAddress,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
-        AsyncRuntime = openraft::impls::TokioRuntime,
+        AsyncRuntime = Runtime,
 );
+
+#[cfg(not(test))]
+type Runtime = openraft::impls::TokioRuntime;
+/// Tokio, with election timeouts drawn from a seed, so that the simulation repeats.
+#[cfg(test)]
+pub(super) type Runtime =
+    openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
 
 /// openraft's name of a node: random, made once and kept in the data folder, never used again.
 pub type NodeId = u64;

@@ -4,7 +4,7 @@
 //! One task a node, which also tells the leader how the disk is. It looks ten times a second, since a disk takes some
 //! ten megabytes in that time. A leader whose disk is low hands over to a voter that has room.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use mainstay_core::ids::NodeId;
 use mainstay_proto::internal::v1::ReportDiskRequest;
@@ -16,12 +16,12 @@ use super::{
     disk::{self, Found, Level, MinFree},
     machine::NewestSnapshot,
     metrics,
-    shared::{ASK_TIMEOUT, SharedRaft},
+    shared::SharedRaft,
     status::VotingRole,
     wire::GROUP,
 };
 use crate::runtime::tasks::blocking;
-use crate::storage::raft_log::{ByteCount, DiskSpace, Index, Reader, Snapshots};
+use crate::storage::raft_log::{ByteCount, DiskSpace, Folder, Index, Reader, Snapshots};
 
 const PERIOD: Duration = Duration::from_millis(100);
 /// Between two reports to the leader, which misses a voter after four of them.
@@ -37,7 +37,7 @@ const COMPLAIN_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct Upkeep {
     pub(super) shared: Arc<SharedRaft>,
-    pub(super) folder: PathBuf,
+    pub(super) folder: Arc<dyn Folder>,
     pub(super) log: Reader,
     pub(super) snapshots: Snapshots,
     pub(super) newest: NewestSnapshot,
@@ -49,8 +49,10 @@ pub(super) struct Upkeep {
 /// What the last look led to.
 #[derive(Default)]
 struct LastCheck {
-    /// The log was cut for this snapshot, on a disk that was tight or not.
-    cut: Option<(u64, bool)>,
+    /// The log was purged up to this entry.
+    purged: Option<u64>,
+    /// The last frame whose sync was measured.
+    frame: u64,
     /// A snapshot was asked for, when this was the last.
     asked: Option<(u64, Instant)>,
     transfer: Option<Instant>,
@@ -89,9 +91,9 @@ impl Upkeep {
     async fn live(&self) {
         let mut last = LastCheck::default();
         loop {
-            let folder = self.folder.clone();
+            let folder = Arc::clone(&self.folder);
             // A disk that hangs must hold up nothing but this task.
-            match blocking(move || DiskSpace::of(&folder)).await {
+            match blocking(move || folder.room()).await {
                 Ok(Ok(room)) => self.look(room, &mut last).await,
                 Ok(Err(error)) => complain(&error, &mut last),
                 Err(error) => complain(&error, &mut last),
@@ -112,7 +114,9 @@ impl Upkeep {
                     is_low: self.shared.disks.own() != Level::Enough,
                 });
                 // One that is lost, or that an earlier release does not know, changes nothing here.
-                if let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, report).await {
+                if let Ok(Ok(answer)) =
+                    tokio::time::timeout(self.shared.ask_timeout(), report).await
+                {
                     let answer = answer.into_inner();
                     self.shared.learn_disks(answer.are_full, answer.low);
                 }
@@ -146,15 +150,16 @@ impl Upkeep {
         self.judge_cluster(last);
         let behind = standing.behind_snapshot;
         let is_asked = |(of, at): (u64, Instant)| of == behind && at.elapsed() < ASK_AGAIN;
-        if weighed.is_due() && !last.asked.is_some_and(is_asked) {
+        let is_due = weighed.is_due() || self.newest.is_damaged();
+        if is_due && !last.asked.is_some_and(is_asked) {
             last.asked = Some((behind, Instant::now()));
             // A raft that has stopped is reported by the watcher; one that builds a snapshot already does no second one.
             let _ = self.shared.raft.trigger().snapshot().await;
         }
-        let cut = Some((behind, weighed.is_tight));
-        if behind > 0 && last.cut != cut {
-            last.cut = cut;
-            self.cut(behind, weighed.keep()).await;
+        self.purge(behind, weighed, last).await;
+        let sync = self.log.last_sync();
+        if std::mem::replace(&mut last.frame, sync.frame) != sync.frame {
+            self.shared.latency.note_sync(sync.took);
         }
         self.hand_over(last).await;
     }
@@ -169,11 +174,19 @@ impl Upkeep {
         }
     }
 
-    /// Purges what is behind the snapshot, but for the newest entries.
-    async fn cut(&self, behind_snapshot: u64, keep: ByteCount) {
-        let by_bytes = self.log.last_bytes(Index(behind_snapshot), keep).0;
+    /// Purges what is behind the snapshot, but for the newest entries and, while the disk has space, those that a follower needs
+    /// after a snapshot.
+    async fn purge(&self, behind_snapshot: u64, sizes: CompactionSizes, last: &mut LastCheck) {
+        let by_bytes = self.log.last_bytes(Index(behind_snapshot), sizes.keep()).0;
         let by_count = behind_snapshot.saturating_sub(self.keep_entries);
-        if let Some(upto) = by_bytes.max(by_count).checked_sub(1) {
+        let Some(mut upto) = by_bytes.max(by_count).min(behind_snapshot).checked_sub(1) else {
+            return;
+        };
+        if !sizes.is_tight {
+            upto = self.shared.followers.purge_limit(upto);
+        }
+        if Some(upto) > last.purged {
+            last.purged = Some(upto);
             // As above.
             let _ = self.shared.raft.trigger().purge_log(upto).await;
         }
@@ -188,7 +201,7 @@ impl Upkeep {
             return;
         }
         let (free, next_snapshot) = (found.room.free.0, found.next_snapshot.0);
-        let folder = self.folder.display();
+        let folder = self.folder.path("");
         match level {
             Level::Enough => tracing::info!(%folder, free, "the disk has room again"),
             Level::Low => tracing::warn!(

@@ -2,10 +2,14 @@
 
 use bytes::Bytes;
 use mainstay_proto::internal::v1::{RaftRequest, RaftResponse};
+use openraft::raft::AppendEntriesRequest;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 
-use super::{codec, types::NodeId};
+use super::{
+    codec,
+    types::{NodeId, TypeConfig},
+};
 
 /// The one group; the number is in the format so that there can be more.
 pub(super) const GROUP: u32 = 0;
@@ -34,6 +38,7 @@ impl Kind {
 
 pub(super) fn request<T: Serialize>(
     (from, to): (NodeId, NodeId),
+    process: u64,
     kind: Kind,
     message: &T,
 ) -> Result<RaftRequest, Status> {
@@ -43,7 +48,19 @@ pub(super) fn request<T: Serialize>(
         to,
         kind: kind as u32,
         body: encode(message)?,
+        process,
+        acknowledged: None,
     })
+}
+
+/// Whether an append follows an entry that its receiver has acknowledged to this leader. A conflict then means lost data.
+pub(super) fn builds_on(
+    append: &AppendEntriesRequest<TypeConfig>,
+    acknowledged: Option<u64>,
+) -> bool {
+    append
+        .prev_log_id
+        .is_some_and(|previous| Some(previous.index) <= acknowledged)
 }
 
 pub(super) fn response<T: Serialize>(message: &T) -> Result<RaftResponse, Status> {

@@ -122,16 +122,41 @@ impl Verify {
             let answer = Refusal::OtherName.answer().unwrap_or_default();
             return Err(Status::permission_denied(answer));
         }
+        CallingNode::of_cluster(&self.cluster_id, name, cluster)
+    }
+}
+
+impl CallingNode {
+    /// The caller of a request in the Raft simulation, which has no certificates.
+    #[cfg(test)]
+    pub(crate) fn simulated(
+        ours: &SharedClusterId,
+        headers: &http::HeaderMap,
+    ) -> Result<Self, Status> {
+        let text = |key| {
+            headers
+                .get(key)
+                .map(|value: &http::HeaderValue| value.to_str().unwrap())
+        };
+        Self::of_cluster(ours, text(NODE).unwrap(), text(CLUSTER))
+    }
+
+    /// Refuses a caller that claims another cluster than this node's.
+    fn of_cluster(
+        cluster_id: &SharedClusterId,
+        name: &str,
+        cluster: Option<&str>,
+    ) -> Result<Self, Status> {
         let malformed = |_| Status::invalid_argument("the cluster id is malformed");
         let cluster: Option<ClusterId> = cluster
             .map(|id| id.parse().map_err(malformed))
             .transpose()?;
-        if let (Some(theirs), Some(ours)) = (&cluster, self.cluster_id.get())
+        if let (Some(theirs), Some(ours)) = (&cluster, cluster_id.get())
             && *theirs != ours
         {
             Refusal::OtherCluster.count();
             let answer = Refusal::OtherCluster.answer().unwrap_or_default();
-            if self.cluster_id.replaces(theirs) {
+            if cluster_id.replaces(theirs) {
                 if let Some(left_out) = REFUSED.take(name) {
                     tracing::error!(
                         node = name,

@@ -1,6 +1,6 @@
 //! Channels to other nodes, opened when first used and opened again when they break.
 //!
-//! One a peer for Raft and calls to the leader, and one for what people look at; links have streams of their own. They
+//! One a peer for Raft and calls to the leader, one for snapshots, and one for what people look at; links have streams of their own. They
 //! must not share the flow control of one HTTP/2 connection, or the rest would hold the consensus up. `raft` and
 //! `cluster::monitoring` ask for a client here. Each connection is made by `connect`, with the certificates of that moment.
 
@@ -16,7 +16,7 @@ use mainstay_proto::internal::v1::{cluster_client::ClusterClient, observe_client
 use tokio::runtime::Handle;
 use tonic::{
     service::interceptor::InterceptedService,
-    transport::{self, Channel, Uri},
+    transport::{self, Uri},
 };
 
 use super::{
@@ -29,10 +29,20 @@ use super::{
 };
 use crate::cluster::transport::Endpoint;
 
+#[cfg(not(test))]
+type Route = transport::Channel;
+/// A channel, or the network of the Raft simulation.
+#[cfg(test)]
+pub(crate) type Route = tower::util::BoxCloneSyncService<
+    http::Request<tonic::body::Body>,
+    http::Response<tonic::body::Body>,
+    tonic::Status,
+>;
+
 /// A stub for calls to one node; each carries this node's name.
-pub type ClusterStub = ClusterClient<InterceptedService<Channel, Stamp>>;
+pub type ClusterStub = ClusterClient<InterceptedService<Route, Stamp>>;
 /// The same for the service `Observe`.
-pub type ObserveStub = ObserveClient<InterceptedService<Channel, Stamp>>;
+pub type ObserveStub = ObserveClient<InterceptedService<Route, Stamp>>;
 
 /// Bytes of one stream that may be under way unread: two appends of the largest usual size.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
@@ -42,8 +52,10 @@ const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// … and dropped without an answer in this time; together below a fence of 3 s.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Kept channels: two for each of the 64 nodes of a full cluster, and as many again for changed addresses.
-const MAX_CHANNELS: usize = 256;
+/// On a bulk channel a ping waits behind a whole stream window: 4 MiB take this long at about 0.5 Mbit/s.
+const BULK_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Kept channels: three for each of the 64 nodes of a full cluster, and as many again for changed addresses.
+const MAX_CHANNELS: usize = 384;
 /// Bytes of one answer to `Observe`: 1 MiB of lines, or 1,000 devices, with room to spare.
 const OBSERVED_BYTES: usize = 4 * 1024 * 1024;
 
@@ -52,17 +64,21 @@ const OBSERVED_BYTES: usize = 4 * 1024 * 1024;
 enum Purpose {
     /// The consensus and calls to the leader.
     Raft,
+    /// Snapshots and very large entries, which would delay heartbeats.
+    Bulk,
     /// Logs and activity, for people.
     Observe,
 }
 
 /// All channels of this node.
 pub struct Channels {
-    credentials: Credentials,
+    name: String,
     stamp: Stamp,
-    runtime: Handle,
-    open: Mutex<HashMap<(Endpoint, Purpose), Channel>>,
+    connect: Box<Connector>,
+    open: Mutex<HashMap<(Endpoint, Purpose), Route>>,
 }
+
+type Connector = dyn Fn(&Endpoint, Purpose) -> Result<Route, Error> + Send + Sync;
 
 impl Channels {
     /// No channel is opened yet; what they do runs on `runtime`.
@@ -75,14 +91,22 @@ impl Channels {
         cluster_id: SharedClusterId,
         runtime: Handle,
     ) -> Result<Self, Error> {
-        let stamp =
-            Stamp::new(credentials.name(), cluster_id).ok_or_else(|| Error::BadAddress {
-                address: credentials.name().to_owned(),
-            })?;
+        let name = credentials.name().to_owned();
+        Self::with_connector(&name, cluster_id, over_tls(credentials, runtime))
+    }
+
+    fn with_connector(
+        name: &str,
+        cluster_id: SharedClusterId,
+        connect: Box<Connector>,
+    ) -> Result<Self, Error> {
+        let stamp = Stamp::new(name, cluster_id).ok_or_else(|| Error::BadAddress {
+            address: name.to_owned(),
+        })?;
         Ok(Self {
-            credentials,
+            name: name.to_owned(),
             stamp,
-            runtime,
+            connect,
             open: Mutex::default(),
         })
     }
@@ -90,18 +114,23 @@ impl Channels {
     /// Claims a name that the certificate does not carry.
     #[cfg(test)]
     pub(super) fn pretending(credentials: Credentials, name: &str) -> Self {
-        let stamp = Stamp::new(name, SharedClusterId::default()).unwrap();
-        Self {
-            credentials,
-            stamp,
-            runtime: Handle::current(),
-            open: Mutex::default(),
-        }
+        let connect = over_tls(credentials, Handle::current());
+        Self::with_connector(name, SharedClusterId::default(), connect).unwrap()
+    }
+
+    /// Calls other nodes through `route`, without sockets.
+    #[cfg(test)]
+    pub(crate) fn simulated(
+        name: &str,
+        cluster_id: SharedClusterId,
+        route: impl Fn(&Endpoint) -> Route + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_connector(name, cluster_id, Box::new(move |peer, _| Ok(route(peer)))).unwrap()
     }
 
     /// The name of this node.
     pub fn name(&self) -> &str {
-        self.credentials.name()
+        &self.name
     }
 
     /// A client for a peer; does not wait, a failure to connect is the failure of the first call.
@@ -110,7 +139,20 @@ impl Channels {
     ///
     /// An address that is no host:port.
     pub fn client(&self, peer: &Endpoint) -> Result<ClusterStub, Error> {
-        let channel = self.channel(peer, Purpose::Raft)?;
+        self.cluster_client(peer, Purpose::Raft)
+    }
+
+    /// As [`Self::client`], on a connection of its own for calls that take long on a slow link.
+    ///
+    /// # Errors
+    ///
+    /// An address that is no host:port.
+    pub fn bulk_client(&self, peer: &Endpoint) -> Result<ClusterStub, Error> {
+        self.cluster_client(peer, Purpose::Bulk)
+    }
+
+    fn cluster_client(&self, peer: &Endpoint, purpose: Purpose) -> Result<ClusterStub, Error> {
+        let channel = self.channel(peer, purpose)?;
         Ok(ClusterClient::with_interceptor(channel, self.stamp.clone())
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES))
@@ -127,23 +169,13 @@ impl Channels {
             .max_decoding_message_size(OBSERVED_BYTES))
     }
 
-    fn channel(&self, peer: &Endpoint, purpose: Purpose) -> Result<Channel, Error> {
-        let _context = self.runtime.enter();
+    fn channel(&self, peer: &Endpoint, purpose: Purpose) -> Result<Route, Error> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (peer.clone(), purpose);
         if let Some(channel) = open.get(&key) {
             return Ok(channel.clone());
         }
-        let (credentials, to) = (self.credentials.clone(), peer.clone());
-        let connector = tower::service_fn(move |_: Uri| {
-            let (tls, to) = (credentials.calls(), to.clone());
-            async move {
-                connect(tls, &to, FirstSpeaker::Server)
-                    .await
-                    .map(TokioIo::new)
-            }
-        });
-        let channel = endpoint(peer)?.connect_with_connector_lazy(connector);
+        let channel = (self.connect)(peer, purpose)?;
         if open.len() >= MAX_CHANNELS {
             // Addresses of nodes that are gone; those still in use are opened again when next asked for.
             open.clear();
@@ -153,7 +185,28 @@ impl Channels {
     }
 }
 
-fn endpoint(peer: &Endpoint) -> Result<transport::Endpoint, Error> {
+fn over_tls(credentials: Credentials, runtime: Handle) -> Box<Connector> {
+    Box::new(move |peer, purpose| {
+        let _context = runtime.enter();
+        let (credentials, to) = (credentials.clone(), peer.clone());
+        let connector = tower::service_fn(move |_: Uri| {
+            let (tls, to) = (credentials.calls(), to.clone());
+            async move {
+                connect(tls, &to, FirstSpeaker::Server)
+                    .await
+                    .map(TokioIo::new)
+            }
+        });
+        let channel = endpoint(peer, purpose)?.connect_with_connector_lazy(connector);
+        #[cfg(test)]
+        let channel = Route::new(tower::ServiceExt::map_err(channel, |error| {
+            tonic::Status::from_error(Box::new(error))
+        }));
+        Ok(channel)
+    })
+}
+
+fn endpoint(peer: &Endpoint, purpose: Purpose) -> Result<transport::Endpoint, Error> {
     let uri = |scheme: &str| {
         let uri = format!("{scheme}://{}", peer.address);
         uri.parse::<Uri>().map_err(|_| Error::BadAddress {
@@ -166,7 +219,10 @@ fn endpoint(peer: &Endpoint) -> Result<transport::Endpoint, Error> {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_timeout(match purpose {
+            Purpose::Bulk => BULK_KEEP_ALIVE_TIMEOUT,
+            Purpose::Raft | Purpose::Observe => KEEP_ALIVE_TIMEOUT,
+        })
         .keep_alive_while_idle(true))
 }
 

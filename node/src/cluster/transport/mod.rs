@@ -30,6 +30,8 @@ mod renewal_test;
 pub(crate) mod testing;
 
 pub use caller::{CallingNode, claim_cluster, said_of_recovery};
+#[cfg(test)]
+pub(crate) use channels::Route;
 pub use channels::{Channels, ClusterStub, ObserveStub};
 pub use cluster_id::{BadClusterId, ClusterId, SharedClusterId};
 pub use connect::{CONNECT_TIMEOUT, ConnectError};

@@ -36,6 +36,8 @@ use crate::{config::ListenAddress, runtime::sockets};
 
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
+/// The response to a ping may wait behind a snapshot on a slow link. Failover does not depend on this: callers have their own.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Handshakes and greetings take milliseconds; a port scanner holds nothing for longer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshakes under way, unless [`ClusterListener::with_handshakes`] says how many; the next connection waits in the kernel. Two for each of the 64 nodes of a full cluster.
@@ -155,7 +157,7 @@ impl ClusterListener {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_concurrent_streams(STREAMS_PER_CONNECTION)
             .http2_keepalive_interval(Some(Duration::from_secs(1)))
-            .http2_keepalive_timeout(Some(Duration::from_millis(1_500)))
+            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
             .add_routes(self.also.clone().add_service(service))
             .serve_with_incoming_shutdown(ReceiverStream::new(connections), async {
                 // Also when the accepting has ended, which it does not do by itself.

@@ -100,6 +100,9 @@ pub async fn ask_others(survivor: &Survivor, config: &Config) -> Result<Vec<Form
         let node = survivor.name.clone();
         return Err(Error::Majority { node });
     }
+    if config.cluster.is_none() && survivor.others.is_empty() {
+        return Ok(Vec::new());
+    }
     let cluster = config.cluster.as_ref().ok_or(Error::NoCertificates)?;
     let identity = Identity {
         ca_file: cluster.ca_file.clone(),

@@ -85,6 +85,7 @@ pub(super) fn settings(config: &Config, data: &Path) -> Settings {
     let Some(cluster) = &config.cluster else {
         return Settings {
             min_free,
+            timing_scale: config.timing.scale,
             ..Settings::new(data.to_owned(), String::new())
         };
     };
@@ -98,6 +99,7 @@ pub(super) fn settings(config: &Config, data: &Path) -> Settings {
         max_voters: cluster.max_voters,
         forget_after: Duration::from_secs(cluster.forget_after_seconds),
         min_free,
+        timing_scale: config.timing.scale,
         zone: cluster.zone.clone(),
         raised_by_operator: cluster.finalize == Finalize::Manual,
         ..Settings::new(

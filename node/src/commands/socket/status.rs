@@ -130,6 +130,12 @@ pub(super) async fn status(
             )
         }));
     }
+    if members.is_empty() || no_quorum.is_some() {
+        under_way.extend(
+            raft.snapshot_progress()
+                .map(|progress| receiving(me, progress)),
+        );
+    }
     // Of this node itself `draining` says it.
     let others = members.iter().filter(|member| *member.name != *me);
     under_way.extend(others.filter_map(|member| {
@@ -179,13 +185,26 @@ fn catching_up(members: &[Member], details: &BTreeMap<NodeId, &MemberDetails>) -
     };
     let behind = members.iter().filter(answers).filter_map(|member| {
         let (name, lag) = (&member.name, member.lag.unwrap_or_default());
+        if let Some(progress) = details.get(&NodeId(member.id))?.snapshot_progress {
+            return Some(receiving(name, progress));
+        }
+        let usual = if member.state == "down" { 0 } else { USUAL_LAG };
         match member.state.as_str() {
-            _ if lag > USUAL_LAG => Some(format!("{name} catches up: it lacks {lag} log entries")),
+            _ if lag > usual => Some(format!("{name} catches up: it lacks {lag} log entries")),
             "down" => Some(format!("{name} starts, and serves no clients yet")),
             _ => None,
         }
     });
     behind.collect()
+}
+
+fn receiving(name: &str, (received, length): (u64, u64)) -> String {
+    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    format!(
+        "{name} receives a snapshot: {:.1} of {:.1} MiB",
+        mib(received),
+        mib(length)
+    )
 }
 
 /// Warns if a voter does not answer and the cluster needs each of the others. While a node with a new disk takes the place of its
@@ -248,6 +267,7 @@ mod tests {
             drains: false,
             max_voters: None,
             warnings: Vec::new(),
+            snapshot_progress: None,
         }
     }
 

@@ -9,7 +9,6 @@ pub mod clock;
 mod clock_offset;
 mod kind;
 #[cfg(test)]
-#[expect(dead_code, reason = "until the simulation uses it")]
 pub(crate) mod simulated;
 mod spawn;
 

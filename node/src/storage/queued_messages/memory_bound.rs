@@ -46,6 +46,12 @@ impl ContentCache {
         }
     }
 
+    /// Keeps all contents in memory, without a disk or a thread.
+    #[cfg(test)]
+    pub(crate) fn unbounded() -> Self {
+        Self::new(usize::MAX, mpsc::channel(1).0)
+    }
+
     /// One for another state, with the same bound and disk.
     pub fn anew(&self) -> Self {
         Self::new(self.bound, self.writer.clone())
@@ -103,6 +109,9 @@ impl ContentCache {
                 bytes = 0;
                 self.put(std::mem::take(&mut batch))?;
             }
+        }
+        if batch.is_empty() {
+            return Ok(());
         }
         self.put(batch)
     }

@@ -93,7 +93,7 @@ async fn filled(reused: bool) -> (FakeDisk, u64, u64) {
 }
 
 #[tokio::test]
-async fn a_file_cut_at_any_byte_of_the_last_records_keeps_the_whole_ones() {
+async fn a_truncated_file_refuses_to_open_unless_the_loss_is_accepted() {
     for reused in [false, true] {
         let (disk, first, next) = filled(reused).await;
         let (name, content, frames) = last_segment(&disk);
@@ -105,13 +105,21 @@ async fn a_file_cut_at_any_byte_of_the_last_records_keeps_the_whole_ones() {
             copy.set_content(&name, content[..cut].to_vec());
             let whole = frames[1..].iter().filter(|end| **end <= cut).count();
             let lost = (frames.len() - 1 - whole) as u64;
-            holds(
-                &copy,
-                first,
-                next - lost,
-                &format!("reused {reused}, cut at {cut}"),
-            )
-            .await;
+            let accepting = Options {
+                accepts_truncation: true,
+                ..options()
+            };
+            let log = RaftLog::open(copy.folder(), accepting).unwrap();
+            assert_eq!(
+                log.reader().range().unwrap(),
+                (Index(first), Index(next - lost))
+            );
+            drop(log);
+            let error = open(&copy).unwrap_err().to_string();
+            assert!(
+                error.ends_with("the file was truncated"),
+                "reused {reused}, cut at {cut}: {error}"
+            );
         }
     }
 }

@@ -33,6 +33,31 @@ pub trait Folder: Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// Returns how much room the file system has.
     fn room(&self) -> io::Result<DiskSpace>;
+
+    /// Reads a small file as a whole.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let file = self.open(name)?;
+        let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
+        let read = file.read_at(&mut bytes, 0)?;
+        bytes.truncate(read);
+        Ok(bytes)
+    }
+
+    /// Replaces a small file atomically; the new content is durable at the return.
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let part = format!("{name}.part");
+        let file = self.create(&part)?;
+        file.write_at(bytes, 0)?;
+        file.sync()?;
+        self.rename(&part, name)?;
+        self.sync()
+    }
+
+    /// How long the next sync of the log takes in the simulation.
+    #[cfg(test)]
+    fn simulated_sync_time(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 }
 
 /// How much room a file system has for this process.
@@ -165,6 +190,11 @@ impl Folder for DiskFolder {
 
     fn room(&self) -> io::Result<DiskSpace> {
         DiskSpace::of(&self.path)
+    }
+
+    // Needs no permission to write.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        fs::read(self.path.join(name))
     }
 }
 

@@ -89,6 +89,12 @@ impl Error {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
+    /// Returns whether data that was durable is damaged or missing.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+    }
+
     /// Returns the error that later calls get once this one has stopped the log.
     pub(super) fn stopping(&self) -> Self {
         match self {
@@ -114,6 +120,12 @@ pub fn is_shortage(error: &io::Error) -> bool {
                 )
         }
     }
+}
+
+/// Returns whether an error of this module that became one of I/O is [`Error::is_damage`].
+pub fn is_damage(error: &io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+    inner.is_some_and(Error::is_damage)
 }
 
 fn is_full(kind: io::ErrorKind) -> bool {

@@ -1,6 +1,6 @@
 //! A disk for tests that remembers every write and sync, and can lose power at any point of them.
 //!
-//! Used by the tests of `raft_log` only. After a cut each write that was not synced is kept, lost or
+//! Used by the tests of `raft_log` and by the Raft simulation. After a cut each write that was not synced is kept, lost or
 //! torn, and the changes of the folder are kept only up to a point. Harsher than a file system that
 //! keeps its journal in order. It can also fail a sync or a write, and hold syncs back.
 
@@ -17,7 +17,7 @@ const SECTOR: usize = 512;
 
 /// How a write that was under way is torn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TornWrite {
+pub(crate) enum TornWrite {
     /// Any of its sectors are on the disk.
     Sectors,
     /// Its first bytes are on the disk.
@@ -28,7 +28,7 @@ pub(super) enum TornWrite {
 
 /// One thing that happened, in the order in which it did.
 #[derive(Debug, Clone)]
-pub(super) enum Event {
+pub(crate) enum Event {
     Create {
         name: String,
         file: usize,
@@ -55,7 +55,7 @@ pub(super) enum Event {
 
 /// A note of the test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TestMark {
+pub(crate) enum TestMark {
     /// The call of this number was made.
     Called(usize),
     /// The call of this number, and all before it, were said to be durable.
@@ -64,10 +64,10 @@ pub(super) enum TestMark {
 
 /// A pseudo-random sequence (SplitMix64), the same for the same seed.
 #[derive(Debug, Clone)]
-pub(super) struct RandomNumbers(pub(super) u64);
+pub(crate) struct RandomNumbers(pub(crate) u64);
 
 impl RandomNumbers {
-    pub(super) fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -76,7 +76,7 @@ impl RandomNumbers {
     }
 
     /// Returns a number below `n`.
-    pub(super) fn below(&mut self, n: usize) -> usize {
+    pub(crate) fn below(&mut self, n: usize) -> usize {
         (self.next() % n.max(1) as u64) as usize
     }
 }
@@ -98,13 +98,13 @@ struct FakeFiles {
 
 /// The disk: one folder. Clones are the same disk.
 #[derive(Debug, Clone, Default)]
-pub(super) struct FakeDisk {
+pub(crate) struct FakeDisk {
     inner: Arc<(Mutex<FakeFiles>, Condvar)>,
 }
 
 impl FakeDisk {
     /// Returns the disk as a folder.
-    pub(super) fn folder(&self) -> Arc<dyn Folder> {
+    pub(crate) fn folder(&self) -> Arc<dyn Folder> {
         Arc::new(self.clone())
     }
 
@@ -112,62 +112,62 @@ impl FakeDisk {
         self.inner.0.lock().unwrap()
     }
 
-    pub(super) fn mark(&self, mark: TestMark) {
+    pub(crate) fn mark(&self, mark: TestMark) {
         self.lock().events.push(Event::Mark(mark));
     }
 
-    pub(super) fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         self.lock().events.clone()
     }
 
     /// Returns how often a file was synced.
-    pub(super) fn file_syncs(&self) -> usize {
+    pub(crate) fn file_syncs(&self) -> usize {
         self.lock().file_syncs
     }
 
     /// Makes the `n`th sync of a file from now fail, and all after it work again.
-    pub(super) fn fail_sync(&self, n: usize) {
+    pub(crate) fn fail_sync(&self, n: usize) {
         let mut world = self.lock();
         world.fail_sync = Some(world.file_syncs + n);
     }
 
-    pub(super) fn fail_writes(&self) {
+    pub(crate) fn fail_writes(&self) {
         self.lock().fail_writes = true;
     }
 
     /// Lets no file be opened or made, or any again.
-    pub(super) fn set_too_many_files(&self, too_many: bool) {
+    pub(crate) fn set_too_many_files(&self, too_many: bool) {
         self.lock().too_many_files = too_many;
     }
 
     /// Bounds the bytes of all files that have a name.
-    pub(super) fn set_capacity(&self, bytes: u64) {
+    pub(crate) fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = Some(bytes);
     }
 
     /// Lets syncs wait, or go on.
-    pub(super) fn hold_syncs(&self, hold: bool) {
+    pub(crate) fn hold_syncs(&self, hold: bool) {
         self.lock().hold_syncs = hold;
         self.inner.1.notify_all();
     }
 
-    pub(super) fn list(&self) -> Vec<String> {
+    pub(crate) fn list(&self) -> Vec<String> {
         self.lock().names.keys().cloned().collect()
     }
 
-    pub(super) fn content(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn content(&self, name: &str) -> Vec<u8> {
         let world = self.lock();
         world.files[world.names[name]].clone()
     }
 
-    pub(super) fn set_content(&self, name: &str, bytes: Vec<u8>) {
+    pub(crate) fn set_content(&self, name: &str, bytes: Vec<u8>) {
         let mut world = self.lock();
         let file = world.names[name];
         world.files[file] = bytes;
     }
 
     /// Returns another disk with the same files, all durable.
-    pub(super) fn copy(&self) -> Self {
+    pub(crate) fn copy(&self) -> Self {
         let world = self.lock();
         Self::with(&world.names, &world.files)
     }
@@ -185,7 +185,7 @@ impl FakeDisk {
 
     /// Returns a disk on which only these events happened, as a killed process leaves it: nothing is
     /// lost, and what was not synced still can be.
-    pub(super) fn killed(events: &[Event]) -> Self {
+    pub(crate) fn killed(events: &[Event]) -> Self {
         let disk = Self::default();
         for event in events {
             disk.lock().happen(event.clone());
@@ -194,7 +194,7 @@ impl FakeDisk {
     }
 
     /// Returns the disk that these events leave when the power goes.
-    pub(super) fn power_cut(events: &[Event], tear: TornWrite, dice: &mut RandomNumbers) -> Self {
+    pub(crate) fn power_cut(events: &[Event], tear: TornWrite, dice: &mut RandomNumbers) -> Self {
         let mut durable = FakeFiles::default();
         let mut writes: Vec<Event> = Vec::new();
         let mut changes: Vec<Event> = Vec::new();

@@ -135,6 +135,13 @@ impl Janitor {
             state: Mutex::new(state),
             changed: Condvar::new(),
         });
+        #[cfg(test)]
+        if crate::runtime::tasks::simulated::is_active() {
+            return Ok(Self {
+                inner,
+                thread: None,
+            });
+        }
         let run = Arc::clone(&inner);
         let thread = std::thread::Builder::new()
             .name("log-janitor".into())
@@ -201,12 +208,28 @@ impl Janitor {
                 continue;
             }
             state.wanted = Some(wanted);
+            #[cfg(test)]
+            if self.thread.is_none() {
+                drop(state);
+                self.step();
+                state = self.inner.lock();
+                continue;
+            }
             self.inner.changed.notify_all();
             state = self
                 .inner
                 .changed
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    /// Does one piece of the thread's work, if there is any.
+    #[cfg(test)]
+    pub(super) fn step(&self) {
+        let step = self.inner.lock().next_step();
+        if let Some(step) = step {
+            self.inner.carry_out(step);
         }
     }
 
@@ -347,7 +370,19 @@ fn adopt_spares(
 enum Step {
     Retire(Arc<SegmentFile>),
     Prepare(SpareNeed),
-    Stop,
+}
+
+impl State {
+    fn next_step(&mut self) -> Option<Step> {
+        if !self.halted
+            && let Some(segment) = self.retired.pop_front()
+        {
+            return Some(Step::Retire(segment));
+        }
+        let wanted = self.wanted?;
+        let is_ready = self.spares.iter().any(|spare| spare.size >= wanted.least.0);
+        (!is_ready && self.failure.is_none()).then_some(Step::Prepare(wanted))
+    }
 }
 
 impl Inner {
@@ -356,20 +391,23 @@ impl Inner {
     }
 
     fn run(&self) {
-        loop {
-            match self.next_step() {
-                Step::Stop => return,
-                Step::Retire(segment) => {
-                    if let Err(error) = self.do_away_with(segment) {
-                        tracing::warn!(
-                            error = %crate::runtime::causes::WithCauses(&error),
-                            "purged log segments stay until the next start"
-                        );
-                        self.lock().halted = true;
-                    }
+        while let Some(step) = self.wait_for_step() {
+            self.carry_out(step);
+        }
+    }
+
+    fn carry_out(&self, step: Step) {
+        match step {
+            Step::Retire(segment) => {
+                if let Err(error) = self.do_away_with(segment) {
+                    tracing::warn!(
+                        error = %crate::runtime::causes::WithCauses(&error),
+                        "purged log segments stay until the next start"
+                    );
+                    self.lock().halted = true;
                 }
-                Step::Prepare(wanted) => self.prepare_spare(wanted),
             }
+            Step::Prepare(wanted) => self.prepare_spare(wanted),
         }
     }
 
@@ -405,28 +443,19 @@ impl Inner {
         self.changed.notify_all();
     }
 
-    fn next_step(&self) -> Step {
+    /// `None` once the janitor is told to stop.
+    fn wait_for_step(&self) -> Option<Step> {
         let mut state = self.lock();
-        loop {
-            if state.stop {
-                return Step::Stop;
-            }
-            if !state.halted
-                && let Some(segment) = state.retired.pop_front()
-            {
-                return Step::Retire(segment);
-            }
-            if let Some(wanted) = state.wanted
-                && !state.spares.iter().any(|s| s.size >= wanted.least.0)
-                && state.failure.is_none()
-            {
-                return Step::Prepare(wanted);
+        while !state.stop {
+            if let Some(step) = state.next_step() {
+                return Some(step);
             }
             state = self
                 .changed
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
         }
+        None
     }
 
     fn next_name(&self) -> u64 {

@@ -19,8 +19,9 @@ use super::{
     janitor::{DiskUse, Janitor},
     positions::Positions,
     recover::{LogMetadata, RecoveredLog, recover},
+    segment::SegmentId,
     units::{ByteCount, Index},
-    view::{Plan, SharedView, State},
+    view::{LastSync, Plan, SharedView, State},
     writer::{Command, Completion, Writer, first_segment},
 };
 
@@ -70,7 +71,7 @@ impl RaftLog {
             .segment_size
             .min(ByteCount(1 << share.ilog2()).max(FIRST_SEGMENT))
             .clamp(least, max);
-        let recovered = match recover(&*folder)? {
+        let recovered = match recover(&*folder, options)? {
             Some(recovered) => recovered,
             None => start_new(&*folder, options)?,
         };
@@ -92,7 +93,7 @@ impl RaftLog {
             .size()
             .map_err(Error::io("read the size of", &segment.path))?;
         let extent = positions.extent;
-        let state = State::recovered(positions, kept.clone());
+        let state = State::recovered(positions, kept.clone(), sequence.0 - 1);
         let shared = Arc::new(SharedView::new(state));
         let path = folder.path("");
         let writer = Writer {
@@ -110,16 +111,33 @@ impl RaftLog {
             waiting: None,
         };
         let (queue, commands) = mpsc::channel(MAX_QUEUED_CALLS);
-        let writer = std::thread::Builder::new()
-            .name("log-writer".into())
-            .spawn(move || writer.run(commands))
-            .map_err(Error::io("start the writer of", &path))?;
-        Ok(Self {
+        let mut log = Self {
             reader: Reader { shared },
             queue: Some(queue),
             room: Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize)),
-            writer: Some(writer),
-        })
+            writer: None,
+        };
+        #[cfg(test)]
+        if crate::runtime::tasks::simulated::is_active() {
+            tokio::spawn(super::stepped::run(writer, commands));
+            return Ok(log);
+        }
+        let thread = std::thread::Builder::new()
+            .name("log-writer".into())
+            .spawn(move || writer.run(commands));
+        log.writer = Some(thread.map_err(Error::io("start the writer of", &path))?);
+        Ok(log)
+    }
+
+    /// Returns whether the folder has a log; `open` starts a new one otherwise.
+    ///
+    /// # Errors
+    /// `Error::Io`.
+    pub fn exists(folder: &dyn Folder) -> Result<bool, Error> {
+        let names = folder
+            .names()
+            .map_err(Error::io("list", &folder.path("")))?;
+        Ok(names.iter().any(|name| SegmentId::parse(name).is_some()))
     }
 
     /// Returns a reader of this log.
@@ -293,6 +311,12 @@ impl Reader {
     #[must_use]
     pub fn last_bytes(&self, to: Index, max: ByteCount) -> Index {
         self.shared.lock().positions.last_bytes(to, max.0)
+    }
+
+    /// Returns the last frame that is durable, also after the log was closed.
+    #[must_use]
+    pub fn last_sync(&self) -> LastSync {
+        self.shared.lock().last_sync
     }
 
     /// Returns the durable vote.

@@ -25,21 +25,23 @@ mod window;
 mod writer;
 
 pub use disk::{DiskFolder, DiskSpace, Folder, LEAVE_FREE, LogFile};
-pub use error::{Error, is_shortage};
+pub use error::{Error, is_damage, is_shortage};
 pub use leftovers::wait_for_room;
 pub use log::{RaftLog, Reader};
 pub use options::Options;
 pub use snapshot::{Snapshot, SnapshotReader, SnapshotWriter, Snapshots};
 pub use units::{ByteCount, Index};
-pub use view::Plan;
+pub use view::{LastSync, Plan};
 
 #[cfg(test)]
 mod damage_test;
 #[cfg(test)]
-mod fake_disk;
+pub(crate) mod fake_disk;
 #[cfg(test)]
 mod log_test;
 #[cfg(test)]
 mod power_cut_test;
 #[cfg(test)]
 mod snapshot_test;
+#[cfg(test)]
+mod stepped;

@@ -10,6 +10,8 @@ pub struct Options {
     /// Entries kept in memory when they are on disk already. Default 16 MiB: what a follower that
     /// was away for a moment needs. At least the last entry is kept.
     pub tail: ByteCount,
+    /// Opens a log whose last segment was truncated, with the entries that are left. Nothing may be appended then.
+    pub accepts_truncation: bool,
     #[cfg(test)]
     pub(crate) plant_unsynced_committed: bool,
 }
@@ -19,6 +21,7 @@ impl Default for Options {
         Self {
             segment_size: ByteCount::mib(64),
             tail: ByteCount::mib(16),
+            accepts_truncation: false,
             #[cfg(test)]
             plant_unsynced_committed: false,
         }

@@ -22,6 +22,7 @@ fn options(plant: bool) -> Options {
         segment_size: ByteCount::kib(256),
         tail: ByteCount::kib(64),
         plant_unsynced_committed: plant,
+        ..Options::default()
     }
 }
 

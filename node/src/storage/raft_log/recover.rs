@@ -1,10 +1,12 @@
 //! Opens what a log left on the disk, at each start: reads every segment, cuts a torn tail, refuses damage. `mainstay cluster recover`
-//! is in `cluster/raft/recovery.rs`.
+//! is in `cluster/raft/recovery`.
 //!
 //! Called once, by `Log::open`. Every frame but the last was synced before the next was written, so
 //! a bad frame can be a torn one only in the last segment, behind the head frame, with no whole
 //! frame after it. That one was never acknowledged: it is cut. Anything else that is bad was durable
 //! once, and going on without it would break promises: the log refuses to open.
+//!
+//! A segment has its full size before it is written, so a file that ends within its frames was truncated, not torn.
 
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use super::{
     disk::Folder,
     error::Error,
     frame::{self, FrameHeader, Records, Sequence},
+    options::Options,
     positions::Positions,
     record::Record,
     segment::{self, RecordLocation, SegmentFile, SegmentHeader, SegmentId},
@@ -53,7 +56,10 @@ pub(super) struct RecoveredLog {
 ///
 /// # Errors
 /// `Error::Damaged` or `Error::Missing` as the header of this file says, or `Error::Io`.
-pub(super) fn recover(folder: &dyn Folder) -> Result<Option<RecoveredLog>, Error> {
+pub(super) fn recover(
+    folder: &dyn Folder,
+    options: Options,
+) -> Result<Option<RecoveredLog>, Error> {
     // What the last run renamed or removed must be durable before anything builds on it.
     folder
         .sync()
@@ -62,7 +68,10 @@ pub(super) fn recover(folder: &dyn Folder) -> Result<Option<RecoveredLog>, Error
     let Some(last) = segments.last() else {
         return Ok(None);
     };
-    let mut replay = Replay::default();
+    let mut replay = Replay {
+        accepts_truncation: options.accepts_truncation,
+        ..Replay::default()
+    };
     let mut offset = 0;
     let mut bytes = 0;
     for (number, segment) in segments.iter().enumerate() {
@@ -135,6 +144,7 @@ struct Replay {
     kept: LogMetadata,
     sequence: Sequence,
     started: bool,
+    accepts_truncation: bool,
 }
 
 impl Default for Replay {
@@ -144,6 +154,7 @@ impl Default for Replay {
             kept: LogMetadata::default(),
             sequence: Sequence::FIRST,
             started: false,
+            accepts_truncation: false,
         }
     }
 }
@@ -176,9 +187,11 @@ impl Replay {
                     continue;
                 }
                 FrameCheck::End => "the log ends here, but more was written",
+                FrameCheck::Truncated => "the file was truncated",
                 FrameCheck::Bad(what) => what,
             };
-            if next_base.is_some() || offset == head {
+            let is_truncated = matches!(found, FrameCheck::Truncated) && !self.accepts_truncation;
+            if next_base.is_some() || offset == head || is_truncated {
                 return Err(segment.damaged(offset, what));
             }
             if later_frame(segment, window, offset, self.sequence)? {
@@ -247,8 +260,12 @@ pub(super) fn spot(offset: u64, length: usize) -> RecordLocation {
 
 #[derive(Debug, Clone, Copy)]
 enum FrameCheck {
-    Frame { length: usize },
+    Frame {
+        length: usize,
+    },
     End,
+    /// The file ends where a frame or the end marker was.
+    Truncated,
     Bad(&'static str),
 }
 
@@ -261,11 +278,11 @@ fn look(
     let bytes = window
         .bytes(offset, frame::HEADER)
         .map_err(Error::io("read", &segment.path))?;
-    if bytes.iter().all(|byte| *byte == 0) {
+    let Some(bytes) = bytes.first_chunk() else {
+        return Ok(FrameCheck::Truncated);
+    };
+    let Some(header) = FrameHeader::parse(*bytes) else {
         return Ok(FrameCheck::End);
-    }
-    let Some(header) = bytes.first_chunk().and_then(|b| FrameHeader::parse(*b)) else {
-        return Ok(FrameCheck::Bad("a frame is cut short"));
     };
     if header.sequence != expected {
         return Ok(FrameCheck::Bad("a frame has another number than follows"));
@@ -277,7 +294,7 @@ fn look(
         .bytes(offset, length)
         .map_err(Error::io("read", &segment.path))?;
     Ok(match bytes.get(frame::HEADER..length) {
-        None => FrameCheck::Bad("a frame is cut short"),
+        None => FrameCheck::Truncated,
         Some(body) if header.is_whole(segment.header.salt, body) => FrameCheck::Frame { length },
         Some(_) => FrameCheck::Bad("the checksum of a frame is wrong"),
     })

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -22,6 +23,15 @@ use super::{
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Generation(u64);
 
+/// The last frame that is durable.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LastSync {
+    /// Frames are numbered over the whole life of a log, so this never decreases unless data is lost.
+    pub frame: u64,
+    /// How long its sync took; zero if an earlier process wrote it.
+    pub took: Duration,
+}
+
 /// The state behind the lock.
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -37,11 +47,12 @@ pub(super) struct State {
     pub(super) committed: Option<Bytes>,
     /// The log ID of the last purged entry.
     pub(super) purged: Option<Bytes>,
+    pub(super) last_sync: LastSync,
 }
 
 impl State {
     /// Returns the state of a log whose every entry is durable.
-    pub(super) fn recovered(positions: Positions, kept: LogMetadata) -> Self {
+    pub(super) fn recovered(positions: Positions, kept: LogMetadata, frame: u64) -> Self {
         let extent = positions.extent;
         Self {
             extent,
@@ -52,6 +63,10 @@ impl State {
             vote: kept.vote,
             committed: kept.committed,
             purged: kept.purged,
+            last_sync: LastSync {
+                frame,
+                took: Duration::ZERO,
+            },
         }
     }
 

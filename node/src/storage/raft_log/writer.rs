@@ -7,10 +7,12 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc},
+    time::Instant,
+};
 
 use super::{
     disk::Folder,
@@ -23,7 +25,7 @@ use super::{
     recover::{LogMetadata, spot},
     segment::{self, RecordLocation, SegmentFile, SegmentHeader, SegmentId},
     units::{ByteCount, Index},
-    view::{Generation, SharedView},
+    view::{Generation, LastSync, SharedView},
 };
 use crate::storage::raft_log::options::Options;
 
@@ -93,6 +95,12 @@ pub(super) enum Command {
 }
 
 impl Command {
+    fn complete(self, result: Result<(), Error>) {
+        if let Self::Append { done, .. } | Self::Vote { done, .. } = self {
+            done.complete(result);
+        }
+    }
+
     fn size(&self) -> u64 {
         match self {
             Self::Append { entries, .. } => entries.iter().map(|(_, b)| b.len() as u64).sum(),
@@ -125,25 +133,43 @@ pub(super) struct Writer {
 impl Writer {
     /// Works until the channel closes or the disk fails.
     pub(super) fn run(mut self, mut queue: mpsc::Receiver<Command>) {
-        let max = MAX_FRAME.0.min(self.options.segment_size.0 / 4);
         let mut batch = Vec::new();
-        while let Some(command) = queue.blocking_recv() {
-            let mut bytes = self.accept(command, &mut batch);
-            while bytes < max
-                && let Ok(command) = queue.try_recv()
-            {
-                bytes += self.accept(command, &mut batch);
-            }
+        while let Some(first) = queue.blocking_recv() {
+            self.gather(first, &mut queue, &mut batch);
             if let Err(error) = self.write(&mut batch) {
-                self.stop(&error, batch, queue);
+                self.stop(&error, batch, &mut queue);
+                // Calls that already hold a place in the queue.
+                while let Some(command) = queue.blocking_recv() {
+                    command.complete(Err(error.stopping()));
+                }
                 return;
             }
         }
-        // Nobody waits for the last committed log ID, but the next start goes further with it.
-        if self.waiting.is_some()
-            && let Err(error) = self.write_frame(&mut batch)
+        self.close(&mut queue);
+    }
+
+    /// Takes what is queued behind `first`, up to the size of a frame.
+    pub(super) fn gather(
+        &mut self,
+        first: Command,
+        queue: &mut mpsc::Receiver<Command>,
+        batch: &mut Vec<Command>,
+    ) {
+        let max = MAX_FRAME.0.min(self.options.segment_size.0 / 4);
+        let mut bytes = self.accept(first, batch);
+        while bytes < max
+            && let Ok(command) = queue.try_recv()
         {
-            self.stop(&error, batch, queue);
+            bytes += self.accept(command, batch);
+        }
+    }
+
+    /// Nobody waits for the last committed log ID, but the next start goes further with it.
+    pub(super) fn close(mut self, queue: &mut mpsc::Receiver<Command>) {
+        if self.waiting.is_some()
+            && let Err(error) = self.write_frame(&mut Vec::new())
+        {
+            self.stop(&error, Vec::new(), queue);
         }
     }
 
@@ -158,7 +184,7 @@ impl Writer {
     }
 
     /// Writes a batch as one frame and completes it; a lone committed log ID goes on waiting.
-    fn write(&mut self, batch: &mut Vec<Command>) -> Result<(), Error> {
+    pub(super) fn write(&mut self, batch: &mut Vec<Command>) -> Result<(), Error> {
         if batch.is_empty() && !self.options.plants() {
             return Ok(());
         }
@@ -207,9 +233,7 @@ impl Writer {
         }
         for command in batch.drain(..) {
             // The room in the queue is given back as each command is dropped.
-            if let Command::Append { done, .. } | Command::Vote { done, .. } = command {
-                done.complete(Ok(()));
-            }
+            command.complete(Ok(()));
         }
         Ok(())
     }
@@ -232,7 +256,10 @@ impl Writer {
                 .file
                 .sync()
                 .map_err(Error::io("sync", &self.segment.path))?;
-            metrics::histogram!(WAL_FSYNC_DURATION).record(began.elapsed());
+            let took = began.elapsed();
+            metrics::histogram!(WAL_FSYNC_DURATION).record(took);
+            let frame = self.sequence.0;
+            self.shared.lock().last_sync = LastSync { frame, took };
         }
         self.sequence = self.sequence.next();
         self.offset += length;
@@ -320,23 +347,21 @@ impl Writer {
         Ok(())
     }
 
-    fn stop(self, error: &Error, batch: Vec<Command>, mut queue: mpsc::Receiver<Command>) {
+    pub(super) fn stop(
+        self,
+        error: &Error,
+        batch: Vec<Command>,
+        queue: &mut mpsc::Receiver<Command>,
+    ) {
         tracing::error!(
             error = %crate::runtime::causes::WithCauses(error),
             "the log has stopped"
         );
         self.shared.fail(error);
-        let error = error.stopping();
-        let fail = |command| {
-            if let Command::Append { done, .. } | Command::Vote { done, .. } = command {
-                done.complete(Err(error.clone()));
-            }
-        };
-        batch.into_iter().for_each(fail);
-        queue.close();
-        while let Some(command) = queue.blocking_recv() {
-            fail(command);
+        for command in batch {
+            command.complete(Err(error.stopping()));
         }
+        queue.close();
     }
 }
 
@@ -413,6 +438,10 @@ pub(super) fn first_segment(
 /// Returns a number that nobody outside can know: `RandomState` is seeded by the operating system.
 fn new_salt() -> Salt {
     use std::hash::{BuildHasher, RandomState};
+    #[cfg(test)]
+    if let Some(random) = crate::runtime::tasks::simulated::random() {
+        return Salt(random as u32);
+    }
     let [a, b, c, d, ..] = RandomState::new().hash_one(0_u8).to_le_bytes();
     Salt(u32::from_le_bytes([a, b, c, d]))
 }

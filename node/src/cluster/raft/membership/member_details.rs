@@ -26,7 +26,12 @@ impl MembershipState {
     pub(crate) fn introduction(&self) -> ProbeResponse {
         let cluster = self.shared.cluster_id.get();
         let status = self.shared.status();
+        let (snapshot_received, snapshot_length) =
+            self.shared.snapshot_progress.borrow().unwrap_or_default();
         let details = NodeDetails {
+            timing_scale: self.shared.timing_scale,
+            snapshot_received,
+            snapshot_length,
             max_voters: u32::try_from(self.policy.max_voters).ok(),
             warnings: self.own_warnings(),
             ..self.releases.details(status.applied, status.committed)
@@ -39,6 +44,8 @@ impl MembershipState {
             feature_level: FeatureLevel::NEWEST.0,
             caller: CallerStanding::Unspecified.into(),
             last_log: status.last_log.0,
+            process: self.shared.guard.process,
+            term: status.term,
             details: Some(details),
             ..ProbeResponse::default()
         }

@@ -138,6 +138,7 @@ impl Members {
 
     /// The only voter needs to wait for nobody.
     async fn elect_alone(&self) {
+        self.shared.guard.floor().await;
         let alone = {
             let metrics = self.shared.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -307,7 +308,6 @@ impl MembershipState {
             };
             let stored = metrics.replication.as_ref().and_then(|all| all.get(id));
             let stored = stored.copied().flatten().map_or(0, |id| id.index);
-            self.shared.places.store(*id, stored);
             MemberState {
                 id: node,
                 name: at.name.clone(),

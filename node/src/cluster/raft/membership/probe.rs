@@ -1,6 +1,6 @@
 //! Asks other nodes who they are, before any consensus with them; and for whom this node waits.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use mainstay_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use tokio::task::JoinSet;
@@ -37,13 +37,15 @@ pub(super) type ProbedNode = (Endpoint, Result<ProbeResponse, String>);
 
 impl MembershipState {
     /// Asks all of them at once, but for this node itself.
-    pub(super) async fn probe(&self, nodes: impl Iterator<Item = Endpoint>) -> Vec<ProbedNode> {
+    pub(crate) async fn probe(&self, nodes: impl Iterator<Item = Endpoint>) -> Vec<ProbedNode> {
         let mut asking = JoinSet::new();
         for node in nodes.filter(|node| node.name != self.shared.channels.name()) {
             let client = self.shared.channels.client(&node);
             let request = self.probe_request();
             let is_recovered = self.shared.cluster_id.is_recovered();
+            let shared = Arc::clone(&self.shared);
             asking.spawn(async move {
+                let sent = Instant::now();
                 let ask = async {
                     let mut client = client.map_err(|error| error.to_string())?;
                     let mut answer = client.probe(request.clone()).await;
@@ -60,6 +62,17 @@ impl MembershipState {
                 };
                 let answer = tokio::time::timeout(PROBE_TIMEOUT, ask).await;
                 let answer = answer.unwrap_or_else(|_| Err("no answer".to_owned()));
+                if let Ok(ProbeResponse {
+                    details: Some(details),
+                    ..
+                }) = &answer
+                {
+                    shared.latency.note_round_trip(
+                        &node.name,
+                        sent.elapsed(),
+                        details.timing_scale,
+                    );
+                }
                 (node, answer)
             });
         }
@@ -126,8 +139,7 @@ impl MembershipState {
         let Some(known) = self.shared.places.of(node).map(|at| at.endpoint()) else {
             return;
         };
-        let is_there =
-            known == *place || known.name == place.name && self.is_reached(node, &known).await;
+        let is_there = known == *place || self.is_reached(node, &known).await;
         if !is_there {
             self.shared.places.find(node, &MemberAddress::from(place));
         }
@@ -146,6 +158,7 @@ impl MembershipState {
             name: self.shared.channels.name().to_owned(),
             node_id: self.shared.me.0,
             address: self.advertise.clone(),
+            process: self.shared.guard.process,
         }
     }
 }

@@ -4,17 +4,17 @@
 //! that such a program can name the version that is wanted. It decides nothing else: a folder without it is one of 0.1.0.
 
 use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::{Path, PathBuf},
+    io,
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
 };
 
 use mainstay_core::state::replica::FeatureLevel;
 use serde::{Deserialize, Serialize};
+
+use crate::storage::raft_log::Folder;
 
 const NAME: &str = "release.toml";
 /// The version of this program.
@@ -57,7 +57,7 @@ struct Content {
 
 #[derive(Debug)]
 pub(crate) struct ReleaseFile {
-    path: PathBuf,
+    folder: Arc<dyn Folder>,
     /// What the file says, as the next.
     first_level: AtomicU32,
     level: AtomicU32,
@@ -70,13 +70,9 @@ impl ReleaseFile {
     ///
     /// # Errors
     /// [`TooOld`]: a newer release has written the folder.
-    pub(crate) fn open(folder: &Path, is_new: bool) -> Result<Self, TooOld> {
-        let path = folder.join(NAME);
-        let read = fs::read_to_string(&path);
-        let known = read.ok().and_then(|text| {
-            let content: Result<Content, _> = toml::from_str(&text);
-            content.ok()
-        });
+    pub(crate) fn open(folder: Arc<dyn Folder>, is_new: bool) -> Result<Self, TooOld> {
+        let read = folder.read(NAME).ok();
+        let known = read.and_then(|bytes| toml::from_slice::<Content>(&bytes).ok());
         if let Some(content) = known {
             if content.feature_level > FeatureLevel::NEWEST.0 {
                 return Err(TooOld {
@@ -86,7 +82,7 @@ impl ReleaseFile {
                 });
             }
             return Ok(Self {
-                path,
+                folder,
                 first_level: AtomicU32::new(content.first_level),
                 level: AtomicU32::new(content.feature_level),
                 writing: Mutex::default(),
@@ -97,7 +93,7 @@ impl ReleaseFile {
             false => FeatureLevel::FIRST.0,
         };
         let file = Self {
-            path,
+            folder,
             first_level: AtomicU32::new(first_level),
             level: AtomicU32::new(0),
             writing: Mutex::default(),
@@ -140,32 +136,30 @@ impl ReleaseFile {
             version: level.since().unwrap_or(VERSION).to_owned(),
             first_level: self.first_level.load(Ordering::Relaxed),
         };
-        if let Err(error) = write(&self.path, &content) {
-            tracing::warn!(file = %self.path.display(), %error, "the release of the data folder cannot be written");
+        let text = toml::to_string(&content).map_err(io::Error::other);
+        if let Err(error) = text.and_then(|text| self.folder.replace(NAME, text.as_bytes())) {
+            tracing::warn!(file = self.folder.path(NAME), %error, "the release of the data folder cannot be written");
         }
     }
 }
 
-/// Replaces the file as a whole.
-fn write(path: &Path, content: &Content) -> io::Result<()> {
-    let text = toml::to_string(content).map_err(io::Error::other)?;
-    let part = path.with_extension("toml.part");
-    let mut file = File::create(&part)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&part, path)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use tempfile::TempDir;
 
     use super::*;
+    use crate::storage::raft_log::DiskFolder;
+
+    fn on_disk(folder: &TempDir) -> Arc<dyn Folder> {
+        Arc::new(DiskFolder::open(folder.path()).unwrap())
+    }
 
     #[test]
     fn a_folder_knows_the_release_that_made_it_and_the_one_that_it_needs() {
         let folder = TempDir::new().unwrap();
-        let new = ReleaseFile::open(folder.path(), true).unwrap();
+        let new = ReleaseFile::open(on_disk(&folder), true).unwrap();
         assert_eq!(new.first_level(), None, "it may join an older cluster");
         new.set_first_level(FeatureLevel::CLOCK);
         new.set_first_level(FeatureLevel::NEWEST);
@@ -175,7 +169,7 @@ mod tests {
             text.contains("feature_level = 2\nversion = \"0.2.0\""),
             "{text}"
         );
-        let again = ReleaseFile::open(folder.path(), false).unwrap();
+        let again = ReleaseFile::open(on_disk(&folder), false).unwrap();
         assert_eq!(again.first_level(), Some(FeatureLevel::CLOCK));
 
         let older = TempDir::new().unwrap();
@@ -183,7 +177,7 @@ mod tests {
             if let Some(text) = damaged {
                 fs::write(older.path().join(NAME), text).unwrap();
             }
-            let file = ReleaseFile::open(older.path(), false).unwrap();
+            let file = ReleaseFile::open(on_disk(&older), false).unwrap();
             assert_eq!(file.first_level(), Some(FeatureLevel::FIRST));
         }
     }
@@ -193,7 +187,7 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let text = "feature_level = 900\nversion = \"9.1.0\"\nfirst_level = 1\nlater = true\n";
         fs::write(folder.path().join(NAME), text).unwrap();
-        let error = ReleaseFile::open(folder.path(), false).unwrap_err();
+        let error = ReleaseFile::open(on_disk(&folder), false).unwrap_err();
         let words = format!(
             "the data folder uses feature level 900, which version 9.1.0 and later know; this is version {VERSION}"
         );

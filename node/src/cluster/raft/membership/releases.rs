@@ -44,6 +44,8 @@ pub struct MemberDetails {
     pub max_voters: Option<usize>,
     /// Problems that it sees, in words.
     pub warnings: Vec<String>,
+    /// Bytes of the snapshot that it is receiving: so far, and in all.
+    pub snapshot_progress: Option<(u64, u64)>,
 }
 
 impl MemberDetails {
@@ -64,6 +66,7 @@ impl MemberDetails {
             drains: false,
             max_voters: None,
             warnings: Vec::new(),
+            snapshot_progress: None,
         }
     }
 
@@ -190,6 +193,9 @@ impl Releases {
             applied: details.map(|told| Index(told.applied)),
             committed: Index(details.map_or(0, |told| told.committed)),
             drains: details.is_some_and(|told| told.drains),
+            snapshot_progress: details
+                .filter(|told| told.snapshot_length > 0)
+                .map(|told| (told.snapshot_received, told.snapshot_length)),
             max_voters: details
                 .and_then(|told| told.max_voters)
                 .map(|max| max as usize),
@@ -256,6 +262,7 @@ pub(super) fn lacks_level(answer: &ProbeResponse, used: FeatureLevel) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::raft_log::fake_disk::FakeDisk;
 
     fn answer(knows: u32, version: &str, used: u32) -> ProbeResponse {
         ProbeResponse {
@@ -293,8 +300,7 @@ mod tests {
 
     #[test]
     fn a_member_holds_the_level_that_it_does_not_know_or_while_it_is_silent() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let file = ReleaseFile::open(folder.path(), false).unwrap();
+        let file = ReleaseFile::open(FakeDisk::default().folder(), false).unwrap();
         let releases = Releases::new(file, None, false);
         let old = releases.hear("n1", &answer(0, "", 0));
         assert_eq!(old.objection(FeatureLevel::FIRST), None);
@@ -315,9 +321,8 @@ mod tests {
 
     #[test]
     fn an_operator_raises_only_what_an_earlier_release_began() {
-        let folder = tempfile::TempDir::new().unwrap();
         let rises_to = |first: Option<FeatureLevel>, is_manual| {
-            let file = ReleaseFile::open(&folder.path().join("none"), true).unwrap();
+            let file = ReleaseFile::open(FakeDisk::default().folder(), true).unwrap();
             first
                 .into_iter()
                 .for_each(|level| file.set_first_level(level));

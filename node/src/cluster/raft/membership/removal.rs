@@ -15,7 +15,7 @@ use mainstay_proto::internal::v1::{CallerStanding, CheckRemovalRequest};
 use tonic::Code;
 
 use super::state::MembershipState;
-use crate::cluster::raft::{shared::ASK_TIMEOUT, wire::GROUP};
+use crate::cluster::raft::wire::GROUP;
 use crate::runtime::tasks::clock;
 
 /// Between two questions whether this node has left.
@@ -53,7 +53,7 @@ impl MembershipState {
                 node_id: node.0,
                 leaves,
             });
-            let answer = tokio::time::timeout(ASK_TIMEOUT, ask).await;
+            let answer = tokio::time::timeout(self.shared.ask_timeout(), ask).await;
             match answer.map_err(|_| RemovalError::NoLeader)? {
                 Ok(answer) => Some(answer.into_inner().objection).filter(|why| !why.is_empty()),
                 Err(status) if status.code() == Code::Unimplemented => Some(

@@ -5,7 +5,7 @@ use super::{releases::MemberDetails, state::MembershipState};
 impl MembershipState {
     /// What only this node can see. Other members get it in its probe responses.
     pub(crate) fn own_warnings(&self) -> Vec<String> {
-        Vec::new()
+        self.shared.latency.warnings(self.shared.channels.name())
     }
 
     /// The warnings of all members that respond, and what follows from comparing them.

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 
 use super::restore::{RestoreError, only_member, remove, sync};
 use crate::cluster::raft::{
+    data_directory::{DataDirectory, OpenError, log_continues},
     log_reader,
     machine::Machine,
     node_file::{
@@ -34,7 +35,7 @@ use crate::{
     cluster::transport::{ClusterId, Endpoint},
     storage::{
         queued_messages::ContentCache,
-        raft_log::{self, ByteCount, DiskFolder, Folder, Options, RaftLog, Snapshots},
+        raft_log::{self, ByteCount, DiskFolder, Options, RaftLog, Snapshots},
     },
 };
 
@@ -92,6 +93,18 @@ impl RecoveryError {
     }
 }
 
+impl From<OpenError> for RecoveryError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Store(what, error) => Self::store(what)(error),
+            OpenError::Lost(how) => Self::Store {
+                what: "the data directory",
+                source: io::Error::other(how),
+            },
+        }
+    }
+}
+
 /// What a node that does not run has of its cluster.
 #[derive(Debug)]
 pub struct Survivor {
@@ -127,14 +140,16 @@ impl Survivor {
         let file = NodeFile::open(folder)?;
         let cluster = file.cluster_id().get().ok_or_else(no_cluster)?;
         let node = file.node();
-        let mut read = ReadLog::new(folder, contents)?;
+        let directory = DataDirectory::on_disk(folder)?;
+        let has_lost_data = matches!(directory.open(&file), Err(OpenError::Lost(_)));
+        let mut read = ReadLog::new(directory, contents)?;
         read.read_rest()?;
         let ReadLog {
             machine, members, ..
         } = read;
         let (last, membership) = machine.reached();
         let last = last.ok_or_else(no_cluster)?;
-        let is_majority = membership.membership().voter_ids().eq([node.0]);
+        let is_majority = !has_lost_data && membership.membership().voter_ids().eq([node.0]);
         let state = machine.into_replica();
         let name = state.node(node).map(|known| known.name.to_string());
         let name = name.or_else(|| members.get(&node.0).map(|own| own.name.clone()));
@@ -223,26 +238,27 @@ fn make(
 
 /// Reads the whole log behind the newest snapshot.
 struct ReadLog {
-    log: RaftLog,
+    /// `None` if it was lost.
+    log: Option<RaftLog>,
     machine: Machine,
     /// All that it names, by ID.
     members: BTreeMap<u64, MemberAddress>,
 }
 
 impl ReadLog {
-    fn new(folder: &Path, contents: ContentCache) -> Result<Self, RecoveryError> {
-        let open = |name: &'static str| -> Result<Arc<dyn Folder>, RecoveryError> {
-            let folder =
-                DiskFolder::open(&folder.join(name)).map_err(RecoveryError::store(name))?;
-            Ok(Arc::new(folder))
-        };
+    fn new(directory: DataDirectory, contents: ContentCache) -> Result<Self, RecoveryError> {
         // Nothing will be appended, so that a spare file can be small.
         let options = Options {
             segment_size: PIECE,
+            accepts_truncation: true,
             ..Options::default()
         };
-        let log = RaftLog::open(open(LOG)?, options).map_err(RecoveryError::store("the log"))?;
-        let snapshots = Snapshots::open(open(SNAPSHOTS)?);
+        let exists = RaftLog::exists(&*directory.log).map_err(RecoveryError::store("the log"))?;
+        let log = exists
+            .then(|| RaftLog::open(directory.log, options))
+            .transpose();
+        let log = log.map_err(RecoveryError::store("the log"))?;
+        let snapshots = Snapshots::open(directory.snapshots);
         let snapshots = snapshots.map_err(RecoveryError::store("the snapshots"))?;
         // Nobody is told of what is applied.
         let (runs, prepare) = (mpsc::channel(1).0, mpsc::channel(1).0);
@@ -270,12 +286,20 @@ impl ReadLog {
     fn read_rest(&mut self) -> Result<(), RecoveryError> {
         let what = "the log";
         let failed = |source| RecoveryError::Store { what, source };
-        let reader = self.log.reader();
+        let Some(reader) = self.log.as_ref().map(RaftLog::reader) else {
+            return Ok(());
+        };
         let (first, end) = reader.range().map_err(RecoveryError::store(what))?;
         let behind = |last: Option<LogId>| last.map_or(0, |last| last.index + 1);
         let mut next = raft_log::Index(behind(self.machine.reached().0));
         if next < first {
             return Err(RecoveryError::Hole { first: first.0 });
+        }
+        // Entries that conflict with the snapshot were never committed.
+        if let (Some(log), Some(last)) = (&self.log, self.machine.reached().0)
+            && !log_continues(log, last).map_err(failed)?
+        {
+            return Ok(());
         }
         while next < end {
             let plan = reader.plan(next, end, PIECE);

@@ -1,0 +1,117 @@
+//! Evidence of how far the log was written, kept apart from the log: `log-end.toml` in the data directory.
+//!
+//! A log that lost its last frames looks like one that never had them. This file is replaced once a second and at shutdown,
+//! outside the commit path, and a start refuses a log that ends earlier. It also records a loss that only peers could see.
+//! It counts only for the node and cluster that it names, so a restore or a recovery needs not remove it. 0.2.0 ignores it.
+
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::node_file::NodeFile;
+use crate::{
+    cluster::transport::{ClusterId, Repeats},
+    runtime::tasks::blocking,
+    storage::raft_log::{Folder, Reader},
+};
+
+const NAME: &str = "log-end.toml";
+/// Damage to the frames of this last period before a crash can pass for a torn write.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// What the file says.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogEnd {
+    node_id: String,
+    cluster_id: String,
+    /// The number of a frame that was synced.
+    pub(super) frame: u64,
+    /// How a peer showed that this directory lacks acknowledged data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lost: Option<String>,
+}
+
+impl LogEnd {
+    /// `None` if there is no file for this node and its cluster. Blocks on the disk.
+    pub(super) fn read(root: &dyn Folder, file: &NodeFile) -> io::Result<Option<Self>> {
+        let bytes = match root.read(NAME) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        let Ok(end) = toml::from_slice::<Self>(&bytes) else {
+            tracing::warn!(
+                file = root.path(NAME),
+                "the file is damaged, so the end of the log cannot be checked"
+            );
+            return Ok(None);
+        };
+        let is_ours = |cluster: ClusterId| {
+            end.node_id == file.node().to_string() && end.cluster_id == cluster.as_str()
+        };
+        Ok(file.cluster_id().get().is_some_and(is_ours).then_some(end))
+    }
+}
+
+/// Writes the file.
+#[derive(Debug)]
+pub(super) struct LogEndFile {
+    root: Arc<dyn Folder>,
+    file: Arc<NodeFile>,
+    log: Reader,
+    /// What was written last; held while the file is replaced.
+    written: Mutex<LogEnd>,
+    failures: Repeats,
+}
+
+impl LogEndFile {
+    pub(super) fn new(root: Arc<dyn Folder>, file: Arc<NodeFile>, log: Reader) -> Self {
+        Self {
+            root,
+            file,
+            log,
+            written: Mutex::default(),
+            failures: Repeats::new(),
+        }
+    }
+
+    /// Keeps the file up to date; never returns.
+    pub(super) async fn keep(self: &Arc<Self>) {
+        loop {
+            self.record(None).await;
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    /// Records the end of the log, and a loss for good. A failure is logged: the node can go on with older evidence.
+    pub(super) async fn record(self: &Arc<Self>, lost: Option<String>) {
+        let this = Arc::clone(self);
+        if let Ok(Err(error)) = blocking(move || this.write(lost)).await
+            && let Some(left_out) = self.failures.take(NAME)
+        {
+            tracing::warn!(file = self.root.path(NAME), %error, left_out, "cannot record the end of the log");
+        }
+    }
+
+    fn write(&self, lost: Option<String>) -> io::Result<()> {
+        let Some(cluster) = self.file.cluster_id().get() else {
+            return Ok(());
+        };
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = LogEnd {
+            node_id: self.file.node().to_string(),
+            cluster_id: cluster.as_str().to_owned(),
+            frame: self.log.last_sync().frame,
+            lost: written.lost.clone().or(lost),
+        };
+        if end != *written {
+            let text = toml::to_string(&end).map_err(io::Error::other)?;
+            self.root.replace(NAME, text.as_bytes())?;
+            *written = end;
+        }
+        Ok(())
+    }
+}

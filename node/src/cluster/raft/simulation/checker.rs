@@ -1,0 +1,131 @@
+//! The invariants of a run, and its trace. The first violation ends the run.
+//!
+//! - One index and term has the same bytes on every disk.
+//! - Each term has one leading process, which holds all that earlier terms committed.
+//! - One entry is committed at each index, and all states are equal at equal indexes.
+//! - A node starts with every vote and entry that it has acknowledged.
+//!
+//! `clients` and `cluster` add: no acknowledged write is lost, reads are linearizable, no healthy node stops, and the cluster
+//! converges when the faults end.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Mutex,
+};
+
+use bytes::Bytes;
+use mainstay_core::state::replica::StateHash;
+use tokio::sync::watch;
+
+use crate::{
+    cluster::raft::{LogEntry, LogId, Vote, codec},
+    runtime::tasks::clock,
+};
+
+/// What a node has told openraft to be durable on one disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Promises {
+    pub(super) vote: Option<Vote>,
+    pub(super) last_entry: Option<LogId>,
+    /// An append that was queued before a truncation promises nothing.
+    pub(super) truncations: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Checker {
+    history: Mutex<History>,
+    violation: watch::Sender<Option<String>>,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    trace: DefaultHasher,
+    entries: BTreeMap<LogId, Bytes>,
+    /// The leading process, by term.
+    leaders: BTreeMap<u64, u64>,
+    committed: BTreeMap<u64, LogId>,
+    /// The last entry that was committed in each term or before it.
+    committed_by_term: BTreeMap<u64, LogId>,
+    states: BTreeMap<u64, StateHash>,
+}
+
+impl Checker {
+    pub(super) fn fail(&self, what: impl fmt::Display) {
+        let what = format!("at {} ms: {what}", clock::now().0);
+        self.violation
+            .send_modify(|first| *first = first.take().or(Some(what)));
+    }
+
+    pub(super) async fn violation(&self) -> String {
+        let mut violation = self.violation.subscribe();
+        let first = violation.wait_for(Option::is_some).await.unwrap();
+        first.clone().unwrap()
+    }
+
+    /// Adds an event and its time to the trace.
+    pub(super) fn trace(&self, event: impl Hash) {
+        (clock::nanos(), event).hash(&mut self.history.lock().unwrap().trace);
+    }
+
+    pub(super) fn trace_hash(&self) -> u64 {
+        self.history.lock().unwrap().trace.finish()
+    }
+
+    /// A node has appended an entry, or found it on its disk.
+    pub(super) fn entry(&self, host: usize, entry: &LogEntry) {
+        let (id, bytes) = (entry.log_id, codec::encode_entry(entry).unwrap());
+        self.trace((host, id.index, &bytes));
+        if differs(&mut self.history.lock().unwrap().entries, id, &bytes) {
+            self.fail(format_args!(
+                "the log has forked: n{host} has other bytes at {id}"
+            ));
+        }
+    }
+
+    /// A process has won an election, with a log that ends with `last`.
+    pub(super) fn leader(&self, process: u64, term: u64, last: Option<LogId>) {
+        let mut history = self.history.lock().unwrap();
+        if differs(&mut history.leaders, term, &process) {
+            self.fail(format_args!("two processes lead term {term}"));
+        }
+        let committed = history
+            .committed_by_term
+            .range(..term)
+            .map(|(_, id)| *id)
+            .max();
+        if last < committed {
+            self.fail(format_args!(
+                "the leader of term {term} ends with {last:?}, before the committed {committed:?}"
+            ));
+        }
+    }
+
+    /// A node in `term` takes an entry for committed.
+    pub(super) fn committed(&self, term: u64, id: LogId) {
+        let mut history = self.history.lock().unwrap();
+        if differs(&mut history.committed, id.index, &id) {
+            self.fail(format_args!(
+                "{id} and {} were both committed",
+                history.committed[&id.index]
+            ));
+        }
+        let last = history.committed_by_term.entry(term).or_insert(id);
+        *last = id.max(*last);
+    }
+
+    pub(super) fn state(&self, host: usize, index: u64, hash: StateHash) {
+        self.trace((host, index, hash));
+        if differs(&mut self.history.lock().unwrap().states, index, &hash) {
+            self.fail(format_args!(
+                "the state of n{host} differs at index {index}"
+            ));
+        }
+    }
+}
+
+/// Notes the first value of a key; whether this one is another.
+fn differs<K: Ord, V: Clone + PartialEq>(known: &mut BTreeMap<K, V>, key: K, value: &V) -> bool {
+    known.entry(key).or_insert_with(|| value.clone()) != value
+}

@@ -1,0 +1,379 @@
+//! One random run: a cluster under load, a dozen faults, and then the checks that it has recovered and lost nothing.
+//!
+//! Crashes and network faults overlap freely. A fault that destroys a disk waits until the cluster has converged, since no
+//! cluster survives the loss of a majority; those that follow overlap with its repair.
+
+use std::{sync::Arc, time::Duration};
+
+use mainstay_core::{state::replica::Command, time::WallTime};
+
+use super::{
+    chance,
+    clients::{Client, Ledger, spawn_reader, spawn_writers},
+    cluster::{CLONE, Cluster, HOSTS, Params, Role},
+    pause, pick,
+    process::Directory,
+    random,
+};
+use crate::storage::raft_log::{Folder, fake_disk::FakeDisk};
+
+const FAULTS: usize = 12;
+/// For something that needs a leader, or a few round trips.
+const SOON: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    /// Between two operations on its disk.
+    CrashInDiskOperation,
+    /// While its syncs lag behind its followers', with an immediate restart.
+    CrashSlowLeader,
+    CrashAll,
+    /// All that run, a moment after the leader was killed.
+    CrashDuringElection,
+    Restart,
+    SlowDisk,
+    Isolate,
+    CutOneDirection,
+    BadNetwork,
+    Heal,
+    TransferLeader,
+    AddNode,
+    Leave,
+    RemoveDead,
+    ReplaceDisk,
+    ShortenLog,
+    RollBackDisk,
+    CloneNode,
+}
+
+/// With their weights.
+const ALL: [(Fault, usize); 19] = [
+    (Fault::Crash, 8),
+    (Fault::CrashInDiskOperation, 8),
+    (Fault::CrashSlowLeader, 4),
+    (Fault::CrashAll, 3),
+    (Fault::CrashDuringElection, 3),
+    (Fault::Restart, 2),
+    (Fault::SlowDisk, 4),
+    (Fault::Isolate, 6),
+    (Fault::CutOneDirection, 5),
+    (Fault::BadNetwork, 3),
+    (Fault::Heal, 14),
+    (Fault::TransferLeader, 2),
+    (Fault::AddNode, 4),
+    (Fault::Leave, 2),
+    (Fault::RemoveDead, 1),
+    (Fault::ReplaceDisk, 1),
+    (Fault::ShortenLog, 1),
+    (Fault::RollBackDisk, 1),
+    (Fault::CloneNode, 2),
+];
+
+/// Gives the hash of the trace, or the first violation.
+pub(super) async fn run() -> Result<u64, String> {
+    let params = Params {
+        founders: pick(&[1, 3, 3, 3, 3, 3, 4, 5]).unwrap(),
+        max_voters: pick(&[3, 3, 5]).unwrap(),
+        snapshot_entries: random(10..120),
+        keep_entries: random(0..30),
+        timing_scale: 1,
+        delay: 0..random(1..15),
+        sync_time: 0..random(1..20),
+    };
+    tracing::warn!(?params);
+    Cluster::run(params, async |cluster| {
+        if chance(25) {
+            pause(0..250).await;
+            crash(cluster, target(cluster)).await;
+            cluster.heal().await;
+        }
+        cluster
+            .wait("the cluster is bootstrapped", SOON, async || {
+                cluster.leader().is_some()
+            })
+            .await;
+        let operator = &mut Client::operator(cluster).await;
+        let ledger = Arc::new(Ledger::default());
+        spawn_writers(cluster, &ledger, 2, &(0..random(50..400)));
+        spawn_reader(cluster, &ledger);
+        let weighted: Vec<Fault> = ALL
+            .iter()
+            .flat_map(|(fault, weight)| vec![*fault; *weight])
+            .collect();
+        for _ in 0..FAULTS {
+            let fault = pick(&weighted).unwrap();
+            tracing::warn!(?fault);
+            inject(fault, cluster, operator).await;
+            pause(0..1_500).await;
+        }
+        tracing::warn!("the faults end");
+        cluster.heal().await;
+        let wanted = ledger.len() + 2;
+        cluster.converge().await;
+        cluster
+            .wait("writes are acknowledged", SOON, async || {
+                ledger.len() >= wanted
+            })
+            .await;
+        ledger.check(cluster).await;
+        // The disks alone must have it all, too.
+        (0..HOSTS).for_each(|host| cluster.cut_power(host));
+        ledger.check(cluster).await;
+    })
+    .await
+}
+
+async fn inject(fault: Fault, cluster: &Arc<Cluster>, operator: &mut Client) {
+    let host = target(cluster);
+    match fault {
+        Fault::Crash => crash(cluster, host).await,
+        Fault::CrashInDiskOperation => {
+            cluster.start(host, None).await;
+            let process = cluster.host(host).process.clone();
+            if let Some(process) = process {
+                *process.trap.lock().unwrap() = Some(trap());
+                process.dead.run_until_cancelled(pause(1_500..1_501)).await;
+            }
+            crash(cluster, host).await;
+        }
+        Fault::CrashSlowLeader => {
+            let host = cluster.leader().map_or(host, |leader| leader.host);
+            *cluster.host(host).sync_time.lock().unwrap() = 20..150;
+            pause(100..500).await;
+            cluster.kill(host);
+            cluster.start(host, None).await;
+        }
+        Fault::CrashAll => crash_all(cluster).await,
+        Fault::CrashDuringElection => {
+            cluster.leader().inspect(|leader| cluster.kill(leader.host));
+            (0..HOSTS).for_each(|host| *cluster.host(host).sync_time.lock().unwrap() = 20..120);
+            pause(800..1_400).await;
+            crash_all(cluster).await;
+        }
+        Fault::Restart => {
+            if let Some(node) = cluster.node(host) {
+                node.handle.shutdown().await;
+                pause(0..50).await;
+            }
+            cluster.kill(host);
+            cluster.start(host, None).await;
+        }
+        Fault::SlowDisk => *cluster.host(host).sync_time.lock().unwrap() = 10..random(20..600),
+        Fault::Isolate => cluster.change_links(host, |link| link.loss_percent = 100),
+        Fault::CutOneDirection => {
+            let is_inbound = chance(50);
+            for other in (0..HOSTS).filter(|other| *other != host && chance(70)) {
+                let (from, to) = if is_inbound {
+                    (other, host)
+                } else {
+                    (host, other)
+                };
+                cluster
+                    .network
+                    .change(from, to, |link| link.loss_percent = 100);
+            }
+        }
+        Fault::BadNetwork => cluster.change_links(host, |link| {
+            link.delay = 0..random(10..300);
+            link.loss_percent = random(0..15);
+            link.duplicate_percent = random(0..30);
+        }),
+        Fault::Heal => cluster.heal().await,
+        Fault::TransferLeader => {
+            if let Some(leader) = cluster.leader() {
+                tokio::spawn(async move { leader.handle.transfer_leader().await });
+            }
+        }
+        Fault::AddNode => {
+            if let Some(spare) = pick(&cluster.hosts_in(&[Role::Spare])) {
+                cluster.host(spare).role = Role::Member;
+                cluster.start(spare, None).await;
+            }
+        }
+        Fault::Leave
+        | Fault::RemoveDead
+        | Fault::ReplaceDisk
+        | Fault::ShortenLog
+        | Fault::RollBackDisk
+        | Fault::CloneNode => {
+            inject_when_converged(fault, cluster, operator).await;
+        }
+    }
+}
+
+async fn inject_when_converged(fault: Fault, cluster: &Arc<Cluster>, operator: &mut Client) {
+    cluster.heal().await;
+    let leader = cluster.converge().await;
+    let view = leader.handle.group_view().borrow().clone();
+    let host = target(cluster);
+    let Some(node) = cluster.node(host).map(|node| node.handle.node()) else {
+        return;
+    };
+    tracing::warn!(host, leader = leader.host, "converged");
+    match fault {
+        Fault::Leave if view.members.len() > 1 => {
+            cluster.host(host).role = Role::Leaving;
+            operator
+                .run(vec![Command::RemoveMember {
+                    node,
+                    may_return: false,
+                }])
+                .await;
+        }
+        _ if view.voters.len() < 3 => {}
+        Fault::RemoveDead => {
+            cluster.wipe(host);
+            cluster.host(host).role = Role::Spare;
+            operator
+                .run(vec![Command::RemoveMember {
+                    node,
+                    may_return: false,
+                }])
+                .await;
+        }
+        Fault::ReplaceDisk => {
+            cluster.wipe(host);
+            cluster.start(host, None).await;
+        }
+        Fault::ShortenLog => shorten_log(cluster, host).await,
+        Fault::RollBackDisk => roll_back_disk(cluster, host, operator).await,
+        Fault::CloneNode => clone_node(cluster, host).await,
+        _ => {}
+    }
+}
+
+/// A host that should run; often the leader.
+fn target(cluster: &Cluster) -> usize {
+    let leader = cluster
+        .leader()
+        .filter(|_| chance(40))
+        .map(|leader| leader.host);
+    leader.unwrap_or_else(|| pick(&cluster.hosts_in(&[Role::Member, Role::Leaving])).unwrap())
+}
+
+fn trap() -> (Directory, u64) {
+    let directories = [
+        Directory::Root,
+        Directory::Log,
+        Directory::Log,
+        Directory::Snapshots,
+    ];
+    (pick(&directories).unwrap(), random(0..10))
+}
+
+/// Kills a node or cuts its power. It restarts at once, perhaps to crash again, or stays down.
+async fn crash(cluster: &Arc<Cluster>, host: usize) {
+    let is_power_cut = chance(50);
+    tracing::warn!(host, is_power_cut, "crash");
+    match is_power_cut {
+        true => cluster.cut_power(host),
+        false => cluster.kill(host),
+    }
+    if chance(70) {
+        cluster.start(host, chance(20).then(trap)).await;
+    }
+}
+
+async fn crash_all(cluster: &Arc<Cluster>) {
+    let hosts = cluster.hosts_in(&[Role::Member, Role::Leaving]);
+    hosts.iter().for_each(|host| cluster.kill(*host));
+    for host in hosts {
+        crash(cluster, host).await;
+    }
+}
+
+/// Truncates the last segment, deletes the log, or puts an older log beside the other files.
+async fn shorten_log(cluster: &Arc<Cluster>, host: usize) {
+    let older = cluster.host(host).disk.log.copy();
+    // Longer than the evidence of the log's end lags behind.
+    pause(2_500..3_000).await;
+    cluster.kill(host);
+    {
+        let mut machine = cluster.host(host);
+        machine.is_tampered = true;
+        let log = &mut machine.disk.log;
+        match random(0..3) {
+            0 => *log = older,
+            1 => *log = FakeDisk::default(),
+            _ => {
+                let names = log.names().unwrap();
+                let last = names
+                    .iter()
+                    .rfind(|name| name.ends_with(".segment"))
+                    .unwrap();
+                let content = log.content(last);
+                log.set_content(
+                    last,
+                    content[..random(0..content.len() as u64) as usize].to_vec(),
+                );
+            }
+        }
+    }
+    cluster.start(host, None).await;
+}
+
+/// Restarts a node on an older copy of its disk. The leader that knows better must make it stop.
+async fn roll_back_disk(cluster: &Arc<Cluster>, host: usize, operator: &mut Client) {
+    let older = cluster.host(host).disk.copy();
+    let term = |cluster: &Cluster| {
+        cluster
+            .leader()
+            .map(|leader| (leader.host, leader.handle.status().term))
+    };
+    let before = term(cluster);
+    for _ in 0..3 {
+        operator
+            .run(vec![Command::Expire { at: WallTime(0) }])
+            .await;
+        pause(200..500).await;
+    }
+    cluster.kill(host);
+    {
+        let mut machine = cluster.host(host);
+        (machine.disk, machine.is_tampered) = (older, true);
+    }
+    cluster.start(host, None).await;
+    if before.is_some_and(|(leader, _)| leader != host) {
+        let has_stopped = async || cluster.node(host).is_none() || term(cluster) != before;
+        cluster
+            .wait("the node on an older disk stops", SOON, has_stopped)
+            .await;
+    }
+    cluster.converge().await;
+}
+
+/// Starts a copy of a running node. Either the others reach the original and refuse the copy, or the original is cut off until
+/// there is a new leader, which may be the copy.
+async fn clone_node(cluster: &Arc<Cluster>, host: usize) {
+    let copy = cluster.host(host).disk.copy();
+    {
+        let mut clone = cluster.host(CLONE);
+        (clone.disk, clone.clone_of, clone.is_tampered) = (copy, Some(host), true);
+    }
+    let Some(leader) = cluster.leader() else {
+        return;
+    };
+    cluster
+        .network
+        .change(CLONE, host, |link| link.loss_percent = 100);
+    if leader.host != host {
+        cluster.start(CLONE, None).await;
+        cluster.kill(leader.host);
+        pause(2_000..3_000).await;
+        return cluster.wipe(CLONE);
+    }
+    cluster.host(host).is_tampered = true;
+    cluster.start(CLONE, None).await;
+    cluster.change_links(host, |link| link.loss_percent = 100);
+    let has_new_leader = async || cluster.leader().is_some_and(|leader| leader.host != host);
+    cluster
+        .wait("another node leads", SOON, has_new_leader)
+        .await;
+    pause(300..1_000).await;
+    cluster.heal_network();
+    pause(3_000..4_000).await;
+    // Neither disk has all that their ID has acknowledged.
+    cluster.wipe(CLONE);
+    cluster.wipe(host);
+}

@@ -1,0 +1,114 @@
+//! Random runs: they pass, they repeat exactly, and they find the planted bugs.
+//!
+//! `MAINSTAY_RAFT_SEEDS` is a number of seeds, or a range such as `17..18`. `RUST_LOG=mainstay=info` shows a run.
+
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "the tests report their seeds"
+)]
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use tracing_subscriber::{EnvFilter, fmt::format::Writer};
+
+use super::{
+    bugs::{self, Bug},
+    faults, simulate,
+};
+use crate::runtime::tasks::clock;
+
+const SHORT_FORM: Range<u64> = 0..40;
+/// Each planted bug is found within so many seeds.
+const SEEDS_PER_BUG: u64 = 300;
+
+#[test]
+fn random_faults_lose_nothing_and_the_cluster_recovers() {
+    let seeds = seeds();
+    let (next, failures) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
+    let work = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds.end {
+                return;
+            }
+            if let Err(violation) = run(seed, None) {
+                eprintln!("MAINSTAY_RAFT_SEEDS={seed}..{}: {violation}", seed + 1);
+                failures.lock().unwrap().push(seed);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(work);
+        }
+    });
+    let failures = failures.into_inner().unwrap();
+    println!("seeds {seeds:?}: {} failed", failures.len());
+    assert!(failures.is_empty(), "failed seeds: {failures:?}");
+}
+
+#[test]
+fn a_seed_repeats_exactly() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / 100).max(3);
+    let mut traces = Vec::new();
+    for seed in seeds.start..seeds.start + count {
+        // On another thread, with other addresses and hash keys.
+        let again = std::thread::spawn(move || run(seed, None));
+        traces.push(run(seed, None));
+        assert_eq!(
+            traces.last(),
+            Some(&again.join().unwrap()),
+            "seed {seed}; RUSTFLAGS must not replace `--cfg tokio_unstable` of .cargo/config.toml"
+        );
+    }
+    traces.dedup();
+    assert_eq!(traces.len() as u64, count, "seeds differ");
+}
+
+#[test]
+fn every_planted_bug_is_found() {
+    for bug in Bug::ALL {
+        let found = (0..SEEDS_PER_BUG).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
+        let (seed, violation) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
+        println!(
+            "{bug:?}: seed {seed}, {}",
+            violation.lines().next().unwrap()
+        );
+        assert!(
+            run(seed, None).is_ok(),
+            "seed {seed} fails without {bug:?} too"
+        );
+    }
+}
+
+fn run(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
+    let _logs = std::env::var_os("RUST_LOG").map(|_| {
+        let time: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{:6}", clock::now().0);
+        let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
+        tracing::subscriber::set_default(logs.with_timer(time).with_ansi(false).finish())
+    });
+    bugs::plant(bug);
+    let run = std::panic::catch_unwind(|| simulate(seed, faults::run()));
+    run.unwrap_or_else(|_| Err("a panic".to_owned()))
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(text) = std::env::var("MAINSTAY_RAFT_SEEDS") else {
+        return SHORT_FORM;
+    };
+    let (from, to) = text.split_once("..").unwrap_or(("0", &text));
+    let number = |text: &str| {
+        text.parse()
+            .expect("MAINSTAY_RAFT_SEEDS is a number, or a range such as 17..18")
+    };
+    number(from)..number(to)
+}
