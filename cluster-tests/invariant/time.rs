@@ -29,10 +29,7 @@ impl Passed {
 impl Simulation {
     /// Some time has passed.
     pub(crate) fn look_at_time(&mut self) {
-        let is_open = self
-            .raft
-            .leader
-            .is_some_and(|leader| self.is_followed(leader));
+        let is_open = self.leader_with_quorum().is_some();
         let fence = self.p.timing.fence_after.as_millis() as u64;
         let passed = &mut self.passed;
         if passed.was_open && !is_open {

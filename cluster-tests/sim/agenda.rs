@@ -23,8 +23,8 @@ pub(crate) enum Ev {
     Feed(NodeNo, u64),
     /// A message of the consensus arrives.
     Mail(Box<Mail>),
-    /// Entries of the leader of a term arrive at a member.
-    Entries(NodeNo, u64, NodeNo),
+    /// The leader commits pending entries, if it has a quorum.
+    Commit,
     /// The consensus looks around.
     RaftTick,
     /// A node tries to connect a link, if this is still its appointment.
@@ -42,7 +42,7 @@ pub(crate) enum Ev {
     /// The operator does something.
     Operator,
     Fault,
-    /// The leader looks at the members.
+    /// The membership takes its next step.
     Members,
     /// Something happens to the members.
     MemberEvent,

@@ -1,14 +1,11 @@
 //! What goes wrong, and when: cuts, resets, crashes, pauses, lag, changes of leader.
 
-use std::rc::Rc;
-
 use crate::{
     agenda::Ev,
-    members::Standing,
+    membership::Standing,
     net::Lines,
     node::{ControlIn, NodeNo, Part},
     params::SHARDS,
-    raft::Membership,
     simulation::Simulation,
     trace::note,
 };
@@ -64,12 +61,19 @@ impl Simulation {
             let may_run = matches!(self.nodes[o].standing, Standing::Member | Standing::Leaving);
             o != n && may_run && self.hurt_until[o] <= self.now
         };
-        let keeps = |members: &Rc<Membership>| members.has_majority(is_well);
-        if !self.p.is_wild && !self.memberships().iter().all(keeps) {
+        if !self.p.is_wild && !self.raft.membership.has_majority(is_well) {
             return None;
         }
         self.hurt_until[n] = self.hurt_until[n].max(until);
         Some(n)
+    }
+
+    /// The leader in `times` of `of` cases, otherwise any node that is meant to be a member.
+    fn leader_or_any(&mut self, times: u64, of: u64) -> NodeNo {
+        match self.raft.leader {
+            Some(leader) if self.rng.chance(times, of) => leader,
+            _ => self.some_expected(),
+        }
     }
 
     /// All links, or those of one shard while the others stand.

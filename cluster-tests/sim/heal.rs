@@ -12,7 +12,7 @@ use crate::{
     client::ClientNo,
     invariant::Promise,
     link::LinkEnd,
-    members::Standing,
+    membership::Standing,
     node::{Node, NodeNo, Part},
     params::SHARDS,
     simulation::Simulation,
@@ -60,8 +60,6 @@ impl Simulation {
                 actor.stalled_until = 0;
             }
             match node.standing {
-                // The machines of the old cluster are switched off at last, and so are those that were removed.
-                Standing::Former => node.standing = Standing::Lost,
                 Standing::Removed if !is_member => self.crash(n, None),
                 _ => self.boot(n),
             }
@@ -103,7 +101,7 @@ impl Simulation {
                 match idle {
                     None if !self.are_members_settled() => {
                         if spent > SERVING {
-                            let members = &self.raft.members.0;
+                            let members = &self.raft.membership;
                             let expected: Vec<NodeNo> = self.expected().collect();
                             let text = format!("the members stay {members:?}, not {expected:?}");
                             self.violate("heal", &text);
@@ -164,11 +162,9 @@ impl Simulation {
 
     /// Whether the members are those that are to be, and no vote moves any more.
     fn are_members_settled(&self) -> bool {
-        let members = &self.raft.members.0;
         let is_leaving = |node: &Node| node.standing == Standing::Leaving;
-        !members.is_changing()
-            && !self.nodes.iter().any(is_leaving)
-            && members.members.iter().copied().eq(self.expected())
+        !self.nodes.iter().any(is_leaving)
+            && self.raft.membership == self.with_voters(self.expected().collect())
     }
 
     /// A client's turn while all heals.

@@ -15,7 +15,7 @@ mod heal;
 #[path = "../invariant/mod.rs"]
 mod invariant;
 mod link;
-mod members;
+mod membership;
 mod net;
 mod node;
 mod operator;

@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    rc::Rc,
     sync::{Arc, Weak},
 };
 
@@ -27,9 +26,8 @@ use mainstay_core::{
 use crate::{
     agenda::Ev,
     link::{LinkEnd, LinkId},
-    members::Standing,
+    membership::{Membership, Standing},
     params::SHARDS,
-    raft::{Disk, Leading, Membership},
     shard::ShardDriver,
     simulation::Simulation,
     trace::note,
@@ -103,7 +101,6 @@ pub(crate) struct Node {
     pub(crate) is_alive: bool,
     pub(crate) life: u64,
     pub(crate) paused_until: u64,
-    pub(crate) disk: Disk,
     pub(crate) replica: Replica,
     /// Queued messages whose contents are in memory.
     pub(crate) contents: Vec<Weak<Message>>,
@@ -115,8 +112,8 @@ pub(crate) struct Node {
     pub(crate) is_installing: bool,
     /// Who it thinks leads.
     pub(crate) believes: Option<NodeNo>,
-    /// There while it thinks that it leads.
-    pub(crate) leads: Option<Leading>,
+    /// Whether it thinks that it leads; a stale leader does.
+    pub(crate) is_leader: bool,
     pub(crate) window: LeaseEnd,
     pub(crate) control: Control,
     pub(crate) control_in: VecDeque<ControlIn>,
@@ -133,10 +130,8 @@ pub(crate) struct Node {
     pub(crate) has_drained: bool,
     /// It was told to end because it departs.
     pub(crate) is_draining: bool,
-    /// As no member, it has reached one that can tell the leader.
-    pub(crate) has_reached_seed: bool,
     /// The membership that its control knows.
-    members: Option<Rc<Membership>>,
+    members: Option<Membership>,
     /// By how many milliseconds the machine's time of day is wrong.
     pub(crate) wrong_by: i64,
 }
@@ -153,7 +148,6 @@ impl Node {
             is_alive: false,
             life: 0,
             paused_until: 0,
-            disk: Disk::default(),
             replica: Replica::default(),
             contents: Vec::new(),
             runs: 0,
@@ -161,7 +155,7 @@ impl Node {
             lags_until: 0,
             is_installing: false,
             believes: None,
-            leads: None,
+            is_leader: false,
             window,
             control,
             control_in: VecDeque::new(),
@@ -174,23 +168,15 @@ impl Node {
             reached_at: 0,
             has_drained: false,
             is_draining: false,
-            has_reached_seed: false,
             members: None,
             wrong_by: 0,
         }
     }
-}
 
-impl Node {
     /// Whether it knows that it is the whole cluster.
     pub(crate) fn is_alone(&self) -> bool {
         let members = self.members.as_ref();
         members.is_some_and(|members| members.members.len() == 1)
-    }
-
-    /// The term in which it thinks that it leads.
-    pub(crate) fn term_led(&self) -> Option<u64> {
-        self.leads.as_ref().map(|leading| leading.term)
     }
 }
 
@@ -214,7 +200,7 @@ fn config(simulation: &Simulation, id: NodeId, name: &Arc<str>, life: u64) -> Co
 impl Simulation {
     /// Starts a process of the node: from a snapshot at or before what it had applied; the log follows.
     pub(crate) fn boot(&mut self, n: NodeNo) {
-        let (standing, disk) = (self.nodes[n].standing, &self.nodes[n].disk);
+        let standing = self.nodes[n].standing;
         let runs = matches!(
             standing,
             Standing::Member | Standing::Leaving | Standing::Removed
@@ -222,18 +208,16 @@ impl Simulation {
         if self.nodes[n].is_alive || !runs {
             return;
         }
-        let least = disk.len().min(1) as u64;
-        let newest = self.nodes[n].replica.applied().0.max(least);
+        let newest = self.nodes[n].replica.applied().0;
         let from = if self.rng.chance(1, 2) {
             newest
         } else {
-            self.rng.within(least, newest)
+            self.rng.within(0, newest)
         };
         let Some(replica) = self.read_state(n, Index(from)) else {
             return;
         };
         let contents = std::mem::take(&mut self.nodes[n].contents);
-        let disk = std::mem::take(&mut self.nodes[n].disk);
         let wrong_by = self.nodes[n].wrong_by;
         let life = self.nodes[n].life + 1;
         let window = LeaseEnd::default();
@@ -258,7 +242,6 @@ impl Simulation {
             standing,
             is_alive: true,
             life,
-            disk,
             replica,
             contents,
             runs: 1,
@@ -319,9 +302,9 @@ impl Simulation {
         }
         note!(self, "n{n} crashes");
         self.counts.add("node crashed");
-        self.stop_leading(n);
         let node = &mut self.nodes[n];
         node.is_alive = false;
+        node.is_leader = false;
         node.window.set(mainstay_core::time::Moment(0));
         node.control_in.clear();
         node.shards.clear();
@@ -417,26 +400,19 @@ impl Simulation {
 }
 
 impl Simulation {
-    /// Nodes learn the members from their logs; in some runs only late, and until then the feature level stays.
+    /// Nodes learn the members from the leader; in some runs only late, and until then the feature level stays.
     pub(crate) fn tell_members(&mut self) {
         if self.now - self.slept < self.p.members_after && !self.is_healing {
             return;
         }
         for n in 0..self.nodes.len() {
-            let node = &self.nodes[n];
-            let newest = node.disk.membership().map(|(members, _)| members);
-            let is_known = match (newest, &node.members) {
-                (Some(newest), Some(known)) => Rc::ptr_eq(newest, known),
-                (newest, _) => newest.is_none(),
-            };
-            let Some(newest) = newest.filter(|_| node.is_alive && !is_known) else {
+            let newest = &self.raft.membership;
+            if !self.hears_leader(n) || self.nodes[n].members.as_ref() == Some(newest) {
                 continue;
-            };
-            let id = |n: &NodeNo| self.nodes[*n].id;
-            let members = newest.members.iter().map(id).collect();
-            let voters = newest.members.iter().filter(|n| newest.votes(**n));
-            let input = ControlIn::Members(members, voters.map(id).collect());
-            self.nodes[n].members = Some(Rc::clone(newest));
+            }
+            let ids = |all: &BTreeSet<NodeNo>| all.iter().map(|n| self.nodes[*n].id).collect();
+            let input = ControlIn::Members(ids(&newest.members), ids(&newest.voters));
+            self.nodes[n].members = Some(newest.clone());
             self.tell_control(n, input);
         }
     }

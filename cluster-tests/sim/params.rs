@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mainstay_core::{cluster::membership::Policy, limits::Limits, time::Timing};
+use mainstay_core::{limits::Limits, time::Timing};
 
 use crate::rng::Rng;
 
@@ -47,12 +47,9 @@ pub(crate) struct Params {
     pub(crate) sleeps: bool,
     /// Between two events that change the members, at most; 0: there are none.
     pub(crate) members_every: u64,
-    /// Whether the cluster may be restored from a backup.
+    /// Whether the cluster may still be restored from a backup.
     pub(crate) restores: bool,
-    /// What the leader goes by when it plans the members. Its times are short, so that they pass.
-    pub(crate) policy: Policy,
-    /// Entries that a node takes at once while it lacks many.
-    pub(crate) copied: u64,
+    pub(crate) max_voters: usize,
     /// Whether the cluster is at the newest feature level from the beginning.
     pub(crate) is_finalized: bool,
 }
@@ -60,11 +57,7 @@ pub(crate) struct Params {
 impl Params {
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         let calm = rng.chance(1, 20);
-        // Draws nothing from the run's own chance, so that seeds that once found something still do what they did.
-        let mut aside = rng.clone();
-        let holds = aside.chance(1, 4);
-        let members_after = *aside.pick(&[0, 0, 0, 4_000, 12_000, u64::MAX]);
-        let sleeps = aside.chance(1, 4);
+        let holds = rng.chance(1, 4);
         let mut params = Self {
             nodes: *rng.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]),
             timing: Timing::default(),
@@ -90,17 +83,12 @@ impl Params {
             socket_bytes: *rng.pick(&[512, 4_096, 65_536]),
             away: *rng.pick(&[0, 10, 50, 100]),
             holds,
-            members_after,
-            sleeps,
-            members_every: *aside.pick(&[0, 1_500, 3_000, 6_000]),
-            restores: aside.chance(1, 3),
-            policy: Policy {
-                max_voters: *aside.pick(&[3, 3, 5]),
-                replace_after: Duration::from_secs(aside.within(3, 6)),
-                forget_after: Duration::from_secs(*aside.pick(&[5, 10, 1_000])),
-            },
-            copied: *aside.pick(&[4, 16, 48]),
-            is_finalized: aside.chance(3, 4),
+            members_after: *rng.pick(&[0, 0, 0, 4_000, 12_000, u64::MAX]),
+            sleeps: rng.chance(1, 4),
+            members_every: *rng.pick(&[0, 1_500, 3_000, 6_000]),
+            restores: rng.chance(1, 3),
+            max_voters: *rng.pick(&[3, 3, 5]),
+            is_finalized: rng.chance(3, 4),
         };
         if holds {
             params.limits.queue_messages = 24;

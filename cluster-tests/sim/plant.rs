@@ -1,7 +1,7 @@
 //! The bugs that are planted to see that the simulation finds them.
 //!
-//! Those of the core exist only with this package's feature `plant`; the others are of the simulation's own drivers and
-//! of its consensus, which stand for the real ones.
+//! Those of the core exist only with this package's feature `plant`; the others are of the simulation's own drivers,
+//! which stand for the real ones.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plant {
@@ -49,14 +49,6 @@ pub(crate) enum Plant {
     TimeOfDayTrusted,
     /// A step of the cluster's clock counts whatever the clock shows.
     StepCountedTwice,
-    /// A candidate counts the votes of nodes that are no members any more.
-    RemovedVoteCounts,
-    /// An empty node founds a cluster although a member did not answer.
-    FoundsBesideSilent,
-    /// A learner votes, and counts as having the whole log, before it has caught up.
-    PromotedTooEarly,
-    /// A restored cluster keeps the ID of the former one, so that old nodes join it.
-    RestoredKeepsId,
     /// A node that was removed for good is up again.
     RemovedComesBack,
     /// A new node gets the slot of one whose interest is not swept.
@@ -64,7 +56,7 @@ pub(crate) enum Plant {
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 28] = [
+    pub(crate) const ALL: [(&'static str, Self); 24] = [
         ("lease-by-old-answer", Self::LeaseByOldAnswer),
         ("lease-before-plan", Self::LeaseBeforePlan),
         ("unconfirmed-leader", Self::UnconfirmedLeader),
@@ -87,10 +79,6 @@ impl Plant {
         ("way-by-tables", Self::WayByTables),
         ("time-of-day-trusted", Self::TimeOfDayTrusted),
         ("step-counted-twice", Self::StepCountedTwice),
-        ("removed-vote-counts", Self::RemovedVoteCounts),
-        ("founds-beside-silent", Self::FoundsBesideSilent),
-        ("promoted-too-early", Self::PromotedTooEarly),
-        ("restored-keeps-id", Self::RestoredKeepsId),
         ("removed-comes-back", Self::RemovedComesBack),
         ("slot-before-sweep", Self::SlotBeforeSweep),
     ];

@@ -65,8 +65,6 @@ pub(crate) struct Simulation {
     pub(crate) running: BTreeSet<Incarnation>,
     /// Until when each node is hurt by a fault.
     pub(crate) hurt_until: Vec<u64>,
-    /// When the last node lost its disk.
-    pub(crate) disk_lost_at: Option<u64>,
     /// Since when each node has no lease though it could act.
     pub(crate) closed_since: Vec<Option<u64>>,
     pub(crate) passed: Passed,
@@ -134,7 +132,6 @@ impl Simulation {
             revocations: Vec::new(),
             running: BTreeSet::new(),
             hurt_until: vec![0; p.nodes],
-            disk_lost_at: None,
             closed_since: vec![None; p.nodes],
             passed: Passed::default(),
             slept: 0,
@@ -188,7 +185,7 @@ impl Simulation {
             Ev::Step(n, life, part) => self.step(n, life, part),
             Ev::Feed(n, life) => self.feed(n, life),
             Ev::Mail(mail) => self.handle_mail(*mail),
-            Ev::Entries(leader, term, n) => self.entries_arrive(leader, term, n),
+            Ev::Commit => self.commit_pending(),
             Ev::RaftTick => self.raft_tick(),
             Ev::Dial(n, life, of) => self.dial(n, life, of),
             Ev::Frame(stream, way) => self.frame_arrives(stream, way),
@@ -198,7 +195,7 @@ impl Simulation {
             Ev::Client(c) => self.client_turn(c),
             Ev::Operator => self.operator_turn(),
             Ev::Fault => self.fault(),
-            Ev::Members => self.keep_members(),
+            Ev::Members => self.step_membership(),
             Ev::MemberEvent => self.member_event(),
             Ev::EndDrain(n, life) => {
                 if self.nodes[n].life == life && self.nodes[n].is_alive {
@@ -286,7 +283,7 @@ impl Simulation {
             first: 1,
             commands,
         };
-        self.found(vec![up, batch]);
+        self.bootstrap(vec![up, batch]);
         let space = SpaceId::Registry(registry);
         let back_end = Principal {
             space,

@@ -1,25 +1,41 @@
-//! What is agreed: the beginning of the log that no leader may change any more, and the states that it leads to.
+//! The one log of the cluster, and the states that it leads to.
+//!
+//! The leader appends entries to a queue, from which they are committed in order while it has a quorum. A new leader
+//! keeps a random prefix of that queue. A committed entry never changes.
 
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::sync::Arc;
 
 use mainstay_core::{
+    cluster::proposer::ProposeError,
     ids::Index,
     state::replica::{AppliedEntry, Entry, Replica},
 };
 
 use crate::{
-    node::NodeNo,
-    raft::{LogEntry, Membership, Payload},
+    agenda::Ev,
+    node::{ControlIn, NodeNo},
+    raft::{Body, Mail},
     simulation::Simulation,
     trace::note,
 };
 
-/// An entry that a majority has stored.
+/// The most entries that are committed at once.
+const MAX_BATCH: usize = 48;
+
+/// A committed entry.
 #[derive(Debug)]
-pub(crate) struct Agreed {
-    pub(crate) entry: LogEntry,
-    /// When that was.
-    pub(super) at: u64,
+pub(crate) struct CommittedEntry {
+    /// `None` for Raft's own entries: the first of a term, and membership changes.
+    pub(super) entry: Option<Arc<Entry>>,
+    committed_at: u64,
+}
+
+/// An entry that the leader has appended, and that is not committed yet.
+#[derive(Debug)]
+pub(super) struct PendingEntry {
+    entry: Option<Arc<Entry>>,
+    /// The proposal that waits for the outcome.
+    request: Option<Mail>,
 }
 
 impl Simulation {
@@ -30,47 +46,104 @@ impl Simulation {
             .expect("the state before the first entry is always there")
     }
 
-    /// What the nodes have when they first start: its members, and what was agreed before.
-    pub(crate) fn found(&mut self, before: Vec<Entry>) {
-        let all = self.nodes.len();
-        let most = all.min(self.p.policy.max_voters);
-        let voters: BTreeSet<NodeNo> = (0..most - (most + 1) % 2).collect();
-        let members = (0..all).fold(Membership::of_voters(voters), Membership::with_learner);
-        let members = Payload::Members(Rc::new(members));
-        self.raft.cluster = 1;
-        let commands = before.into_iter().map(Arc::new).map(Payload::Commands);
-        for payload in std::iter::once(members).chain(commands) {
-            let entry = self.new_entry(0, payload);
-            for node in &mut self.nodes {
-                node.disk.cluster = 1;
-                node.disk.push(entry.clone());
-            }
-            self.agree(entry);
+    /// Makes all nodes members, and commits the entries that precede the run.
+    pub(crate) fn bootstrap(&mut self, entries: Vec<Entry>) {
+        self.raft.membership = self.with_voters(self.expected().collect());
+        self.commit(None);
+        for entry in entries {
+            self.commit(Some(Arc::new(entry)));
         }
     }
 
-    /// From here on the entry is agreed.
-    pub(crate) fn agree(&mut self, entry: LogEntry) {
-        let index = Index(self.raft.log.len() as u64 + 1);
-        if let Payload::Members(members) = &entry.payload {
-            self.raft.members = (Rc::clone(members), self.raft.log.len() + 1);
+    /// The new leader keeps some of the uncommitted entries, and appends its first. No proposer learns which were kept.
+    pub(super) fn begin_term(&mut self) {
+        let pending = self.raft.pending.iter_mut();
+        let requests: Vec<Mail> = pending.filter_map(|entry| entry.request.take()).collect();
+        for request in requests {
+            self.fail_later(&request);
         }
+        let all = self.raft.pending.len();
+        let kept = self.rng.place(all + 1);
+        self.raft.pending.truncate(kept);
+        self.counts
+            .add_many("uncommitted entry kept by a new leader", kept as u64);
+        self.counts
+            .add_many("uncommitted entry lost", (all - kept) as u64);
+        self.append(None, None);
+        self.raft.term_start = self.raft.log.len() + self.raft.pending.len();
+    }
+
+    pub(crate) fn append(&mut self, entry: Option<Arc<Entry>>, request: Option<Mail>) {
+        self.raft.pending.push_back(PendingEntry { entry, request });
+        self.commit_soon();
+    }
+
+    pub(super) fn commit_soon(&mut self) {
+        if !self.raft.pending.is_empty() && !self.raft.is_commit_scheduled {
+            self.raft.is_commit_scheduled = true;
+            let at = self.now + self.rng.within(1, 2 + self.p.delay);
+            self.agenda.put(at, Ev::Commit);
+        }
+    }
+
+    /// Commits some pending entries if the leader has a quorum; otherwise the next tick tries again.
+    pub(crate) fn commit_pending(&mut self) {
+        self.raft.is_commit_scheduled = false;
+        let Some(leader) = self.leader_with_quorum() else {
+            return;
+        };
+        for _ in 0..=self.rng.place(MAX_BATCH) {
+            let Some(PendingEntry { entry, request }) = self.raft.pending.pop_front() else {
+                break;
+            };
+            let index = self.commit(entry);
+            if let Some(request) = request
+                && let Body::Propose { id, .. } = request.body
+            {
+                let is_unknown = !self.is_healing && self.rng.chance(self.p.loss, 2_000);
+                let outcome = match is_unknown {
+                    true => Err(ProposeError::Unknown),
+                    false => Ok(index),
+                };
+                let body = Body::Proposed { id, outcome };
+                self.answer(leader, request.from, request.from_life, body);
+            }
+        }
+        let committed = Index(self.raft.log.len() as u64);
+        self.tell_control(leader, ControlIn::Committed(committed));
+        for n in 0..self.nodes.len() {
+            self.feed_soon(n);
+        }
+        self.commit_soon();
+    }
+
+    fn commit(&mut self, entry: Option<Arc<Entry>>) -> Index {
+        let index = Index(self.raft.log.len() as u64 + 1);
         let mut state = self.truth().clone();
-        let applied = apply(&mut state, index, &entry);
+        let applied = apply(&mut state, index, entry.as_deref());
         self.check_clock(self.truth().time(), state.time());
         self.raft.states.push(state);
-        self.note_entry(index, &entry.payload);
-        let at = self.now;
-        self.raft.log.push(Agreed { entry, at });
+        self.note_entry(index, entry.as_deref());
+        self.raft.log.push(CommittedEntry {
+            entry,
+            committed_at: self.now,
+        });
         self.counts.add("entry committed");
         self.on_commit(index, &applied.effects);
+        index
     }
 
-    fn note_entry(&mut self, index: Index, payload: &Payload) {
-        let Payload::Commands(entry) = payload else {
-            return note!(self, "index {}: {payload:?}", index.0);
+    /// What a reader must have applied; `None` unless the node leads with a quorum.
+    pub(super) fn read_index_of(&self, n: NodeNo) -> Option<Index> {
+        let index = self.raft.log.len().max(self.raft.term_start);
+        self.has_quorum(n).then_some(Index(index as u64))
+    }
+
+    fn note_entry(&mut self, index: Index, entry: Option<&Entry>) {
+        let Some(entry) = entry else {
+            return note!(self, "index {}: blank", index.0);
         };
-        match &**entry {
+        match entry {
             Entry::Batch {
                 lane,
                 first,
@@ -92,21 +165,19 @@ impl Simulation {
     /// The moment of commit of an index.
     pub(crate) fn committed_at(&self, index: Index) -> u64 {
         let at = usize::try_from(index.0.saturating_sub(1)).unwrap_or_default();
-        self.raft.log.get(at).map_or(0, |agreed| agreed.at)
+        self.raft.log.get(at).map_or(0, |entry| entry.committed_at)
     }
 
     /// Whether no proposal is on its way.
     pub(crate) fn is_log_quiet(&self) -> bool {
-        let agreed = self.raft.log.len();
-        let mut lengths = self.expected().map(|n| self.nodes[n].disk.len());
-        self.raft.ghosts.is_empty() && lengths.all(|len| len == agreed)
+        self.raft.ghosts.is_empty() && self.raft.pending.is_empty()
     }
 }
 
-/// Applies an entry as a node does: those of the consensus itself say nothing to the replica.
-pub(super) fn apply(replica: &mut Replica, index: Index, entry: &LogEntry) -> AppliedEntry {
-    match &entry.payload {
-        Payload::Commands(entry) => replica.apply(index, entry),
-        Payload::Blank | Payload::Members(_) => replica.skip(index),
+/// Applies an entry as a node does: Raft's own entries only advance the index.
+pub(super) fn apply(replica: &mut Replica, index: Index, entry: Option<&Entry>) -> AppliedEntry {
+    match entry {
+        Some(entry) => replica.apply(index, entry),
+        None => replica.skip(index),
     }
 }

@@ -35,11 +35,9 @@ impl Simulation {
             return;
         }
         self.nodes[n].feed_at = None;
-        let hears = self.raft.leader.is_some_and(|leader| {
-            n == leader || (self.is_running(leader) && self.net.raft_open(leader, n, now))
-        });
+        let hears = self.hears_leader(n);
         let node = &mut self.nodes[n];
-        let is_held = node.lags_until > now || node.paused_until > now || node.runs >= RUNS;
+        let is_held = node.lags_until > now || node.runs >= RUNS;
         if !hears || is_held {
             return;
         }
@@ -52,19 +50,11 @@ impl Simulation {
         let mut run = Vec::new();
         for _ in 0..most {
             let at = usize::try_from(node.replica.applied().0).unwrap_or_default();
-            let Some(agreed) = self.raft.log.get(at) else {
+            let Some(committed) = self.raft.log.get(at) else {
                 break;
             };
-            let own = node.disk.entry(at).map(|entry| entry.number);
-            if own != Some(agreed.entry.number) {
-                // It has not stored it yet.
-                break;
-            }
-            run.push(apply(
-                &mut node.replica,
-                Index(at as u64 + 1),
-                &agreed.entry,
-            ));
+            let (index, entry) = (Index(at as u64 + 1), committed.entry.as_deref());
+            run.push(apply(&mut node.replica, index, entry));
         }
         if run.is_empty() {
             return;
@@ -89,7 +79,6 @@ impl Simulation {
         self.counts.add("snapshot installed");
         note!(self, "n{n} installs a snapshot at {index}");
         let node = &mut self.nodes[n];
-        node.disk.install(&self.raft.log);
         node.is_installing = false;
         node.runs += 1;
         node.replica = replica.clone();

@@ -1,17 +1,17 @@
-//! The consensus, and everything that can go wrong around it.
+//! A stand-in for Raft: one agreed log, and the faults that control can observe around it.
 //!
-//! Each node has a log on its disk, and the log says who votes. A leader is elected by voters whose logs have nothing that
-//! its own lacks; an entry is agreed when a majority of the voters has stored it. What goes between two nodes at once is not
-//! simulated message by message. Proposals and answers are: they get lost, come late, twice, after a change of leader.
+//! Nodes have no logs of their own, so consensus holds by construction; the Raft simulation in `node/src/cluster/raft`
+//! tests the real one. This file carries requests to the leader and their responses, which are lost, delayed, reordered
+//! and duplicated, also across a change of leader.
 
 mod agreed;
-mod disk;
+mod election;
 mod feed;
-mod leader;
-mod membership;
-mod replication;
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use mainstay_core::{
     cluster::{control::Renewal, proposer::ProposeError},
@@ -19,13 +19,11 @@ use mainstay_core::{
     state::replica::{Entry, Replica},
 };
 
-pub(crate) use agreed::Agreed;
-pub(crate) use disk::{Disk, LogEntry, Payload};
-pub(crate) use membership::Membership;
-pub(crate) use replication::Leading;
+use agreed::{CommittedEntry, PendingEntry};
 
 use crate::{
     agenda::Ev,
+    membership::Membership,
     node::{ControlIn, NodeNo},
     simulation::Simulation,
 };
@@ -81,20 +79,21 @@ pub(crate) enum Body {
 #[derive(Debug, Default)]
 pub(crate) struct Raft {
     /// `log[i]` has the index `i + 1`.
-    pub(crate) log: Vec<Agreed>,
+    pub(crate) log: Vec<CommittedEntry>,
     /// `states[i]` is the state after index `i`.
     pub(crate) states: Vec<Replica>,
     /// The newest leader; others may think that they still lead.
     pub(crate) leader: Option<NodeNo>,
-    /// The agreed members, and the index since which they are.
-    pub(crate) members: (Rc<Membership>, usize),
-    /// The ID of the cluster: a restored one has another.
-    pub(crate) cluster: u64,
-    /// Entries that any leader ever wrote.
-    entries: u64,
+    term: u64,
+    /// The index of the first entry of the term.
+    term_start: usize,
+    pending: VecDeque<PendingEntry>,
+    is_commit_scheduled: bool,
+    pub(crate) membership: Membership,
     /// Proposals on long ways: committed late, or twice.
     ghosts: Vec<(u64, Arc<Entry>)>,
-    leader_bad: Option<(u64, u64)>,
+    /// When the election timeout expires, while no leader has a quorum.
+    election_at: Option<u64>,
     /// Who waits for which grant.
     replies: BTreeMap<u64, (NodeNo, u64, u64)>,
     next_reply: u64,
@@ -102,17 +101,12 @@ pub(crate) struct Raft {
 }
 
 impl Raft {
-    /// A restored cluster begins: nobody leads it, and nothing of the former one is on its way. What was agreed counts as
-    /// older than any entry of a leader.
-    pub(crate) fn restart(&mut self, keeps_id: bool) {
-        self.cluster += u64::from(!keeps_id);
+    /// A restored cluster has the committed entries of the former one, and nothing else of it.
+    pub(crate) fn restore(&mut self, membership: Membership) {
+        self.membership = membership;
         self.leader = None;
-        self.leader_bad = None;
-        self.change_leader = false;
+        self.pending.clear();
         self.ghosts.clear();
-        for agreed in &mut self.log {
-            agreed.entry.term = 0;
-        }
     }
 }
 
@@ -265,7 +259,10 @@ impl Simulation {
             return;
         }
         match mail.body {
-            Body::Propose { id, entry } => self.take(to, (from, from_life, id), entry),
+            Body::Propose { id, ref entry } => {
+                let entry = Arc::clone(entry);
+                self.take(mail, id, entry);
+            }
             Body::ReadIndex { id } => self.read_index(to, from, from_life, id),
             Body::Renew { id, renewal } => {
                 let reply = self.raft.next_reply;
@@ -289,40 +286,28 @@ impl Simulation {
     }
 
     /// A proposal is at the node that its sender thinks leads.
-    fn take(&mut self, at: NodeNo, from: (NodeNo, u64, u64), entry: Arc<Entry>) {
-        if self.nodes[at].leads.is_none() {
-            let outcome = Err(ProposeError::NotLeader);
+    fn take(&mut self, request: Mail, id: u64, entry: Arc<Entry>) {
+        let at = request.to;
+        if !self.nodes[at].is_leader {
             self.counts.add("proposal to no leader");
-            self.answer(
-                at,
-                from.0,
-                from.1,
-                Body::Proposed {
-                    id: from.2,
-                    outcome,
-                },
-            );
-            return;
-        }
-        if self.raft.leader != Some(at) {
-            // It is lost with the log of a leader that is none any more.
-            self.counts.add("proposal to a deposed leader");
+            let outcome = Err(ProposeError::NotLeader);
+            let body = Body::Proposed { id, outcome };
+            return self.answer(at, request.from, request.from_life, body);
         }
         if self.rng.chance(self.p.loss, 2_000) {
             let late = self.now + self.rng.within(10, 6_000);
             self.raft.ghosts.push((late, Arc::clone(&entry)));
         }
-        let index = self.write(at, Payload::Commands(entry));
-        if let Some(leading) = &mut self.nodes[at].leads {
-            leading.waiting.insert(index, from);
+        if self.raft.leader == Some(at) {
+            self.append(Some(entry), Some(request));
+        } else {
+            self.counts.add("proposal to a deposed leader");
+            self.fail_later(&request);
         }
     }
 
     fn read_index(&mut self, leader: NodeNo, from: NodeNo, life: u64, id: u64) {
-        let index = match self.is_followed(leader) {
-            true => self.read_index_of(leader),
-            false => None,
-        };
+        let index = self.read_index_of(leader);
         if index.is_none() && self.rng.chance(1, 2) {
             return;
         }
@@ -344,8 +329,8 @@ impl Simulation {
     }
 
     pub(crate) fn confirm(&mut self, n: NodeNo, id: u64) {
-        let confirmed = self.is_followed(n);
-        if !confirmed {
+        let read_index = self.read_index_of(n);
+        if read_index.is_none() {
             self.counts.add("confirmation failed");
             if self.rng.chance(1, 2) {
                 return;
@@ -358,7 +343,6 @@ impl Simulation {
         };
         let wait = self.delay() + late;
         let life = self.nodes[n].life;
-        let read_index = self.read_index_of(n).filter(|_| confirmed);
         let body = Body::Confirmed { id, read_index };
         self.mail(
             Mail {
@@ -384,28 +368,18 @@ impl Simulation {
         self.look_at_time();
         self.watch_leader();
         self.spread_leadership();
-        if let Some(leader) = self.raft.leader {
-            self.hear_members(leader);
-        }
-        self.former_goes_on();
         let (now, is_healing) = (self.now, self.is_healing);
-        let due: Vec<_> = self
-            .raft
-            .ghosts
-            .extract_if(.., |(at, _)| is_healing || *at <= now)
-            .collect();
-        for (at, entry) in due {
-            match self.raft.leader.filter(|leader| self.is_running(*leader)) {
-                Some(leader) => {
-                    self.counts.add("proposal committed again, late");
-                    self.write(leader, Payload::Commands(entry));
-                }
-                None => self.raft.ghosts.push((at, entry)),
+        if self.leader_with_quorum().is_some() {
+            let ghosts = &mut self.raft.ghosts;
+            let due = ghosts.extract_if(.., |(at, _)| is_healing || *at <= now);
+            for (_, entry) in due.collect::<Vec<_>>() {
+                self.counts.add("proposal committed again, late");
+                self.append(Some(entry), None);
             }
+            self.commit_soon();
         }
         for n in 0..self.nodes.len() {
             self.feed_soon(n);
-            self.send_entries(n);
             if let Some(leader) = self.raft.leader
                 && (n == leader || self.net.raft_open(n, leader, now))
             {
