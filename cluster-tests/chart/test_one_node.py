@@ -54,7 +54,7 @@ def install(server, packages, kind):
     shutil.copy(packages / f"{name}.tar.gz", server.folder)
     (commands,) = shell_blocks("1. Install")
     # The page names one version and machine.
-    return server.follow([re.sub(r"mainstay-[\d.]+-linux-\w+", name, line) for line in commands])
+    return server.follow([re.sub(r"mainstay-[\w.-]+-linux-\w+", name, line) for line in commands])
 
 
 def archive_name(packages):
@@ -98,6 +98,14 @@ def call_api(server):
     python = ["env", "no_grpc_proxy=mqtt.example.org", sys.executable, "-c"]
     program = program.replace("/etc/mainstay", f"{server.root}/etc/mainstay")
     assert server.outside(*server.enter(), *python, program) == "pump-1\n"
+
+
+def test_a_debian_pre_release_sorts_before_its_release(packages: pathlib.Path) -> None:
+    (package,) = packages.glob("*.deb")
+    version = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True).strip()
+    release, _, pre_release = subprocess.check_output([BINARY, "-V"], text=True).split()[1].partition("-")
+    subprocess.run(["dpkg", "--compare-versions", version, "lt" if pre_release else "eq", release], check=True)
+    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/one-node.md").read_text()
 
 
 @pytest.mark.parametrize("kind", ["deb", "archive"])

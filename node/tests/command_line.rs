@@ -56,7 +56,8 @@ fn all_that_is_released_has_one_version() {
         ("helm/mainstay/README.md", format!("mainstay:{version}"), 2),
         (
             "node/docs/one-node.md",
-            format!("mainstay_{version}_amd64.deb"),
+            // In a Debian version, `~` sorts a pre-release before its release.
+            format!("mainstay_{}_amd64.deb", version.replacen('-', "~", 1)),
             1,
         ),
         (
