@@ -33,6 +33,11 @@ const VERSION: u8 = 4;
 /// Bytes that are written at once: few system calls, little memory.
 const PIECE_BYTES: usize = 64 * 1024;
 
+/// A record that is still incomplete at this size is malformed; otherwise one damaged length would pull the rest of the
+/// input into memory. The largest valid record, about 72 MiB, is a persistent session with 10,000 subscriptions and 1,024
+/// changed ones, each with six filters of the maximum length.
+const RECORD_BYTES: usize = 128 * 1024 * 1024;
+
 /// Parents before children: each record can be checked when it is read.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Record {
@@ -148,13 +153,12 @@ impl Replica {
                 Ok(read) => read,
                 Err(source) => {
                     // Cut by the end of the piece, if there is another one.
-                    if source == postcard::Error::DeserializeUnexpectedEnd
-                        && let Some(more) = next()?
-                    {
+                    if source == postcard::Error::DeserializeUnexpectedEnd {
                         bytes.drain(..at);
-                        bytes.extend_from_slice(&more);
                         (at, before) = (0, offset);
-                        continue;
+                        if extend_record(&mut bytes, &mut next)? {
+                            continue;
+                        }
                     }
                     return Err(Error::SnapshotRecord { offset, source }.into());
                 }
@@ -297,5 +301,42 @@ impl Replica {
                     .map(|record| record.map(Record::Queue)),
             )
             .chain(std::iter::once(Ok(Record::End)))
+    }
+}
+
+/// Appends pieces to an incomplete record, up to [`RECORD_BYTES`]; returns whether it grew. The size at least doubles, since
+/// each attempt decodes the record from its start.
+fn extend_record<E>(
+    record: &mut Vec<u8>,
+    next: &mut impl FnMut() -> Result<Option<Vec<u8>>, E>,
+) -> Result<bool, E> {
+    let before = record.len();
+    let wanted = (2 * before).clamp(1, RECORD_BYTES);
+    while record.len() < wanted
+        && let Some(piece) = next()?
+    {
+        record.extend_from_slice(&piece);
+    }
+    Ok(record.len() > before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_false_length_is_refused_without_reading_the_rest() {
+        const PIECE: usize = 1 << 20;
+        // A node with a name of 1 GiB.
+        let mut first = Some(vec![VERSION, 5, 1, 0x80, 0x80, 0x80, 0x80, 0x04]);
+        let mut read = 0;
+        let next = || {
+            read += PIECE;
+            assert!(read <= RECORD_BYTES + 2 * PIECE, "{read} bytes were read");
+            Ok::<_, Error>(first.take().or_else(|| Some(vec![0; PIECE])))
+        };
+        let error = Replica::read_snapshot_from(next, |_| Ok(())).unwrap_err();
+        assert!(matches!(error, Error::SnapshotRecord { offset: 1, .. }));
+        assert!(read >= RECORD_BYTES, "refused after {read} bytes");
     }
 }
