@@ -27,7 +27,7 @@ const PIECE_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct CreatedBackup {
-    /// `None` for standard output.
+    /// `None` for standard output, a pipe or a device.
     pub file: Option<PathBuf>,
     pub description: Description,
     /// Bytes of the state, before they were compressed.

@@ -1,10 +1,10 @@
-//! Where a backup is written: a file that has its name only once it is whole, a file in a folder, or standard output.
+//! Where a backup is written: a file that has its name only once it is whole, a file in a folder, a pipe or standard output.
 
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, IsTerminal, Write},
     num::NonZeroUsize,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{FileTypeExt, OpenOptionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -20,9 +20,16 @@ const SUFFIX: &str = ".backup";
 const PART: &str = ".part";
 /// No backup takes so long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+/// As many symbolic links as Linux follows in one path.
+const MAX_LINKS: usize = 40;
 
 pub(super) enum Destination {
     StandardOutput,
+    /// A pipe or a character device, which is written to directly: a rename would replace it.
+    Stream {
+        path: PathBuf,
+        file: File,
+    },
     File {
         path: PathBuf,
         part: PathBuf,
@@ -31,7 +38,7 @@ pub(super) enum Destination {
 }
 
 impl Destination {
-    /// `target` is a file, `-`, or a folder, in which the file is named after cluster and time.
+    /// `target` is a file, a pipe, `-`, or a folder, in which the file is named after cluster and time. Links are followed.
     pub(super) fn open(target: &Path, cluster_id: &str, made_at: &str) -> Result<Self, Error> {
         if target == Path::new("-") {
             if io::stdout().is_terminal() {
@@ -39,14 +46,38 @@ impl Destination {
             }
             return Ok(Self::StandardOutput);
         }
-        let path = if target.is_dir() {
+        let kind = match fs::metadata(target) {
+            Ok(found) => found.file_type(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Self::file(follow_links(target));
+            }
+            Err(error) => return Err(Error::file("access", target)(error)),
+        };
+        if kind.is_dir() {
             // Without what some file systems do not take, and with a fixed length, so that names sort by time.
             let digits = made_at.chars().filter(char::is_ascii_digit);
             let time: String = digits.take(14).collect();
-            target.join(format!("{}{time}{SUFFIX}", prefix(cluster_id)))
+            Self::file(target.join(format!("{}{time}{SUFFIX}", prefix(cluster_id))))
+        } else if kind.is_file() {
+            Self::file(follow_links(target))
+        } else if kind.is_fifo() || kind.is_char_device() {
+            Self::stream(target.to_owned())
         } else {
-            target.to_owned()
-        };
+            let path = target.to_owned();
+            Err(Error::UnsupportedTarget { path })
+        }
+    }
+
+    fn stream(path: PathBuf) -> Result<Self, Error> {
+        let file = OpenOptions::new().write(true).open(&path);
+        let file = file.map_err(Error::file("open", &path))?;
+        if file.is_terminal() {
+            return Err(Error::Terminal);
+        }
+        Ok(Self::Stream { path, file })
+    }
+
+    fn file(path: PathBuf) -> Result<Self, Error> {
         remove_abandoned(&path);
         // Two that write one backup at the same time must not write one file.
         let random = random::text(8).map_err(Error::file("name a file beside", &path))?;
@@ -63,7 +94,7 @@ impl Destination {
         Ok(Self::File { path, part, file })
     }
 
-    /// Makes the file durable and gives it its name; `None` for standard output.
+    /// Makes the file durable and gives it its name; `None` for standard output and streams.
     pub(super) fn finish(self) -> Result<Option<PathBuf>, Error> {
         let Self::File { path, part, file } = self else {
             return Ok(None);
@@ -88,7 +119,7 @@ impl Destination {
     pub(super) fn name(&self) -> PathBuf {
         match self {
             Self::StandardOutput => "standard output".into(),
-            Self::File { part, .. } => part.clone(),
+            Self::Stream { path, .. } | Self::File { part: path, .. } => path.clone(),
         }
     }
 }
@@ -97,16 +128,30 @@ impl Write for &Destination {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Destination::StandardOutput => io::stdout().write(bytes),
-            Destination::File { file, .. } => (&*file).write(bytes),
+            Destination::Stream { file, .. } | Destination::File { file, .. } => {
+                (&*file).write(bytes)
+            }
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Destination::StandardOutput => io::stdout().flush(),
-            Destination::File { file, .. } => (&*file).flush(),
+            Destination::Stream { file, .. } | Destination::File { file, .. } => (&*file).flush(),
         }
     }
+}
+
+/// The file that a path leads to. Unlike with `fs::canonicalize`, it need not exist.
+fn follow_links(path: &Path) -> PathBuf {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        let Ok(next) = fs::read_link(&path) else {
+            break;
+        };
+        path = folder_of(&path).join(next);
+    }
+    path
 }
 
 fn prefix(cluster_id: &str) -> String {

@@ -29,6 +29,11 @@ pub enum Error {
     },
     #[error("a backup is no text: give a FILE, or pass it on to another program")]
     Terminal,
+    #[error(
+        "{} is a socket or a block device: give a file, a directory, a pipe, or `-` for standard output",
+        path.display()
+    )]
+    UnsupportedTarget { path: PathBuf },
     #[error("--keep removes older backups from a folder, and {} is none", path.display())]
     KeepWithoutFolder { path: PathBuf },
     #[error("{}: {source}", path.display())]

@@ -74,7 +74,7 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
     let description = &made.description;
     let (cluster, size) = (&description.cluster_id, bytes(made.state_bytes as f64));
     let Some(file) = &made.file else {
-        // Standard output has the backup itself.
+        // Standard output may carry the backup itself, also under a name such as /dev/stdout.
         logging::plain_line(&format!(
             "saved the state of cluster {cluster}: {size} in {seconds:.1} s"
         ));

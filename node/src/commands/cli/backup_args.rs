@@ -15,7 +15,7 @@ pub(super) enum BackupCommand {
     /// The state comes from a node of this machine (--data), or from the API of any node (--endpoint), which needs a token with
     /// the role admin on all folders.
     Create {
-        /// The file to write. In an existing folder it is named after cluster and time; `-` is standard output.
+        /// The file or pipe to write. In an existing directory the file is named after cluster and time; `-` is standard output.
         file: PathBuf,
         /// The data folder of a node that runs on this machine, or a `dev` folder. Without it the API is called.
         #[arg(long, conflicts_with_all = ["endpoint", "token", "token_file", "profile"])]
