@@ -5,10 +5,10 @@
 
 use std::{
     fmt,
-    io::{self, BufRead, BufReader, Read, Write},
+    io::{self, BufRead, BufReader, Chain, Cursor, Read, Write},
 };
 
-use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde::{Deserialize, Serialize};
 
@@ -18,23 +18,69 @@ const FORMAT: u32 = 1;
 const MAX_DESCRIPTION: u64 = 64 * 1024;
 /// The most that is read at once.
 const CHUNK: usize = 1 << 20;
+/// Enough of a file's first bytes to recognize its type.
+const SIGNATURE_BYTES: u64 = 64;
+const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b";
+/// Binary and ASCII-armored.
+const AGE_SIGNATURES: [&[u8]; 2] = [
+    b"age-encryption.org/",
+    b"-----BEGIN AGE ENCRYPTED FILE-----",
+];
+const DESCRIPTION_SIGNATURE: &[u8] = b"{\"mainstay_backup\":";
 
 /// SHA-256 of a state as a snapshot has it.
 pub type StateDigest = [u8; SHA256_OUTPUT_LEN];
 
-/// A file that is no backup, or not a whole one.
+/// Why a file cannot be read as a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("it is no backup of `mainstay backup create`")]
+    #[error("it is not a backup from `mainstay backup create`, or its beginning is damaged")]
     Foreign,
+    #[error("it is empty: the command that should have written the backup failed")]
+    Empty,
+    #[error(
+        "it is encrypted with age: decrypt it with `age -d -i KEY FILE`, and pipe that into this command with `-` as the file"
+    )]
+    Encrypted,
+    #[error(
+        "it is a decompressed backup: compress it with `gzip -c FILE`, and pipe that into this command with `-` as the file"
+    )]
+    Decompressed,
     #[error("it has format {found}, and this release reads format {FORMAT}; use a later release")]
     Format { found: u32 },
-    #[error("it is incomplete: it was cut short")]
+    #[error("it is truncated or damaged; use another copy, or an earlier backup")]
     Cut,
-    #[error("it is damaged: {what}")]
+    #[error(
+        "it is damaged, or other data follows its end ({what}); use another copy, or an earlier backup"
+    )]
     Damaged { what: String },
     #[error("read it")]
     Io(#[source] io::Error),
+}
+
+impl Error {
+    fn of_gzip(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Self::Cut,
+            io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => Self::Damaged {
+                what: error.to_string(),
+            },
+            _ => Self::Io(error),
+        }
+    }
+
+    /// For a file that does not begin like gzip.
+    fn of_signature(signature: &[u8]) -> Self {
+        if signature.is_empty() {
+            Self::Empty
+        } else if AGE_SIGNATURES.iter().any(|age| signature.starts_with(age)) {
+            Self::Encrypted
+        } else if signature.starts_with(DESCRIPTION_SIGNATURE) {
+            Self::Decompressed
+        } else {
+            Self::Foreign
+        }
+    }
 }
 
 /// What a backup is of.
@@ -124,7 +170,7 @@ impl<W: Write> Write for BackupWriter<W> {
 /// Gives the state in chunks, and checks it as it goes.
 #[derive(Debug)]
 pub struct BackupReader<R: Read> {
-    content: BufReader<GzDecoder<R>>,
+    content: BufReader<MultiGzDecoder<Chain<Cursor<Vec<u8>>, R>>>,
     description: Description,
     /// The last bytes that were read: at the end of the file they are the digest.
     held: Vec<u8>,
@@ -137,37 +183,27 @@ impl<R: Read> BackupReader<R> {
     ///
     /// # Errors
     /// If the file is no backup, or one of a later release.
-    pub fn open(file: R) -> Result<Self, Error> {
+    pub fn open(mut file: R) -> Result<Self, Error> {
         #[derive(Deserialize)]
         struct AnyFormat {
             mainstay_backup: u32,
         }
-        let mut content = BufReader::with_capacity(CHUNK, GzDecoder::new(file));
-        let mut line = Vec::new();
-        let read = content
-            .by_ref()
-            .take(MAX_DESCRIPTION)
-            .read_until(b'\n', &mut line);
-        match read {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !line.is_empty() => {
-                return Err(Error::Cut);
-            }
-            // What gzip says of other files.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::InvalidInput
-                        | io::ErrorKind::InvalidData
-                        | io::ErrorKind::UnexpectedEof
-                ) =>
-            {
-                return Err(Error::Foreign);
-            }
-            Err(error) => return Err(Error::Io(error)),
-            Ok(_) => {}
+        let mut signature = Vec::new();
+        let mut start = file.by_ref().take(SIGNATURE_BYTES);
+        start.read_to_end(&mut signature).map_err(Error::Io)?;
+        if !signature.starts_with(GZIP_SIGNATURE) {
+            return Err(Error::of_signature(&signature));
         }
+        // Reads to the end of the file: gzip allows several members, and anything else there is damage.
+        let decoder = MultiGzDecoder::new(Cursor::new(signature).chain(file));
+        let mut content = BufReader::with_capacity(CHUNK, decoder);
+        let mut line = Vec::new();
+        let mut start = content.by_ref().take(MAX_DESCRIPTION);
+        start.read_until(b'\n', &mut line).map_err(Error::of_gzip)?;
         let format: AnyFormat = serde_json::from_slice(&line).map_err(|_| Error::Foreign)?;
         if format.mainstay_backup != FORMAT {
+            // The number can be trusted only after gzip's checksum, which comes last.
+            io::copy(&mut content, &mut io::sink()).map_err(Error::of_gzip)?;
             let found = format.mainstay_backup;
             return Err(Error::Format { found });
         }
@@ -198,26 +234,13 @@ impl<R: Read> BackupReader<R> {
     /// If the file cannot be read, is cut short, or holds other bytes than were written.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         while let Some(digest) = &mut self.digest {
-            let bytes = match self.content.fill_buf() {
-                Ok(bytes) => bytes,
-                Err(error) => {
-                    return Err(match error.kind() {
-                        io::ErrorKind::UnexpectedEof => Error::Cut,
-                        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => {
-                            Error::Damaged {
-                                what: error.to_string(),
-                            }
-                        }
-                        _ => Error::Io(error),
-                    });
-                }
-            };
+            let bytes = self.content.fill_buf().map_err(Error::of_gzip)?;
             if bytes.is_empty() {
                 let found = self.digest.take().map(|digest| digest.0.finish());
                 let found = found.as_ref().map_or(&[][..], AsRef::as_ref);
                 if self.held != found {
                     return Err(Error::Damaged {
-                        what: "the state is not the one that was written".to_owned(),
+                        what: "the checksum of the state does not match".to_owned(),
                     });
                 }
                 self.found = self.held.as_slice().try_into().ok();
@@ -328,10 +351,7 @@ mod tests {
         let file = written(&state(5_000));
         for end in (0..file.len()).step_by(97) {
             let error = read(&file[..end]).unwrap_err();
-            assert!(
-                matches!(error, Error::Cut | Error::Foreign),
-                "{end}: {error}"
-            );
+            assert!(matches!(error, Error::Cut | Error::Empty), "{end}: {error}");
         }
         let mut refused = 0;
         let places: Vec<usize> = (0..file.len()).step_by(97).collect();
@@ -353,7 +373,7 @@ mod tests {
 
     #[test]
     fn other_files_and_later_formats_are_named() {
-        for other in [&b""[..], b"hello", &[0; 4096]] {
+        for other in [&b"hello"[..], &[0; 4096]] {
             assert!(matches!(read(other), Err(Error::Foreign)));
         }
         let gzipped = |text: &[u8]| {

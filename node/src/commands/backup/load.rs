@@ -3,12 +3,16 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
+    iter,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use mainstay_core::{ids::Index, state::replica::Replica};
+use mainstay_core::{
+    ids::Index,
+    state::replica::{self, Replica},
+};
 use tokio::runtime;
 
 use super::{
@@ -16,10 +20,10 @@ use super::{
     folder::{self, LOST_AND_FOUND, Owner},
 };
 use crate::{
-    cluster::raft::Restore,
+    cluster::raft::{Restore, RestoreError},
     commands::serve::DataLock,
     runtime::random,
-    storage::backup_file::{BackupReader, Description, StateHasher},
+    storage::backup_file::{self, BackupReader, Description, StateHasher},
 };
 
 /// What a backup holds.
@@ -69,7 +73,8 @@ pub fn verify(file: &Path, runtime: &runtime::Handle) -> Result<BackupSummary, E
             contents.add(message);
             Ok(contents.relieve_blocking()?)
         },
-    )?;
+    );
+    let state = state.map_err(|error| backup.diagnose(error))?;
     backup.compare(&state)?;
     Ok(BackupSummary::new(
         backup.reader.description().clone(),
@@ -96,7 +101,8 @@ pub fn restore(
     let restore = Restore::begin(data)?;
     let (mut contents, tasks) = folder::contents(data, runtime)?;
     let index = Index(backup.reader.description().index);
-    let state = restore.write(index, || backup.next(), &mut contents)?;
+    let state = restore.write(index, || backup.next(), &mut contents);
+    let state = state.map_err(|error| backup.diagnose(error))?;
     backup.compare(&state)?;
     let loaded = BackupSummary::new(backup.reader.description().clone(), &state);
     drop((state, contents));
@@ -136,6 +142,34 @@ impl Backup {
             path: self.path.clone(),
             source,
         })
+    }
+
+    /// The reason why the state could not be loaded. The checksums come last in the file, so damage often shows first as an error
+    /// of the decoder, which would suggest a binary that is too old.
+    fn diagnose(&mut self, error: Error) -> Error {
+        let decoding = match &error {
+            Error::State(error) => Some(error),
+            Error::Restore(RestoreError::Load(error)) => {
+                error.get_ref().and_then(|error| error.downcast_ref())
+            }
+            _ => None,
+        };
+        let Some(decoding) = decoding else {
+            return error;
+        };
+        if let Some(damage) = iter::from_fn(|| self.next().transpose()).find_map(Result::err) {
+            return damage;
+        }
+        if let replica::Error::UnknownLevel { .. } | replica::Error::SnapshotVersion { .. } =
+            decoding
+        {
+            return error;
+        }
+        let what = decoding.to_string();
+        Error::Backup {
+            path: self.path.clone(),
+            source: backup_file::Error::Damaged { what },
+        }
     }
 
     /// Whether writing the state gives the bytes that were read.
