@@ -210,6 +210,18 @@ def test_systemd_accepts_the_unit_and_finds_it_safe(tmp_path):
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+def test_systemd_retries_a_failed_backup_after_a_pause(tmp_path: pathlib.Path) -> None:
+    unit = tmp_path / "mainstay-backup.service"
+    unit.write_text((ROOT / "deploy" / unit.name).read_text().replace("/usr/local/bin/mainstay", "/bin/true"))
+    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
+    assert (result.returncode, result.stderr) == (0, "")
+    settings = dict(re.findall(r"^(\w+)=(.*)$", unit.read_text(), re.MULTILINE))
+    assert (settings.get("Restart"), settings.get("RestartSec")) == ("on-failure", "10min")
+    # Otherwise the retries would outlive the package.
+    assert unit.name in (ROOT / "deploy/debian/prerm").read_text()
+
+
 @pytest.mark.skipif(not os.environ.get("MAINSTAY_LONG"), reason="two builds: only with MAINSTAY_LONG=1")
 def test_cargo_installs_the_commit_and_the_crates(tmp_path):
     made = subprocess.run([ROOT / "deploy" / "package", "crates", "--out", tmp_path], check=True, capture_output=True, text=True)
