@@ -58,7 +58,7 @@ pub fn mainstay() -> PathBuf {
     })
 }
 
-/// The program of the released commit, which `released/program` builds if there is none yet.
+/// The binary of the latest release, 0.2.0, which `released/program` finds or builds.
 ///
 /// # Errors
 /// Why there cannot be one in this checkout.
@@ -66,8 +66,24 @@ pub fn mainstay() -> PathBuf {
 /// # Panics
 /// If it cannot be built.
 pub fn released_mainstay() -> Result<PathBuf, String> {
+    released("0.2.0")
+}
+
+/// The binary of the first release, 0.1.0. It usually has to be built, so only long forms use it.
+///
+/// # Errors
+/// Why there cannot be one in this checkout.
+///
+/// # Panics
+/// If it cannot be built.
+pub fn first_released_mainstay() -> Result<PathBuf, String> {
+    released("0.1.0")
+}
+
+fn released(version: &str) -> Result<PathBuf, String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/program");
     let output = Command::new(&script)
+        .arg(version)
         .output()
         .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();

@@ -21,6 +21,7 @@ mod linear;
 mod linear_test;
 mod load;
 mod logs;
+mod manual;
 mod owner;
 mod ports;
 mod process;
@@ -40,7 +41,7 @@ mod wanderers;
 mod wills;
 
 pub use balanced::{BalancedAccount, BalancedClients};
-pub use binary::{debug_mainstay, mainstay, released_mainstay};
+pub use binary::{debug_mainstay, first_released_mainstay, mainstay, released_mainstay};
 pub use client::{Client, Received};
 pub use cluster::{DevCluster, Member, Status};
 pub use connect::{ConnectError, Connecting, Login};
@@ -54,6 +55,7 @@ pub use ledger::{Counts, Ledger, MessageId, PublisherId, SubscriberId, Violation
 pub use linear::{Operation, Register, check as check_linearizable};
 pub use load::{Load, Publisher, Subscriber};
 pub use logs::{tail, unexpected_lines};
+pub use manual::ManualCommands;
 pub use ports::free_base;
 pub use process::{Ended, Process};
 pub use proxy::{Proxy, Wire};

@@ -1,8 +1,13 @@
 //! A backup has all that was acknowledged before it was taken, and a new cluster is made of it elsewhere; or of the one node that
-//! is left of a cluster.
+//! is left of a cluster. Backups reach pipes and links, and damaged files are reported as damaged.
 
 use std::{
+    fs,
     io::Write,
+    os::unix::{
+        fs::{FileTypeExt, symlink},
+        net::UnixListener,
+    },
     path::Path,
     process::{Command, Output, Stdio},
     sync::{
@@ -13,7 +18,8 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    Client, Connecting, ServedCluster, Temporary, Traffic, long, mainstay, run_test, until,
+    Client, Connecting, ManualCommands, Process, ServedCluster, SingleNode, Temporary, Tool,
+    Traffic, long, mainstay, run_test, until,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -276,5 +282,227 @@ fn one_node_that_is_left_makes_a_new_cluster_with_all_that_it_had() {
         let status = cluster.status(1).await.expect("it answers");
         assert_ne!(status.cluster_id, former);
         assert!(status.members.len() == 3 && status.members.iter().all(|one| one.state == "up"));
+    });
+}
+
+/// A running single node with some retained messages.
+async fn single_node(test: &str) -> (SingleNode, Process) {
+    let node = SingleNode::new(test, "");
+    let process = Process::start(&mut node.serve(), &node.file("node.log"));
+    node.ready().await;
+    let client = Connecting::new(&node.mqtt(), &node.broker(), "writer");
+    let client = client.open_within(SOON).await;
+    for number in 0..50 {
+        let topic = format!("values/{number}");
+        let sent = client.publish1(&topic, topic.as_bytes(), true).await;
+        let answer = sent.expect("the client is connected");
+        answer.await.expect("it is acknowledged");
+    }
+    (node, process)
+}
+
+fn create(node: &SingleNode, target: &Path) -> Output {
+    backup(&["create"], &[("", target), ("--data", &node.data())])
+}
+
+fn verify(file: &Path) -> Output {
+    backup(&["verify"], &[("", file)])
+}
+
+/// Runs a shell script in the test's directory.
+fn shell(node: &SingleNode, script: &str) -> String {
+    let mut command = Command::new("bash");
+    command
+        .args(["-e", "-c", script])
+        .current_dir(node.file(""));
+    done(&command.output().expect("bash is installed"))
+}
+
+#[test]
+fn a_backup_is_written_through_links() {
+    run_test(Duration::from_secs(120), async {
+        let (node, _process) = single_node("backup-links").await;
+        shell(
+            &node,
+            "mkdir far; echo old >far/old; ln -s far/old to-old; ln -s new far/next; ln -s far/next to-new; ln -s loop loop",
+        );
+        for (link, target) in [("to-old", "far/old"), ("to-new", "far/new")] {
+            done(&create(&node, &node.file(link)));
+            assert!(node.file(link).is_symlink(), "{link} was replaced");
+            done(&verify(&node.file(target)));
+        }
+        assert_eq!(shell(&node, "ls far"), "new\nnext\nold\n");
+        let error = refused(&create(&node, &node.file("loop")));
+        assert!(error.contains("symbolic links"), "{error}");
+    });
+}
+
+#[test]
+fn a_backup_is_written_into_a_pipe_and_never_replaces_a_socket() {
+    run_test(Duration::from_secs(120), async {
+        let (node, _process) = single_node("backup-pipes").await;
+        let kind = |path: &Path| fs::metadata(path).expect("it exists").file_type();
+        shell(&node, "mkfifo pipe");
+        let pipe = node.file("pipe");
+        let mut reader = Command::new(mainstay());
+        reader.args(["backup", "verify"]).arg(&pipe);
+        let mut reader = Process::start(&mut reader, &node.file("reader.log"));
+        done(&create(&node, &pipe));
+        assert!(kind(&pipe).is_fifo(), "the pipe was replaced");
+        let ended = reader.ended(SOON).await;
+        assert_eq!(ended.code, Some(0), "{}", reader.output());
+
+        // Like /dev/stdout: the summary must not end up in the backup.
+        symlink("/proc/self/fd/1", node.file("stdout")).expect("the directory is writable");
+        let created = create(&node, &node.file("stdout"));
+        fs::write(node.file("piped"), created.stdout).expect("the directory is writable");
+        done(&verify(&node.file("piped")));
+
+        let socket = node.file("socket");
+        let _listener = UnixListener::bind(&socket).expect("the directory is writable");
+        let error = refused(&create(&node, &socket));
+        assert!(error.contains("is a socket"), "{error}");
+        assert!(kind(&socket).is_socket());
+    });
+}
+
+#[test]
+fn a_flipped_bit_is_reported_as_damage() {
+    /// gzip's header has fields without meaning and without a checksum.
+    const HEADER: usize = 10;
+    run_test(Duration::from_secs(180), async {
+        let (node, _process) = single_node("backup-bits").await;
+        let file = node.file("backup");
+        done(&create(&node, &file));
+        let summary = done(&verify(&file));
+        let good = fs::read(&file).expect("it was written");
+        for at in (HEADER..good.len()).step_by(good.len() / 30) {
+            let mut bytes = good.clone();
+            bytes[at] ^= 1 << (at % 8);
+            fs::write(&file, bytes).expect("the directory is writable");
+            let output = verify(&file);
+            if output.status.success() {
+                // Another encoding of the same bytes.
+                assert_eq!(done(&output), summary);
+                continue;
+            }
+            let error = refused(&output);
+            let is_named = error.contains("damaged") && !error.contains("read snapshot");
+            assert!(is_named, "byte {at}: {error}");
+        }
+    });
+}
+
+#[test]
+fn data_after_the_end_of_a_backup_is_reported_as_damage() {
+    run_test(Duration::from_secs(120), async {
+        let (node, _process) = single_node("backup-tails").await;
+        done(&create(&node, &node.file("good")));
+        shell(
+            &node,
+            "cat good good >twice; { cat good; echo; } >newline; { cat good; echo saved the state; } >text",
+        );
+        for name in ["twice", "newline", "text"] {
+            let (file, data) = (node.file(name), node.file("restored"));
+            let restored = backup(&["restore"], &[("", &file), ("--data", &data)]);
+            for error in [refused(&verify(&file)), refused(&restored)] {
+                assert!(error.contains("damaged"), "{name}: {error}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_recompressed_backup_is_read_and_other_forms_are_named() {
+    if Tool::find("age").is_none() {
+        return;
+    }
+    run_test(Duration::from_secs(120), async {
+        let (node, _process) = single_node("backup-forms").await;
+        done(&create(&node, &node.file("good")));
+        shell(
+            &node,
+            "gzip -dc <good >plain; { head -c 500 plain | gzip; tail -c +501 plain | gzip -9; } >members
+             age-keygen -o key; age -e -i key good >binary; age -e -a -i key good >armored; touch empty",
+        );
+        assert_eq!(
+            done(&verify(&node.file("members"))),
+            done(&verify(&node.file("good")))
+        );
+        for (name, remedy) in [
+            ("plain", "gzip -c FILE"),
+            ("binary", "age -d -i KEY FILE"),
+            ("armored", "age -d -i KEY FILE"),
+            ("empty", "it is empty"),
+        ] {
+            let error = refused(&verify(&node.file(name)));
+            assert!(error.contains(remedy), "{name}: {error}");
+        }
+    });
+}
+
+#[test]
+fn a_false_length_in_a_backup_takes_limited_memory() {
+    run_test(Duration::from_secs(180), async {
+        let (node, _process) = single_node("backup-length").await;
+        done(&create(&node, &node.file("good")));
+        // A node with a name of 1 GiB.
+        shell(
+            &node,
+            r"{ gzip -dc <good | sed -n 1p; printf '\4\5\1\200\200\200\200\4'; head -c 600M /dev/zero; } | gzip -1 >long",
+        );
+        let bytes = fs::read(node.file("long")).expect("it was written");
+        let mut command = Command::new(mainstay());
+        command.args(["backup", "verify", "-"]);
+        let child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.expect("the binary starts");
+        let mut input = child.stdin.take().expect("it is a pipe");
+        // Without its last byte the command still runs, so its peak memory can be read.
+        let (most, last) = bytes.split_at(bytes.len() - 1);
+        input.write_all(most).expect("the command reads on");
+        let status = fs::read_to_string(format!("/proc/{}/status", child.id()));
+        input.write_all(last).expect("the command reads on");
+        drop(input);
+        let error = refused(&child.wait_with_output().expect("it exits"));
+        let status = status.expect("the command was running");
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let peak = peak.and_then(|peak| peak.trim_end_matches("kB").trim().parse::<u64>().ok());
+        let peak = peak.expect("Linux reports it") / 1024;
+        println!("peak memory: {peak} MiB");
+        assert!(peak < 450, "peak memory: {peak} MiB");
+        assert!(error.contains("damaged"), "{error}");
+    });
+}
+
+#[test]
+fn the_documented_pipelines_fail_and_keep_the_last_backup_while_the_node_is_down() {
+    if Tool::find("age").is_none() {
+        return;
+    }
+    run_test(Duration::from_secs(120), async {
+        let (node, mut process) = single_node("backup-manual").await;
+        let recipient = shell(&node, "age-keygen -o KEY; age-keygen -y KEY");
+        let encrypt = ManualCommands::find("Backups", "age -r").with("RECIPIENT", recipient.trim());
+        let decrypt = ManualCommands::find("Backups", "age -d");
+        let from_pod = ManualCommands::find("Backups", "kubectl exec")
+            .with("kubectl exec mainstay-0 -- /mainstay", "mainstay");
+        let run =
+            |commands: &ManualCommands| commands.run(&mainstay(), &node.data(), &node.file(""));
+        done(&run(&encrypt));
+        done(&run(&from_pod));
+
+        process.signal(rustix::process::Signal::TERM);
+        process.ended(SOON).await;
+        for (commands, file) in [
+            (&encrypt, "mainstay.backup.age"),
+            (&from_pod, "mainstay.backup"),
+        ] {
+            let read = || fs::read(node.file(file)).expect("it was written");
+            let before = read();
+            assert!(!run(commands).status.success(), "{commands:?}");
+            assert!(read() == before, "{file} was replaced");
+        }
+        assert!(done(&run(&decrypt)).contains("50 retained messages"));
+        done(&verify(&node.file("mainstay.backup")));
     });
 }

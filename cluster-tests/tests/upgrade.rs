@@ -1,19 +1,22 @@
-//! A cluster of the released program is upgraded node by node under load, goes back, is upgraded again and finalized, and loses
-//! nothing that was acknowledged.
+//! A cluster of an earlier release is upgraded node by node under load, rolled back, upgraded again and finalized, and loses
+//! nothing that was acknowledged. After that, the manual's commands lead back to the earlier release.
 //!
-//! Until `mainstay cluster finalize` it writes only what the old program reads.
+//! Short: from 0.2.0; long (`MAINSTAY_LONG=1`): from 0.1.0 too. Until `mainstay cluster finalize` the cluster writes only what the
+//! earlier release reads. If that knows the newest feature level, there is nothing to finalize.
 
 use std::{
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use cluster_tests::harness::{
-    BalancedClients, Connecting, Member, ServedCluster, Traffic, long, mainstay, metric,
-    released_mainstay, run_test, until,
+    BalancedClients, Connecting, Login, ManualCommands, Member, Process, ServedCluster, SingleNode,
+    Temporary, Traffic, first_released_mainstay, long, mainstay, metric, released_mainstay,
+    run_test, until,
 };
 use mainstay_core::state::replica::FeatureLevel;
+use rustix::process::Signal;
 
 /// A node that is told to end hands over first.
 const ENDED_WITHIN: Duration = Duration::from_secs(30);
@@ -35,6 +38,58 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(30);
 struct Release {
     program: PathBuf,
     flags: &'static [&'static str],
+    /// The newest feature level that it knows.
+    level: FeatureLevel,
+    /// How messages of the tested binary name it.
+    name: &'static str,
+}
+
+impl Release {
+    fn tested() -> Self {
+        Self {
+            program: mainstay(),
+            flags: &["--set", "cluster.finalize=manual"],
+            level: FeatureLevel::NEWEST,
+            name: concat!("version ", env!("CARGO_PKG_VERSION")),
+        }
+    }
+
+    fn latest() -> Option<Self> {
+        Self::earlier(released_mainstay(), FeatureLevel::MEMBERS, "version 0.2.0")
+    }
+
+    /// 0.1.0, in the long form only.
+    fn first() -> Option<Self> {
+        let program = long().then(first_released_mainstay)?;
+        Self::earlier(program, FeatureLevel::FIRST, "a version before 0.2.0")
+    }
+
+    fn earlier(
+        program: Result<PathBuf, String>,
+        level: FeatureLevel,
+        name: &'static str,
+    ) -> Option<Self> {
+        let program = program.inspect_err(|why| println!("SKIPPED: upgrade: {why}"));
+        Some(Self {
+            program: program.ok()?,
+            flags: &[],
+            level,
+            name,
+        })
+    }
+
+    /// Whether finalizing an upgrade from this release raises the feature level.
+    fn lacks_a_level(&self) -> bool {
+        self.level < FeatureLevel::NEWEST
+    }
+}
+
+/// Runs a test for each earlier release.
+fn from_each_release(most: Duration, test: impl AsyncFn(&Release, &Release)) {
+    for old in [Release::latest(), Release::first()].into_iter().flatten() {
+        println!("from {}", old.name);
+        run_test(most, test(&old, &Release::tested()));
+    }
 }
 
 /// Ends a node as an operator does, and starts it again with another release.
@@ -59,14 +114,14 @@ async fn finalize(data: &Path) -> (bool, String) {
     (output.status.success(), text)
 }
 
-/// The feature level as a node says it; the released program says none.
+/// The feature level as a node says it; 0.1.0 says none.
 async fn level(cluster: &ServedCluster, node: usize) -> Option<u32> {
     let level = metric(&cluster.admin(node), "mainstay_feature_level").await?;
     Some(level as u32)
 }
 
-/// The new nodes say that the first level is used, and go on saying so.
-async fn level_stays(cluster: &ServedCluster, new: &[usize]) {
+/// The new nodes say that the old release's level is used, and go on saying so.
+async fn level_stays(cluster: &ServedCluster, new: &[usize], old: &Release) {
     for node in new {
         until("a node says its level", READY_WITHIN, || {
             level(cluster, *node)
@@ -77,7 +132,7 @@ async fn level_stays(cluster: &ServedCluster, new: &[usize]) {
     while since.elapsed() < LEVEL_HOLDS_FOR {
         for node in new {
             let found = level(cluster, *node).await;
-            assert_eq!(found, Some(FeatureLevel::FIRST.0), "n{node}");
+            assert_eq!(found, Some(old.level.0), "n{node}");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -117,18 +172,22 @@ async fn until_snapshot(cluster: &ServedCluster, node: usize) {
     client.disconnect().await;
 }
 
-/// A node of the old release with an empty folder is refused, and the leader says which version is wanted.
-async fn old_node_is_refused(cluster: &mut ServedCluster, node: usize, old: &Release) {
+/// A node of the old release with an empty directory joins if it knows the level. Otherwise the leader refuses it, and says which
+/// version is wanted.
+async fn old_node_asks_to_join(cluster: &mut ServedCluster, node: usize, old: &Release) {
     cluster.kill_node(node).await;
-    let data = cluster.data(node);
-    std::fs::remove_dir_all(&data).expect("the test's folder is writable");
-    std::fs::create_dir(&data).expect("the test's folder is writable");
+    cluster.wipe_node(node);
     cluster.set_program(node, &old.program, old.flags);
     cluster.start_node(node);
+    if !old.lacks_a_level() {
+        cluster.ready(node, READY_WITHIN).await;
+        return;
+    }
     let wanted = format!(
-        "this cluster uses feature level {}, which version {} and later know; it runs a version before 0.2.0",
+        "this cluster uses feature level {}, which version {} and later know; it runs {}",
         FeatureLevel::NEWEST,
-        FeatureLevel::NEWEST.since().expect("a level that is known")
+        FeatureLevel::NEWEST.since().expect("a level that is known"),
+        old.name
     );
     until(
         "the leader refuses the old node",
@@ -140,18 +199,7 @@ async fn old_node_is_refused(cluster: &mut ServedCluster, node: usize, old: &Rel
 
 #[test]
 fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
-    let old = match released_mainstay() {
-        Ok(program) => Release {
-            program,
-            flags: &[],
-        },
-        Err(why) => return println!("SKIPPED: upgrade: {why}"),
-    };
-    run_test(Duration::from_secs(400), async move {
-        let new = Release {
-            program: mainstay(),
-            flags: &["--set", "cluster.finalize=manual"],
-        };
+    from_each_release(Duration::from_secs(400), async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "upgrade", 3, "").await;
         let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
         let traffic = Traffic::start(&addresses, &cluster.broker()).await;
@@ -160,41 +208,49 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         let leader = cluster.leader(0).await;
         let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
         for node in [first, leader] {
-            let took = replace(&mut cluster, node, &new).await;
+            let took = replace(&mut cluster, node, new).await;
             println!("n{node} is new; ready after {took:.2?}");
             traffic.check().await;
         }
         if cluster.leader(first).await == last {
-            replace(&mut cluster, last, &old).await;
+            replace(&mut cluster, last, old).await;
         }
         let leading = cluster.leader(first).await;
         assert_ne!(leading, last, "a new node leads");
         println!("the new n{leading} leads beside the old n{last}");
         until_snapshot(&cluster, first).await;
         let (is_done, said) = finalize(&cluster.data(first)).await;
-        let held = format!("n{last} runs a version before 0.2.0, which knows feature level 1");
-        assert!(!is_done && said.contains(&held), "{said}");
+        if old.lacks_a_level() {
+            let (name, level) = (old.name, old.level);
+            let held = format!("n{last} runs {name}, which knows feature level {level}");
+            assert!(!is_done && said.contains(&held), "{said}");
+        } else {
+            assert!(is_done && said.contains("already"), "{said}");
+        }
         assert!(cluster.is_running(last), "the old node goes on");
 
-        let took = replace(&mut cluster, last, &new).await;
+        let took = replace(&mut cluster, last, new).await;
         println!("all are new, n{last} after {took:.2?}");
-        level_stays(&cluster, &[0, 1, 2]).await;
+        level_stays(&cluster, &[0, 1, 2], old).await;
         traffic.check().await;
         let status = cluster.status(first).await.expect("a node answers");
         let waits = |line: &String| line.contains("waits for `mainstay cluster finalize`");
-        assert!(status.under_way.iter().any(waits), "{status:?}");
+        let is_waiting = status.under_way.iter().any(waits);
+        assert_eq!(is_waiting, old.lacks_a_level(), "{status:?}");
         let version = Some(env!("CARGO_PKG_VERSION"));
         let all_new = |member: &Member| member.version.as_deref() == version;
         assert!(status.members.iter().all(all_new), "{status:?}");
 
-        let took = replace(&mut cluster, first, &old).await;
-        println!(
-            "n{first} is back at the old program, with a snapshot and a log of the new one; ready after {took:.2?}"
-        );
-        traffic.check().await;
-        replace(&mut cluster, first, &new).await;
+        // The first of them has a snapshot and a log that the new release wrote.
+        for (step, release) in [("rolled back", old), ("upgraded again", new)] {
+            for node in [first, leader, last] {
+                let took = replace(&mut cluster, node, release).await;
+                println!("n{node} is {step}; ready after {took:.2?}");
+                traffic.check().await;
+            }
+        }
         let (is_done, said) = finalize(&cluster.data(last)).await;
-        println!("n{first} is new again; {}", said.trim());
+        println!("{}", said.trim());
         assert!(is_done, "{said}");
         level_is_newest(&cluster).await;
         let (is_done, said) = finalize(&cluster.data(first)).await;
@@ -211,35 +267,24 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         level_is_newest(&cluster).await;
         println!("all were killed and started again");
         println!("{}", traffic.end().await);
-        old_node_is_refused(&mut cluster, last, &old).await;
+        old_node_asks_to_join(&mut cluster, last, old).await;
     });
 }
 
 /// Short: 200 messages a second; long (`MAINSTAY_LONG=1`): 1,000.
 #[test]
 fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again() {
-    let old = match released_mainstay() {
-        Ok(program) => Release {
-            program,
-            flags: &[],
-        },
-        Err(why) => return println!("SKIPPED: upgrade: {why}"),
-    };
     let count = if long() { 200 } else { 40 };
-    run_test(Duration::from_secs(300), async move {
-        let new = Release {
-            program: mainstay(),
-            flags: &["--set", "cluster.finalize=manual"],
-        };
+    from_each_release(Duration::from_secs(300), async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "rolling", 3, "").await;
         let nodes = (0..3).map(|node| (cluster.mqtt(node), cluster.admin(node)));
         let every = Duration::from_millis(200);
         let clients =
             BalancedClients::start(nodes.collect(), &cluster.broker(), count, every).await;
         for (step, release) in [
-            ("to this release", &new),
-            ("back to the former one", &old),
-            ("to this release again", &new),
+            ("to this release", new),
+            ("back to the former one", old),
+            ("to this release again", new),
         ] {
             let since = Instant::now();
             clients.next_step();
@@ -262,5 +307,156 @@ fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again(
         assert!(is_done, "{said}");
         level_is_newest(&cluster).await;
         println!("{}", clients.settle().await);
+    });
+}
+
+const WAY_BACK: &str = "Roll back after finalization";
+
+async fn set_value(address: &str, login: &Login, value: &str) {
+    let client = Connecting::new(address, login, "writer");
+    let client = client.open_within(READY_WITHIN).await;
+    let sent = client.publish1("value", value.as_bytes(), true).await;
+    let answer = sent.expect("the client is connected");
+    answer.await.expect("it is acknowledged");
+    client.disconnect().await;
+}
+
+async fn value(address: &str, login: &Login) -> String {
+    let client = Connecting::new(address, login, "reader");
+    let client = client.open_within(READY_WITHIN).await;
+    client.subscribe_all(&["value"]).await;
+    let message = client.next_within(READY_WITHIN).await;
+    client.disconnect().await;
+    String::from_utf8_lossy(&message.expect("it is retained").payload).into_owned()
+}
+
+/// Runs a block of the manual with the binary of a release.
+fn follow(commands: &ManualCommands, release: &Release, data: &Path) {
+    let directory = data.parent().expect("it is in the test's directory");
+    let output = commands.run(&release.program, data, directory);
+    assert!(output.status.success(), "{commands:?}: {output:?}");
+}
+
+async fn stop_all(cluster: &mut ServedCluster) {
+    for node in 0..3 {
+        cluster.term_node(node, ENDED_WITHIN).await;
+    }
+}
+
+async fn start_all(cluster: &mut ServedCluster, release: &Release) {
+    for node in 0..3 {
+        cluster.set_program(node, &release.program, release.flags);
+        cluster.start_node(node);
+    }
+    for node in 0..3 {
+        cluster.ready(node, READY_WITHIN).await;
+    }
+}
+
+/// Upgrades all nodes, finalizes, changes the value and stops the cluster.
+async fn upgrade_and_stop(cluster: &mut ServedCluster, new: &Release) {
+    for node in 0..3 {
+        replace(cluster, node, new).await;
+    }
+    let (is_done, said) = finalize(&cluster.data(0)).await;
+    assert!(is_done, "{said}");
+    level_is_newest(cluster).await;
+    set_value(&cluster.mqtt(0), &cluster.broker(), "upgraded").await;
+    stop_all(cluster).await;
+}
+
+/// All nodes have the value from before the upgrade, and replicate a new one.
+async fn is_rolled_back(cluster: &ServedCluster) {
+    for expected in ["before", "rolled back"] {
+        for node in 0..3 {
+            assert_eq!(
+                value(&cluster.mqtt(node), &cluster.broker()).await,
+                expected
+            );
+        }
+        set_value(&cluster.mqtt(1), &cluster.broker(), "rolled back").await;
+    }
+}
+
+#[test]
+fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
+    let save = ManualCommands::find(WAY_BACK, "mkdir");
+    let put_back = ManualCommands::find(WAY_BACK, "node.toml");
+    from_each_release(Duration::from_secs(300), async |old, new| {
+        let mut cluster = ServedCluster::start_program(&old.program, "copies", 3, "").await;
+        set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
+        stop_all(&mut cluster).await;
+        (0..3).for_each(|node| follow(&save, old, &cluster.data(node)));
+        start_all(&mut cluster, old).await;
+
+        upgrade_and_stop(&mut cluster, new).await;
+
+        (0..3).for_each(|node| follow(&put_back, old, &cluster.data(node)));
+        start_all(&mut cluster, old).await;
+        is_rolled_back(&cluster).await;
+    });
+}
+
+#[test]
+fn a_copy_of_the_data_directory_rolls_back_a_single_node() {
+    let save = ManualCommands::find(WAY_BACK, "mkdir");
+    let put_back = ManualCommands::find(WAY_BACK, "node.toml");
+    from_each_release(Duration::from_secs(180), async |old, new| {
+        let node = SingleNode::new("copy", "");
+        let (address, login) = (node.mqtt(), node.broker());
+        let start = |release: &Release| {
+            let mut command = Command::new(&release.program);
+            command.args(["serve", "--config"]).arg(node.config());
+            Process::start(&mut command, &node.file("node.log"))
+        };
+        let stop = async |mut process: Process| {
+            process.signal(Signal::TERM);
+            assert_eq!(process.ended(ENDED_WITHIN).await.code, Some(0));
+        };
+        let process = start(old);
+        node.ready().await;
+        set_value(&address, &login, "before").await;
+        stop(process).await;
+        follow(&save, old, &node.data());
+
+        let process = start(new);
+        assert_eq!(value(&address, &login).await, "before");
+        until("the node has finalized", READY_WITHIN, || async {
+            let level = node.metric("mainstay_feature_level", &[]).await?;
+            (level as u32 == new.level.0).then_some(())
+        })
+        .await;
+        set_value(&address, &login, "upgraded").await;
+        stop(process).await;
+
+        follow(&put_back, old, &node.data());
+        let _process = start(old);
+        assert_eq!(value(&address, &login).await, "before");
+    });
+}
+
+/// 0.1.0 has no backups.
+#[test]
+fn a_backup_of_the_earlier_release_rolls_back_a_finalized_cluster() {
+    let Some(old) = Release::latest() else {
+        return;
+    };
+    let directory = Temporary::new("backups");
+    let backups = directory.path().to_string_lossy();
+    let commands =
+        |heading, words| ManualCommands::find(heading, words).with("/var/backups", &backups);
+    let save = commands(WAY_BACK, "backup create");
+    let restore = commands(WAY_BACK, "backup restore");
+    run_test(Duration::from_secs(300), async {
+        let mut cluster = ServedCluster::start_program(&old.program, "restore", 3, "").await;
+        set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
+        follow(&save, &old, &cluster.data(0));
+
+        upgrade_and_stop(&mut cluster, &Release::tested()).await;
+
+        (0..3).for_each(|node| cluster.wipe_node(node));
+        follow(&restore, &old, &cluster.data(0));
+        start_all(&mut cluster, &old).await;
+        is_rolled_back(&cluster).await;
     });
 }
