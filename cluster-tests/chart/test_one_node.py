@@ -54,7 +54,7 @@ def install(server, packages, kind):
     shutil.copy(packages / f"{name}.tar.gz", server.folder)
     (commands,) = shell_blocks("1. Install")
     # The page names one version and machine.
-    return server.follow([re.sub(r"mainstay-[\d.]+-linux-\w+", name, line) for line in commands])
+    return server.follow([re.sub(r"mainstay-[\w.-]+-linux-\w+", name, line) for line in commands])
 
 
 def archive_name(packages):
@@ -98,6 +98,14 @@ def call_api(server):
     python = ["env", "no_grpc_proxy=mqtt.example.org", sys.executable, "-c"]
     program = program.replace("/etc/mainstay", f"{server.root}/etc/mainstay")
     assert server.outside(*server.enter(), *python, program) == "pump-1\n"
+
+
+def test_a_debian_pre_release_sorts_before_its_release(packages: pathlib.Path) -> None:
+    (package,) = packages.glob("*.deb")
+    version = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True).strip()
+    release, _, pre_release = subprocess.check_output([BINARY, "-V"], text=True).split()[1].partition("-")
+    subprocess.run(["dpkg", "--compare-versions", version, "lt" if pre_release else "eq", release], check=True)
+    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/one-node.md").read_text()
 
 
 @pytest.mark.parametrize("kind", ["deb", "archive"])
@@ -200,6 +208,18 @@ def test_systemd_accepts_the_unit_and_finds_it_safe(tmp_path):
     if "unrecognized option" in result.stderr:
         pytest.skip("this systemd-analyze judges the safety of running services only")
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+def test_systemd_retries_a_failed_backup_after_a_pause(tmp_path: pathlib.Path) -> None:
+    unit = tmp_path / "mainstay-backup.service"
+    unit.write_text((ROOT / "deploy" / unit.name).read_text().replace("/usr/local/bin/mainstay", "/bin/true"))
+    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
+    assert (result.returncode, result.stderr) == (0, "")
+    settings = dict(re.findall(r"^(\w+)=(.*)$", unit.read_text(), re.MULTILINE))
+    assert (settings.get("Restart"), settings.get("RestartSec")) == ("on-failure", "10min")
+    # Otherwise the retries would outlive the package.
+    assert unit.name in (ROOT / "deploy/debian/prerm").read_text()
 
 
 @pytest.mark.skipif(not os.environ.get("MAINSTAY_LONG"), reason="two builds: only with MAINSTAY_LONG=1")
