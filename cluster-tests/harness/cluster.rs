@@ -89,6 +89,9 @@ pub struct Member {
     pub address: String,
     /// Clients that are logged in.
     pub connections: u64,
+    /// `consistent`, `diverged`, `conflict` or `unchecked`; absent before 0.3.0.
+    #[serde(default)]
+    pub consistency: Option<String>,
 }
 
 /// The cluster; all of it ends with this value.

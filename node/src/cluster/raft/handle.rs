@@ -17,13 +17,14 @@ use mainstay_core::{
 };
 use mainstay_proto::internal::v1::RenewRequest;
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::{
+    consistency::{CheckResult, Consistency, Verdict, VerifyError},
     group_view::GroupView,
     membership::{ANSWER_WITHIN, DECIDED_WITHIN, MemberDetails, MembershipState, RemovalError},
     missing_node::MissingNode,
-    proposals::{Proposal, ProposeError},
+    proposals::ProposeError,
     quorum::NoQuorum,
     shared::{ASK_TIMEOUT, SharedRaft},
     status::{Member, Status},
@@ -36,6 +37,7 @@ use crate::{cluster::transport::Endpoint, runtime::tasks::clock};
 pub struct RaftHandle {
     pub(super) shared: Arc<SharedRaft>,
     pub(super) membership: Arc<MembershipState>,
+    pub(super) consistency: Arc<Consistency>,
 }
 
 impl RaftHandle {
@@ -60,18 +62,7 @@ impl RaftHandle {
         &self,
         entry: &Entry,
     ) -> impl Future<Output = Result<Index, ProposeError>> + Send + use<> {
-        // Queued by the call, not by the first poll: callers keep an order by the order of their calls.
-        let (answer, result) = oneshot::channel();
-        let queued = self.shared.proposals.try_send(Proposal {
-            entry: entry.encode(),
-            answer,
-        });
-        async move {
-            match queued {
-                Ok(()) => result.await.unwrap_or(Err(ProposeError::Unknown)),
-                Err(_) => Err(ProposeError::NotLeader),
-            }
-        }
+        self.shared.propose(entry)
     }
 
     /// The leader's committed index, confirmed by a majority since this call; state at or above it is
@@ -98,6 +89,7 @@ impl RaftHandle {
         let Some((name, mut leader)) = self.shared.leader_client() else {
             return false;
         };
+        let entries = self.consistency.sums.uncompared();
         let asked = clock::wall();
         let ask = leader.renew(RenewRequest {
             group: GROUP,
@@ -106,11 +98,15 @@ impl RaftHandle {
             applied: renewal.applied.0,
             unreachable: renewal.unreachable.0,
             feature_level: renewal.knows.0,
+            entries,
         });
         let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, ask).await else {
             return false;
         };
         let answer = answer.into_inner();
+        if let Some(entries) = entries.filter(|_| !answer.repeat_entries) {
+            self.consistency.sums.set_compared(&entries);
+        }
         if let Some(theirs) = answer.time_of_day {
             let between = (asked, clock::wall());
             let clocks = &self.shared.clocks;
@@ -139,10 +135,12 @@ impl RaftHandle {
     pub async fn failed(&self) -> Arc<str> {
         let mut failure = self.shared.failure.clone();
         let failed = failure.wait_for(Option::is_some).await;
-        failed
-            .ok()
-            .and_then(|why| why.clone())
-            .unwrap_or_else(|| "raft has stopped".into())
+        let why = failed.ok().and_then(|why| why.clone());
+        if self.divergence().is_some() {
+            // Raft was stopped on purpose. The process stays, to report that and to serve backups.
+            std::future::pending::<()>().await;
+        }
+        why.unwrap_or_else(|| "raft has stopped".into())
     }
 
     /// Says which incarnation others are told when they probe.
@@ -204,10 +202,7 @@ impl RaftHandle {
 
     /// Stops the consensus on this node; the log is whole and closed at the return.
     pub async fn shutdown(&self) {
-        self.shared.stop.cancel();
-        if let Err(error) = self.shared.raft.shutdown().await {
-            tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "stop raft");
-        }
+        self.shared.stop_raft().await;
         let tasks = std::mem::take(
             &mut *self
                 .shared
@@ -239,7 +234,11 @@ impl RaftHandle {
 
     /// The newest feature level to which the cluster may rise by itself, as far as this node is concerned.
     pub fn rises_to(&self) -> FeatureLevel {
-        self.membership.releases.rises_to()
+        let releases = &self.membership.releases;
+        match self.state_conflict() {
+            Some(_) => releases.rises_to().min(releases.level()),
+            None => releases.rises_to(),
+        }
     }
 
     /// All members as they describe themselves, this node included. Takes less than half a second.
@@ -298,6 +297,41 @@ impl RaftHandle {
     /// None; it never returns.
     pub async fn keep_last_heard(self, data: PathBuf) -> Result<(), Infallible> {
         self.membership.keep_last_heard(data).await
+    }
+}
+
+impl RaftHandle {
+    /// Compares the states of all members now. Takes as long as their digests do, and five minutes at most.
+    ///
+    /// # Errors
+    /// If the cluster has no quorum.
+    pub async fn verify(&self) -> Result<CheckResult, VerifyError> {
+        self.consistency.verify().await
+    }
+
+    /// What the state checks have found for a member.
+    pub fn verdict(&self, node: NodeId) -> Verdict {
+        self.consistency.verdict(node)
+    }
+
+    /// The differences between the members' states, each with its remedy.
+    pub fn consistency_warnings(&self) -> Vec<String> {
+        self.consistency.warnings()
+    }
+
+    /// The warning that states differ and no majority of the voters agrees, if so.
+    pub fn state_conflict(&self) -> Option<String> {
+        self.shared.state_conflict()
+    }
+
+    /// Why this node is out of service, and the remedy, if its state differs from that of the majority.
+    pub fn divergence(&self) -> Option<String> {
+        self.consistency.divergence()
+    }
+
+    /// Waits until this node has diverged. Its clients must be closed then: it leaves Raft within seconds.
+    pub async fn diverged(&self) {
+        self.consistency.diverged().await;
     }
 }
 

@@ -22,7 +22,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 
 use super::{
-    codec, metrics,
+    codec,
+    entry_sums::EntrySums,
+    markers::{MARKER, MarkedState, Markers},
+    metrics,
     snapshot::{self, SnapshotOf},
     types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -78,6 +81,8 @@ pub(super) struct Machine {
     /// Whether control is told of what is applied. It begins after openraft has replayed the log, however long that
     /// is: were it told before, apply would wait for it and it for the replay.
     is_published: bool,
+    sums: Arc<EntrySums>,
+    markers: Arc<Markers>,
 }
 
 type Current = Arc<Mutex<Option<Stored>>>;
@@ -153,6 +158,8 @@ impl Machine {
             runs,
             prepare,
             is_published: false,
+            sums: Arc::default(),
+            markers: Arc::default(),
         };
         if let Some(latest) = machine.snapshots.latest().map_err(io::Error::from)? {
             let meta: SnapshotMeta = codec::decode(latest.meta())?;
@@ -167,6 +174,17 @@ impl Machine {
             current: Arc::clone(&self.current),
             latest: Arc::clone(&self.latest),
         }
+    }
+
+    /// What apply records for the consistency checks.
+    pub(super) fn check_inputs(&self) -> (Arc<EntrySums>, Arc<Markers>) {
+        (Arc::clone(&self.sums), Arc::clone(&self.markers))
+    }
+
+    /// Lets a test damage the state of a running node.
+    #[cfg(test)]
+    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+        &mut self.replica
     }
 
     /// Applies entries on a node that does not run. Blocks on the disk.
@@ -238,6 +256,7 @@ impl Machine {
     /// this state differ from the others', and nobody would notice.
     fn apply_entry(&mut self, entry: LogEntry) -> io::Result<AppliedEntry> {
         let index = Index(entry.log_id.index);
+        self.sums.add(&entry);
         let applied = match entry.payload {
             EntryPayload::Blank => AppliedEntry {
                 index,
@@ -258,6 +277,14 @@ impl Machine {
                 })?;
                 let applied = self.replica.apply(index, &command);
                 self.replica.level().check()?;
+                // Nobody waits for the digest at a marker that is only replayed.
+                if self.is_published && command == MARKER {
+                    self.markers.put(MarkedState {
+                        index,
+                        replica: self.replica.clone(),
+                        membership: Arc::clone(&self.membership),
+                    });
+                }
                 applied
             }
         };

@@ -3,18 +3,21 @@
 //! Only this module imports openraft; `commands::serve` starts it, control's driver holds its [`RaftHandle`] and takes from its
 //! [`ControlFeeds`]. It owns the replica. What a command means is core's business: here it is bytes that are applied.
 //!
-//! The files of this directory are the openraft adapter. `membership` and `recovery` build on it.
+//! The files of this directory are the openraft adapter. `consistency`, `membership` and `recovery` build on it.
 
 mod clocks;
 mod codec;
 mod compaction;
+mod consistency;
 mod disk;
 mod entry_stream;
+mod entry_sums;
 mod group_view;
 mod handle;
 mod log_reader;
 mod log_store;
 mod machine;
+mod markers;
 mod member_places;
 mod membership;
 pub mod metrics;
@@ -42,6 +45,9 @@ mod raft_test;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub use consistency::{
+    CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
+};
 pub use disk::MinFree;
 pub use group_view::GroupView;
 pub use handle::RaftHandle;

@@ -22,6 +22,7 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    consistency::Consistency,
     membership::MembershipState,
     metrics::{self, Direction},
     node_file::NodeFile,
@@ -47,6 +48,7 @@ const MOST_ADDRESSES: usize = 2;
 pub struct RaftService {
     pub(super) shared: Arc<SharedRaft>,
     pub(super) membership: Arc<MembershipState>,
+    pub(super) consistency: Arc<Consistency>,
     pub(super) file: Arc<NodeFile>,
     pub(super) snapshots: Snapshots,
     /// One snapshot is received at a time: a second would write the same file, and be of no use.
@@ -79,6 +81,9 @@ impl RaftService {
             return Err(Status::failed_precondition(
                 "the message is for another node",
             ));
+        }
+        if let Some(why) = self.consistency.refusal() {
+            return Err(Status::unavailable(why));
         }
         self.check_name(caller, from)?;
         match &caller.cluster {
@@ -194,6 +199,10 @@ impl Cluster for RaftService {
         let ProbeRequest {
             node_id, address, ..
         } = request.into_inner();
+        // Members must not count on a node that has left Raft. State checks probe without an ID.
+        if let Some(why) = self.consistency.refusal().filter(|_| node_id != 0) {
+            return Err(Status::unavailable(why));
+        }
         let says_address = !address.is_empty();
         let caller = self.standing_of(&calling, node_id, says_address).await;
         let place = Endpoint {
@@ -218,6 +227,7 @@ impl Cluster for RaftService {
             leader_name,
             leader_address,
             is_leaving: self.membership.is_leaving.load(Ordering::Relaxed),
+            state: Some(self.consistency.report()),
             ..self.membership.introduction()
         }))
     }
@@ -325,7 +335,10 @@ impl Cluster for RaftService {
         Self::check_cluster(&caller, request.group)?;
         self.check_name(&caller, request.node_id)?;
         if !self.shared.group_view.borrow().leads {
-            return Ok(Response::new(RenewResponse::default()));
+            return Ok(Response::new(RenewResponse {
+                repeat_entries: true,
+                ..RenewResponse::default()
+            }));
         }
         let renewal = Renewal {
             node: NodeId(request.node_id),
@@ -335,8 +348,10 @@ impl Cluster for RaftService {
             knows: FeatureLevel(request.feature_level).max(FeatureLevel::FIRST),
         };
         let granted = self.shared.renew_here(renewal).await;
+        let compare = |entries| self.consistency.compare_entries(&caller.name, &entries);
         Ok(Response::new(RenewResponse {
             granted,
+            repeat_entries: request.entries.is_some_and(compare),
             time_of_day: Some(clock::wall().0),
         }))
     }

@@ -13,7 +13,7 @@ use std::{
 use mainstay_core::{
     cluster::control::Renewal,
     ids::{Incarnation, Index, LogPosition, NodeId},
-    state::replica::Replica,
+    state::replica::{Entry, Replica},
 };
 use mainstay_proto::internal::v1::ReadIndexRequest;
 use openraft::{LinearizerOption, async_runtime::WatchReceiver};
@@ -30,7 +30,7 @@ use super::{
     machine::RaftNode,
     member_places::MemberPlaces,
     metrics,
-    proposals::Proposal,
+    proposals::{Proposal, ProposeError},
     quorum::Quorum,
     status::{Status, VotingRole},
     wire::GROUP,
@@ -63,11 +63,32 @@ pub(super) struct SharedRaft {
     pub(super) disks: Disks,
     pub(super) quorum: Arc<Quorum>,
     pub(super) places: Arc<MemberPlaces>,
+    /// The warning that states differ and no majority agrees. `consistency` sets it, and it blocks admission.
+    pub(super) state_conflict: Mutex<Option<String>>,
     pub(super) stop: CancellationToken,
     pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl SharedRaft {
+    /// Proposes an entry through the leader; the index once it is committed and applied there.
+    pub(super) fn propose(
+        &self,
+        entry: &Entry,
+    ) -> impl Future<Output = Result<Index, ProposeError>> + Send + use<> {
+        // Queued by the call, not by the first poll: callers keep an order by the order of their calls.
+        let (answer, result) = oneshot::channel();
+        let queued = self.proposals.try_send(Proposal {
+            entry: entry.encode(),
+            answer,
+        });
+        async move {
+            match queued {
+                Ok(()) => result.await.unwrap_or(Err(ProposeError::Unknown)),
+                Err(_) => Err(ProposeError::NotLeader),
+            }
+        }
+    }
+
     /// The leader's committed index, confirmed by a majority since this call.
     pub(super) async fn read_index(&self) -> Option<Index> {
         if self.group_view.borrow().leads {
@@ -107,7 +128,8 @@ impl SharedRaft {
 
     /// Where the leader is reached, if one is known.
     pub(super) fn leader(&self) -> Option<Endpoint> {
-        let leader = self.group_view.borrow().leader?;
+        let leader = self.group_view.borrow().leader;
+        let leader = leader.filter(|_| !self.stop.is_cancelled())?;
         Some(self.places.of(leader.0)?.endpoint())
     }
 
@@ -208,6 +230,24 @@ impl SharedRaft {
             );
         } else {
             tracing::info!("the disks of the cluster have room again: everything is stored");
+        }
+    }
+
+    pub(super) fn state_conflict(&self) -> Option<String> {
+        let conflict = self.state_conflict.lock();
+        conflict.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_state_conflict(&self, warning: Option<String>) {
+        let conflict = self.state_conflict.lock();
+        *conflict.unwrap_or_else(PoisonError::into_inner) = warning;
+    }
+
+    /// Stops openraft, and tells the tasks around it to stop.
+    pub(super) async fn stop_raft(&self) {
+        self.stop.cancel();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "stop raft");
         }
     }
 

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     clocks::Clocks,
+    consistency::{Checker, Consistency, ControlSenders},
     disk::Disks,
     group_view::{GroupView, Watcher},
     handle::RaftHandle,
@@ -147,11 +148,12 @@ impl Starter {
         let by_operator = settings.raised_by_operator;
         let releases = Releases::new(release, settings.zone.clone(), by_operator);
         let folder = settings.folder.clone();
-        let (runs, prepare) = (self.runs, self.prepare);
+        let (runs, prepare) = (self.runs.clone(), self.prepare);
         let opened = blocking(move || open(&folder, contents, (runs, prepare))).await;
         let (log, snapshots, machine) =
             opened.map_err(|e| StartError::Raft(io::Error::other(e)))??;
         let (reader, newest) = (log.reader(), machine.newest());
+        let check_inputs = machine.check_inputs();
         let places = Arc::new(MemberPlaces::default());
         let network = Network {
             me: file.node().0,
@@ -187,9 +189,17 @@ impl Starter {
             disks: Disks::default(),
             quorum: Arc::clone(&quorum),
             places: Arc::clone(&places),
+            state_conflict: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: Mutex::default(),
         });
+        let control = ControlSenders {
+            group_view: group_view_in.clone(),
+            _runs: self.runs,
+        };
+        let consistency =
+            Consistency::start(Arc::clone(&shared), check_inputs, &settings.folder, control).await;
+        shared.spawn(&runtime, Checker::new(Arc::clone(&consistency)).run());
         let membership = Arc::new(MembershipState::new(
             Arc::clone(&shared),
             &settings,
@@ -230,11 +240,19 @@ impl Starter {
         let service = RaftService {
             shared: Arc::clone(&shared),
             membership: Arc::clone(&membership),
+            consistency: Arc::clone(&consistency),
             file,
             snapshots,
             installing: tokio::sync::Mutex::default(),
         };
-        Ok((RaftHandle { shared, membership }, service))
+        Ok((
+            RaftHandle {
+                shared,
+                membership,
+                consistency,
+            },
+            service,
+        ))
     }
 }
 

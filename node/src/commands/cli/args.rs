@@ -304,6 +304,15 @@ pub(super) enum ClusterCommand {
         #[arg(long)]
         data: PathBuf,
     },
+    /// Compare the replicated state of all members.
+    ///
+    /// A member that differs from a majority of the voters takes itself out of service. The exit status is 0 if all members are
+    /// consistent, 1 if one differs or the check failed, and 3 if none differs but some could not be checked.
+    Verify {
+        /// Data directory of any running node, or of `mainstay dev`.
+        #[arg(long, default_value = "/var/lib/mainstay")]
+        data: PathBuf,
+    },
     /// Prints what registries and brokers use, those that use most first.
     Usage {
         /// A node's data folder, or a `dev` folder.

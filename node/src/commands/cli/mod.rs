@@ -1,6 +1,6 @@
 //! The command line: parses arguments, calls one module, prints, and turns errors into exit codes.
 //!
-//! Exit codes: 0 done, 1 failed, 2 wrong usage. Errors go to standard error with their whole chain.
+//! Exit codes: 0 done, 1 failed, 2 wrong usage, 3 `cluster verify` could not check all members. Errors go to standard error with their whole chain.
 
 mod args;
 mod backup;
@@ -11,6 +11,7 @@ mod move_clients;
 mod output;
 mod recover;
 mod token;
+mod verify;
 mod watch;
 
 use std::{
@@ -46,6 +47,7 @@ use crate::{
 const FAILED: u8 = 1;
 /// As the parser's own errors.
 const USAGE: u8 = 2;
+const UNCHECKED: u8 = 3;
 
 pub fn main() -> ExitCode {
     let code = match run(Arguments::parse()) {
@@ -54,7 +56,11 @@ pub fn main() -> ExitCode {
         Err(error) if error.is_closed_pipe() => ExitCode::FAILURE,
         Err(error) => {
             logging::plain_line(&format!("mainstay: {error:#}"));
-            ExitCode::from(if error.is_usage() { USAGE } else { FAILED })
+            ExitCode::from(match error {
+                Failure::Unchecked(_) => UNCHECKED,
+                _ if error.is_usage() => USAGE,
+                _ => FAILED,
+            })
         }
     };
     logging::flush();
@@ -104,6 +110,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             output::status(&status, &printer)?;
             Ok(())
         }
+        Command::Cluster {
+            command: ClusterCommand::Verify { data },
+        } => verify::run(&data, &printer),
         Command::Cluster {
             command: ClusterCommand::Finalize { data },
         } => {
@@ -349,6 +358,10 @@ enum Failure {
     Local(#[from] socket::Error),
     #[error("the cluster cannot use feature level {level} yet:\n{held_by}")]
     Held { level: u32, held_by: String },
+    #[error("{0}")]
+    Inconsistent(String),
+    #[error("no difference was found, but these members were not checked: {0}")]
+    Unchecked(String),
     #[error("reading {path}: {source}")]
     File {
         path: String,

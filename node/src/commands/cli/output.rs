@@ -55,6 +55,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
                     ("zone", optional(&member.zone)),
                     ("address", member.address.as_str().into()),
                     ("connections", member.connections.into()),
+                    ("consistency", optional(&member.consistency)),
                 ],
             )
         });
@@ -187,7 +188,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
     printer.raw(&out)
 }
 
-fn optional(text: &str) -> Value {
+pub(super) fn optional(text: &str) -> Value {
     match text {
         "" => Value::Null,
         text => text.into(),

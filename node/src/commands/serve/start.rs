@@ -166,6 +166,7 @@ pub(super) async fn start(
     let observer = node_services::observer(sources, consensus.channels, &raft, &control);
     start.keep_token_uses(token_uses.clone(), &control);
     let api = start.api(&control, &observer, &shards, token_uses).await?;
+    start.stop_serving_if_diverged(&raft, &control, api.clone());
     start.keep_last_heard(&raft);
     start.first_token(&control, &raft);
     start.report_full_queues(&control, &raft, events);
@@ -403,6 +404,22 @@ impl Start<'_> {
         self.tasks.spawn(Kind::Watch, reports);
     }
 
+    /// Probes, metrics and the local socket stay, so that the node can name the remedy and be backed up.
+    fn stop_serving_if_diverged(
+        &self,
+        raft: &raft::RaftHandle,
+        control: &control::Handle,
+        api: CancellationToken,
+    ) {
+        let (raft, control) = (raft.clone(), control.clone());
+        self.tasks.spawn(Kind::Watch, async move {
+            raft.diverged().await;
+            api.cancel();
+            control.drain().await;
+            Ok::<(), Infallible>(())
+        });
+    }
+
     fn keep_last_heard(&self, raft: &raft::RaftHandle) {
         let keeps = raft.clone().keep_last_heard(self.data.to_owned());
         self.tasks.spawn(Kind::Watch, keeps);
@@ -471,6 +488,7 @@ pub(super) fn describe_metrics() {
     control::metrics::describe_metrics();
     listener::metrics::describe();
     raft::metrics::describe_metrics();
+    raft::consistency_metrics::describe();
     shards::metrics::describe();
     transport::metrics::describe();
     drain::metrics::describe();

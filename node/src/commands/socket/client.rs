@@ -10,7 +10,8 @@ use hyper_util::rt::TokioIo;
 use mainstay_proto::{
     internal::v1::{
         LeaveRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse,
-        StatusRequest, StatusResponse, UsageRequest, local_client::LocalClient,
+        StatusRequest, StatusResponse, UsageRequest, VerifyRequest, VerifyResponse,
+        local_client::LocalClient,
     },
     mainstay::v1::{ListUsageRequest, ListUsageResponse},
 };
@@ -25,6 +26,9 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(20);
 
 /// Its clients are sent away first, at the rate that the settings say.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3_600);
+
+/// The node itself gives up on missing digests after five minutes.
+const VERIFY_WITHIN: Duration = Duration::from_secs(360);
 
 /// Bytes of an answer: the list of all tokens that a cluster can hold has some 20 MiB.
 const ANSWER_BYTES: usize = 64 * 1024 * 1024;
@@ -117,6 +121,20 @@ pub async fn leave(data: &Path) -> Result<(), Error> {
             }
             Err(status) => Err(refused(status)),
         }
+    })
+    .await
+}
+
+/// Has a node compare the states of all members.
+///
+/// # Errors
+/// If it does not respond, or the cluster has no quorum.
+pub async fn verify(data: &Path) -> Result<VerifyResponse, Error> {
+    let path = socket_path(data);
+    within(VERIFY_WITHIN, &path, async {
+        let mut client = LocalClient::new(connect(&path).await?);
+        let response = client.verify(VerifyRequest {}).await.map_err(refused)?;
+        Ok(response.into_inner())
     })
     .await
 }

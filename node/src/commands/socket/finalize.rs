@@ -29,6 +29,7 @@ pub(super) async fn finalize(
         true => objections(&state, &details, newest),
         false => Vec::new(),
     };
+    held_by.extend(raft.state_conflict().filter(|_| now < newest));
     while now < newest && held_by.is_empty() {
         let level = now.next();
         // It changes nothing if the leader has done the same meanwhile.

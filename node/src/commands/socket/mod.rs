@@ -4,6 +4,7 @@
 //! `commands::serve`. Whoever can open the socket may do anything, so there is no token.
 
 mod client;
+mod consistency;
 mod finalize;
 mod measure;
 mod members;
@@ -15,7 +16,7 @@ mod tokens;
 
 pub use client::{
     Client, Error, call, leave, measure_log, running_node, seed, seed_any, socket_path, status,
-    status_any, usage,
+    status_any, usage, verify,
 };
 pub use seed_file::{SeedError, SeedFile, name_warnings};
 pub use service::{Service, serve};

@@ -20,7 +20,7 @@ use mainstay_proto::internal::v1::{
     MeasureLogRequest, MeasureLogResponse, RebalanceRequest, RebalanceResponse,
     RemoveMemberRequest, RemoveMemberResponse, RevokeTokenRequest, RevokeTokenResponse,
     SeedRequest, SeedResponse, Seeded, StatusRequest, StatusResponse, UndrainRequest,
-    UndrainResponse, UsageRequest, UsageResponse,
+    UndrainResponse, UsageRequest, UsageResponse, VerifyRequest, VerifyResponse,
     local_server::{Local, LocalServer},
 };
 use mainstay_proto::mainstay::v1::ListUsageRequest;
@@ -41,6 +41,7 @@ use crate::{
         socket::{
             SeedFile,
             client::{Error as ClientError, socket_path},
+            consistency::{self, DivergedState},
             finalize, measure, members, move_clients,
             seed_file::{Account, check_certificate, parse_id},
             status, tokens,
@@ -155,6 +156,10 @@ impl Local for Service {
         Ok(Response::new(done))
     }
 
+    async fn verify(&self, _: Request<VerifyRequest>) -> Result<Response<VerifyResponse>, Status> {
+        consistency::verify(&self.raft).await.map(Response::new)
+    }
+
     async fn seed(&self, request: Request<SeedRequest>) -> Result<Response<SeedResponse>, Status> {
         let seed = SeedFile::parse(&request.into_inner().toml)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -239,7 +244,11 @@ impl Local for Service {
         &self,
         _: Request<BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        backup::create(&self.control).await.map(Response::new)
+        let parts = match self.raft.divergence() {
+            Some(_) => backup::create(&DivergedState(self.control.clone())).await,
+            None => backup::create(&self.control).await,
+        };
+        parts.map(Response::new)
     }
 
     async fn leave(&self, _: Request<LeaveRequest>) -> Result<Response<LeaveResponse>, Status> {

@@ -11,7 +11,7 @@ use mainstay_proto::internal::v1::{Member, NoQuorum, StatusResponse, Waiting};
 use crate::{
     cluster::{
         control,
-        raft::{self, MemberDetails},
+        raft::{self, MemberDetails, Verdict},
     },
     runtime::tasks::clock,
 };
@@ -37,7 +37,7 @@ pub(super) async fn status(
     let mut status = raft.status();
     let state = control.state();
     let (no_quorum, waiting) = (raft.no_quorum(), raft.waiting());
-    if no_quorum.is_some() {
+    if no_quorum.is_some() || raft.divergence().is_some() {
         // The last one that this node knew.
         status.leader = None;
     }
@@ -64,12 +64,13 @@ pub(super) async fn status(
             raft::VotingRole::Learner => "learner",
         };
         let text = |text: Option<&String>| text.cloned().unwrap_or_default();
+        let verdict = raft.verdict(member.node);
         Member {
             name: member.name.clone(),
             id: member.node.0,
             role: role.into(),
             state: match incarnation {
-                Some(_) if !is_missing(&member.name) => "up",
+                Some(_) if !is_missing(&member.name) && verdict != Verdict::Diverged => "up",
                 _ => "down",
             }
             .into(),
@@ -79,6 +80,7 @@ pub(super) async fn status(
             version: text(told.and_then(|told| told.version.as_ref())),
             zone: text(told.and_then(|told| told.zone.as_ref())),
             address: member.address.clone(),
+            consistency: verdict.label().to_owned(),
             connections: incarnation.map_or(0, |incarnation| state.sessions_of(incarnation) as u64),
         }
     };
@@ -166,7 +168,7 @@ pub(super) async fn status(
         }),
         feature_level: state.level().0,
         under_way,
-        warnings: raft.warnings(&details),
+        warnings: [raft.consistency_warnings(), raft.warnings(&details)].concat(),
         draining_connections: draining.map(|left| left as u64),
     }
 }
@@ -180,6 +182,7 @@ fn catching_up(members: &[Member], details: &BTreeMap<NodeId, &MemberDetails>) -
     let behind = members.iter().filter(answers).filter_map(|member| {
         let (name, lag) = (&member.name, member.lag.unwrap_or_default());
         match member.state.as_str() {
+            _ if member.consistency == Verdict::Diverged.label() => None,
             _ if lag > USUAL_LAG => Some(format!("{name} catches up: it lacks {lag} log entries")),
             "down" => Some(format!("{name} starts, and serves no clients yet")),
             _ => None,

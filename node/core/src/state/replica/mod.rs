@@ -35,6 +35,8 @@ mod full_queues_test;
 #[cfg(test)]
 mod golden_test;
 #[cfg(test)]
+mod hash_test;
+#[cfg(test)]
 mod persistent_test;
 #[cfg(test)]
 mod property_test;

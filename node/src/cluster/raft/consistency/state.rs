@@ -1,0 +1,267 @@
+//! What the checker, the gRPC service and the handle share: this node's digests, the findings, and the way out of Raft.
+
+use std::{
+    collections::VecDeque,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use mainstay_core::{
+    ids::{Index, NodeId},
+    state::replica::Replica,
+};
+use mainstay_proto::internal::v1::{EntrySum, StateDigest, StateReport};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    digest::Digest,
+    divergence_file,
+    findings::{CheckResult, Findings, out_of_service},
+    metrics,
+    verdict::Verdict,
+};
+use crate::{
+    cluster::{
+        raft::{
+            entry_sums::{EntrySums, SumComparison},
+            group_view::GroupView,
+            machine::AppliedRun,
+            markers::{MARKER, Markers},
+            shared::SharedRaft,
+        },
+        transport::Repeats,
+    },
+    runtime::{causes::WithCauses, tasks::blocking},
+};
+
+/// Digests that other members can still fetch. Each probe response carries all of them.
+const KEPT_DIGESTS: usize = 8;
+/// `cluster verify` waits this long for a leader: several elections.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// `cluster verify` waits this long for digests. The check itself continues.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
+/// A diverged node stays in Raft at most this long, to hand over leadership and commit the end of its incarnation. Otherwise
+/// publishers on the other nodes would wait for an election and for its lease to expire.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A check could not be started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the states cannot be compared, because the cluster has no quorum")]
+pub struct VerifyError;
+
+/// Control stops the process when one of these channels closes, and a diverged node has to outlive Raft.
+pub(crate) struct ControlSenders {
+    pub(crate) group_view: watch::Sender<GroupView>,
+    pub(crate) _runs: mpsc::Sender<AppliedRun>,
+}
+
+pub(crate) struct Consistency {
+    pub(super) shared: Arc<SharedRaft>,
+    pub(crate) sums: Arc<EntrySums>,
+    pub(super) markers: Arc<Markers>,
+    pub(super) findings: watch::Sender<Findings>,
+    /// The checker is to propose a marker. Set at the start.
+    pub(super) is_check_wanted: AtomicBool,
+    digests: Mutex<OwnDigests>,
+    mismatches: Repeats,
+    directory: PathBuf,
+    control: ControlSenders,
+}
+
+#[derive(Default)]
+struct OwnDigests {
+    /// The newest marker that this node is done with.
+    done: Index,
+    newest: VecDeque<StateDigest>,
+}
+
+impl Consistency {
+    /// Stops Raft at once if the data directory records a divergence.
+    pub(crate) async fn start(
+        shared: Arc<SharedRaft>,
+        (sums, markers): (Arc<EntrySums>, Arc<Markers>),
+        directory: &Path,
+        control: ControlSenders,
+    ) -> Arc<Self> {
+        let cluster = shared.cluster_id.get();
+        let consistency = Self {
+            shared,
+            sums,
+            markers,
+            findings: watch::Sender::default(),
+            is_check_wanted: AtomicBool::new(true),
+            digests: Mutex::default(),
+            mismatches: Repeats::new(),
+            directory: directory.to_owned(),
+            control,
+        };
+        if cluster.is_some_and(|cluster| divergence_file::exists(directory, &cluster)) {
+            consistency.announce_divergence();
+            consistency.stop_raft().await;
+        }
+        Arc::new(consistency)
+    }
+
+    /// Why this node is out of service, and the remedy, if it is.
+    pub(crate) fn divergence(&self) -> Option<String> {
+        let is_diverged = self.findings.borrow().is_diverged;
+        is_diverged.then(|| out_of_service(self.shared.channels.name()))
+    }
+
+    /// The same, once it has left Raft.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let has_left = self.shared.stop.is_cancelled();
+        has_left.then(|| self.divergence()).flatten()
+    }
+
+    /// Waits until this node has diverged.
+    pub(crate) async fn diverged(&self) {
+        let mut findings = self.findings.subscribe();
+        // The sender lives as long as `self`.
+        drop(findings.wait_for(|found| found.is_diverged).await);
+    }
+
+    pub(crate) fn verdict(&self, node: NodeId) -> Verdict {
+        self.findings.borrow().verdict(node)
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let members = self.shared.status().members;
+        self.findings.borrow().warnings(&members)
+    }
+
+    /// Runs a check now, and waits for its result.
+    pub(crate) async fn verify(&self) -> Result<CheckResult, VerifyError> {
+        let result = |marker, missing| {
+            let members = self.shared.status().members;
+            self.findings.borrow().result(marker, members, missing)
+        };
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let marker = loop {
+            if self.divergence().is_some() {
+                let missing = "this node is out of service; run the command on another node";
+                return Ok(result(Index(u64::MAX), missing));
+            }
+            match self.shared.propose(&MARKER).await {
+                Ok(index) => break index,
+                Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                Err(_) => return Err(VerifyError),
+            }
+        };
+        let mut findings = self.findings.subscribe();
+        let complete = findings.wait_for(|found| found.is_diverged || found.is_complete(marker));
+        drop(timeout(VERIFY_TIMEOUT, complete).await);
+        Ok(result(
+            marker,
+            "it was not part of this check; run the command again",
+        ))
+    }
+
+    /// Compares a follower's entries with this node's. Returns whether the follower has to send them again.
+    pub(crate) fn compare_entries(&self, follower: &str, theirs: &EntrySum) -> bool {
+        let found = self.sums.compare(theirs);
+        if found == SumComparison::Different {
+            metrics::entry_mismatch();
+            self.is_check_wanted.store(true, Ordering::Relaxed);
+            if let Some(left_out) = self.mismatches.take(follower) {
+                tracing::warn!(
+                    node = follower,
+                    from = theirs.start,
+                    before = theirs.end,
+                    left_out,
+                    "the log entries of a node differ from the leader's; comparing the states of all members"
+                );
+            }
+        }
+        found == SumComparison::Behind
+    }
+
+    /// This node's part of a probe response.
+    pub(crate) fn report(&self) -> StateReport {
+        // In this order: a marker is announced before its index counts as applied.
+        let applied = self.shared.status().applied;
+        let marker = self.markers.newest();
+        let is_diverged = self.findings.borrow().is_diverged;
+        let digests = self.digests();
+        let is_computing = marker > digests.done;
+        StateReport {
+            digest_version: Replica::DIGEST_VERSION,
+            digests: digests.newest.iter().cloned().collect(),
+            done_through: if is_computing { digests.done } else { applied }.0,
+            is_diverged,
+        }
+    }
+
+    /// Offers this node's digest at a marker to the others; `None` if it could not be computed.
+    pub(super) fn publish_digest(&self, marker: Index, digest: Option<Digest>) {
+        let mut digests = self.digests();
+        digests.done = marker;
+        digests.newest.extend(digest.map(|digest| StateDigest {
+            index: marker.0,
+            digest: digest.0.to_vec().into(),
+        }));
+        if digests.newest.len() > KEPT_DIGESTS {
+            digests.newest.pop_front();
+        }
+    }
+
+    /// Records that this node differs from the majority at a marker, and leaves Raft.
+    pub(super) async fn go_out_of_service(&self, marker: Index) {
+        if let Some(cluster) = self.shared.cluster_id.get() {
+            let remedy = out_of_service(self.shared.channels.name());
+            let text = format!("At log index {}: {remedy}", marker.0);
+            let directory = self.directory.clone();
+            let written = blocking(move || divergence_file::create(&directory, &cluster, &text));
+            if let Ok(Err(error)) = written.await {
+                tracing::error!(
+                    error = %WithCauses(&error),
+                    "cannot record the divergence in the data directory; after a restart this node serves until its next check"
+                );
+            }
+        }
+        self.announce_divergence();
+        let _timed_out = timeout(HANDOVER_TIMEOUT, self.hand_over()).await;
+        self.stop_raft().await;
+    }
+
+    /// `commands::serve` waits for this, and has control close the clients and end the incarnation.
+    fn announce_divergence(&self) {
+        metrics::diverged();
+        tracing::error!("{}", out_of_service(self.shared.channels.name()));
+        let me = self.shared.me;
+        self.findings.send_modify(|found| found.set_diverged(me));
+    }
+
+    async fn hand_over(&self) {
+        let me = self.shared.me;
+        let is_up = |state: Replica| state.node(me).is_some_and(|own| own.incarnation.is_some());
+        loop {
+            self.shared.transfer_leader().await;
+            let leads = self.shared.group_view.borrow().leads;
+            if !leads && !self.shared.replica().await.is_some_and(is_up) {
+                return;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn stop_raft(&self) {
+        self.shared.stop_raft().await;
+        self.control.group_view.send_modify(|view| {
+            (view.leads, view.leader) = (false, None);
+        });
+        self.shared.record_leader();
+    }
+
+    fn digests(&self) -> MutexGuard<'_, OwnDigests> {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
