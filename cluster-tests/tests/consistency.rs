@@ -22,6 +22,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "value";
 const VALUE: &[u8] = b"the acknowledged value, which all replicas must hold";
+/// Close to the largest payload that a broker accepts by default.
+const LARGE: &[u8] = &[b'.'; 250_000];
 /// The generator polynomial of CRC-32C. XOR with it changes data, but no CRC-32C over that data.
 const CRC_NEUTRAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
 
@@ -266,25 +268,24 @@ fn a_fork_in_released_data_is_found_by_the_upgrade() {
 fn a_healthy_cluster_under_load_with_restarts_never_reports_a_difference() {
     run_test(TEST_WITHIN, async {
         let mut cluster = ServedCluster::start("consistent", 3, "").await;
-        let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
-        let traffic = Traffic::start(&addresses, &cluster.broker()).await;
         // n1 keeps the queue of an offline client on disk, and the others keep it in memory.
         let spills = ["--set", "limits.queue_memory_bytes=1048576"];
         cluster.set_program(1, &mainstay(), &spills);
         let offline = Connecting::new(&cluster.mqtt(0), &cluster.broker(), "offline").kept();
         let offline = offline.open_within(MINUTE).await;
-        offline.subscribe_all(&["large"]).await;
+        offline.subscribe_all(&["queued"]).await;
         offline.disconnect().await;
+        for _ in 0..12 {
+            publish(&cluster, 0, "queued", LARGE).await;
+        }
         write_snapshots(&cluster).await;
+        let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
+        let traffic = Traffic::start(&addresses, &cluster.broker()).await;
 
-        // n0 keeps the state that it applied, n1 loads its own snapshot, and n2 rejoins empty.
+        // n1 loads its own snapshot, while the others keep the state that they applied.
         cluster.kill_node(1).await;
         cluster.start_node(1);
         all_consistent(&cluster, 0).await;
-        cluster.term_node(2, MINUTE).await;
-        cluster.wipe_node(2);
-        cluster.start_node(2);
-        all_consistent(&cluster, 1).await;
         for node in 0..3 {
             let mismatches = metric(&cluster.admin(node), MISMATCHES).await;
             assert_eq!(mismatches, Some(0.0), "n{node}");
@@ -448,7 +449,7 @@ async fn write_snapshots(cluster: &ServedCluster) {
     for node in 0..3 {
         while metric(&cluster.admin(node), "mainstay_raft_snapshots_total").await < Some(1.0) {
             for _ in 0..10 {
-                let sent = client.publish1("large", &[b'.'; 250_000], true).await;
+                let sent = client.publish1("large", LARGE, true).await;
                 let acknowledged = sent.expect("the client is connected").await;
                 acknowledged.expect("the message is acknowledged");
             }

@@ -28,7 +28,10 @@ use crate::{
 
 /// CRC-32C of the digest inputs along the log of each seed, as release 0.2.0 applies it. Changing one needs a new
 /// [`Replica::DIGEST_VERSION`].
-const GOLDEN: (u32, [u32; 4]) = (1, [0, 0, 0, 0]);
+const GOLDEN: (u32, [u32; 4]) = (
+    1,
+    [345_689_296, 3_274_489_507, 3_564_216_466, 2_177_013_714],
+);
 
 const STEPS: u64 = 700;
 const CLIENTS: u64 = 6;
@@ -67,6 +70,30 @@ proptest! {
     fn nor_do_they_with_repeated_entries_and_nodes_that_come_and_go(plan in plan()) {
         compare_histories(&PlanResult::of(&plan).log.entries, 1);
     }
+}
+
+/// As after a restore on a node with another name, which forgets the former nodes before it has proposed its own limits.
+#[test]
+fn nor_does_a_snapshot_taken_while_no_node_has_session_limits() {
+    let (mut log, former) = Log::start();
+    for level in (2..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
+        log.run(former, vec![Command::RaiseLevel { level }]);
+    }
+    log.run(former, vec![Command::LimitSessions(TERMS)]);
+    let new = log.up(2, 1);
+    log.run(
+        new,
+        vec![end(1, former), Command::ForgetNode { node: NodeId(1) }],
+    );
+    let mut loaded = Replica::read_snapshot(&log.replica.write_snapshot()).unwrap();
+    let other = SessionLimits {
+        messages: 1,
+        ..TERMS
+    };
+    log.run(new, vec![Command::LimitSessions(other)]);
+    loaded.apply(log.index(), log.entries.last().unwrap());
+    assert_eq!(loaded.session_limits(), log.replica.session_limits());
+    assert_eq!(input(&loaded), input(&log.replica));
 }
 
 #[test]

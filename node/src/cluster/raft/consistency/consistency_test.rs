@@ -142,3 +142,36 @@ async fn a_conflict_keeps_the_feature_level_from_rising_by_itself() {
     eventually("all hold the level", || nodes.iter().all(holds)).await;
     stop(nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_installed_a_snapshot_is_consistent() {
+    let cluster = Nodes::new(3, |settings| {
+        settings.snapshot_entries = 20;
+        settings.keep_entries = 0;
+    })
+    .await;
+    let mut nodes = cluster.start_all().await;
+    let leader = nodes[0].leader().await;
+    let at = usize::from(nodes[0].handle.node() == leader);
+    let index = nodes[at].write(0).await;
+    nodes[at]
+        .seen("the write", |seen| seen.index >= index)
+        .await;
+    let lagging = nodes.remove(at);
+    let stored = lagging.handle.status().last_log;
+    lagging.stop().await;
+    for nonce in 1..=60 {
+        nodes[0].write(nonce).await;
+    }
+    let has_purged = |node: &Node| {
+        let status = node.handle.status();
+        status.leader == Some(status.node) && status.purged > stored
+    };
+    eventually("the purge", || nodes.iter().any(has_purged)).await;
+    let back = cluster.start(at).await;
+    back.seen("the snapshot", |seen| seen.installs > 0).await;
+    let is_checked = || back.handle.verdict(back.handle.node()) == Verdict::Consistent;
+    eventually("the check after its start", is_checked).await;
+    nodes.push(back);
+    stop(nodes).await;
+}
