@@ -10,6 +10,9 @@ use crate::{
 impl Handle {
     /// Why [`Handle::is_ready`] says no: some lines, each with its end. It may be over by now.
     pub fn why_unready(&self) -> String {
+        if let Some(divergence) = self.raft.divergence() {
+            return divergence + "\n";
+        }
         let (no_quorum, waiting) = (self.raft.no_quorum(), self.raft.waiting());
         let mut text = String::new();
         if let Some(no_quorum) = no_quorum {

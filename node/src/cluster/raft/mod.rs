@@ -3,15 +3,17 @@
 //! Only this module imports openraft; `commands::serve` starts it, control's driver holds its [`RaftHandle`] and takes from its
 //! [`ControlFeeds`]. It owns the replica. What a command means is core's business: here it is bytes that are applied.
 //!
-//! The files of this directory are the openraft adapter. `membership` and `recovery` build on it.
+//! The files of this directory are the openraft adapter. `consistency`, `membership` and `recovery` build on it.
 
 mod clocks;
 mod clones;
 mod codec;
 mod compaction;
+mod consistency;
 mod data_directory;
 mod disk;
 mod entry_stream;
+mod entry_sums;
 mod followers;
 mod group_view;
 mod guard;
@@ -21,6 +23,7 @@ mod log_end;
 mod log_reader;
 mod log_store;
 mod machine;
+mod markers;
 mod member_places;
 mod membership;
 pub mod metrics;
@@ -51,6 +54,9 @@ mod simulation;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub use consistency::{
+    CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
+};
 pub use disk::MinFree;
 pub use group_view::GroupView;
 pub use handle::RaftHandle;

@@ -26,6 +26,7 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    consistency::Consistency,
     membership::MembershipState,
     metrics::{self, Direction},
     node_file::NodeFile,
@@ -51,6 +52,7 @@ const MOST_ADDRESSES: usize = 2;
 pub struct RaftService {
     pub(super) shared: Arc<SharedRaft>,
     pub(super) membership: Arc<MembershipState>,
+    pub(super) consistency: Arc<Consistency>,
     pub(super) file: Arc<NodeFile>,
     pub(super) snapshots: Snapshots,
     /// One snapshot is received at a time: a second would write the same file, and be of no use.
@@ -86,6 +88,9 @@ impl RaftService {
             return Err(Status::failed_precondition(
                 "the message is for another node",
             ));
+        }
+        if let Some(why) = self.consistency.refusal() {
+            return Err(Status::unavailable(why));
         }
         self.check_name(caller, from)?;
         self.shared.clones.admit(from, process).await?;
@@ -247,6 +252,10 @@ impl Cluster for RaftService {
             process,
             ..
         } = request.into_inner();
+        // Members must not count on a node that has left Raft. State checks probe without an ID.
+        if let Some(why) = self.consistency.refusal().filter(|_| node_id != 0) {
+            return Err(Status::unavailable(why));
+        }
         self.shared.clones.begin(node_id, process);
         let says_address = !address.is_empty();
         let caller = self.standing_of(&calling, node_id, says_address).await;
@@ -273,6 +282,7 @@ impl Cluster for RaftService {
             leader_address,
             caller_stored: self.shared.places.stored(node_id),
             is_leaving: self.membership.is_leaving.load(Ordering::Relaxed),
+            state: Some(self.consistency.report()),
             ..self.membership.introduction()
         }))
     }
@@ -387,7 +397,10 @@ impl Cluster for RaftService {
             .admit(request.node_id, request.process)
             .await?;
         if !self.shared.group_view.borrow().leads {
-            return Ok(Response::new(RenewResponse::default()));
+            return Ok(Response::new(RenewResponse {
+                repeat_entries: true,
+                ..RenewResponse::default()
+            }));
         }
         let renewal = Renewal {
             node: NodeId(request.node_id),
@@ -397,8 +410,10 @@ impl Cluster for RaftService {
             knows: FeatureLevel(request.feature_level).max(FeatureLevel::FIRST),
         };
         let granted = self.shared.renew_here(renewal).await;
+        let compare = |entries| self.consistency.compare_entries(&caller.name, &entries);
         Ok(Response::new(RenewResponse {
             granted,
+            repeat_entries: request.entries.is_some_and(compare),
             time_of_day: Some(clock::wall().0),
         }))
     }

@@ -16,6 +16,7 @@ use super::{
     clocks::Clocks,
     clones::CloneCheck,
     codec,
+    consistency::{Checker, Consistency, ControlSenders},
     data_directory::{DataDirectory, OpenError, REMEDY, log_continues},
     disk::Disks,
     followers::Followers,
@@ -197,10 +198,11 @@ impl Starter {
             directory,
             Arc::clone(&file),
             contents,
-            (self.runs, self.prepare),
+            (self.runs.clone(), self.prepare),
         )
         .await?;
         let (reader, newest) = (log.reader(), machine.newest());
+        let check_inputs = machine.check_inputs();
 
         let process = random::number().map_err(StartError::Raft)?.max(1);
         let (group_view_in, group_view) = watch::channel(GroupView::default());
@@ -261,9 +263,22 @@ impl Starter {
             followers,
             latency: Latency::new(timing_scale),
             snapshot_progress: watch::Sender::new(None),
+            state_conflict: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: Mutex::default(),
         });
+        let control = ControlSenders {
+            group_view: group_view_in.clone(),
+            _runs: self.runs,
+        };
+        let consistency = Consistency::start(
+            Arc::clone(&shared),
+            check_inputs,
+            Arc::clone(&root),
+            control,
+        )
+        .await;
+        shared.spawn(&runtime, Checker::new(Arc::clone(&consistency)).run());
         let membership = Arc::new(MembershipState::new(
             Arc::clone(&shared),
             &settings,
@@ -318,11 +333,19 @@ impl Starter {
         let service = RaftService {
             shared: Arc::clone(&shared),
             membership: Arc::clone(&membership),
+            consistency: Arc::clone(&consistency),
             file,
             snapshots,
             installing: tokio::sync::Mutex::default(),
         };
-        Ok((RaftHandle { shared, membership }, service))
+        Ok((
+            RaftHandle {
+                shared,
+                membership,
+                consistency,
+            },
+            service,
+        ))
     }
 }
 

@@ -102,9 +102,11 @@ impl Members {
         };
         let ours = self.shared.cluster_id.get();
         let verdict = match verdict_on_version(answer, ours.as_ref(), state.level()) {
-            Verdict::TakeIn => {
-                verdict_on_node(answer, place, (is_seed, is_expected), members, state)
-            }
+            Verdict::TakeIn => match self.shared.state_conflict() {
+                // It would copy the leader's state, and could make that the majority.
+                Some(conflict) => Verdict::Refuse(conflict),
+                None => verdict_on_node(answer, place, (is_seed, is_expected), members, state),
+            },
             refused => refused,
         };
         if let Verdict::Refuse(reason) = &verdict

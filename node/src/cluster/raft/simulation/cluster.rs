@@ -243,8 +243,14 @@ impl Cluster {
         });
         let (cluster, process) = (Arc::clone(self), Arc::clone(process));
         tokio::spawn(async move {
-            if let Some(why) = process.dead.run_until_cancelled(handle.failed()).await
-                && !handle.shared.stop.is_cancelled()
+            let stopped = async {
+                tokio::select! {
+                    why = handle.failed() => why,
+                    () = handle.diverged() => "its state differs from the majority's".into(),
+                }
+            };
+            if let Some(why) = process.dead.run_until_cancelled(stopped).await
+                && (!handle.shared.stop.is_cancelled() || handle.divergence().is_some())
             {
                 cluster.note_exit(&process, &why);
             }
