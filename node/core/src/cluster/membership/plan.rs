@@ -74,13 +74,16 @@ pub fn removal_objection(
 }
 
 /// The largest odd number of members up to `max_voters`: those with the lowest names that stay and do not lack much. Where names
-/// have no numbers, different zones count more than the names.
+/// have no numbers, different zones count more than the names. A cluster that shrinks to two members keeps two voters.
 fn choose_voters(members: &[MemberState], policy: &Policy) -> BTreeSet<NodeId> {
     let mut able: Vec<&MemberState> = members
         .iter()
         .filter(|member| !member.departs && (member.votes || member.is_ready(members)))
         .collect();
     let most = able.len().min(policy.max_voters.max(1));
+    if policy.max_voters > 2 && keeps_two_voters(members, &able) {
+        return able.into_iter().map(|member| member.id).collect();
+    }
     let count = most - usize::from(most > 0 && most.is_multiple_of(2));
     let votes_now = able.iter().filter(|member| member.votes).count();
     let rank = |member: &MemberState, chosen: &[&MemberState]| {
@@ -105,6 +108,15 @@ fn choose_voters(members: &[MemberState], policy: &Policy) -> BTreeSet<NodeId> {
         chosen.push(able.swap_remove(next));
     }
     chosen.into_iter().map(|member| member.id).collect()
+}
+
+/// With one voter, a single disk would acknowledge messages that a majority of several acknowledged before. Two voters need
+/// each other, so both have to respond, unless they are the voters already.
+fn keeps_two_voters(members: &[MemberState], able: &[&MemberState]) -> bool {
+    let voters = members.iter().filter(|member| member.votes).count();
+    let are_the_voters = voters == 2 && able.iter().all(|member| member.votes);
+    let both_respond = able.iter().all(|member| member.answers());
+    able.len() == 2 && (are_the_voters || voters >= 2 && both_respond)
 }
 
 /// Whether a majority of these voters answers.

@@ -135,6 +135,19 @@ fn two_of_five_voters_leave_at_once() {
 }
 
 #[test]
+fn three_voters_shrink_to_two_and_only_then_to_one() {
+    let mut three = members(&["n-0", "n-1", "n-2"], &[1, 2, 3]);
+    three[2].departs = true;
+    assert_eq!(plan(&three, &POLICY), voters(&[1, 2]));
+    let mut two = members(&["n-0", "n-1"], &[1, 2]);
+    assert_eq!(plan(&two, &POLICY), None);
+    two[1].silent = seconds(1_000);
+    assert_eq!(plan(&two, &POLICY), None, "an outage demotes nobody");
+    (two[1].silent, two[1].departs) = (seconds(0), true);
+    assert_eq!(plan(&two, &POLICY), voters(&[1]));
+}
+
+#[test]
 fn where_fewer_vote_they_are_those_that_answer() {
     let mut three = members(&["n-0", "n-1", "n-2"], &[1, 2, 3]);
     three[2].departs = true;
@@ -208,7 +221,9 @@ proptest! {
             Some(MembershipChange::Voters(voters)) => {
                 let answering = voters.iter().filter(|id| find(id).answers()).count();
                 prop_assert!(answering > voters.len() / 2);
-                prop_assert!(voters.len() % 2 == 1 && voters.len() <= most.max(1));
+                let had_several = all.iter().filter(|member| member.votes).count() > 1;
+                prop_assert!(voters.len() % 2 == 1 || voters.len() == 2 && had_several);
+                prop_assert!(voters.len() <= most.max(1));
                 prop_assert!(voters.iter().all(|id| find(id).votes || find(id).lag <= 1_000));
                 prop_assert!(voters.iter().all(|id| !find(id).departs));
             }
