@@ -8,8 +8,11 @@ use std::collections::BTreeSet;
 use crate::{
     cluster::{
         control::{
-            Control, ControlBug, LinkState, Output, Renewal, node_state::NodeState,
-            read_indexes::ReadRound, reply_target::ReplyTarget, running_incarnation::ReportWaiter,
+            Control, ControlBug, LinkState, Output, Renewal,
+            node_state::NodeState,
+            read_indexes::ReadRound,
+            reply_target::ReplyTarget,
+            running_incarnation::{IncarnationStage, ReportWaiter},
         },
         lease::LeaseRequest,
         proposer::ProposeError,
@@ -262,6 +265,12 @@ impl Control {
         self.run_due_work(now);
     }
 
+    /// Whether this node and all of [`Control::separated_from`] can connect to each other.
+    pub fn handle_separation_checked(&mut self, now: Moment, are_reachable: bool) {
+        self.separation.handle_checked(are_reachable);
+        self.run_due_work(now);
+    }
+
     /// The process is to exit. The shards close their clients, then the node proposes its own end, then
     /// [`Output::Drained`] follows. The caller has to bound the time.
     pub fn handle_drain(&mut self, now: Moment) {
@@ -333,6 +342,7 @@ impl Control {
                 incarnation,
             } => {
                 self.handle_node_down(
+                    now,
                     index,
                     Peer {
                         node,
@@ -453,9 +463,20 @@ impl Control {
         }
     }
 
-    fn handle_node_down(&mut self, index: Index, peer: Peer) {
+    fn handle_node_down(&mut self, now: Moment, index: Index, peer: Peer) {
         if peer.node == self.config.node {
-            if self.incarnation() == Some(peer.incarnation) {
+            if let Some(running) = self.running()
+                && running.incarnation == peer.incarnation
+            {
+                let down_after = self.config.timing.down_after;
+                let unlinked = match running.stage {
+                    IncarnationStage::Serving => {
+                        let unlinked = running.peers.unlinked(now, down_after);
+                        unlinked.map(|peer| peer.node).collect()
+                    }
+                    _ => Vec::new(),
+                };
+                self.separation.handle_ended(unlinked, now + down_after);
                 self.end_incarnation();
             }
         } else if let Some((running, ..)) = self.running_with_context(Moment(0)) {

@@ -25,6 +25,7 @@ mod read_indexes;
 mod reply_target;
 mod routing;
 mod running_incarnation;
+mod separation;
 
 #[cfg(test)]
 mod alone_test;
@@ -45,9 +46,14 @@ mod node_state_test;
 #[cfg(test)]
 mod pending_subscribes_test;
 #[cfg(test)]
+mod separation_test;
+#[cfg(test)]
 mod testing;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 pub use control_bug::ControlBug;
 pub use output::{LinkState, Output, Renewal};
@@ -60,6 +66,7 @@ use crate::{
             node_state::{FIRST_NODE_UP_ID, NodeState, PendingNodeUp},
             reply_target::ReplyTarget,
             running_incarnation::{IncarnationStage, RunningIncarnation},
+            separation::Separation,
         },
         lease::{Grantor, Holder, LeaseDecision, LeaseEnd},
         proposer::Proposer,
@@ -111,6 +118,7 @@ pub struct Control {
     grantor: Grantor,
     proposer: Proposer<ReplyTarget>,
     members: Members,
+    separation: Separation,
     state: Replica,
     /// The node shuts down: it starts no further incarnation.
     is_draining: bool,
@@ -139,6 +147,7 @@ impl Control {
             grantor: Grantor::new(config.node, timing),
             proposer: Proposer::new(&timing, 1),
             members: Members::default(),
+            separation: Separation::default(),
             state: Replica::default(),
             is_draining: false,
             installing: None,
@@ -176,9 +185,13 @@ impl Control {
     pub fn next_deadline(&mut self) -> Moment {
         let down_after = self.config.timing.down_after;
         let installed = self.installing.map(|since| since + down_after);
+        let start_at = self.separation.start_at();
         let (node_state, context, _) = self.borrow_parts(Moment(0));
         let node_state = match node_state {
-            NodeState::Starting(starting) => starting.next_deadline().max(installed),
+            NodeState::Starting(starting) => start_at.and_then(|start_at| {
+                let next = starting.next_deadline().max(installed)?;
+                Some(next.max(start_at))
+            }),
             NodeState::Running(running) => running.next_deadline(&context),
             NodeState::Emptying { .. } | NodeState::Over => None,
         };
@@ -220,6 +233,12 @@ impl Control {
     pub fn linked_nodes(&self) -> impl Iterator<Item = NodeId> {
         let running = self.running().into_iter();
         running.flat_map(|running| running.peers.linked())
+    }
+
+    /// The nodes that this one needs a link to before it serves again. While there are any, the caller should check them
+    /// repeatedly and call [`Self::handle_separation_checked`].
+    pub fn separated_from(&self) -> &BTreeSet<NodeId> {
+        self.separation.peers()
     }
 
     /// Whether this node leads.
@@ -374,14 +393,17 @@ impl Control {
     /// Does what follows from the input that was just handled.
     fn run_due_work(&mut self, now: Moment) {
         self.check_lease(now);
-        if matches!(self.node_state, NodeState::Starting(_)) {
+        self.update_separation();
+        let is_separated = !self.separation.peers().is_empty();
+        let may_start = self.separation.start_at().is_some_and(|at| now >= at);
+        if may_start && matches!(self.node_state, NodeState::Starting(_)) {
             self.propose_node_up(now);
         }
         let down_after = self.config.timing.down_after;
         if let Some((running, mut context, holder)) = self.running_with_context(now) {
             running.run_due_work(&mut context, holder.is_held(now));
             // Before the shards have a routing table, the leader would refuse the lease.
-            if running.routing.adopted_table() > 0 && !holder.is_started() {
+            if running.routing.adopted_table() > 0 && !holder.is_started() && !is_separated {
                 holder.start(now);
             }
             if let Some(id) = holder.poll(now) {
@@ -401,6 +423,22 @@ impl Control {
         self.send_lease_answers(now);
         // The work may have found that the incarnation cannot go on.
         self.check_lease(now);
+    }
+
+    /// A peer no longer keeps this node out once it is linked or has ended. A leader never stays out: without an
+    /// incarnation it could not end any node.
+    fn update_separation(&mut self) {
+        if self.separation.peers().is_empty() {
+            return;
+        }
+        let (leads, state) = (self.leads(), &self.state);
+        let linked: BTreeSet<NodeId> = self.linked_nodes().collect();
+        self.separation.retain(|peer| {
+            let is_up = state
+                .node(*peer)
+                .is_some_and(|node| node.incarnation.is_some());
+            is_up && !linked.contains(peer) && !leads
+        });
     }
 
     fn propose_node_up(&mut self, now: Moment) {

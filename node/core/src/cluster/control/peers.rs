@@ -123,20 +123,27 @@ impl Peers {
     }
 
     /// The nodes to which there has been no link for `span`.
-    pub(super) fn unreachable(&self, now: Moment, span: Duration) -> NodeSet {
-        let is_unreachable = |known: &&KnownPeer| match known.link {
+    pub(super) fn unlinked(&self, now: Moment, span: Duration) -> impl Iterator<Item = Peer> {
+        let is_unreachable = move |known: &&KnownPeer| match known.link {
             LinkStatus::Connected => false,
             LinkStatus::Never(since) | LinkStatus::Reset(since) => now.since(since) >= span,
         };
         let unreachable = self.known.values().filter(is_unreachable);
-        unreachable.fold(NodeSet::default(), |set, known| set.with(known.peer.slot))
+        unreachable.map(|known| known.peer)
+    }
+
+    /// The slots of [`Self::unlinked`].
+    pub(super) fn unreachable(&self, now: Moment, span: Duration) -> NodeSet {
+        let unlinked = self.unlinked(now, span);
+        unlinked.fold(NodeSet::default(), |set, peer| set.with(peer.slot))
     }
 
     /// Whether so many links have broken that no majority of the voters can be reached. Before the voters are known, all
-    /// nodes count. If one alone votes, a single broken link says little: the lease runs out if that node is gone.
+    /// nodes count. With one or two voters, a single broken link says little: the lease runs out if that node is gone.
     pub(super) fn has_lost_majority(&self, voters: &BTreeSet<NodeId>) -> bool {
         let total = match voters.len() {
             0 => self.known.len() + 1,
+            1 | 2 => return false,
             known => known,
         };
         let reset = self.known.values().filter(|known| {

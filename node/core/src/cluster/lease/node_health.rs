@@ -137,8 +137,9 @@ impl NodeHealth {
             .min()
     }
 
-    /// Of two nodes with leases that cannot reach each other, the one with fewer links; if both have as many, the one
-    /// with the higher slot. Publishers on one would otherwise wait forever for subscribers on the other.
+    /// Of two nodes with leases that cannot reach each other, the one with fewer links; if both have as many, not
+    /// the leader, which cannot stay out; else the one with the higher slot. Publishers on one would otherwise wait forever
+    /// for subscribers on the other.
     fn worse_of_separated_pair(&self, now: Moment) -> Option<NodeSlot> {
         let lease: Duration = self.timing.fence_after;
         let has_lease =
@@ -149,7 +150,8 @@ impl NodeHealth {
                     continue;
                 };
                 if second.unreachable.contains(*a) {
-                    let is_first_worse = self.links(*a, first) < self.links(b, second);
+                    let rank = |slot, node: &Node| (self.links(slot, node), node.node == self.me);
+                    let is_first_worse = rank(*a, first) < rank(b, second);
                     return Some(if is_first_worse { *a } else { b });
                 }
             }
