@@ -13,6 +13,7 @@ use tower::ServiceExt;
 
 use crate::{
     admin::ProbeState,
+    cluster::raft,
     config::ListenAddress,
     runtime::{
         connection_slots::ConnectionSlots,
@@ -148,7 +149,8 @@ fn router(state: ProbeState, render: Render) -> Router {
                 // One at a time, and on no thread that clients wait for.
                 let render = render.lock_owned().await;
                 let rendering = tokio::task::spawn_blocking(move || {
-                    let text = render();
+                    let mut text = render();
+                    raft::metrics::write_peers(&mut text);
                     drop(render);
                     text
                 });

@@ -74,13 +74,6 @@ impl Watcher {
             if now.leader != next.leader && next.leader.is_some() {
                 metrics::leader_changed();
             }
-            if now.leads && !next.leads {
-                // Only the leader knows how far the others are; its last figures would stay for ever.
-                let membership = metrics.membership_config.membership();
-                for (_, peer) in membership.nodes() {
-                    metrics::replication_lag(&peer.name, 0);
-                }
-            }
             if (now.leads, now.term, now.leader) != (next.leads, next.term, next.leader) {
                 tracing::info!(term = next.term, leads = next.leads, leader = ?next.leader, "leadership");
             }
@@ -137,11 +130,15 @@ fn gauges(metrics: &RaftMetrics<TypeConfig>) {
         apply_lag,
     );
     let last = metrics.last_log_index.unwrap_or(0);
-    for (id, matched) in metrics.replication.iter().flatten() {
-        if *id != metrics.id
-            && let Some(peer) = membership.get_node(id)
-        {
-            metrics::replication_lag(&peer.name, last.saturating_sub(index(matched)));
-        }
-    }
+    let replication = metrics
+        .replication
+        .as_ref()
+        .filter(|_| role == Role::Leader);
+    let peers = membership.nodes().filter(|(id, _)| **id != metrics.id);
+    let peers = peers.map(|(id, peer)| {
+        let matched = replication.and_then(|all| all.get(id));
+        let lag = matched.map(|matched| last.saturating_sub(index(matched)));
+        (peer.name.as_str(), lag)
+    });
+    metrics::set_peers(&peers.collect::<Vec<_>>());
 }

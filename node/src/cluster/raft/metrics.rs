@@ -2,9 +2,14 @@
 //!
 //! `describe_metrics` is called once by `logging`. There is one group, whose kind is `meta`.
 
+mod peers;
+
 use std::time::Duration;
 
 use metrics::Unit;
+
+pub use peers::write_peers;
+pub(super) use peers::{round_trip, set_peers};
 
 use super::disk::Found;
 use crate::storage::raft_log::ByteCount;
@@ -94,10 +99,6 @@ pub(super) fn snapshot(direction: Direction, succeeded: bool) {
     metrics::counter!(SNAPSHOTS, &labels).increment(1);
 }
 
-pub(super) fn round_trip(peer: &str, took: Duration) {
-    metrics::histogram!(PEER_RTT, "peer" => peer.to_owned()).record(took.as_secs_f64());
-}
-
 pub(super) fn proposal(outcome: Outcome, took: Duration) {
     let result = match outcome {
         Outcome::Committed => "committed",
@@ -147,11 +148,6 @@ pub(super) fn group(role: Role, voters: usize, learners: usize, apply_lag: u64) 
     metrics::gauge!(APPLY_LAG, &[KIND]).set(apply_lag as f64);
 }
 
-pub(super) fn replication_lag(peer: &str, entries: u64) {
-    let labels = [("group_kind", "meta".to_owned()), ("peer", peer.to_owned())];
-    metrics::gauge!(REPLICATION_LAG, &labels).set(entries as f64);
-}
-
 /// How full the own disk is.
 pub(super) fn disk(found: Found, min_free: ByteCount, is_low: bool) {
     metrics::gauge!(DISK_FREE).set(found.room.free.0 as f64);
@@ -187,11 +183,8 @@ pub fn describe_metrics() {
         "Time from a proposal to its commit"
     );
     describe_gauge!(APPLY_LAG, "Committed entries that are not applied yet");
-    describe_gauge!(
-        REPLICATION_LAG,
-        "On the leader, entries that a peer has not got yet"
-    );
-    describe_histogram!(PEER_RTT, Unit::Seconds, "Heartbeat round trips to peers");
+    describe_gauge!(REPLICATION_LAG, peers::LAG_HELP);
+    describe_histogram!(PEER_RTT, Unit::Seconds, peers::RTT_HELP);
     describe_gauge!(
         CLOCK_DIFFERENCE,
         Unit::Seconds,
@@ -225,13 +218,14 @@ pub fn describe_metrics() {
 pub(crate) fn record_each() {
     use crate::storage::raft_log::DiskSpace;
     snapshot(Direction::Built, true);
-    round_trip("n1", Duration::ZERO);
     proposal(Outcome::Committed, Duration::ZERO);
     drop(InFlightProposal::new());
     leader_changed();
     has_leader(true);
     group(Role::Leader, 1, 0, 0);
-    replication_lag("n1", 0);
+    // `peers` writes these two itself.
+    metrics::histogram!(PEER_RTT, "peer" => "n1").record(0.0);
+    metrics::gauge!(REPLICATION_LAG, &[KIND, ("peer", "n1")]).set(0.0);
     record_clock_difference(0.0);
     let found = Found {
         room: DiskSpace {
