@@ -1,7 +1,7 @@
 //! The task around core's `Control`.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,7 +16,7 @@ use mainstay_core::{
         lease::LeaseEnd,
         proposer,
     },
-    ids::{Incarnation, Index, NodeSlot},
+    ids::{Incarnation, Index, NodeId, NodeSlot},
     state::replica::{Outcome, Replica},
     time::Moment,
 };
@@ -54,6 +54,8 @@ const APPLIED_RUNS: usize = 8;
 const CONGESTED_PAUSE: Duration = Duration::from_millis(2);
 /// Metrics of the agreed state are taken so often: scrapes are seconds apart.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// Between two checks whether the peers that keep this node out are reachable again.
+const SEPARATION_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the driver works with.
 #[derive(Debug)]
@@ -97,6 +99,8 @@ pub struct Driver {
     next: u64,
     state: Arc<Replica>,
     incarnation: Option<Incarnation>,
+    separated_from: BTreeSet<NodeId>,
+    is_checking_separation: bool,
     /// When the metrics of the agreed state are due again.
     measure_at: Moment,
     left_queues: metrics::QueueCounters,
@@ -109,6 +113,7 @@ enum Done {
     ReadIndex(u64, Option<Index>),
     Renewed(u64, bool),
     Confirmed(u64, Option<Index>),
+    SeparationChecked(bool),
     Reader(Option<Index>, oneshot::Sender<Arc<Replica>>),
 }
 
@@ -150,6 +155,8 @@ impl Driver {
             next: 0,
             state,
             incarnation: None,
+            separated_from: BTreeSet::new(),
+            is_checking_separation: false,
             measure_at: Moment::default(),
             left_queues: metrics::QueueCounters::default(),
         };
@@ -277,6 +284,10 @@ impl Driver {
             Done::ReadIndex(id, index) => self.control.handle_read_index(now, id, index),
             Done::Renewed(id, granted) => self.control.handle_renewed(now, id, granted),
             Done::Confirmed(id, index) => self.control.handle_confirmed(now, id, index),
+            Done::SeparationChecked(are_reachable) => {
+                self.is_checking_separation = false;
+                self.control.handle_separation_checked(now, are_reachable);
+            }
             Done::Reader(Some(index), reader) => {
                 if index <= self.state.applied() {
                     let _gone = reader.send(self.state.clone());
@@ -355,11 +366,30 @@ impl Driver {
             // The state machine waits for this; if it is gone, the node is ending.
             let _gone = install.answer.send(());
         }
+        self.check_separation();
         let serving = self.control.is_serving(clock::now());
         self.shared.serving.store(serving, Ordering::Relaxed);
         if serving {
             self.shared.served_once.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Publishes which peers keep this node out, and checks them for as long as there are any.
+    fn check_separation(&mut self) {
+        let peers = self.control.separated_from();
+        if *peers != self.separated_from {
+            self.separated_from.clone_from(peers);
+            self.parts.raft.set_separated_from(peers.clone());
+        }
+        if peers.is_empty() || self.is_checking_separation {
+            return;
+        }
+        self.is_checking_separation = true;
+        let (raft, peers) = (self.parts.raft.clone(), peers.clone());
+        self.start(async move {
+            let pause = tokio::time::sleep(SEPARATION_CHECK_PAUSE);
+            Done::SeparationChecked(tokio::join!(raft.are_reachable(&peers), pause).0)
+        });
     }
 
     async fn carry_out_one(&mut self, output: Output) {

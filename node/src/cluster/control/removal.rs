@@ -25,7 +25,8 @@ impl Handle {
     /// Has a dead member removed, whose ID is refused from then on.
     ///
     /// # Errors
-    /// If it answers, if the cluster would have no quorum, or if no leader answers.
+    /// If it answers, if the cluster would have no quorum, or if no leader answers. Also if the leader removes it without
+    /// the log: see [`RemovalError::is_done_by_leader`].
     pub async fn remove_dead(&self, node: NodeId) -> Result<(), RemovalError> {
         self.remove(node, false).await
     }

@@ -36,6 +36,9 @@ impl Handle {
                 format_args!("what to do: {}", no_quorum.advice()),
             );
         }
+        for warning in self.raft.separation_warnings() {
+            add(&mut text, format_args!("{warning}"));
+        }
         if text.is_empty() {
             let status = self.raft.status();
             let (applied, committed) = (status.applied.0, status.committed.0);

@@ -11,6 +11,7 @@ use tonic::{
 
 use super::{
     cluster_id::{ClusterId, SharedClusterId},
+    foreign_nodes::ForeignNode,
     identity::Credentials,
     metrics::Refusal,
     node_names::names,
@@ -130,6 +131,10 @@ impl Verify {
             && *theirs != ours
         {
             Refusal::OtherCluster.count();
+            self.cluster_id.foreign().insert(ForeignNode::Caller {
+                name: name.to_owned(),
+                cluster: theirs.to_string(),
+            });
             let answer = Refusal::OtherCluster.answer().unwrap_or_default();
             if self.cluster_id.replaces(theirs) {
                 if let Some(left_out) = REFUSED.take(name) {

@@ -9,6 +9,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use super::ForeignNodes;
+
 /// Names one cluster, for as long as it exists: 32 hexadecimal digits, random.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(String);
@@ -54,6 +56,7 @@ impl fmt::Display for ClusterId {
 pub struct SharedClusterId {
     id: Arc<OnceLock<ClusterId>>,
     former: Arc<[ClusterId]>,
+    foreign: Arc<ForeignNodes>,
 }
 
 impl SharedClusterId {
@@ -78,6 +81,11 @@ impl SharedClusterId {
     /// Whether this node's cluster was made of the data of that one, which must not serve any more.
     pub fn replaces(&self, cluster: &ClusterId) -> bool {
         self.former.contains(cluster)
+    }
+
+    /// The nodes with another cluster ID that this one has met.
+    pub fn foreign(&self) -> &ForeignNodes {
+        &self.foreign
     }
 
     /// Says to which cluster this node belongs; whether that is the one from now on. It never changes.

@@ -46,11 +46,20 @@ pub(super) async fn remove(
             )));
         }
     };
-    control
-        .remove_dead(member.node)
-        .await
-        .map_err(|error| refused(&error))?;
+    let is_in_log = match control.remove_dead(member.node).await {
+        Ok(()) => true,
+        Err(error) if error.is_done_by_leader() => false,
+        Err(error) => return Err(refused(&error)),
+    };
     let is_gone = tokio::time::timeout(REMOVAL_WITHIN, gone(raft, member.node)).await;
+    if is_gone.is_err() && !is_in_log {
+        // The next leader knows nothing of the request.
+        return Err(Status::unavailable(format!(
+            "{} is still a member after {} s, maybe because the leader changed: run the command again",
+            member.name,
+            REMOVAL_WITHIN.as_secs()
+        )));
+    }
     Ok((member, is_gone.is_ok()))
 }
 

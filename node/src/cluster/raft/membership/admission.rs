@@ -113,7 +113,15 @@ impl Members {
             let (node, address) = (&place.name, &place.address);
             tracing::warn!(node, address, reason, left_out, "a node is not taken in");
         }
-        verdict == Verdict::TakeIn
+        verdict == Verdict::TakeIn && self.wants_to_join(answer)
+    }
+
+    /// An empty node calls the leaders that its own seeds name. One that has not called is meant for another cluster. Nodes
+    /// of 0.1.0, which send no details, never call.
+    fn wants_to_join(&self, answer: &ProbeResponse) -> bool {
+        let waiting = self.membership.newcomers.waiting(clock::now());
+        let has_called = waiting.iter().any(|(id, _)| *id == answer.node_id);
+        has_called || !answer.cluster_id.is_empty() || answer.details.is_none()
     }
 
     /// Says why a member does not answer where it is known, unless it is away for a moment only.

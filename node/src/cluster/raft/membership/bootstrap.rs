@@ -36,14 +36,12 @@ pub(super) async fn found(
                 Ok(seeds) => seeds,
                 Err(missing) => {
                     // Nobody has to count the pods to join a cluster that is there.
-                    membership
-                        .probe_with_leaders(settings.seeds.iter().cloned())
-                        .await;
+                    membership.probe_seeds(&settings.seeds).await;
                     return Ok(vec![missing]);
                 }
             },
         };
-        let asked = membership.probe_with_leaders(seeds.iter().cloned()).await;
+        let asked = membership.probe_seeds(&seeds).await;
         let me = Endpoint {
             name: shared.channels.name().to_owned(),
             address: settings.advertise.clone(),

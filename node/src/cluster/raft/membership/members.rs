@@ -15,9 +15,11 @@ use openraft::{ChangeMembers, Instant as _, async_runtime::WatchReceiver};
 use super::{
     bootstrap::found,
     lag_warnings::{LAGS_AFTER, LagWatch},
+    member_details::ANSWER_WITHIN,
     own_place_check::OwnPlaceCheck,
     probe::WaitLog,
     quorum_watch::QuorumWatch,
+    releases::MemberDetails,
     state::MembershipState,
 };
 use crate::cluster::raft::{
@@ -104,7 +106,9 @@ impl Members {
         tokio::join!(
             self.lead(),
             watch.run(),
-            self.membership.learn_first_level()
+            self.membership.learn_first_level(),
+            self.membership.watch_warnings(),
+            self.membership.watch_callers()
         );
     }
 
@@ -119,6 +123,8 @@ impl Members {
             {
                 self.keep(&state).await;
                 self.say_lagging(&mut lagging, &state);
+            } else {
+                self.membership.cancel_unrecorded_removals(|_| true);
             }
             // A process that stood still takes everybody for silent, and may not lead any more: it has to hear first.
             let mut slept_at = clock::now();
@@ -173,9 +179,13 @@ impl Members {
         }
         self.look_for_nodes(&members, state).await;
         self.membership.learn_zones(&members).await;
+        let policy = self.membership.policy_for(state).await;
         let members = self.membership.members_as_leader(state);
+        let is_dead = |node: &NodeId| members.iter().any(|one| one.id == *node && !one.answers());
+        self.membership
+            .cancel_unrecorded_removals(|node| !is_dead(node));
         let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
-        match plan(&members, &self.membership.policy_at(state.level())) {
+        match plan(&members, &policy) {
             Some(MembershipChange::Voters(voters)) => {
                 if !self.majority_answers(&voters).await {
                     tracing::info!(
@@ -275,16 +285,37 @@ impl Members {
 }
 
 impl MembershipState {
-    /// What an operator has set, as far as it holds at this level: releases before [`FeatureLevel::MEMBERS`] would take a node
-    /// in again that was dropped.
-    pub(super) fn policy_at(&self, level: FeatureLevel) -> Policy {
-        let forget_after = match level >= FeatureLevel::MEMBERS {
+    /// What an operator has set, as far as it holds at the feature level: releases before [`FeatureLevel::MEMBERS`] would take a
+    /// node in again that was dropped.
+    pub(super) async fn policy_for(self: &Arc<Self>, state: &Replica) -> Policy {
+        let forget_after = match state.level() >= FeatureLevel::MEMBERS {
             true => self.policy.forget_after,
             false => Duration::MAX,
         };
         Policy {
             forget_after,
+            max_voters: self.agreed_max_voters().await,
             ..self.policy
+        }
+    }
+
+    /// Each node has its own `cluster.max_voters`. This node's value lowers the number of voters only if every voter, and
+    /// every learner that responds, confirms it now.
+    async fn agreed_max_voters(self: &Arc<Self>) -> usize {
+        let own = self.policy.max_voters;
+        let voters = self.shared.group_view.borrow().voters.clone();
+        if voters.len() <= own {
+            return own;
+        }
+        let members = self.member_details(ANSWER_WITHIN).await;
+        let agrees = |member: &MemberDetails| match member.silent {
+            None => member.max_voters == Some(own),
+            Some(_) => !voters.contains(&member.node),
+        };
+        match members.iter().all(agrees) {
+            true => own,
+            // Rounded up to an odd number, since `plan` would round an even one down.
+            false => voters.len() | 1,
         }
     }
 
@@ -308,6 +339,7 @@ impl MembershipState {
             let stored = metrics.replication.as_ref().and_then(|all| all.get(id));
             let stored = stored.copied().flatten().map_or(0, |id| id.index);
             self.shared.places.store(*id, stored);
+            let is_removed = silent >= ANSWERS_WITHIN && self.has_unrecorded_removal(node);
             MemberState {
                 id: node,
                 name: at.name.clone(),
@@ -320,7 +352,7 @@ impl MembershipState {
                     true => 0,
                     false => last.saturating_sub(stored),
                 },
-                departs: state.departure(node).is_some(),
+                departs: is_removed || state.departure(node).is_some(),
                 zone: self.releases.zone(*id),
             }
         });

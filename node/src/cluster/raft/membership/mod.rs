@@ -14,9 +14,11 @@ mod newcomers;
 mod own_place_check;
 mod probe;
 mod quorum_watch;
+mod reachability;
 mod release_file;
 mod releases;
 mod removal;
+mod seed_clusters;
 mod state;
 mod warnings;
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use mainstay_core::cluster::membership::MemberState;
-use mainstay_proto::internal::v1::{CheckAddressesRequest, ProbeResponse};
+use mainstay_proto::internal::v1::ProbeResponse;
 
-use super::{members::Members, probe::PROBE_TIMEOUT};
-use crate::cluster::raft::{shared::ASK_TIMEOUT, types::MemberAddress};
+use super::members::Members;
+use crate::cluster::raft::types::MemberAddress;
 use crate::cluster::transport::Endpoint;
 
 impl Members {
@@ -63,7 +63,8 @@ impl Members {
         }
         let mut is_lost = known.name != own.name;
         for member in answering {
-            let [at_known, at_own] = self.ask_where_reached(member, [&known, &own]).await?;
+            let asking = self.membership.ask_where_reached(member.id, [&known, &own]);
+            let [at_known, at_own] = asking.await.ok()?;
             if !at_own {
                 tracing::warn!(
                     node = member.name,
@@ -75,23 +76,6 @@ impl Members {
             is_lost |= !at_known;
         }
         is_lost.then_some(own)
-    }
-
-    /// Whether another member reaches this node at each of the places.
-    async fn ask_where_reached(
-        &self,
-        member: &MemberState,
-        places: [&MemberAddress; 2],
-    ) -> Option<[bool; 2]> {
-        let at = self.shared.places.of(member.id.0)?;
-        let mut client = self.shared.channels.client(&at.endpoint()).ok()?;
-        let ask = client.check_addresses(CheckAddressesRequest {
-            node_id: self.shared.me.0,
-            names: places.iter().map(|place| place.name.clone()).collect(),
-            addresses: places.iter().map(|place| place.addr.clone()).collect(),
-        });
-        let answer = tokio::time::timeout(ASK_TIMEOUT + PROBE_TIMEOUT, ask).await;
-        answer.ok()?.ok()?.into_inner().is_reached.try_into().ok()
     }
 }
 

@@ -12,7 +12,7 @@ use crate::cluster::raft::types::MemberAddress;
 use crate::{
     cluster::{
         raft::missing_node::MissingNode,
-        transport::{self, CONNECT_TIMEOUT, ConnectError, Endpoint, Repeats},
+        transport::{self, CONNECT_TIMEOUT, ConnectError, Endpoint, ForeignNode, Repeats},
     },
     runtime::tasks::clock,
 };
@@ -42,7 +42,7 @@ impl MembershipState {
         for node in nodes.filter(|node| node.name != self.shared.channels.name()) {
             let client = self.shared.channels.client(&node);
             let request = self.probe_request();
-            let is_recovered = self.shared.cluster_id.is_recovered();
+            let cluster_id = self.shared.cluster_id.clone();
             asking.spawn(async move {
                 let ask = async {
                     let mut client = client.map_err(|error| error.to_string())?;
@@ -55,6 +55,13 @@ impl MembershipState {
                         tokio::time::sleep(RETRY_PAUSE).await;
                         answer = client.probe(request.clone()).await;
                     }
+                    if answer.as_ref().is_err_and(is_of_other_cluster) {
+                        let Endpoint { name, address } = node.clone();
+                        cluster_id
+                            .foreign()
+                            .insert(ForeignNode::Called { name, address });
+                    }
+                    let is_recovered = cluster_id.is_recovered();
                     let answer = answer.map_err(|status| reason(&node, &status, is_recovered))?;
                     is_called(&node, answer.into_inner())
                 };
@@ -163,6 +170,10 @@ fn is_broken(status: &Status) -> bool {
     status.source().is_some() && ConnectError::among(status).is_none()
 }
 
+fn is_of_other_cluster(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition
+}
+
 /// In words for an operator. That there are two clusters is said at once: it never heals by itself. `is_recovered`: this node's
 /// cluster was made of a former one, whose nodes may have come back.
 fn reason(node: &Endpoint, status: &Status, is_recovered: bool) -> String {
@@ -174,7 +185,7 @@ fn reason(node: &Endpoint, status: &Status, is_recovered: bool) -> String {
     }
     let reason = status.message();
     transport::metrics::count_answer(reason);
-    if status.code() == Code::FailedPrecondition {
+    if is_of_other_cluster(status) {
         let reason = transport::said_of_recovery(reason).unwrap_or(match is_recovered {
             true => "it belongs to another cluster, maybe to the one that was recovered as this one: stop it, and start it with an empty data folder",
             false => "it belongs to another cluster; if this node is to join that one, start it with an empty data folder",

@@ -71,7 +71,9 @@ impl MemberDetails {
     pub fn objection(&self, level: FeatureLevel) -> Option<String> {
         let name = &self.name;
         if let Some(reason) = &self.silent {
-            return Some(format!("{name} does not answer ({reason})"));
+            return Some(format!(
+                "{name} does not answer ({reason}): start it, or run `mainstay cluster remove {name}`"
+            ));
         }
         if self.knows >= level {
             return None;
@@ -214,6 +216,12 @@ impl Releases {
         told.contains_key(&node)
     }
 
+    /// Forgets the responses of the nodes that `keep` rejects.
+    pub(super) fn retain(&self, keep: impl Fn(u64) -> bool) {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.retain(|id, _| keep(*id));
+    }
+
     /// What a member said last, which does not answer now.
     pub(super) fn remember(&self, node: NodeId, name: String, reason: String) -> MemberDetails {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
@@ -310,7 +318,10 @@ mod tests {
         let silent = releases.remember(NodeId(7), "n1".into(), "refused".into());
         assert_eq!(silent.version.as_deref(), Some("0.2.0"));
         let reason = silent.objection(FeatureLevel::FIRST).unwrap();
-        assert_eq!(reason, "n1 does not answer (refused)");
+        assert_eq!(
+            reason,
+            "n1 does not answer (refused): start it, or run `mainstay cluster remove n1`"
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A member that leaves, or is removed: whether the cluster can do without it, and when it is gone.
 //!
 //! That it is to go is part of the replicated state (`Command::RemoveMember`), which `cluster::control` proposes. The leader
-//! does the rest, in `members`.
+//! does the rest, in `members`. Below [`FeatureLevel::MEMBERS`] the log cannot hold that command, so the leader only remembers
+//! the removal of a dead member. The change of the Raft membership that follows is one that every release can read.
 
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
@@ -24,6 +25,10 @@ const ASK_PERIOD: Duration = Duration::from_millis(200);
 /// Until then the log has what a member was allowed, or its command has failed.
 const LET_GO_WITHIN: Duration = Duration::from_secs(5);
 
+/// The leader's response when it removes a member without the log. It has the form of an objection because a caller of 0.2.0
+/// proposes `RemoveMember` after any other response, which nodes of 0.1.0 cannot decode. Callers compare the text: keep it.
+const LEADER_REMOVES: &str = "the leader is removing it now: see `mainstay cluster status`";
+
 /// Why a member stays.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemovalError {
@@ -32,6 +37,13 @@ pub enum RemovalError {
     Refused(String),
     #[error("the leader does not answer; this needs a quorum")]
     NoLeader,
+}
+
+impl RemovalError {
+    /// Whether the removal was accepted after all: the leader carries it out, and the caller must not propose it.
+    pub fn is_done_by_leader(&self) -> bool {
+        matches!(self, Self::Refused(why) if why == LEADER_REMOVES)
+    }
 }
 
 impl MembershipState {
@@ -57,7 +69,7 @@ impl MembershipState {
             match answer.map_err(|_| RemovalError::NoLeader)? {
                 Ok(answer) => Some(answer.into_inner().objection).filter(|why| !why.is_empty()),
                 Err(status) if status.code() == Code::Unimplemented => Some(
-                    "the leader runs an earlier release, which does not let members go: upgrade all nodes first".to_owned(),
+                    "the leader runs version 0.1.0, which cannot remove members: upgrade it, or restart it so that an upgraded node leads".to_owned(),
                 ),
                 Err(_) => return Err(RemovalError::NoLeader),
             }
@@ -112,9 +124,12 @@ impl MembershipState {
             return Some("this node stops".to_owned());
         };
         let needed = FeatureLevel::MEMBERS;
-        if let Some(why) = self.level_objection(state.level(), needed).await {
-            return Some(why);
+        if leaves && let Some(why) = self.level_objection(state.level(), needed).await {
+            return Some(format!(
+                "{why}. Or stop this node, and run `mainstay cluster remove` on another one"
+            ));
         }
+        let policy = self.policy_for(&state).await;
         let mut members = self.members_as_leader(&state);
         let Some(member) = members.iter().find(|member| member.id == node) else {
             return Some("it is no member".to_owned());
@@ -133,10 +148,32 @@ impl MembershipState {
         for member in &mut members {
             member.departs |= let_go.contains_key(&member.id);
         }
-        let objection = removal_objection(&members, &self.policy_at(state.level()), node);
-        if objection.is_none() {
-            let_go.insert(node, now);
+        if let Some(objection) = removal_objection(&members, &policy, node) {
+            return Some(objection);
         }
-        objection
+        let_go.insert(node, now);
+        if state.level() >= needed {
+            return None;
+        }
+        let removals = self.unrecorded_removals.lock();
+        removals
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(node);
+        Some(LEADER_REMOVES.to_owned())
+    }
+
+    pub(super) fn has_unrecorded_removal(&self, node: NodeId) -> bool {
+        let removals = self.unrecorded_removals.lock();
+        removals
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(&node)
+    }
+
+    /// A removal that is not in the log lasts only while this node leads, and the member is there and dead.
+    pub(super) fn cancel_unrecorded_removals(&self, cancels: impl Fn(&NodeId) -> bool) {
+        let removals = self.unrecorded_removals.lock();
+        removals
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|node| !cancels(node));
     }
 }

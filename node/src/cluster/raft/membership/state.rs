@@ -3,7 +3,7 @@
 //! Shared by the membership task, the gRPC service and the handle. None of it is persisted, except `release.toml`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
@@ -12,12 +12,11 @@ use mainstay_core::{cluster::membership::Policy, ids::NodeId, time::Moment};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{newcomers::Newcomers, releases::Releases};
-use crate::cluster::{
-    raft::{
-        missing_node::MissingNode, settings::Settings, shared::SharedRaft, types::MemberAddress,
-    },
-    transport::ClusterId,
+use super::{
+    newcomers::Newcomers, releases::Releases, seed_clusters::SeedClusters, warnings::Findings,
+};
+use crate::cluster::raft::{
+    missing_node::MissingNode, settings::Settings, shared::SharedRaft, types::MemberAddress,
 };
 
 pub(crate) struct MembershipState {
@@ -36,16 +35,23 @@ pub(crate) struct MembershipState {
     pub(super) has_left: CancellationToken,
     /// The members that this node has let go as the leader, and when: the log may not say so yet.
     pub(super) let_go: Mutex<BTreeMap<NodeId, Moment>>,
+    /// Dead members that this node removes as the leader, at a feature level whose log cannot record that.
+    pub(super) unrecorded_removals: Mutex<BTreeSet<NodeId>>,
     /// When other nodes were last heard, by ID.
     heard: Mutex<BTreeMap<u64, Moment>>,
     /// The names in `cluster.seeds`.
     pub(crate) seeds: Vec<String>,
+    /// Whether the seeds name other nodes that are meant to exist. In Kubernetes they name every possible pod.
+    pub(super) expects_others: bool,
+    pub(super) seed_clusters: SeedClusters,
+    pub(super) findings: Mutex<Findings>,
     pub(crate) releases: Releases,
 }
 
 impl MembershipState {
     pub(crate) fn new(shared: Arc<SharedRaft>, settings: &Settings, releases: Releases) -> Self {
         let seeds = settings.seeds.iter().map(|seed| seed.name.clone());
+        let has_other_seeds = seeds.clone().any(|name| name != shared.channels.name());
         Self {
             shared,
             waiting: Mutex::default(),
@@ -56,8 +62,12 @@ impl MembershipState {
             is_leaving: AtomicBool::new(false),
             has_left: CancellationToken::new(),
             let_go: Mutex::default(),
+            unrecorded_removals: Mutex::default(),
             heard: Mutex::default(),
             seeds: seeds.collect(),
+            expects_others: has_other_seeds && settings.pods.is_none(),
+            seed_clusters: SeedClusters::default(),
+            findings: Mutex::default(),
             releases,
         }
     }
@@ -106,9 +116,13 @@ impl MembershipState {
         }
     }
 
-    /// Why this node, which belongs to no cluster yet, does not join the one that calls it.
-    pub(crate) fn join_objection(&self, _cluster: &ClusterId) -> Option<String> {
-        None
+    /// Frees what is kept for each node that was a member, or that never became one.
+    pub(super) fn forget_former_members(&self) {
+        let members = self.shared.group_view.borrow().members.clone();
+        let is_member = |id: u64| members.contains(&NodeId(id));
+        self.releases.retain(is_member);
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.retain(|id, _| is_member(*id));
     }
 
     pub(super) fn set_waiting(&self, waiting: Vec<MissingNode>) {

@@ -1,20 +1,231 @@
-//! Problems of the membership that an operator should fix, in words for `cluster status`.
+//! Problems of the membership that an operator should fix, in words for `cluster status` and the log.
+//!
+//! Each node reports what it sees in its probe responses. The leader repeats the reports of the others, so that a node also
+//! shows those of a member that it cannot reach. `node/docs/cluster-warnings.md` explains every warning.
 
-use super::{releases::MemberDetails, state::MembershipState};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use mainstay_core::ids::NodeId;
+
+use super::{member_details::DECIDED_WITHIN, releases::MemberDetails, state::MembershipState};
+use crate::cluster::{
+    raft::status::{Member, VotingRole},
+    transport::ForeignNode,
+};
+
+/// Between two rounds of [`MembershipState::watch_warnings`].
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// What the tasks of this node have found out.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// This node serves no clients until it has a link to these.
+    pub(super) separated_from: BTreeSet<NodeId>,
+    /// On the leader: members that cannot connect to it.
+    pub(super) cannot_call: BTreeSet<NodeId>,
+    /// On the leader: the warnings of the other members.
+    relayed: Vec<String>,
+}
 
 impl MembershipState {
-    /// What only this node can see. Other members get it in its probe responses.
+    /// What other members get in this node's probe responses.
     pub(crate) fn own_warnings(&self) -> Vec<String> {
-        Vec::new()
+        let mut all = self.connection_warnings();
+        all.extend(self.foreign_warnings());
+        all.extend(self.findings().relayed.clone());
+        all
     }
 
     /// The warnings of all members that respond, and what follows from comparing them.
     pub(crate) fn warnings(&self, members: &[MemberDetails]) -> Vec<String> {
-        let responding = members.iter().filter(|member| member.silent.is_none());
         let mut all = self.own_warnings();
-        all.extend(responding.flat_map(|member| member.warnings.clone()));
+        all.extend(responding(members).flat_map(|member| member.warnings.clone()));
+        let disagreement = max_voters_disagreement(members);
+        // While the members disagree, this node's limit says nothing about the cluster.
+        let max_voters = disagreement.is_none().then_some(self.policy.max_voters);
+        all.extend(disagreement);
+        let members = self.shared.status().members;
+        if members.len() > 1 || self.expects_others {
+            all.extend(voter_count_warning(&members, max_voters));
+        }
         all.sort();
         all.dedup();
         all
+    }
+
+    /// Logs each warning when it appears, and on the leader collects those of the other members.
+    pub(super) async fn watch_warnings(self: &Arc<Self>) -> Infallible {
+        let mut logged = Vec::new();
+        loop {
+            tokio::time::sleep(WATCH_PERIOD).await;
+            self.forget_former_members();
+            let leads = self.shared.group_view.borrow().leads;
+            let members = match leads {
+                true => self.member_details(DECIDED_WITHIN).await,
+                false => Vec::new(),
+            };
+            let others = responding(&members).filter(|member| member.node != self.shared.me);
+            self.findings().relayed = others.flat_map(|member| member.warnings.clone()).collect();
+            // Foreign nodes are logged where their calls are refused.
+            let mut current = self.connection_warnings();
+            current.extend(max_voters_disagreement(&members));
+            for warning in current.iter().filter(|warning| !logged.contains(*warning)) {
+                tracing::warn!("{warning}");
+            }
+            logged = current;
+        }
+    }
+
+    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why this node stays out of service, if it does.
+    pub(super) fn separation_warnings(&self) -> Vec<String> {
+        let me = self.shared.channels.name();
+        let peers = self.findings().separated_from.clone();
+        let warning = |peer| {
+            format!(
+                "{me} and {peer} cannot reach each other, so {me} serves no clients until they can: check the network and \
+                 firewall between them"
+            )
+        };
+        self.names(&peers).into_iter().map(warning).collect()
+    }
+
+    fn connection_warnings(&self) -> Vec<String> {
+        let (me, address) = (self.shared.channels.name(), &self.advertise);
+        let callers = self.findings().cannot_call.clone();
+        let mut all = self.separation_warnings();
+        all.extend(self.names(&callers).into_iter().map(|caller| {
+            format!(
+                "{caller} cannot connect to the leader {me} at {address}, so it serves no clients: check the firewall and \
+                 cluster.advertise of {me}"
+            )
+        }));
+        all
+    }
+
+    fn foreign_warnings(&self) -> Vec<String> {
+        let me = self.shared.channels.name();
+        let warning = |node| match node {
+            ForeignNode::Called { name, address } => format!(
+                "{name} at {address} belongs to another cluster: stop the cluster that you do not need, or give each its own \
+                 cluster.seeds"
+            ),
+            ForeignNode::Caller { name, cluster } => format!(
+                "{me} is called by a node {name} of another cluster, {cluster}: stop that node, or correct its cluster.seeds"
+            ),
+        };
+        let foreign = self.shared.cluster_id.foreign().recent();
+        foreign.into_iter().map(warning).collect()
+    }
+
+    fn names(&self, nodes: &BTreeSet<NodeId>) -> Vec<String> {
+        let places = nodes
+            .iter()
+            .filter_map(|node| self.shared.places.of(node.0));
+        places.map(|place| place.name).collect()
+    }
+}
+
+fn responding(members: &[MemberDetails]) -> impl Iterator<Item = &MemberDetails> {
+    members.iter().filter(|member| member.silent.is_none())
+}
+
+fn max_voters_disagreement(members: &[MemberDetails]) -> Option<String> {
+    let mut by_value: BTreeMap<usize, BTreeSet<&str>> = BTreeMap::new();
+    for member in responding(members) {
+        if let Some(value) = member.max_voters {
+            by_value.entry(value).or_default().insert(&member.name);
+        }
+    }
+    if by_value.len() < 2 {
+        return None;
+    }
+    let values = by_value
+        .into_iter()
+        .map(|(value, names)| format!("{value} on {}", Vec::from_iter(names).join(", ")));
+    Some(format!(
+        "the members disagree on cluster.max_voters ({}): set the same value on all nodes; until then the leader demotes no \
+         voter to meet its own",
+        values.collect::<Vec<_>>().join("; ")
+    ))
+}
+
+/// Warns if the cluster tolerates no failure, or has another number of voters than `max_voters`.
+fn voter_count_warning(members: &[Member], max_voters: Option<usize>) -> Option<String> {
+    let voters = members
+        .iter()
+        .filter(|member| member.role == VotingRole::Voter);
+    let mut voters: Vec<&str> = voters.map(|member| member.name.as_str()).collect();
+    voters.sort_unstable();
+    let count = voters.len();
+    match (&voters[..], max_voters) {
+        ([], _) => None,
+        ([only], _) => Some(format!(
+            "only {only} votes, so the cluster tolerates no failure of it, and acknowledges messages that are on its disk \
+             alone: run at least 3 nodes, with a cluster.max_voters of at least 3"
+        )),
+        ([first, second], _) => Some(format!(
+            "only {first} and {second} vote, so the cluster tolerates no failure of either: add a third node"
+        )),
+        (_, Some(max)) if members.len() < max && count < max => Some(format!(
+            "{count} members vote although cluster.max_voters is {max}, so the cluster tolerates the failure of {} instead of \
+             {}: add nodes, or lower cluster.max_voters",
+            (count - 1) / 2,
+            (max - 1) / 2
+        )),
+        (_, Some(max)) if count > max + 1 => Some(format!(
+            "{count} members vote although cluster.max_voters is {max}: the leader demotes voters once all of them respond \
+             with that value, which needs version 0.3.0 or later"
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(voters: u64, learners: u64, max_voters: usize) -> Option<String> {
+        let member = |id| Member {
+            node: NodeId(id),
+            name: format!("n{id}"),
+            address: String::new(),
+            role: if id < voters {
+                VotingRole::Voter
+            } else {
+                VotingRole::Learner
+            },
+            lag: None,
+        };
+        let members: Vec<Member> = (0..voters + learners).map(member).collect();
+        voter_count_warning(&members, Some(max_voters))
+    }
+
+    #[test]
+    fn a_lowered_fault_tolerance_is_named() {
+        assert_eq!(warning(3, 0, 3), None);
+        assert_eq!(warning(3, 2, 3), None);
+        assert_eq!(warning(5, 0, 5), None);
+        assert_eq!(warning(4, 0, 3), None, "a vote is being moved");
+        for (found, expected) in [
+            (warning(1, 1, 3), "on its disk alone"),
+            (warning(1, 2, 1), "on its disk alone"),
+            (warning(2, 0, 3), "only n0 and n1 vote"),
+            (warning(3, 1, 5), "the failure of 1 instead of 2"),
+            (warning(5, 0, 3), "once all of them respond"),
+        ] {
+            assert!(
+                found.as_ref().is_some_and(|text| text.contains(expected)),
+                "{found:?}"
+            );
+        }
     }
 }
