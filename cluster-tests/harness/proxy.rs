@@ -57,6 +57,8 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Shared {
     wires: HashMap<Pair, watch::Sender<Wire>>,
+    /// Whether connections to each node are dropped.
+    firewalls: Vec<watch::Sender<bool>>,
     /// Where each node listens for its peers.
     targets: Vec<String>,
     pids: Mutex<Vec<u32>>,
@@ -74,6 +76,7 @@ impl Proxy {
             wires: pairs
                 .map(|pair| (pair, watch::Sender::new(Wire::Pass)))
                 .collect(),
+            firewalls: (0..nodes).map(|_| watch::Sender::new(false)).collect(),
             targets,
             pids: Mutex::new(vec![0; nodes]),
         });
@@ -115,7 +118,15 @@ impl Proxy {
         }
     }
 
+    /// Drops all traffic of connections to a node, open and new, without a reset. The node's own connections still work.
+    pub fn drop_incoming(&self, node: usize) {
+        self.shared.firewalls[node].send_replace(true);
+    }
+
     pub fn heal(&self) {
+        for firewall in &self.shared.firewalls {
+            firewall.send_replace(false);
+        }
         self.shared.wires.values().for_each(|wire| {
             wire.send_replace(Wire::Pass);
         });
@@ -157,12 +168,29 @@ async fn accept_all(shared: Arc<Shared>, listener: TcpListener, to: usize) {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, caller)) = accepted {
-                    connections.spawn(carry(Arc::clone(&shared), stream, caller, to));
+                    connections.spawn(carry_behind_firewall(Arc::clone(&shared), stream, caller, to));
                 }
             }
             Some(_) = connections.join_next() => {}
         }
     }
+}
+
+/// Suspends the connection while the firewall is closed, and ends it when the firewall opens again.
+async fn carry_behind_firewall(
+    shared: Arc<Shared>,
+    near: TcpStream,
+    caller: SocketAddr,
+    to: usize,
+) {
+    let mut firewall = shared.firewalls[to].subscribe();
+    let mut carrying = std::pin::pin!(carry(shared, near, caller, to));
+    tokio::select! {
+        biased;
+        _ = firewall.wait_for(|drops| *drops) => {}
+        () = &mut carrying => return,
+    }
+    let _proxy_is_gone = firewall.wait_for(|drops| !*drops).await;
 }
 
 async fn carry(shared: Arc<Shared>, near: TcpStream, caller: SocketAddr, to: usize) {

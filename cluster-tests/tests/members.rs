@@ -114,7 +114,7 @@ fn members_come_and_go_and_nothing_that_was_acknowledged_is_lost() {
         for (left, voters) in [
             (vec![0, 1, 2, 3], 3),
             (vec![0, 1, 2], 3),
-            (vec![0, 1], 1),
+            (vec![0, 1], 2),
             (vec![0], 1),
         ] {
             leave(&mut cluster, left.len()).await;
