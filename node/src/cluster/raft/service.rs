@@ -206,6 +206,7 @@ impl RaftService {
             // The check of the caller has compared them.
             return Ok(());
         }
+        self.membership.refresh_seeds_for(cluster).await;
         if let Some(why) = self.membership.join_objection(cluster) {
             return Err(Status::failed_precondition(why));
         }
