@@ -156,7 +156,7 @@ impl CallingNode {
             && *theirs != ours
         {
             Refusal::OtherCluster.count();
-            self.cluster_id.foreign().insert(ForeignNode::Caller {
+            cluster_id.foreign().insert(ForeignNode::Caller {
                 name: name.to_owned(),
                 cluster: theirs.to_string(),
             });

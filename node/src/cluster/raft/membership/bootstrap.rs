@@ -108,6 +108,8 @@ fn plan(
                 let refused = format!("it belongs to cluster {}, {why}", answer.cluster_id);
                 too_old(&answer).map_or(refused, |old| old.to_string())
             }
+            #[cfg(test)]
+            Err(_) if crate::cluster::raft::simulation::is_planted(crate::cluster::raft::simulation::Bug::BootstrapBesideSilentSeed) => continue,
             Err(reason) => reason,
         };
         waiting.push(MissingNode {

@@ -9,6 +9,9 @@ use mainstay_core::{
     ids::Index,
     state::replica::{Entry, Replica},
 };
+use openraft::EntryPayload;
+
+use crate::cluster::raft::LogEntry;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
@@ -22,24 +25,34 @@ pub(crate) enum Bug {
     ShortenedLogAccepted,
     /// Snapshots lack the names of nodes.
     FieldOmittedFromSnapshots,
+    /// An empty node bootstraps a cluster although a seed does not respond.
+    BootstrapBesideSilentSeed,
 }
 
 impl Bug {
-    pub(super) const ALL: [Self; 7] = [
-        Self::LeaderRestore,
-        Self::NoCloneGuard,
-        Self::AppendAcknowledgedBeforeSync,
-        Self::VoteAcknowledgedBeforeSync,
-        Self::LostTruncation,
-        Self::ShortenedLogAccepted,
-        Self::FieldOmittedFromSnapshots,
+    /// Each with words of the violation that has to reveal it.
+    pub(super) const ALL: [(Self, &str); 8] = [
+        (Self::LeaderRestore, "the log has forked"),
+        (Self::NoCloneGuard, "two processes lead"),
+        (
+            Self::AppendAcknowledgedBeforeSync,
+            "has acknowledged the entry",
+        ),
+        (
+            Self::VoteAcknowledgedBeforeSync,
+            "has acknowledged the vote",
+        ),
+        (Self::LostTruncation, "differs"),
+        (Self::ShortenedLogAccepted, "has acknowledged the"),
+        (Self::FieldOmittedFromSnapshots, "differs"),
+        (Self::BootstrapBesideSilentSeed, "the log has forked"),
     ];
 }
 
 thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
-    /// The newest entry at each index, from which a state without names is built.
-    static ENTRIES: RefCell<BTreeMap<u64, Entry>> = const { RefCell::new(BTreeMap::new()) };
+    /// The commands of the log, from which a state without names is built.
+    static ENTRIES: RefCell<BTreeMap<(u64, u64), Option<Entry>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// For the next run on this thread.
@@ -52,14 +65,20 @@ pub(crate) fn is_planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-pub(super) fn note_entry(index: u64, payload: &[u8]) {
-    if is_planted(Bug::FieldOmittedFromSnapshots) {
-        let mut entry = Entry::decode(payload).unwrap();
-        if let Entry::NodeUp { name, .. } = &mut entry {
-            *name = "".into();
-        }
-        ENTRIES.with_borrow_mut(|entries| entries.insert(index, entry));
+pub(super) fn note_entry(entry: &LogEntry) {
+    if !is_planted(Bug::FieldOmittedFromSnapshots) {
+        return;
     }
+    let mut command = match &entry.payload {
+        EntryPayload::Normal(payload) => Entry::decode(&payload.0).ok(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    };
+    if let Some(Entry::NodeUp { name, .. }) = &mut command {
+        *name = "".into();
+    }
+    ENTRIES.with_borrow_mut(|entries| {
+        entries.insert((entry.log_id.index, *entry.log_id.leader_id), command)
+    });
 }
 
 /// What a snapshot of the state at `index` contains.
@@ -69,8 +88,15 @@ pub(crate) fn state_to_snapshot(state: &Replica, index: u64) -> Replica {
     }
     let mut state = Replica::default();
     ENTRIES.with_borrow(|entries| {
-        for (index, entry) in entries.range(..=index) {
-            state.apply(Index(*index), entry);
+        // At each index, that of the highest term.
+        let log: BTreeMap<_, _> = entries
+            .range(..(index + 1, 0))
+            .map(|((index, _), entry)| (*index, entry))
+            .collect();
+        for (index, entry) in log {
+            entry
+                .iter()
+                .for_each(|entry| drop(state.apply(Index(index), entry)));
         }
     });
     state

@@ -17,15 +17,22 @@ mod process;
 mod scenarios_test;
 mod seeds_test;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
+
+use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 
 pub(super) use bugs::{Bug, is_planted, state_to_snapshot};
 pub(super) use observed_store::ObservedStore;
 
-use crate::runtime::tasks::simulated;
+use crate::runtime::tasks::{clock, simulated};
 
-/// Runs a simulation on this thread.
+/// Runs a simulation on this thread. `RUST_LOG=mainstay=info` shows it, with the simulated time in milliseconds.
 fn simulate<T>(seed: u64, run: impl Future<Output = T>) -> T {
+    let _logs = std::env::var_os("RUST_LOG").map(|_| {
+        let time: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{:6}", clock::now().0);
+        let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
+        tracing::subscriber::set_default(logs.with_timer(time).with_ansi(false).finish())
+    });
     let mut builder = tokio::runtime::Builder::new_current_thread();
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));

@@ -6,7 +6,7 @@ use std::{io, pin::pin, sync::Arc};
 
 use futures_util::FutureExt;
 use openraft::{
-    EntryPayload, OptionalSend, RaftLogReader,
+    OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
     type_config::TypeConfigExt,
 };
@@ -58,7 +58,7 @@ impl ObservedStore {
                 .is_some_and(std::cmp::Ordering::is_ge)
         {
             checker.fail(format_args!(
-                "n{host} has acknowledged {:?}, and starts with {vote:?}",
+                "n{host} has acknowledged the vote {:?}, and starts with {vote:?}",
                 promises.vote
             ));
         }
@@ -66,7 +66,7 @@ impl ObservedStore {
         let is_replaced = entries.is_empty() && last.is_some_and(|last| last.index == snapshot);
         if last < promises.last_entry && !is_replaced {
             checker.fail(format_args!(
-                "n{host} has acknowledged {:?}, and starts with {last:?}",
+                "n{host} has acknowledged the entry {:?}, and starts with {last:?}",
                 promises.last_entry
             ));
         }
@@ -131,9 +131,7 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
         };
         for entry in &entries {
             process.checker.entry(process.host, entry);
-            if let EntryPayload::Normal(payload) = &entry.payload {
-                bugs::note_entry(entry.log_id.index, &payload.0);
-            }
+            bugs::note_entry(entry);
         }
         let last = entries.last().map(|entry| entry.log_id);
         if is_planted(Bug::LostTruncation) {

@@ -1,6 +1,6 @@
 //! Random runs: they pass, they repeat exactly, and they find the planted bugs.
 //!
-//! `MAINSTAY_RAFT_SEEDS` is a number of seeds, or a range such as `17..18`. `RUST_LOG=mainstay=info` shows a run.
+//! `MAINSTAY_RAFT_SEEDS` is a number of seeds, or a range such as `17..18`.
 
 #![expect(
     clippy::print_stdout,
@@ -9,7 +9,6 @@
 )]
 
 use std::{
-    fmt,
     ops::Range,
     sync::{
         Mutex,
@@ -17,13 +16,10 @@ use std::{
     },
 };
 
-use tracing_subscriber::{EnvFilter, fmt::format::Writer};
-
 use super::{
     bugs::{self, Bug},
     faults, simulate,
 };
-use crate::runtime::tasks::clock;
 
 const SHORT_FORM: Range<u64> = 0..40;
 /// Each planted bug is found within so many seeds.
@@ -76,8 +72,13 @@ fn a_seed_repeats_exactly() {
 
 #[test]
 fn every_planted_bug_is_found() {
-    for bug in Bug::ALL {
-        let found = (0..SEEDS_PER_BUG).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
+    for (bug, words) in Bug::ALL {
+        let shows = |seed| {
+            run(seed, Some(bug))
+                .err()
+                .filter(|violation| violation.contains(words))
+        };
+        let found = (0..SEEDS_PER_BUG).find_map(|seed| Some((seed, shows(seed)?)));
         let (seed, violation) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
         println!(
             "{bug:?}: seed {seed}, {}",
@@ -91,11 +92,6 @@ fn every_planted_bug_is_found() {
 }
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
-    let _logs = std::env::var_os("RUST_LOG").map(|_| {
-        let time: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{:6}", clock::now().0);
-        let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
-        tracing::subscriber::set_default(logs.with_timer(time).with_ansi(false).finish())
-    });
     bugs::plant(bug);
     let run = std::panic::catch_unwind(|| simulate(seed, faults::run()));
     run.unwrap_or_else(|_| Err("a panic".to_owned()))
