@@ -85,7 +85,7 @@ impl Release {
 }
 
 /// Runs a test for each earlier release.
-fn from_each_release(most: Duration, test: impl AsyncFn(&Release, &Release)) {
+fn from_each_release(most: Duration, test: &impl AsyncFn(&Release, &Release)) {
     for old in [Release::latest(), Release::first()].into_iter().flatten() {
         println!("from {}", old.name);
         run_test(most, test(&old, &Release::tested()));
@@ -199,7 +199,7 @@ async fn old_node_asks_to_join(cluster: &mut ServedCluster, node: usize, old: &R
 
 #[test]
 fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
-    from_each_release(Duration::from_secs(400), async |old, new| {
+    from_each_release(Duration::from_secs(400), &async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "upgrade", 3, "").await;
         let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
         let traffic = Traffic::start(&addresses, &cluster.broker()).await;
@@ -275,7 +275,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
 #[test]
 fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again() {
     let count = if long() { 200 } else { 40 };
-    from_each_release(Duration::from_secs(300), async |old, new| {
+    from_each_release(Duration::from_secs(300), &async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "rolling", 3, "").await;
         let nodes = (0..3).map(|node| (cluster.mqtt(node), cluster.admin(node)));
         let every = Duration::from_millis(200);
@@ -382,7 +382,7 @@ async fn is_rolled_back(cluster: &ServedCluster) {
 fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
     let save = ManualCommands::find(WAY_BACK, "mkdir");
     let put_back = ManualCommands::find(WAY_BACK, "node.toml");
-    from_each_release(Duration::from_secs(300), async |old, new| {
+    from_each_release(Duration::from_secs(300), &async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "copies", 3, "").await;
         set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
         stop_all(&mut cluster).await;
@@ -401,7 +401,7 @@ fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
 fn a_copy_of_the_data_directory_rolls_back_a_single_node() {
     let save = ManualCommands::find(WAY_BACK, "mkdir");
     let put_back = ManualCommands::find(WAY_BACK, "node.toml");
-    from_each_release(Duration::from_secs(180), async |old, new| {
+    from_each_release(Duration::from_secs(180), &async |old, new| {
         let node = SingleNode::new("copy", "");
         let (address, login) = (node.mqtt(), node.broker());
         let start = |release: &Release| {
