@@ -277,7 +277,7 @@ impl Replica {
         let has_limits = self.space_limits != SpaceLimits::UNLIMITED;
         let limits = has_limits.then_some(Record::SpaceLimits(self.space_limits));
         let agreed = &self.session_limits;
-        let session_limits = !agreed.by_node.is_empty();
+        let session_limits = *agreed != AgreedSessionLimits::default();
         let session_limits = session_limits.then(|| Record::SessionLimits(agreed.clone()));
         std::iter::once(Record::Applied(self.applied))
             .chain(level)
