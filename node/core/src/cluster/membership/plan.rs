@@ -76,9 +76,13 @@ pub fn removal_objection(
 /// The largest odd number of members up to `max_voters`: those with the lowest names that stay and do not lack much. Where names
 /// have no numbers, different zones count more than the names. A cluster that shrinks to two members keeps two voters.
 fn choose_voters(members: &[MemberState], policy: &Policy) -> BTreeSet<NodeId> {
-    let mut able: Vec<&MemberState> = members
+    let is_able =
+        |member: &&MemberState| !member.departs && (member.votes || member.is_ready(members));
+    let able: Vec<MemberState> = members.iter().filter(is_able).cloned().collect();
+    // A member whose successor can vote must not count, or it would keep its vote wherever it makes the number odd.
+    let mut able: Vec<&MemberState> = able
         .iter()
-        .filter(|member| !member.departs && (member.votes || member.is_ready(members)))
+        .filter(|member| !member.is_replaced(&able))
         .collect();
     let most = able.len().min(policy.max_voters.max(1));
     if policy.max_voters > 2 && keeps_two_voters(members, &able) {

@@ -61,6 +61,17 @@ fn the_lowest_names_vote_and_their_number_is_odd() {
 }
 
 #[test]
+fn a_replaced_member_keeps_no_vote_to_make_the_number_odd() {
+    let five = Policy {
+        max_voters: 5,
+        ..POLICY
+    };
+    let mut all = members(&["n-0", "n-1", "n-2", "n-3", "n-0"], &[1, 2, 3]);
+    all[0].silent = seconds(5);
+    assert_eq!(plan(&all, &five), voters(&[2, 3, 5]));
+}
+
+#[test]
 fn voters_are_in_different_zones_where_names_have_no_number() {
     let mut five = members(&["amber", "birch", "cedar", "dune", "elm"], &[1]);
     for (member, zone) in five.iter_mut().zip(["a", "a", "b", "a", "c"]) {
