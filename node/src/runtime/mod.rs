@@ -17,3 +17,6 @@ pub mod kubernetes;
 pub mod logging;
 
 pub mod tls;
+
+#[cfg(test)]
+pub(crate) mod simulated;

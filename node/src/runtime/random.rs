@@ -21,7 +21,7 @@ pub fn fill(bytes: &mut [u8]) -> io::Result<()> {
 /// As [`fill`].
 pub fn number() -> io::Result<u64> {
     #[cfg(test)]
-    if let Some(number) = super::tasks::simulated::random() {
+    if let Some(number) = super::simulated::random() {
         return Ok(number);
     }
     let mut bytes = [0; 8];

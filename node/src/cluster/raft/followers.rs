@@ -70,7 +70,7 @@ impl Followers {
         }
     }
 
-    /// Notes that a follower has taken a chunk of the snapshot that ends with `last`.
+    /// Notes that a follower is being sent a chunk of the snapshot that ends with `last`.
     pub(super) fn note_chunk(&self, term: u64, follower: u64, last: u64) {
         if let Some(mut term) = self.in_term(term) {
             term.followers.entry(follower).or_default().catching_up = Some((last, Instant::now()));

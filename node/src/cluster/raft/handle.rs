@@ -3,6 +3,7 @@
 //! Cheap to clone; each call may be made from any runtime and ends in bounded time. Nothing of openraft shows.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     fmt,
     path::PathBuf,
@@ -277,6 +278,21 @@ impl RaftHandle {
     /// Bytes of the snapshot that this node is receiving: so far, and in all.
     pub fn snapshot_progress(&self) -> Option<(u64, u64)> {
         *self.shared.snapshot_progress.borrow()
+    }
+
+    /// Sets the peers that this node needs a link to before it serves again, for the warnings.
+    pub fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
+        self.membership.set_separated_from(peers);
+    }
+
+    /// A warning for each of those peers.
+    pub fn separation_warnings(&self) -> Vec<String> {
+        self.membership.separation_warnings()
+    }
+
+    /// Whether this node and each of these members can connect to each other, in both directions.
+    pub async fn are_reachable(&self, members: &BTreeSet<NodeId>) -> bool {
+        self.membership.are_reachable(members).await
     }
 
     /// `cluster.max_voters` of this node.

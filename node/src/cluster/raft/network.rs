@@ -288,17 +288,14 @@ impl Connection {
         };
         let mut reader = snapshot.snapshot.reader();
         loop {
-            // Waits until the connection has taken the chunk: a peer that is down must not hold back the purge.
-            let taken = async {
-                outgoing.send(chunk).await.map_err(drop)?;
-                outgoing.reserve().await.map(drop).map_err(drop)
-            };
-            match timeout(TRANSFER_IDLE_TIMEOUT, taken).await {
-                Ok(Ok(())) => followers.note_chunk(
-                    vote.leader_id.term,
-                    self.target,
-                    snapshot.snapshot.index().0,
-                ),
+            // From the first chunk on: the log may be purged before the connection has opened.
+            followers.note_chunk(
+                vote.leader_id.term,
+                self.target,
+                snapshot.snapshot.index().0,
+            );
+            match timeout(TRANSFER_IDLE_TIMEOUT, outgoing.send(chunk)).await {
+                Ok(Ok(())) => {}
                 // The call has ended, and says why.
                 Ok(Err(_)) => break,
                 Err(_) => {

@@ -125,15 +125,15 @@ async fn a_node_that_lags_behind_the_purged_log_gets_a_snapshot() {
     .await;
 
     let back = cluster.start(lagging).await;
-    let seen = back
-        .seen("the snapshot", |seen| {
-            seen.index >= last && seen.installs == 1
-        })
-        .await;
-    let other = nodes[0]
-        .seen("the last write", |seen| seen.index >= last)
-        .await;
-    assert_eq!(seen.state.hash(), other.state.hash());
+    back.seen("the snapshot", |seen| {
+        seen.index >= last && seen.installs == 1
+    })
+    .await;
+    // A consistency check may append its marker at any moment.
+    eventually("the states are equal", || {
+        back.seen.borrow().state.hash() == nodes[0].seen.borrow().state.hash()
+    })
+    .await;
     assert!(back.write(99).await > last);
 
     // What was installed is on its own disk too.

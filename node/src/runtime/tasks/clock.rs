@@ -14,7 +14,7 @@ pub fn now() -> Moment {
 /// The same clock in nanoseconds since boot; only differences mean anything.
 pub fn nanos() -> u64 {
     #[cfg(test)]
-    if let Some(nanos) = super::simulated::nanos() {
+    if let Some(nanos) = crate::runtime::simulated::nanos() {
         return nanos;
     }
     let time = clock_gettime(ClockId::Boottime);
@@ -26,7 +26,7 @@ pub fn nanos() -> u64 {
 /// The time of day; for people and the API only.
 pub fn wall() -> WallTime {
     #[cfg(test)]
-    if let Some(nanos) = super::simulated::nanos() {
+    if let Some(nanos) = crate::runtime::simulated::nanos() {
         return WallTime(nanos.cast_signed());
     }
     let time = clock_gettime(ClockId::Realtime);

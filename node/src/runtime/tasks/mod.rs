@@ -8,8 +8,6 @@ pub mod clock;
 #[cfg(debug_assertions)]
 mod clock_offset;
 mod kind;
-#[cfg(test)]
-pub(crate) mod simulated;
 mod spawn;
 
 pub use blocking::blocking;

@@ -136,7 +136,7 @@ impl Janitor {
             changed: Condvar::new(),
         });
         #[cfg(test)]
-        if crate::runtime::tasks::simulated::is_active() {
+        if crate::runtime::simulated::is_active() {
             return Ok(Self {
                 inner,
                 thread: None,

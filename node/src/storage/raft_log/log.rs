@@ -118,7 +118,7 @@ impl RaftLog {
             writer: None,
         };
         #[cfg(test)]
-        if crate::runtime::tasks::simulated::is_active() {
+        if crate::runtime::simulated::is_active() {
             tokio::spawn(super::stepped::run(writer, commands));
             return Ok(log);
         }

@@ -3,7 +3,7 @@
 use tokio::sync::mpsc;
 
 use super::writer::{Command, Writer};
-use crate::runtime::tasks::simulated;
+use crate::runtime::simulated;
 
 /// As `Writer::run`. Time passes between accepting a batch and writing it, as during the sync of a real disk; the simulated
 /// disk can also crash between the write and the sync.

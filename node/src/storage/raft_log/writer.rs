@@ -439,7 +439,7 @@ pub(super) fn first_segment(
 fn new_salt() -> Salt {
     use std::hash::{BuildHasher, RandomState};
     #[cfg(test)]
-    if let Some(random) = crate::runtime::tasks::simulated::random() {
+    if let Some(random) = crate::runtime::simulated::random() {
         return Salt(random as u32);
     }
     let [a, b, c, d, ..] = RandomState::new().hash_one(0_u8).to_le_bytes();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{probe::PROBE_TIMEOUT, state::MembershipState};
-use crate::cluster::raft::{RaftHandle, shared::ASK_TIMEOUT, types::MemberAddress};
+use crate::cluster::raft::{shared::ASK_TIMEOUT, types::MemberAddress};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// If the other voters cannot elect one of themselves, this node is elected again, and serves until the next attempt.
@@ -79,6 +79,15 @@ impl MembershipState {
         Some(self.members_as_leader(&self.shared.replica().await?))
     }
 
+    /// Whether this node and each of these members can connect to each other, in both directions.
+    pub(crate) async fn are_reachable(&self, members: &BTreeSet<NodeId>) -> bool {
+        let checks = members.iter().map(|member| self.is_callable_by(*member));
+        join_all(checks)
+            .await
+            .iter()
+            .all(|result| *result == Some(true))
+    }
+
     /// Whether a member can connect to this node, at its address in the membership or in its settings; `None` if the member
     /// cannot be asked.
     async fn is_callable_by(&self, member: NodeId) -> Option<bool> {
@@ -119,29 +128,6 @@ impl MembershipState {
         let response = response.map_err(|_| Status::deadline_exceeded("no response"))??;
         let results = response.into_inner().is_reached.try_into();
         results.map_err(|_| Status::internal("the response has the wrong number of results"))
-    }
-}
-
-impl RaftHandle {
-    /// Sets the peers that this node needs a link to before it serves again, for the warnings.
-    pub fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
-        self.membership.findings().separated_from = peers;
-    }
-
-    /// A warning for each of those peers.
-    pub fn separation_warnings(&self) -> Vec<String> {
-        self.membership.separation_warnings()
-    }
-
-    /// Whether this node and each of these members can connect to each other, in both directions.
-    pub async fn are_reachable(&self, members: &BTreeSet<NodeId>) -> bool {
-        let checks = members
-            .iter()
-            .map(|member| self.membership.is_callable_by(*member));
-        join_all(checks)
-            .await
-            .iter()
-            .all(|result| *result == Some(true))
     }
 }
 

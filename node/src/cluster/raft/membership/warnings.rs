@@ -86,8 +86,12 @@ impl MembershipState {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
+        self.findings().separated_from = peers;
+    }
+
     /// Why this node stays out of service, if it does.
-    pub(super) fn separation_warnings(&self) -> Vec<String> {
+    pub(crate) fn separation_warnings(&self) -> Vec<String> {
         let me = self.shared.channels.name();
         let peers = self.findings().separated_from.clone();
         let warning = |peer| {

@@ -24,7 +24,7 @@ use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 pub(super) use bugs::{Bug, is_planted, state_to_snapshot};
 pub(super) use observed_store::ObservedStore;
 
-use crate::runtime::tasks::{clock, simulated};
+use crate::runtime::{simulated, tasks::clock};
 
 /// Runs a simulation on this thread. `RUST_LOG=mainstay=info` shows it, with the simulated time in milliseconds.
 fn simulate<T>(seed: u64, run: impl Future<Output = T>) -> T {
