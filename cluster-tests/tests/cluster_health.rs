@@ -60,6 +60,10 @@ async fn wait_for_status(
     }
 }
 
+async fn status_of(cluster: &ServedCluster, node: usize) -> Status {
+    wait_for_status(cluster, node, "it responds", |_| true).await
+}
+
 async fn wait_for_warning(cluster: &ServedCluster, node: usize, text: &str) {
     let warns = |status: &Status| status.warnings.iter().any(|line| line.contains(text));
     wait_for_status(cluster, node, &format!("a warning with {text:?}"), warns).await;
@@ -153,7 +157,7 @@ fn an_empty_node_joins_only_the_cluster_of_its_seeds() {
     run_test(TEST_TIMEOUT, async {
         // The proxy passes only calls of the nodes it knows, so the copy takes the place of n3 there.
         let mut cluster = ServedCluster::start_first("foreign", 4, 3, "").await;
-        let original = cluster.status(0).await.expect("n0 runs").cluster_id;
+        let original = status_of(&cluster, 0).await.cluster_id;
         let spare = Temporary::new("foreign-copy");
         let copy = start_restored_copy(&cluster, spare.path()).await;
         cluster.proxy().set_pid(3, copy.pid());
@@ -165,18 +169,14 @@ fn an_empty_node_joins_only_the_cluster_of_its_seeds() {
             cluster.proxy().set(node, 2, Wire::Reset);
         }
         cluster.start_node(2);
-        wait_for_status(&cluster, 2, "it runs", |_| true).await;
         holds_for(LEADER_ROUNDS, async || {
-            let status = cluster.status(2).await.expect("n2 runs");
+            let status = status_of(&cluster, 2).await;
             assert_eq!(status.cluster_id, "", "n2 joined the restored copy");
         })
         .await;
         cluster.proxy().heal();
         cluster.ready(2, SOON).await;
-        assert_eq!(
-            cluster.status(2).await.expect("n2 runs").cluster_id,
-            original
-        );
+        assert_eq!(status_of(&cluster, 2).await.cluster_id, original);
 
         wait_for_warning(&cluster, 0, "is called by a node n0 of another cluster").await;
         let status = command(&["cluster", "status", "--json"], &spare.path().join("data")).await;
@@ -198,22 +198,25 @@ fn an_empty_node_joins_only_the_cluster_of_its_seeds() {
 fn a_partition_between_two_followers_settles() {
     run_test(TEST_TIMEOUT, async {
         let cluster = ServedCluster::start("pair", 3, "").await;
-        let [_, a, b] = roles(&cluster).await;
-        let clients = [
+        let [leader, a, b] = roles(&cluster).await;
+        let _subscribers = [
             subscribed_client(&cluster, a).await,
             subscribed_client(&cluster, b).await,
         ];
         cluster.proxy().set(a, b, Wire::Silent);
         cluster.proxy().set(b, a, Wire::Silent);
-        let closed = || async {
-            clients
-                .iter()
-                .position(|client| client.ended_at().is_some())
+        let named_pair = |status: &Status| {
+            [(a, b), (b, a)].into_iter().find(|(out, serving)| {
+                let pair = format!("n{out} and n{serving} cannot reach each other");
+                status.warnings.iter().any(|line| line.contains(&pair))
+            })
         };
-        let (out, serving, client) = match until("one of the two is ended", SOON, closed).await.0 {
-            0 => (a, b, &clients[1]),
-            _ => (b, a, &clients[0]),
-        };
+        let status = wait_for_status(&cluster, leader, "the pair is named", |status| {
+            named_pair(status).is_some()
+        })
+        .await;
+        let (out, serving) = named_pair(&status).expect("it was waited for");
+        let client = &subscribed_client(&cluster, serving).await;
         holds_for(CYCLE, async || {
             assert!(
                 !cluster.is_ready(out).await,
@@ -316,7 +319,7 @@ fn a_leader_demotes_no_voter_while_the_members_disagree_on_max_voters() {
         cluster.signal(agrees_last, Signal::CONT);
         cluster.ready(agrees_last, SOON).await;
         holds_for(LEADER_ROUNDS, async || {
-            let status = cluster.status(a).await.expect("it runs");
+            let status = status_of(&cluster, a).await;
             assert_eq!(voters(&status), 3, "voters were demoted: {status:?}");
         })
         .await;
@@ -361,7 +364,7 @@ fn a_leader_that_nobody_can_call_hands_over() {
             subscribed_client(&cluster, b).await,
         ];
         holds_for(CYCLE, async || {
-            assert_eq!(cluster.status(a).await.expect("it runs").leader, leader);
+            assert_eq!(status_of(&cluster, a).await.leader, leader);
             for client in &clients {
                 publish(client).await;
             }
