@@ -33,10 +33,10 @@ def status(pods: StatefulSet) -> dict:
     return json.loads(run("cluster", "status", "--json", "--data", pods.data(0)))
 
 
-def voters_of(count: int) -> list[str]:
-    """The largest odd number up to three, and the lowest ordinals."""
+def voters_of(count: int, before: int) -> list[str]:
+    """Up to three, with the lowest ordinals. A second pod votes only if it did before."""
     most = min(count, 3)
-    return [f"mainstay-{ordinal}" for ordinal in range(most - (most % 2 == 0))]
+    return [f"mainstay-{ordinal}" for ordinal in range(1 if most == 2 and before == 1 else most)]
 
 
 def members(pods: StatefulSet) -> tuple[list[str], list[str]]:
@@ -72,12 +72,14 @@ def test_nodes_come_and_go_by_the_number_of_pods_alone():
             pods.wait_ready()
             service = Service(pods)
             with Traffic(service, broker(pods, ca), PASSWORD, ca, 4, 1000 if IS_LONG else 100) as traffic:
+                voters = ["mainstay-0"]
                 for count in steps:
                     before = len(traffic.acknowledged)
                     pods.scale(count)
                     pods.wait_ready()
                     names = [pods.pod(ordinal) for ordinal in range(count)]
-                    until(lambda: members(pods) == (names, voters_of(count)), lambda: f"{count} pods: {status(pods)}")
+                    voters = voters_of(count, len(voters))
+                    until(lambda: members(pods) == (names, voters), lambda: f"{count} pods: {status(pods)}")
                     until(lambda: len(traffic.acknowledged) > before, "messages are acknowledged")
                     # What a user may do with the volumes of ordinals that are gone. Half of them come back with theirs.
                     for ordinal in range(count, 9, 2):

@@ -20,7 +20,8 @@ const NODES: usize = 3;
 const PUBLISHERS: usize = 9;
 /// Acknowledgements before the kill, and again after it.
 const MESSAGES: usize = 300;
-const SYNC_DELAY: Duration = Duration::from_millis(20);
+/// Enough for the followers to be ahead of the leader on a busy machine too.
+const SYNC_DELAY: Duration = Duration::from_millis(100);
 const DEADLINE: Duration = Duration::from_secs(60);
 
 type Topics = Arc<Mutex<BTreeSet<String>>>;
@@ -153,7 +154,8 @@ async fn rounds(count: usize) {
 
         let killed = match round % 2 {
             0 => vec![leader],
-            _ => (0..NODES).collect(),
+            // The leader first, so that it is back before the others elect a new one.
+            _ => (0..NODES).map(|n| (leader + n) % NODES).collect(),
         };
         for node in &killed {
             cluster.signal(*node, rustix::process::Signal::KILL);

@@ -83,6 +83,13 @@ impl Guard {
         is_new_term && request.last_log_id.map_or(0, |id| id.index) >= floor.committed
     }
 
+    /// The vote that deposes a leader of an earlier term than the peers reported: an older disk may have forgotten that it helped
+    /// to elect the next one. It names no node, so it grants nothing.
+    pub(super) async fn higher_vote(&self, leader: &Vote) -> Option<Vote> {
+        let term = self.floor().await.term;
+        (leader.leader_id.term < term).then(|| Vote::new(term, 0))
+    }
+
     /// Looks at the vote in a peer's response. One for this node, in a term that this disk has never seen, was cast for a clone
     /// or before the disk was rolled back. openraft would make this process a second leader of that term.
     pub(super) async fn check_vote(&self, vote: &Vote, peer: &str) {

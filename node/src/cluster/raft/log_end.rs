@@ -6,7 +6,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -64,6 +64,8 @@ pub(super) struct LogEndFile {
     log: Reader,
     /// What was written last; held while the file is replaced.
     written: Mutex<LogEnd>,
+    /// Apart from `written`, so that it is tried again after a failed write.
+    lost: OnceLock<String>,
     failures: Repeats,
 }
 
@@ -74,6 +76,7 @@ impl LogEndFile {
             file,
             log,
             written: Mutex::default(),
+            lost: OnceLock::new(),
             failures: Repeats::new(),
         }
     }
@@ -88,15 +91,18 @@ impl LogEndFile {
 
     /// Records the end of the log, and a loss for good. A failure is logged: the node can go on with older evidence.
     pub(super) async fn record(self: &Arc<Self>, lost: Option<String>) {
+        if let Some(how) = lost {
+            self.lost.get_or_init(|| how);
+        }
         let this = Arc::clone(self);
-        if let Ok(Err(error)) = blocking(move || this.write(lost)).await
+        if let Ok(Err(error)) = blocking(move || this.write()).await
             && let Some(left_out) = self.failures.take(NAME)
         {
             tracing::warn!(file = self.root.path(NAME), %error, left_out, "cannot record the end of the log");
         }
     }
 
-    fn write(&self, lost: Option<String>) -> io::Result<()> {
+    fn write(&self) -> io::Result<()> {
         let Some(cluster) = self.file.cluster_id().get() else {
             return Ok(());
         };
@@ -105,7 +111,7 @@ impl LogEndFile {
             node_id: self.file.node().to_string(),
             cluster_id: cluster.as_str().to_owned(),
             frame: self.log.last_sync().frame,
-            lost: written.lost.clone().or(lost),
+            lost: self.lost.get().cloned(),
         };
         if end != *written {
             let text = toml::to_string(&end).map_err(io::Error::other)?;

@@ -111,6 +111,9 @@ impl RaftService {
         if !append.entries.is_empty() && self.shared.disks.refuses_entries() {
             return Err(Status::unavailable("the disk of this node is full"));
         }
+        if let Some(vote) = self.shared.guard.higher_vote(&append.vote).await {
+            return Ok(AppendEntriesResponse::HigherVote(vote));
+        }
         let must_match = wire::builds_on(&append, acknowledged);
         let response = self.shared.raft.append_entries(append).await;
         let response = response.map_err(|error| stopped(&error.unwrap_fatal()))?;
@@ -328,6 +331,9 @@ impl Cluster for RaftService {
         self.admit(&caller, first.group, (first.from, first.process), first.to)
             .await?;
         let head: Head = wire::decode(&first.head)?;
+        if self.shared.guard.higher_vote(&head.vote).await.is_some() {
+            return Err(Status::unavailable("the sender leads an earlier term"));
+        }
         let Ok(_installing) = self.installing.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };

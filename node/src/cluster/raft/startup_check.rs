@@ -1,4 +1,4 @@
-//! Asks the other members what they know of this node, before it votes or stands for election.
+//! Asks the other members what they know of this node, before it takes part in Raft.
 //!
 //! One task, spawned by `start`. A member that does not respond in time is skipped, so a node can start while others are down.
 
@@ -90,7 +90,7 @@ impl StartupCheck {
         self.shared.raft.runtime_config().elect(true);
     }
 
-    /// Not from openraft's metrics, which may be older than this node's last acknowledgement.
+    /// The last entry in the log or in the snapshot.
     fn last_entry(&self) -> u64 {
         // A log that has stopped ends the node anyway.
         let next = self.log.range().map_or(u64::MAX, |(_, next)| next.0);

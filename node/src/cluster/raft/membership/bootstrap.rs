@@ -15,7 +15,10 @@ use crate::cluster::raft::{
     settings::Settings,
     types::MemberAddress,
 };
-use crate::cluster::{raft::missing_node::MissingNode, transport::Endpoint};
+use crate::cluster::{
+    raft::missing_node::MissingNode,
+    transport::{ClusterId, Endpoint},
+};
 use crate::runtime::tasks::blocking;
 
 /// The first voters, by ID.
@@ -138,6 +141,32 @@ fn plan(
     let most = members.len().min(max_voters.max(1));
     members.truncate(most - usize::from(most.is_multiple_of(2)));
     Ok(members)
+}
+
+impl MembershipState {
+    /// Why this node, which belongs to no cluster yet, does not join the one that calls it.
+    pub(crate) fn join_objection(&self, cluster: &ClusterId) -> Option<String> {
+        self.seed_clusters.objection(cluster)
+    }
+
+    /// Probes the seeds again if their last responses speak against the cluster. During bootstrap, the first vote request
+    /// arrives before the next regular probe, and refusing it would cost an election timeout.
+    pub(crate) async fn refresh_seeds_for(&self, cluster: &ClusterId) {
+        if self.join_objection(cluster).is_some() {
+            let seeds = self.seed_clusters.endpoints();
+            if !seeds.is_empty() {
+                self.seed_clusters
+                    .update(&self.probe(seeds.into_iter()).await);
+            }
+        }
+    }
+
+    /// Probes the seeds of an empty node, and the leaders that they name.
+    pub(super) async fn probe_seeds(&self, seeds: &[Endpoint]) -> Vec<ProbedNode> {
+        let probed = self.probe_with_leaders(seeds.iter().cloned()).await;
+        self.seed_clusters.update(&probed);
+        probed
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use super::{probe::ProbedNode, state::MembershipState};
+use mainstay_proto::internal::v1::ProbeResponse;
+
 use crate::cluster::transport::{ClusterId, Endpoint};
 
 /// The cluster ID in the last response of each seed, by name; empty if it has none or never responded.
@@ -16,7 +17,7 @@ use crate::cluster::transport::{ClusterId, Endpoint};
 pub(super) struct SeedClusters(Mutex<BTreeMap<String, (Endpoint, String)>>);
 
 impl SeedClusters {
-    fn update(&self, probed: &[ProbedNode]) {
+    pub(super) fn update(&self, probed: &[(Endpoint, Result<ProbeResponse, String>)]) {
         let mut seeds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *seeds);
         for (seed, response) in probed {
@@ -31,12 +32,12 @@ impl SeedClusters {
         }
     }
 
-    fn endpoints(&self) -> Vec<Endpoint> {
+    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let seeds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         seeds.values().map(|(seed, _)| seed.clone()).collect()
     }
 
-    fn objection(&self, cluster: &ClusterId) -> Option<String> {
+    pub(super) fn objection(&self, cluster: &ClusterId) -> Option<String> {
         let seeds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let clusters = || {
             seeds
@@ -62,36 +63,8 @@ impl SeedClusters {
     }
 }
 
-impl MembershipState {
-    /// Why this node, which belongs to no cluster yet, does not join the one that calls it.
-    pub(crate) fn join_objection(&self, cluster: &ClusterId) -> Option<String> {
-        self.seed_clusters.objection(cluster)
-    }
-
-    /// Probes the seeds again if their last responses speak against the cluster. During bootstrap, the first vote request
-    /// arrives before the next regular probe, and refusing it would cost an election timeout.
-    pub(crate) async fn refresh_seeds_for(&self, cluster: &ClusterId) {
-        if self.join_objection(cluster).is_some() {
-            let seeds = self.seed_clusters.endpoints();
-            if !seeds.is_empty() {
-                self.seed_clusters
-                    .update(&self.probe(seeds.into_iter()).await);
-            }
-        }
-    }
-
-    /// Probes the seeds of an empty node, and the leaders that they name.
-    pub(super) async fn probe_seeds(&self, seeds: &[Endpoint]) -> Vec<ProbedNode> {
-        let probed = self.probe_with_leaders(seeds.iter().cloned()).await;
-        self.seed_clusters.update(&probed);
-        probed
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use mainstay_proto::internal::v1::ProbeResponse;
-
     use super::*;
 
     /// A response for each of the other seeds: the number of its cluster, or `None` if it is offline.

@@ -12,9 +12,7 @@ use mainstay_core::{cluster::membership::Policy, ids::NodeId, time::Moment};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    newcomers::Newcomers, releases::Releases, seed_clusters::SeedClusters, warnings::Findings,
-};
+use super::{newcomers::Newcomers, releases::Releases, seed_clusters::SeedClusters};
 use crate::cluster::raft::{
     missing_node::MissingNode, settings::Settings, shared::SharedRaft, types::MemberAddress,
 };
@@ -46,6 +44,17 @@ pub(crate) struct MembershipState {
     pub(super) seed_clusters: SeedClusters,
     pub(super) findings: Mutex<Findings>,
     pub(crate) releases: Releases,
+}
+
+/// What the tasks of this node have found out.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// This node serves no clients until it has a link to these.
+    pub(super) separated_from: BTreeSet<NodeId>,
+    /// On the leader: members that cannot connect to it.
+    pub(super) cannot_call: BTreeSet<NodeId>,
+    /// On the leader: the warnings of the other members.
+    pub(super) relayed: Vec<String>,
 }
 
 impl MembershipState {

@@ -12,7 +12,11 @@ use std::{
 
 use mainstay_core::ids::NodeId;
 
-use super::{member_details::DECIDED_WITHIN, releases::MemberDetails, state::MembershipState};
+use super::{
+    member_details::DECIDED_WITHIN,
+    releases::MemberDetails,
+    state::{Findings, MembershipState},
+};
 use crate::cluster::{
     raft::status::{Member, VotingRole},
     transport::ForeignNode,
@@ -20,17 +24,6 @@ use crate::cluster::{
 
 /// Between two rounds of [`MembershipState::watch_warnings`].
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-
-/// What the tasks of this node have found out.
-#[derive(Debug, Default)]
-pub(super) struct Findings {
-    /// This node serves no clients until it has a link to these.
-    pub(super) separated_from: BTreeSet<NodeId>,
-    /// On the leader: members that cannot connect to it.
-    pub(super) cannot_call: BTreeSet<NodeId>,
-    /// On the leader: the warnings of the other members.
-    relayed: Vec<String>,
-}
 
 impl MembershipState {
     /// What other members get in this node's probe responses.

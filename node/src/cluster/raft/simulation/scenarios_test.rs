@@ -324,3 +324,48 @@ fn a_crash_at_any_step_of_a_snapshot_that_replaces_conflicting_entries_is_surviv
         });
     }
 }
+
+#[test]
+fn a_node_on_an_older_disk_does_not_follow_the_leader_that_it_helped_to_depose() {
+    scenario(
+        Params::default(),
+        async |cluster, client, ledger, deposed| {
+            let copies: Vec<_> = (0..3).map(|host| cluster.host(host).disk.copy()).collect();
+            cluster.change_links(deposed.host, |link| link.loss_percent = 100);
+            leader_is_replaced(cluster, &deposed, seconds(4)).await;
+            client.write(ledger, 8).await;
+            let successor = cluster.leader().unwrap().host;
+            let voter = 3 - successor - deposed.host;
+            // The restart makes the successor forget what the voter has acknowledged.
+            [voter, successor]
+                .iter()
+                .for_each(|host| cluster.kill(*host));
+            cluster.start(successor, None).await;
+            {
+                let mut machine = cluster.host(voter);
+                (machine.disk, machine.is_tampered) = (copies[voter].copy(), true);
+            }
+            // The voter reaches both, and they still cannot reach each other.
+            for (from, to) in [(voter, deposed.host), (deposed.host, voter)] {
+                cluster
+                    .network
+                    .change(from, to, |link| link.loss_percent = 0);
+            }
+            cluster.start(voter, None).await;
+            let has_quorum = async || deposed.handle.propose(&testing::entry(1)).await.is_ok();
+            cluster
+                .wait(
+                    "the deposed leader can write through the next one",
+                    seconds(30),
+                    async || {
+                        has_quorum().await
+                            || cluster
+                                .leader()
+                                .is_some_and(|leader| leader.handle.status().term > 2)
+                    },
+                )
+                .await;
+            cluster.heal().await;
+        },
+    );
+}
