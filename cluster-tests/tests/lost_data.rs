@@ -131,7 +131,16 @@ fn a_shortened_missing_or_damaged_log_is_refused_until_the_loss_is_accepted() {
         recover
             .args(["cluster", "recover", "--yes", "--data"])
             .arg(&data);
-        run(recover.arg("--config").arg(cluster.config_file(0)));
+        let output = recover
+            .arg("--config")
+            .arg(cluster.config_file(0))
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && said.contains("the file was truncated"),
+            "{output:?}"
+        );
         cluster.start_node(0);
         assert_serves(&cluster, 0, 50).await;
     });

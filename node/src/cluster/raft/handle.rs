@@ -163,7 +163,9 @@ impl RaftHandle {
 
     /// How the voters stand while no majority of them follows a leader. `None` otherwise, and before there is a cluster.
     pub fn no_quorum(&self) -> Option<NoQuorum> {
-        self.shared.quorum.absent(clock::now())
+        // A diverged node has left Raft, so it cannot tell.
+        let absent = self.shared.quorum.absent(clock::now());
+        absent.filter(|_| self.divergence().is_none())
     }
 
     /// For whom this node waits: before the cluster is founded or takes it in, and while there is no quorum.

@@ -71,10 +71,13 @@ pub(super) fn run(options: &RecoverOptions, printer: &Printer) -> Result<(), Fai
 
 fn summary(survivor: &Survivor) -> String {
     let state = &survivor.state;
+    let lost = survivor.lost.as_ref().map_or_else(String::new, |how| {
+        format!("warning: acknowledged data is missing here, and stays lost: {how}\n")
+    });
     format!(
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
-         state: {} registries, devices and brokers, {} persistent sessions, {} retained messages\n",
+         state: {} registries, devices and brokers, {} persistent sessions, {} retained messages\n{lost}",
         survivor.cluster,
         survivor.name,
         survivor.term,

@@ -55,7 +55,7 @@ const PIECE: ByteCount = ByteCount::mib(1);
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     #[error(
-        "{} has no data of a cluster; --data is what node.data says in the configuration of a node",
+        "{} has no data of a cluster; --data is what node.data says in the configuration of a node. If that node has lost its node.toml, or both its log and its snapshot, only a backup helps",
         path.display()
     )]
     NoCluster { path: PathBuf },
@@ -117,6 +117,8 @@ pub struct Survivor {
     pub others: Vec<Endpoint>,
     /// Whether the cluster goes on without any other node.
     pub is_majority: bool,
+    /// How the data directory shows that it lacks something that was durable.
+    pub lost: Option<String>,
     /// After all entries of the log, committed or not.
     pub state: Replica,
     node: NodeId,
@@ -141,7 +143,10 @@ impl Survivor {
         let cluster = file.cluster_id().get().ok_or_else(no_cluster)?;
         let node = file.node();
         let directory = DataDirectory::on_disk(folder)?;
-        let has_lost_data = matches!(directory.open(&file), Err(OpenError::Lost(_)));
+        let lost = match directory.open(&file) {
+            Err(OpenError::Lost(how)) => Some(how),
+            _ => None,
+        };
         let mut read = ReadLog::new(directory, contents)?;
         read.read_rest()?;
         let ReadLog {
@@ -149,7 +154,7 @@ impl Survivor {
         } = read;
         let (last, membership) = machine.reached();
         let last = last.ok_or_else(no_cluster)?;
-        let is_majority = !has_lost_data && membership.membership().voter_ids().eq([node.0]);
+        let is_majority = lost.is_none() && membership.membership().voter_ids().eq([node.0]);
         let state = machine.into_replica();
         let name = state.node(node).map(|known| known.name.to_string());
         let name = name.or_else(|| members.get(&node.0).map(|own| own.name.clone()));
@@ -168,6 +173,7 @@ impl Survivor {
             index: Index(last.index),
             others,
             is_majority,
+            lost,
             state,
             node,
             folder: folder.to_owned(),
