@@ -88,15 +88,18 @@ fn voters(status: &Status) -> usize {
     members.filter(|member| member.role != "learner").count()
 }
 
-/// Kills a follower and removes it through another node.
-async fn remove_dead(cluster: &mut ServedCluster, node: usize, through: usize) {
+/// Kills a follower and removes it through another node. Returns what the command printed.
+async fn remove_dead(cluster: &mut ServedCluster, node: usize, through: usize) -> String {
     cluster.kill_node(node).await;
     let (name, start) = (format!("n{node}"), Instant::now());
-    while let Err(text) = command(&["cluster", "remove", &name], &cluster.data(through)).await {
-        assert!(
-            text.contains("has answered in the last seconds") && start.elapsed() < SOON,
-            "{text}"
-        );
+    loop {
+        match command(&["cluster", "remove", &name], &cluster.data(through)).await {
+            Ok(text) => return text,
+            Err(text) => assert!(
+                text.contains("has answered in the last seconds") && start.elapsed() < SOON,
+                "{text}"
+            ),
+        }
         tokio::time::sleep(POLL_PAUSE).await;
     }
 }
@@ -277,7 +280,8 @@ fn removing_one_of_three_nodes_keeps_two_voters_and_warns() {
     run_test(TEST_TIMEOUT, async {
         let mut cluster = ServedCluster::start("shrink", 3, "").await;
         let [leader, follower, dead] = roles(&cluster).await;
-        remove_dead(&mut cluster, dead, leader).await;
+        let printed = remove_dead(&mut cluster, dead, leader).await;
+        assert!(printed.contains("warning: 2 members are left"), "{printed}");
         let status = wait_for_status(&cluster, leader, "two members", |status| {
             status.members.len() == 2
         })
@@ -289,7 +293,8 @@ fn removing_one_of_three_nodes_keeps_two_voters_and_warns() {
 
         let client = subscribed_client(&cluster, leader).await;
         let left = command(&["node", "leave"], &cluster.data(follower)).await;
-        left.expect("the second voter leaves");
+        let printed = left.expect("the second voter leaves");
+        assert!(printed.contains("on one disk alone"), "{printed}");
         wait_for_warning(&cluster, leader, "on its disk alone").await;
         publish(&client).await;
     });

@@ -187,7 +187,10 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Node {
             command: NodeCommand::Leave { data },
         } => {
+            // The node has exited afterwards.
+            let before = block_on(socket::status(&data))?;
             block_on(socket::leave(&data))??;
+            before.iter().for_each(output::warn_of_lost_tolerance);
             let text = "the node has left the cluster. See that nothing starts it again, such as systemd at the next boot or Docker: it would join again\n";
             Ok(printer.raw(text.as_bytes())?)
         }
@@ -200,6 +203,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Cluster {
             command: ClusterCommand::Remove { member, data },
         } => {
+            let before = block_on(socket::status_any(&data))?;
             let removed = block_on(async {
                 let node = socket::running_node(&data).await?;
                 let request = RemoveMemberRequest { member };
@@ -209,6 +213,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
                 .await
             })??;
             output::removed(&removed, &printer)?;
+            before.iter().for_each(output::warn_of_lost_tolerance);
             Ok(())
         }
         Command::Cluster {

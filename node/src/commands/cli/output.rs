@@ -12,6 +12,27 @@ use mainstay_proto::{
 
 use mainstay_client::output::{Error, Names, Printer, Value};
 
+/// Warns after a member has gone, if no learner takes over its vote. `before` is the status with that member.
+pub(super) fn warn_of_lost_tolerance(before: &StatusResponse) {
+    if before.members.iter().any(|member| member.role == "learner") {
+        return;
+    }
+    let effect = match before.members.len().saturating_sub(1) {
+        0 => return,
+        1 => "1 member is left, so messages are acknowledged on one disk alone".to_owned(),
+        2 => "2 members are left, so the cluster tolerates no failure".to_owned(),
+        left => format!(
+            "{left} members are left, so the cluster tolerates the failure of only {}",
+            (left - 1) / 2
+        ),
+    };
+    // The removal has succeeded, whether this can be written or not.
+    let _ = writeln!(
+        io::stderr(),
+        "warning: {effect}; add a node to restore its fault tolerance"
+    );
+}
+
 /// Prints which member was removed.
 pub(super) fn removed(removed: &RemoveMemberResponse, printer: &Printer) -> Result<(), Error> {
     if !printer.is_text() {
