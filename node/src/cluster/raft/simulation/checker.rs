@@ -7,6 +7,8 @@
 //!
 //! `clients` and `cluster` add: no acknowledged write is lost, reads are linearizable, no healthy node stops, and the cluster
 //! converges when the faults end.
+//!
+//! One loss is outside the fault model, and ends a run without a violation: see `Checker::roll_back`.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +38,8 @@ pub(super) struct Promises {
 #[derive(Debug, Default)]
 pub(super) struct Checker {
     history: Mutex<History>,
-    violation: watch::Sender<Option<String>>,
+    /// The first reason to end the run early; an error is a violation.
+    end: watch::Sender<Option<Result<(), String>>>,
 }
 
 #[derive(Debug, Default)]
@@ -48,19 +51,27 @@ struct History {
     committed: BTreeMap<u64, LogId>,
     /// The last entry that was committed in each term or before it.
     committed_by_term: BTreeMap<u64, LogId>,
+    /// The last entry that each host knew to be committed.
+    committed_by_host: BTreeMap<usize, LogId>,
+    /// What the other hosts knew to be committed when a disk was rolled back, and what its own host knew.
+    rollback: Option<(Option<LogId>, Option<LogId>)>,
     states: BTreeMap<u64, StateHash>,
 }
 
 impl Checker {
     pub(super) fn fail(&self, what: impl fmt::Display) {
         let what = format!("at {} ms: {what}", clock::now().0);
-        self.violation
-            .send_modify(|first| *first = first.take().or(Some(what)));
+        self.end_run(Err(what));
     }
 
-    pub(super) async fn violation(&self) -> String {
-        let mut violation = self.violation.subscribe();
-        let first = violation.wait_for(Option::is_some).await.unwrap();
+    fn end_run(&self, result: Result<(), String>) {
+        self.end
+            .send_modify(|first| *first = first.take().or(Some(result)));
+    }
+
+    pub(super) async fn early_end(&self) -> Result<(), String> {
+        let mut end = self.end.subscribe();
+        let first = end.wait_for(Option::is_some).await.unwrap();
         first.clone().unwrap()
     }
 
@@ -95,16 +106,34 @@ impl Checker {
             .range(..term)
             .map(|(_, id)| *id)
             .max();
-        if last < committed {
+        if last >= committed {
+            return;
+        }
+        let is_undetectable = |(others, own)| last >= others && committed <= own;
+        if history.rollback.is_some_and(is_undetectable) {
+            tracing::warn!("the run ends: only a disk that was rolled back knew of a commit");
+            self.end_run(Ok(()));
+        } else {
             self.fail(format_args!(
                 "the leader of term {term} ends with {last:?}, before the committed {committed:?}"
             ));
         }
     }
 
-    /// A node in `term` takes an entry for committed.
-    pub(super) fn committed(&self, term: u64, id: LogId) {
+    /// A host gets an older copy of its disk. If it led, it may forget commits that no other host has learned of. Nobody can
+    /// detect that (`docs/lost-data.md`), so the next leader may lack those entries, but no others.
+    pub(super) fn roll_back(&self, host: usize) {
         let mut history = self.history.lock().unwrap();
+        let own = history.committed_by_host.remove(&host);
+        let others = history.committed_by_host.values().max().copied();
+        history.rollback = Some((others, own));
+    }
+
+    /// A node in `term` takes an entry for committed.
+    pub(super) fn committed(&self, host: usize, term: u64, id: LogId) {
+        let mut history = self.history.lock().unwrap();
+        let known = history.committed_by_host.entry(host).or_insert(id);
+        *known = id.max(*known);
         if differs(&mut history.committed, id.index, &id) {
             self.fail(format_args!(
                 "{id} and {} were both committed",

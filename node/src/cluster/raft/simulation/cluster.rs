@@ -132,7 +132,7 @@ impl Cluster {
         };
         let result = tokio::select! {
             biased;
-            violation = cluster.checker.violation() => Err(violation),
+            end = cluster.checker.early_end() => end.map(|()| cluster.checker.trace_hash()),
             ended = tokio::time::timeout(LONGEST_RUN, Box::pin(run)) => match ended {
                 Ok(()) => Ok(cluster.checker.trace_hash()),
                 Err(_) => Err(format!("the run did not end within {LONGEST_RUN:?}")),

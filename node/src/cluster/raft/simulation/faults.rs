@@ -329,6 +329,7 @@ async fn roll_back_disk(cluster: &Arc<Cluster>, host: usize, operator: &mut Clie
         pause(200..500).await;
     }
     cluster.kill(host);
+    cluster.checker.roll_back(host);
     {
         let mut machine = cluster.host(host);
         (machine.disk, machine.is_tampered) = (older, true);

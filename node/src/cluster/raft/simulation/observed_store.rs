@@ -111,7 +111,7 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let (Some(process), Some(id)) = (self.process(), committed) {
-            process.checker.committed(self.term, id);
+            process.checker.committed(process.host, self.term, id);
         }
         self.store.save_committed(committed).await
     }
