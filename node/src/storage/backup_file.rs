@@ -276,9 +276,16 @@ impl Default for StateHasher {
 }
 
 impl StateHasher {
+    /// The digest of all that was written.
+    pub fn finish(self) -> StateDigest {
+        let mut digest = [0; SHA256_OUTPUT_LEN];
+        digest.copy_from_slice(self.0.finish().as_ref());
+        digest
+    }
+
     /// Whether all that was written has this digest.
     pub fn is(self, digest: &StateDigest) -> bool {
-        self.0.finish().as_ref() == digest
+        self.finish() == *digest
     }
 }
 

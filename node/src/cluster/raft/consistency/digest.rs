@@ -1,44 +1,27 @@
 //! The digest of a replica's state.
 
-use std::{
-    fmt,
-    io::{self, Write},
-};
+use std::{fmt, io};
 
 use mainstay_core::state::replica::Replica;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+
+use crate::storage::backup_file::{StateDigest, StateHasher};
 
 /// SHA-256 of [`Replica::write_digest_input`]. Another algorithm needs a new [`Replica::DIGEST_VERSION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Digest(pub(super) [u8; SHA256_OUTPUT_LEN]);
+pub struct Digest(pub(super) StateDigest);
 
 impl Digest {
     /// Blocks: it reads the whole state, with the contents that are on disk.
     pub(super) fn of(replica: &Replica) -> io::Result<Self> {
-        let mut hasher = Hasher(Context::new(&SHA256));
+        let mut hasher = StateHasher::default();
         replica.write_digest_input(&mut hasher)?;
-        let mut digest = [0; SHA256_OUTPUT_LEN];
-        digest.copy_from_slice(hasher.0.finish().as_ref());
-        Ok(Self(digest))
+        Ok(Self(hasher.finish()))
     }
 }
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-struct Hasher(Context);
-
-impl Write for Hasher {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 
