@@ -1,6 +1,8 @@
-//! Files as people save them: text in any form of Unicode, and PEM.
+//! Files as people save them: text in any form of Unicode, and PEM. Also atomic writes.
 //!
 //! The broker and its client read what a person has written or saved by this alone, so that both take the same files.
+
+pub mod atomic;
 
 pub mod text;
 
