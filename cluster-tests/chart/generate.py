@@ -1,4 +1,4 @@
-"""What the chart repeats of other files: in its README the comments of values.yaml, in its schema the node's keys.
+"""Generates the table of node/docs/chart-values.md from values.yaml, and the node's keys in the chart's schema.
 
 Run with --write to renew both; the chart's tests only compare.
 """
@@ -12,6 +12,7 @@ import yaml
 
 CHART = pathlib.Path(__file__).parents[2] / "helm" / "mainstay"
 NODE_SCHEMA = CHART.parents[1] / "node" / "docs" / "configuration.schema.json"
+VALUES_PAGE = CHART.parents[1] / "node" / "docs" / "chart-values.md"
 # The sections of the node's configuration that are values as they are.
 SECTIONS = ["timing", "limits", "login", "drain", "tls", "connection_log", "log"]
 BEGIN, END = "<!-- values -->\n", "<!-- /values -->\n"
@@ -47,17 +48,17 @@ def undocumented() -> list[str]:
     return list(walk(yaml.safe_load((CHART / "values.yaml").read_text()), ""))
 
 
-def expected_readme() -> str:
-    """README.md with the table as it must be."""
+def expected_page() -> str:
+    """chart-values.md with the table as it must be."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
-    table = "| value | default | what it is |\n| --- | --- | --- |\n"
+    table = "| value | default | description |\n| --- | --- | --- |\n"
     for path, text in documented():
         default = values
         for key in path.split("."):
             default = default[key]
         shown = yaml.safe_dump(default, default_flow_style=True, width=1000).removesuffix("\n").removesuffix("\n...")
         table += f"| `{path}` | `{shown}` | {text} |\n"
-    before, rest = (CHART / "README.md").read_text().split(BEGIN)
+    before, rest = VALUES_PAGE.read_text().split(BEGIN)
     return before + BEGIN + table + END + rest.split(END)[1]
 
 
@@ -87,5 +88,5 @@ def expected_schema() -> str:
 
 
 if __name__ == "__main__" and sys.argv[1:] == ["--write"]:
-    (CHART / "README.md").write_text(expected_readme())
+    VALUES_PAGE.write_text(expected_page())
     (CHART / "values.schema.json").write_text(expected_schema())

@@ -490,9 +490,9 @@ def test_values_have_the_defaults_of_the_node():
                 assert value == sections[section]["properties"][key]["default"], f"{section}.{key}"
 
 
-def test_readme_is_that_of_the_values():
+def test_the_page_of_values_is_up_to_date():
     assert not generate.undocumented()
-    assert (CHART / "README.md").read_text() == generate.expected_readme(), "run cluster-tests/chart/generate.py --write"
+    assert generate.VALUES_PAGE.read_text() == generate.expected_page(), "run cluster-tests/chart/generate.py --write"
 
 
 @every_case

@@ -1,115 +1,115 @@
-# Every line that begins with "# --" describes the value below it; the table in README.md is made
-# from them (cluster-tests/chart/generate.py --write).
+# A comment that begins with "# --" describes the value below it. cluster-tests/chart/generate.py --write
+# generates the table in node/docs/chart-values.md from these comments.
 
-# -- Replaces the chart's name in object names
+# -- Replaces the chart name in object names
 nameOverride: ""
 # -- Replaces the whole prefix of object names, and so of node names; at most 45 characters
 fullnameOverride: ""
-# -- Labels of every object
+# -- Labels for every object
 commonLabels: {}
-# -- The cluster's DNS domain
+# -- DNS domain of the Kubernetes cluster
 clusterDomain: cluster.local
 
-# -- Number of nodes, which can change at any time. Take an odd one: 3 nodes survive the loss of one, 5 that of two (with `config.cluster.max_voters: 5`)
+# -- Number of nodes; can be changed at any time. Use an odd number: 3 nodes tolerate one failure, 5 tolerate two (with `config.cluster.max_voters: 5`)
 replicaCount: 3
 
 scaling:
-  # -- Whether each pod asks Kubernetes how many there are to be, with a token that may read the StatefulSet and the claims of its volumes, and nothing else. So new nodes join, and surplus ones leave before they end. With `false`, a changed `replicaCount` restarts all pods, and nodes are removed by `mainstay cluster remove`
+  # -- Let each pod read the replica count from Kubernetes, so that new nodes join and surplus nodes leave the cluster before they exit. The token can read only the StatefulSet and its volume claims. With `false`, changing `replicaCount` restarts all pods, and you remove nodes with `mainstay cluster remove`
   enabled: true
-  # -- Make the Role for that and its RoleBinding; `false` where somebody else makes them
+  # -- Create the Role and RoleBinding for scaling; `false` if they are managed elsewhere
   createRole: true
 
 recovery:
-  # -- Stops all nodes, and starts a pod for each volume that shows what is in it and can make a new cluster of it, when a majority of the voters has lost its volumes: "Recover in Kubernetes" in node/docs/operations.md
+  # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/kubernetes-recovery.md#recover-in-kubernetes
   enabled: false
 
 image:
-  # -- Registry, joined to the repository with a slash; `global.imageRegistry` of a parent chart when empty and not in `repository`
+  # -- Image registry, joined to the repository with a slash. If empty and not part of `repository`, the parent chart's `global.imageRegistry`
   registry: ""
   # -- Repository of the image built from deploy/Dockerfile
   repository: mainstay
-  # -- Tag; the chart's appVersion when empty
+  # -- Image tag (default: the chart's appVersion)
   tag: ""
-  # -- Digest such as `sha256:…`; wins over the tag
+  # -- Image digest such as `sha256:…`; overrides the tag
   digest: ""
-  # -- Pull policy
+  # -- Image pull policy
   pullPolicy: IfNotPresent
-  # -- Names of pull Secrets, as `[{name: …}]`; `global.imagePullSecrets` of a parent chart when empty
+  # -- Image pull Secrets, as `[{name: …}]` (default: the parent chart's `global.imagePullSecrets`)
   pullSecrets: []
 
-# -- Local addresses that all listeners in the pod bind to. When empty, `[::]`, which accepts IPv4 and IPv6, if `ipFamilyPolicy` or `ipFamilies` asks for IPv6, and otherwise `0.0.0.0`
+# -- Local addresses that all listeners bind to. Default: `[::]` (IPv4 and IPv6) if `ipFamilyPolicy` or `ipFamilies` asks for IPv6, otherwise `0.0.0.0`
 bindAddresses: []
-# -- ipFamilyPolicy of all Services; the cluster's default when empty
+# -- ipFamilyPolicy of all Services (default: the cluster's)
 ipFamilyPolicy: ""
-# -- ipFamilies of all Services; the cluster's default when empty
+# -- ipFamilies of all Services (default: the cluster's)
 ipFamilies: []
 
 listeners:
   mqtts:
-    # -- PROXY header on MQTT over TLS: `"off"`, `"optional"` or `"required"`
+    # -- PROXY protocol for MQTT over TLS: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
-    # -- Networks (CIDR) that may send a PROXY header; needed unless it is off, and never the clients' own
+    # -- Networks (CIDR) that may send a PROXY header; required unless `proxyProtocol` is off. Never list client networks
     trustedNetworks: []
   mqtt:
-    # -- Serve MQTT without TLS (port 1883) too
+    # -- Enable MQTT without TLS (port 1883)
     enabled: false
-    # -- PROXY header on plain MQTT: `"off"`, `"optional"` or `"required"`
+    # -- PROXY protocol for this listener: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
-    # -- Networks (CIDR) that may send a PROXY header on plain MQTT
+    # -- Networks (CIDR) that may send a PROXY header to this listener
     trustedNetworks: []
   wss:
-    # -- Serve MQTT over WebSocket with TLS (port 8084) too
+    # -- Enable MQTT over WebSocket with TLS (port 8084)
     enabled: false
-    # -- Path of the WebSocket
+    # -- URL path of the WebSocket endpoint
     path: /mqtt
-    # -- PROXY header on it: `"off"`, `"optional"` or `"required"`
+    # -- PROXY protocol for this listener: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
-    # -- Networks (CIDR) that may send a PROXY header on it
+    # -- Networks (CIDR) that may send a PROXY header to this listener
     trustedNetworks: []
   ws:
-    # -- Serve MQTT over WebSocket without TLS (port 8083) too, as for an ingress that ends TLS
+    # -- Enable MQTT over WebSocket without TLS (port 8083), for example behind an ingress that terminates TLS
     enabled: false
-    # -- Path of the WebSocket
+    # -- URL path of the WebSocket endpoint
     path: /mqtt
-    # -- PROXY header on it: `"off"`, `"optional"` or `"required"`
+    # -- PROXY protocol for this listener: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
-    # -- Networks (CIDR) that may send a PROXY header on it
+    # -- Networks (CIDR) that may send a PROXY header to this listener
     trustedNetworks: []
 
 tls:
   server:
-    # -- Secret (kubernetes.io/tls: `tls.crt`, `tls.key`) with the certificate for clients, which has the names that they connect to; `<fullname>-tls` when empty
+    # -- Secret (kubernetes.io/tls: `tls.crt`, `tls.key`) with the server certificate, valid for the names that clients connect to (default: `<fullname>-tls`)
     existingSecret: ""
-    # -- Folder in the pod with `tls.crt` and `tls.key`, where something else puts them: Vault's agent, a CSI driver by `extraVolumes`. Then no Secret is mounted
+    # -- Directory in the pod with `tls.crt` and `tls.key`, provided by Vault Agent, or by a CSI driver through `extraVolumes`. If set, no Secret is mounted
     path: ""
     certManager:
-      # -- The issuer by which cert-manager makes the certificate for clients, as `{name: letsencrypt, kind: ClusterIssuer}`; none when empty
+      # -- cert-manager issuer of the server certificate, such as `{name: letsencrypt, kind: ClusterIssuer}` (default: none)
       issuer: {}
-      # -- Names in it; when empty those of the Services within the cluster, and that of `api.advertise`
+      # -- DNS names in that certificate (default: the in-cluster Service names and the host of `api.advertise`)
       names: []
-    # -- Further certificates of MQTT clients that connect to other names, as `[{existingSecret: old-name-tls, names: [mqtt.old.example.org]}]`; `names` is for others than those in the certificate
+    # -- Additional server certificates for MQTT clients that connect to other names (SNI), as `[{existingSecret: old-name-tls, names: [mqtt.old.example.org]}]`. Set `names` to use names other than those in the certificate
     furtherSecrets: []
   peer:
-    # -- Secret (`ca.crt`, `tls.crt`, `tls.key`) of the links between nodes; `<fullname>-peer-tls` when empty. One certificate serves all nodes, as client and as server. Its name is `*.<fullname>-headless.<namespace>.svc.<clusterDomain>`; it can also have the names of all pods (`mainstay-0`, `mainstay-1`, …). It needs a CA of its own: whoever has a certificate of that CA is a node
+    # -- Secret (`ca.crt`, `tls.crt`, `tls.key`) for mutual TLS between nodes (default: `<fullname>-peer-tls`). All nodes use one certificate, as client and as server. Its name is `*.<fullname>-headless.<namespace>.svc.<clusterDomain>`, or it lists all pod names (`mainstay-0`, `mainstay-1`, …). Use a dedicated CA: any certificate from it authenticates a node
     existingSecret: ""
-    # -- Folder in the pod with `ca.crt`, `tls.crt` and `tls.key`, as for `tls.server`
+    # -- Directory in the pod with `ca.crt`, `tls.crt` and `tls.key`; see `tls.server.path`
     path: ""
-    # -- Have cert-manager make that Secret, with a CA of its own
+    # -- Let cert-manager create that Secret, with a dedicated CA
     certManager: false
 
 api:
-  # -- Serve the API (gRPC and JSON over TLS, port 8443) with the certificate of the MQTT clients, and make a Service for it, `<fullname>-api`. When not given, it is served unless something else in the pod has that port
+  # -- Serve the API (gRPC and JSON over TLS, port 8443) with the server certificate, and create the Service `<fullname>-api`. Default: enabled unless something else in the pod uses that port
   enabled: null
-  # -- The `host:port` at which clients outside the cluster reach the API. The SDKs ask for it, and need it to log in with a key file. When empty, the answer is the address at which they ask, and key files are for the Service in the cluster
+  # -- `host:port` at which clients outside the cluster reach the API. The SDKs discover this address and need it to log in with a key file. If empty, discovery returns the address of the request, and key files are valid for the in-cluster Service
   advertise: ""
-  # -- Further audiences that the assertion of a service account can name
+  # -- Additional audiences accepted in the JWT of a service account
   audiences: []
-  # -- Whether a client certificate can only be added with a proof of its key
+  # -- Require proof of possession of the private key when a client certificate is added
   requireKeyProof: false
   service:
-    # -- Type of the API's Service: ClusterIP, NodePort or LoadBalancer
+    # -- Type of the API Service: ClusterIP, NodePort or LoadBalancer
     type: ClusterIP
-    # -- Port of the API's Service
+    # -- Port of the API Service
     port: 8443
     # -- Fixed node port
     nodePort: 0
@@ -119,182 +119,182 @@ api:
     labels: {}
     # -- appProtocol of the port
     appProtocol: ""
-    # -- As for `service`
+    # -- See `service.externalTrafficPolicy`
     externalTrafficPolicy: Cluster
-    # -- As for `service`
+    # -- See `service.internalTrafficPolicy`
     internalTrafficPolicy: ""
-    # -- As for `service`
+    # -- See `service.clusterIP`
     clusterIP: ""
-    # -- As for `service`
+    # -- See `service.externalIPs`
     externalIPs: []
-    # -- As for `service`
+    # -- See `service.loadBalancerClass`
     loadBalancerClass: ""
-    # -- As for `service`
+    # -- See `service.loadBalancerIP`
     loadBalancerIP: ""
-    # -- As for `service`
+    # -- See `service.loadBalancerSourceRanges`
     loadBalancerSourceRanges: []
-    # -- As for `service`
+    # -- See `service.allocateLoadBalancerNodePorts`
     allocateLoadBalancerNodePorts: null
 
 seed:
-  # -- Secret with `seed.toml` (folder, registries, devices, brokers, passwords) for `mainstay node seed`; `<fullname>-seed` when empty. It can be made at any time
+  # -- Secret with `seed.toml` (folder, registries, devices, brokers, passwords) for `mainstay node seed`; can be created at any time (default: `<fullname>-seed`)
   existingSecret: ""
 
 token:
-  # -- Secret with `token`, a token of the API with the role admin, for backups and `helm test`; `<fullname>-token` when empty
+  # -- Secret whose key `token` holds an API token with the role admin, for backups and `helm test` (default: `<fullname>-token`)
   existingSecret: ""
 
 backup:
-  # -- Make a backup of the whole state regularly, in a volume
+  # -- Back up the cluster state to a volume on a schedule
   enabled: false
-  # -- When, as cron has it, in the time zone of Kubernetes' controller
+  # -- Cron schedule, in the time zone of the Kubernetes controller manager
   schedule: "17 2 * * *"
-  # -- How many backups stay
+  # -- Number of backups to keep
   keep: 14
-  # -- PersistentVolumeClaim for them; one is made when empty, and is kept when the release is deleted
+  # -- PersistentVolumeClaim for backups. If empty, the chart creates one and keeps it when the release is deleted
   existingClaim: ""
-  # -- Size of the volume that is made
+  # -- Size of the created claim
   size: 10Gi
-  # -- Its storage class, as for `persistence`
+  # -- Storage class of the created claim; see `persistence.storageClass`
   storageClass: ""
 
-# Sections and keys are those of the configuration file (node/docs/configuration.md); what is not given has its default.
-# The section `api` is made from the values of that name.
+# Sections and keys are those of the configuration file (node/docs/configuration.md); unset keys have their defaults.
+# The section `api` is generated from the top-level `api` values.
 config:
   node:
-    # -- Threads that serve clients, at most 64; 0 is one for each core that the pod may use
+    # -- Threads that serve clients, at most 64; 0 means one per core available to the pod
     shards: 0
   cluster:
-    # -- Most voters; further nodes hold the same data and serve clients, but do not vote (odd)
+    # -- Maximum number of voters (odd). Additional nodes are learners: they hold the same data and serve clients, but do not vote
     max_voters: 3
-    # -- Whether a refused connection to another node proves that its process has ended; only where no proxy or mesh is between the pods
+    # -- Treat a refused connection to a node as proof that its process has exited, for faster failover. Safe only without a proxy or service mesh between pods
     trust_refused: false
   admin:
-    # -- How many registries and brokers have metrics of their own, at most 100; 0 if not given
+    # -- Number of registries and brokers that get their own metrics, at most 100 (default: 0)
     space_metrics: null
-  # -- `scale` for slow networks and disks; in milliseconds `renew_ms`, `stall_after_ms`, `fence_after_ms`, `down_after_ms` (at least 1.5 times `fence_after_ms`)
+  # -- Failover timeouts: `scale` for slow networks and disks; in milliseconds `renew_ms`, `stall_after_ms`, `fence_after_ms`, `down_after_ms` (at least 1.5 times `fence_after_ms`)
   timing: {}
   limits:
-    # -- Most client connections of one node that have logged in; more are answered CONNACK 3
+    # -- Maximum number of authenticated client connections per node; further clients get CONNACK 3
     max_connections: 100000
-    # -- Largest payload of a message in bytes, at most 16777216; above 4194304 `session_queue_bytes` has to be raised too
+    # -- Maximum payload size in bytes, at most 16777216. Above 4194304, raise `session_queue_bytes` too
     max_payload_bytes: 262144
-    # -- Most aliases of one device, at most 100; 5 if not given
+    # -- Maximum number of aliases per device, at most 100 (default: 5)
     device_aliases: null
-    # -- Messages a second that one device may publish to one node; 0 is no limit
+    # -- Rate limit per device and node, in messages per second; 0 is unlimited
     device_messages_per_second: 0
-    # -- Bytes of payload a second that one device may publish to one node; 0 is no limit
+    # -- Rate limit per device and node, in payload bytes per second; 0 is unlimited
     device_bytes_per_second: 0
-    # -- Messages a second that a registry with its devices, or a broker, may publish to one node; 0 is no limit
+    # -- Rate limit per registry (with its devices) or broker and node, in messages per second; 0 is unlimited
     space_messages_per_second: 0
-    # -- Bytes of payload a second that a registry with its devices, or a broker, may publish to one node; 0 is no limit
+    # -- Rate limit per registry (with its devices) or broker and node, in payload bytes per second; 0 is unlimited
     space_bytes_per_second: 0
-    # -- Seconds without a connection after which a persistent session ends
+    # -- Seconds after which an offline persistent session expires
     session_expiry_seconds: 604800
-    # -- Messages in the queue of one persistent session, 1,000 at least
+    # -- Maximum number of messages in the queue of a persistent session, at least 1,000
     session_queue_messages: 100000
-    # -- Bytes in the queue of one persistent session, 16 payloads at least
+    # -- Maximum size in bytes of the queue of a persistent session, at least 16 times `max_payload_bytes`
     session_queue_bytes: 67108864
-    # -- Persistent sessions of one registry with its devices, or of one broker
+    # -- Maximum number of persistent sessions per registry (with its devices) or broker
     space_sessions: 1000000
-    # -- Bytes in all queues of a registry or a broker
+    # -- Maximum size in bytes of all queues of a registry or broker
     space_queue_bytes: 1073741824
-    # -- Bytes of queued messages that stay in memory, 1 MiB at least; the others are read from disk when they are sent
+    # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864
-    # -- Subscriptions of one client; 1000 if not given
+    # -- Maximum number of subscriptions per client (default: 1000)
     session_subscriptions: null
-    # -- Bytes that wait on one node for connected clients that do not read; above it the client that has taken nothing for longest is closed; 268435456 if not given
+    # -- Bytes that a node buffers for slow consumers. Above this limit it disconnects the client that has been stalled longest (default: 268435456)
     unread_bytes: null
-    # -- Bytes of each volume that stay free; below it nothing is stored that makes the state larger; 134217728 if not given
+    # -- Disk space in bytes to keep free on each volume. Below it, writes that grow the state are rejected (default: 134217728)
     min_free_disk_bytes: null
-    # -- The same as a part of the volume's size; the larger of the two counts; if not given 1, but at most 1 GiB
+    # -- The same reserve as a percentage of the volume; the larger of the two applies (default: 1, but at most 1 GiB)
     min_free_disk_percent: null
-  # -- TLS of clients: `refuse_expired_client_certificates` (false), `max_record_bytes` of the largest record sent (16384)
+  # -- Client TLS, with defaults: `refuse_expired_client_certificates` (false), `max_record_bytes` (16384, the largest record sent)
   tls: {}
-  # -- Bounds for clients that have not logged in: `max_connect_bytes` (73728), `connect_timeout_ms` (10000), `max_half_open` connections (4000), `max_held_bytes` (16777216), `remember_passwords` (true)
+  # -- Limits for unauthenticated clients, with defaults: `max_connect_bytes` (73728), `connect_timeout_ms` (10000), `max_half_open` connections (4000), `max_held_bytes` (16777216), `remember_passwords` (true)
   login: {}
   drain:
-    # -- Seconds for which a node that was told to end still accepts clients while it is not ready: as long as the load balancer needs to notice; 3 if not given
+    # -- Seconds for which a terminating node is not ready but still accepts clients, so that the load balancer can notice (default: 3)
     delay_seconds: null
-    # -- Connections that it then closes each second; all within 3 seconds if not given
+    # -- Connections closed per second during a drain (default: all within 3 seconds)
     rate: null
   connection_log:
-    # -- Bytes of each node's connection log in its data folder, 1 MiB to 1 GiB
+    # -- Size in bytes of the connection log in each node's data directory, 1 MiB to 1 GiB
     max_bytes: 67108864
   log:
     # -- `auto` (text on a terminal, otherwise JSON), `text` or `json`
     format: json
     # -- `error`, `warn`, `info`, `debug`, `trace` or `off`, or a filter such as `info,mainstay::raft=debug`
     level: info
-# -- A ConfigMap with your own `mainstay.toml` instead of `config` and `listeners`. Its ports must be 8883, 1883, 8084, 8083, 8443 (API), 7400 and 9464. `listeners.*.enabled` and `api.enabled` still decide which ports pods and Services have. Pods do not restart when it changes
+# -- ConfigMap with your own `mainstay.toml`, used instead of `config` and `listeners`. It must use the ports 8883, 1883, 8084, 8083, 8443 (API), 7400 and 9464. `listeners.*.enabled` and `api.enabled` still select the ports of pods and Services. Changing it does not restart the pods
 existingConfigMap: ""
 
 service:
-  # -- Type of the clients' Service: ClusterIP, NodePort or LoadBalancer
+  # -- Type of the MQTT Service: ClusterIP, NodePort or LoadBalancer
   type: ClusterIP
-  # -- Annotations, for load-balancer controllers
+  # -- Annotations, for example for a load balancer controller
   annotations: {}
-  # -- Labels of this Service
+  # -- Labels
   labels: {}
   ports:
-    # -- Port of MQTT over TLS
+    # -- Port for MQTT over TLS
     mqtts: 8883
-    # -- Port of plain MQTT, where that listener is enabled
+    # -- Port for MQTT without TLS, if enabled
     mqtt: 1883
-    # -- Port of MQTT over WebSocket with TLS, where that listener is enabled
+    # -- Port for MQTT over WebSocket with TLS, if enabled
     wss: 443
-    # -- Port of MQTT over WebSocket without TLS, where that listener is enabled
+    # -- Port for MQTT over WebSocket without TLS, if enabled
     ws: 80
-  # -- Fixed node ports, `{mqtts: 30883, mqtt: 31883, wss: 30443, ws: 30080}`
+  # -- Fixed node ports, such as `{mqtts: 30883, mqtt: 31883, wss: 30443, ws: 30080}`
   nodePorts: {}
-  # -- appProtocol of the ports, as meshes and load balancers ask for it: `{mqtts: tls, mqtt: tcp, wss: https, ws: http}`
+  # -- appProtocol of each port, for service meshes and load balancers, such as `{mqtts: tls, mqtt: tcp, wss: https, ws: http}`
   appProtocols: {}
-  # -- Fixed address in the cluster, or `None`
+  # -- Fixed cluster IP, or `None`
   clusterIP: ""
-  # -- Addresses outside the cluster that lead to its machines
+  # -- External IP addresses that route to the cluster's machines
   externalIPs: []
-  # -- Local keeps the clients' addresses and sends only to machines with a ready node
+  # -- `Local` preserves client addresses and routes only to machines with a ready pod
   externalTrafficPolicy: Local
-  # -- Cluster or Local; the default of Kubernetes when empty
+  # -- `Cluster` or `Local` (default: that of Kubernetes)
   internalTrafficPolicy: ""
-  # -- Class of the load balancer
+  # -- Load balancer class
   loadBalancerClass: ""
-  # -- Address asked of the load balancer, where its controller still takes this field
+  # -- Requested load balancer address, if the controller still supports this field
   loadBalancerIP: ""
-  # -- Networks (CIDR) the load balancer admits
+  # -- Client networks (CIDR) that the load balancer allows
   loadBalancerSourceRanges: []
-  # -- Fixed port of the load balancer's health check
+  # -- Fixed node port for the load balancer's health check
   healthCheckNodePort: 0
   # -- `false` for load balancers that need no node ports
   allocateLoadBalancerNodePorts: null
-# -- More Services for clients: a list of `service` maps, each with a `name` (for example an internal load balancer)
+# -- Additional MQTT Services, for example an internal load balancer: a list of `service` maps, each with a `name`
 extraServices: []
 
 persistence:
-  # -- `false` only for trials: then a pod that is replaced has lost its data, and gets it from the others
+  # -- Use persistent volumes. `false` is only for evaluation: a replaced pod loses its data and copies it from the other nodes
   enabled: true
-  # -- Size of each node's volume; "Larger volumes" in the chart's README says how to change it
+  # -- Size of each node's volume. To change it, see node/docs/kubernetes.md#expand-volumes
   size: 10Gi
-  # -- Storage class; `"-"` asks for the empty class, empty for the default one
+  # -- Storage class. Empty selects the default class, `"-"` the empty class
   storageClass: ""
   # -- Access modes
   accessModes: [ReadWriteOnce]
-  # -- Annotations of the claims
+  # -- Annotations of the volume claims
   annotations: {}
-  # -- Labels of the claims
+  # -- Labels of the volume claims
   labels: {}
 
 pdb:
-  # -- Render a PodDisruptionBudget
+  # -- Create a PodDisruptionBudget
   enabled: true
-  # -- Nodes that may be away at once by intent
+  # -- Nodes that may be unavailable at once during voluntary disruptions
   maxUnavailable: 1
 
-# -- Spread of nodes over machines: `soft`, `hard` or `none`
+# -- Anti-affinity preset that spreads pods over machines: `soft`, `hard` or `none`
 podAntiAffinity: soft
-# -- Replaces the whole affinity, the preset too
+# -- Replaces the whole affinity, including the preset
 affinity: {}
-# -- Replaces the spread over zones, which is kept to where possible; `none` is no spread. The selector is added where missing
+# -- Replaces the default best-effort spread over zones; `none` disables it. A missing label selector is added
 topologySpreadConstraints: []
 # -- Node selector
 nodeSelector: {}
@@ -304,10 +304,10 @@ tolerations: []
 priorityClassName: ""
 # -- Runtime class
 runtimeClassName: ""
-# -- Scheduler; that of Kubernetes when empty
+# -- Scheduler (default: that of Kubernetes)
 schedulerName: ""
 
-# -- Requests and limits; an idle client connection with TLS takes about 5 KB of memory
+# -- Requests and limits; see node/docs/sizing.md#memory
 resources:
   requests:
     cpu: 500m
@@ -315,29 +315,29 @@ resources:
   limits:
     memory: 2Gi
 
-# -- Seconds from SIGTERM to SIGKILL. When not given, as many as a node takes to drain and to leave the cluster: 70 with the defaults. Fewer than the drain takes are refused
+# -- Seconds from SIGTERM to SIGKILL. Default: the time to drain plus 60 to leave the cluster, which is 70 with the default `config.drain`. An explicit 30 counts as unset and also becomes 70, because earlier charts set 30 and `--reuse-values` carries it over. Other values shorter than the drain are rejected
 terminationGracePeriodSeconds: null
-# -- Seconds a new pod must be ready before the next one is replaced
+# -- Seconds for which a new pod must be ready before a rolling upgrade replaces the next
 minReadySeconds: 15
-# -- Pods with a lower ordinal keep their release during an upgrade. With 1, the first pod keeps it, and the cluster can go back
+# -- Pods with a lower ordinal keep their version during a rolling upgrade. With 1, the first pod keeps it, so you can still roll back
 updatePartition: 0
-# -- Replaces the whole update strategy, the partition too, as `{type: OnDelete}`
+# -- Replaces the whole update strategy, including the partition, such as `{type: OnDelete}`
 updateStrategy: {}
-# -- Old revisions of the StatefulSet kept
+# -- Number of old StatefulSet revisions to keep
 revisionHistoryLimit: 10
 
 probes:
-  # -- Whether the node has read its log and listens at all its ports; it does not depend on the cluster
+  # -- Startup probe: the node has read its log and listens on all ports. Independent of the cluster
   startup:
     periodSeconds: 5
     timeoutSeconds: 3
     failureThreshold: 60
-  # -- Whether the node accepts clients
+  # -- Readiness probe: the node accepts clients
   readiness:
     periodSeconds: 2
     timeoutSeconds: 2
     failureThreshold: 2
-  # -- Whether the process runs; it does not depend on the cluster
+  # -- Liveness probe: the process is running. Independent of the cluster
   liveness:
     periodSeconds: 10
     timeoutSeconds: 5
@@ -360,69 +360,69 @@ containerSecurityContext:
     drop: [ALL]
 
 serviceAccount:
-  # -- Make a ServiceAccount. Its token is mounted only for `scaling`
+  # -- Create a ServiceAccount. Its token is mounted only if `scaling.enabled` is set
   create: true
-  # -- Its name; the full name, or `default` when not made here
+  # -- ServiceAccount name (default: the full name, or `default` if `create` is false)
   name: ""
-  # -- Its annotations
+  # -- ServiceAccount annotations
   annotations: {}
 
 networkPolicy:
-  # -- Admit clients to MQTT and the API, nodes to nodes, and scrapers to the admin port; nodes connect to each other, to DNS, and for `scaling` to ports 443 and 6443, as the API server of Kubernetes has them. Nothing else
+  # -- Create a NetworkPolicy. Ingress: clients to MQTT and the API, nodes to nodes, scrapers to the admin port. Egress: other nodes, DNS and, for `scaling`, the Kubernetes API server on ports 443 and 6443. Everything else is denied
   enabled: false
-  # -- Peers (NetworkPolicyPeer) that may connect as clients; everyone when empty
+  # -- Peers (NetworkPolicyPeer) that may connect as MQTT clients (default: all)
   clients: []
-  # -- Peers (NetworkPolicyPeer) that may connect to the API; those of `clients` when empty
+  # -- Peers (NetworkPolicyPeer) that may connect to the API (default: `clients`)
   apiClients: []
-  # -- Peers (NetworkPolicyPeer) that may scrape; nobody when empty
+  # -- Peers (NetworkPolicyPeer) that may scrape metrics (default: none)
   scrapers: []
-  # -- Further rules for what comes in (NetworkPolicyIngressRule), as for a sidecar
+  # -- Additional ingress rules (NetworkPolicyIngressRule), for example for a sidecar
   ingress: []
-  # -- Further rules for what goes out (NetworkPolicyEgressRule), as for a sidecar, a DNS on other ports than 53 and 5353, or an API server on others than 443 and 6443
+  # -- Additional egress rules (NetworkPolicyEgressRule), for example for a sidecar, DNS on a port other than 53 and 5353, or an API server on a port other than 443 and 6443
   egress: []
 
 monitoring:
   serviceMonitor:
-    # -- Render a ServiceMonitor and its Service (needs the CRDs of monitoring.coreos.com)
+    # -- Create a ServiceMonitor and its Service (requires the monitoring.coreos.com CRDs)
     enabled: false
-    # -- Labels by which Prometheus finds it
+    # -- Labels by which Prometheus selects it
     labels: {}
     # -- Annotations
     annotations: {}
-    # -- Interval; Prometheus' own when empty
+    # -- Scrape interval (default: that of Prometheus)
     interval: ""
-    # -- Timeout of a scrape; Prometheus' own when empty
+    # -- Scrape timeout (default: that of Prometheus)
     scrapeTimeout: ""
-    # -- Keep labels of the target where they clash
+    # -- Keep the target's labels on a conflict
     honorLabels: false
-    # -- Relabelings of the target
+    # -- Target relabelings
     relabelings: []
-    # -- Relabelings of the samples
+    # -- Sample relabelings
     metricRelabelings: []
 
-# -- Annotations of the pods
+# -- Pod annotations
 podAnnotations: {}
-# -- Labels of the pods
+# -- Pod labels
 podLabels: {}
-# -- Further arguments of `mainstay serve`
+# -- Additional arguments for `mainstay serve`
 extraArgs: []
-# -- Further environment variables; `MAINSTAY_<SECTION>_<KEY>` replaces any key of the configuration except `listeners.*.certificates`
+# -- Additional environment variables. `MAINSTAY_<SECTION>_<KEY>` overrides any configuration key except `listeners.*.certificates`
 extraEnv: []
-# -- Further environment from ConfigMaps and Secrets
+# -- Additional environment variables from ConfigMaps and Secrets
 extraEnvFrom: []
-# -- Further volumes
+# -- Additional volumes
 extraVolumes: []
-# -- Further mounts of the broker's container
+# -- Additional volume mounts for the `mainstay` container
 extraVolumeMounts: []
 # -- Init containers
 initContainers: []
-# -- Further containers
+# -- Sidecar containers
 sidecars: []
-# -- Lines for /etc/hosts
+# -- Entries for /etc/hosts
 hostAliases: []
-# -- DNS policy of the pod; ClusterFirst when empty
+# -- DNS policy of the pod (default: ClusterFirst)
 dnsPolicy: ""
 # -- DNS settings of the pod
 dnsConfig: {}
-# -- Further objects; strings and maps both go through `tpl`
+# -- Additional objects; strings and maps both go through `tpl`
 extraObjects: []
