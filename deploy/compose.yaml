@@ -1,9 +1,9 @@
-# Three nodes, HAProxy before them, Prometheus beside them, on one machine:
+# Three nodes behind HAProxy, with Prometheus, on one machine:
 #   docker compose -f deploy/compose.yaml up --build
-# README.md says how to create the first devices and connect. These variables change what may be in use already:
-#   MAINSTAY_NETWORK           first three numbers of the containers' network, 10.83.83
-#   MAINSTAY_HOST              name of this machine for clients elsewhere, localhost
-#   MAINSTAY_PORT_{MQTTS,API,PROMETHEUS}   ports on this machine, 8883, 8443 and 9090
+# deploy/README.md shows how to create the first device and connect. These variables override the defaults:
+#   MAINSTAY_NETWORK           first three octets of the container network, 10.83.83
+#   MAINSTAY_HOST              host name that remote clients use, localhost
+#   MAINSTAY_PORT_{MQTTS,API,PROMETHEUS}   host ports, 8883, 8443 and 9090
 name: mainstay
 
 x-settings: &settings
