@@ -1,4 +1,4 @@
-"""Writes the table "statement, test" into `node/docs/mqtt.md`, from the docstrings of the tests.
+"""Writes the table "statement, test" into `node/docs/conformance.md`, from the docstrings of the tests.
 
     python cluster-tests/mqtt/table.py            writes it
     python cluster-tests/mqtt/table.py --check    says whether it is as it should be
@@ -12,7 +12,7 @@ import sys
 from statements import STATEMENTS, UNTESTED
 
 HERE = pathlib.Path(__file__).resolve().parent
-PAGE = HERE.parent.parent / "node" / "docs" / "mqtt.md"
+PAGE = HERE.parent.parent / "node" / "docs" / "conformance.md"
 BEGIN, END = "<!-- written by cluster-tests/mqtt/table.py: begin -->\n", "<!-- end -->\n"
 
 

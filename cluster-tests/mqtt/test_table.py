@@ -1,4 +1,4 @@
-"""The table in `node/docs/mqtt.md` is that of these tests."""
+"""The table in `node/docs/conformance.md` is that of these tests."""
 
 import table
 
