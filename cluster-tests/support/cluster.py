@@ -20,6 +20,8 @@ from .processes import STOP_SECONDS, Argument, ProcessGroup, has_ended
 START_SECONDS = 90
 READY_SECONDS = 60
 LOCAL_SECONDS = 60
+# Whether the suites run their long form.
+LONG = os.environ.get("MAINSTAY_LONG") == "1"
 
 
 def binary() -> str:
@@ -43,6 +45,7 @@ class Cluster:
     nodes: list[dict[str, Any]]
     ca: str
     token: str
+    folder_id: str
     apis: list[Api]
     # The latest `mainstay dev`; set by `launch`.
     process: subprocess.Popen[bytes]
@@ -100,6 +103,7 @@ class Cluster:
         self._wait("the cluster starts", is_started, seconds)
         self.dev = json.loads(manifest.read_text())
         self.nodes, self.ca, self.token = self.dev["nodes"], self.dev["ca_file"], self.dev["api_token"]
+        self.folder_id = self.dev["folder_id"]
         self.apis = [Api(node["api"], self.token, self.ca) for node in self.nodes]
 
     def stop(self) -> int:
@@ -134,10 +138,10 @@ class Cluster:
     def signal(self, node: int, number: int) -> None:
         os.kill(self.nodes[node]["pid"], number)
 
-    def end_node(self, node: int, number: int) -> None:
+    def end_node(self, node: int, number: int, seconds: float = STOP_SECONDS) -> None:
         """Sends a signal and waits until the node has exited."""
         self.signal(node, number)
-        self._wait(f"n{node} exits on signal {number}", lambda: has_ended(self.nodes[node]["pid"]), STOP_SECONDS)
+        self._wait(f"n{node} exits on signal {number}", lambda: has_ended(self.nodes[node]["pid"]), seconds)
 
     def start_node(self, node: int) -> None:
         """Starts a node again without waiting."""
@@ -146,9 +150,9 @@ class Cluster:
 
     def restart(self, node: int, number: int) -> None:
         """Ends a node with a signal, starts it again and waits until it is ready."""
-        self.end_node(node, number)
+        self.end_node(node, number, START_SECONDS)
         self.start_node(node)
-        self.wait_ready(node)
+        self.wait_ready(node, START_SECONDS)
 
     def serve(self, config: Argument) -> subprocess.Popen[bytes]:
         """Starts a node that `dev` does not know, in the directory of its configuration file, without waiting."""
