@@ -22,7 +22,7 @@ import threading
 import time
 from pathlib import Path
 
-import npm
+from api import npm
 
 HERE = Path(__file__).resolve().parent
 # A little more than a client itself waits, so that its own word on what is missing comes first.

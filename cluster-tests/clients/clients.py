@@ -15,10 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "api"))
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from adapters import CLIENTS, WITHOUT_WEBSOCKET, Client, Missing, Session
-from devcluster import Cluster, panics
+from support.cluster import Cluster
 
 PAYLOADS = {"empty": b"", "text": "21.5 °C".encode(), "100 KB": bytes(range(256)) * 400}
 
@@ -190,7 +190,7 @@ def pair(publisher, subscriber, broker, nodes):
 
 
 def healthy(cluster):
-    found = panics(cluster)
+    found = cluster.panics()
     assert not found, found
 
 

@@ -6,10 +6,13 @@ Tests run beside one another on the same nodes. Names keep them apart; where a f
 
 import itertools
 
-from client import Client
-from packets import Login, Will
+from support.client import Client
+from support.framed import Framed
+from support.packets import Login, Will
 
 PASSWORD = "Conformance-Passw0rd"
+# Far beyond what anything takes; a test that fails may wait so long.
+WAIT = 20.0
 
 
 class Case:
@@ -32,7 +35,13 @@ class Case:
 
     def dial(self, far=False, login=None):
         """A client that has not sent anything."""
-        client = Client(self.cluster.nodes[self.far if far else self.near], login or self.login)
+        client = Client(self.cluster.nodes[self.far if far else self.near]["mqtt"], login or self.login, seconds=WAIT)
+        self.clients.append(client)
+        return client
+
+    def dial_websocket(self, protocols="mqtt"):
+        """The same, after the WebSocket handshake."""
+        client = Framed(self.cluster.nodes[self.near]["ws"], self.login, seconds=WAIT, protocols=protocols)
         self.clients.append(client)
         return client
 

@@ -5,18 +5,15 @@ their outcomes in order. So what one waits for costs the others nothing.
 """
 
 import os
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.append(os.path.join(HERE, "..", "api"))
-pytest.register_assert_rewrite("client", "case")
+pytest.register_assert_rewrite("support.client", "case")
 
 from case import Case  # noqa: E402
-from devcluster import Cluster, panics  # noqa: E402
+from support.cluster import Cluster  # noqa: E402
 
 # Nodes of the cluster, and the one under test.
 WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
@@ -66,7 +63,7 @@ def pytest_runtestloop(session):
             result = yield
         finally:
             pool.shutdown(cancel_futures=True)
-        panicked = [line for cluster in clusters.values() for line in panics(cluster)]
+        panicked = [line for cluster in clusters.values() for line in cluster.panics()]
         if panicked:
             print("\n".join(panicked))
             raise session.Failed("a node panicked")

@@ -8,15 +8,17 @@ within 1 GiB, which is where other brokers died of messages for clients that wer
 
 import os
 import socket
-import struct
 import sys
 import threading
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "api"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-from devcluster import LONG, Checks, Cluster, counted, panics, until  # noqa: E402
-from rawmqtt import Mqtt, packet, text  # noqa: E402
+from support import packets  # noqa: E402
+from support.admin import counted  # noqa: E402
+from support.client import Mqtt  # noqa: E402
+from support.cluster import LONG, Cluster  # noqa: E402
+from support.polling import until  # noqa: E402
 
 FOLDER, PASSWORD = "b1goverload000000000", "Overload-password-1"
 # A node stays below it, whatever comes.
@@ -30,19 +32,31 @@ WINDOW = 100
 # Messages a second to sessions that are away, and for how long: all their queues together have 1 GiB, by default.
 AWAY_RATE, AWAY_SECONDS, AWAY_SESSIONS = 400, 120 if LONG else 5, 20
 
-check = Checks("overload")
+
+def say(text):
+    print(f"overload: {text}", flush=True)
+
+
+def timed(story, *arguments):
+    begun = time.monotonic()
+    story(*arguments)
+    say(f"{story.__name__}: {time.monotonic() - begun:.1f} s")
+
+
+def assert_numbers(found, expected, what):
+    expected = list(expected)
+    at = next((at for at, (one, other) in enumerate(zip(found, expected)) if one != other), min(len(found), len(expected)))
+    assert found == expected, f"{what}: {len(found)} of {len(expected)} came; from {at} on {found[at:at + 5]}, not {expected[at:at + 5]}"
 
 
 def message(topic, number, size=1_000, qos=1):
     """Its payload begins with its number."""
-    body = text(topic) + (struct.pack("!H", number % 65_535 + 1) if qos else b"")
-    return packet(0x30 | qos << 1, body + b"%08d" % number + bytes(size - 8))
+    return packets.publish(topic, b"%08d" % number + bytes(size - 8), qos, number % 65_535 + 1)
 
 
 def numbers(client):
     """Of the messages that a client has kept, and forgets."""
-    taken, client.messages = client.messages, []
-    return [int(payload[:8]) for _, payload, _ in taken]
+    return [int(one.payload[:8]) for one in client.take_messages()]
 
 
 def publish(client, topic, count, first=0, size=1_000):
@@ -53,7 +67,7 @@ def publish(client, topic, count, first=0, size=1_000):
         window = range(begin, min(begin + WINDOW, first + count))
         client.socket.sendall(b"".join(message(topic, number, size) for number in window))
         for _ in window:
-            client.wait_for(0x40, PATIENCE)
+            client.wait_for(packets.PUBACK, PATIENCE)
         slowest = max(slowest, time.monotonic() - begun)
     return slowest
 
@@ -64,10 +78,10 @@ def read_until(client, count, pause=0.0):
     while len(found) < count:
         if client.step(SILENCE) is None:
             break
-        if len(client.messages) >= 10:
+        if len(client.inbox) >= 10:
             found += numbers(client)
             time.sleep(pause)
-        elif len(found) + len(client.messages) >= count:
+        elif len(found) + len(client.inbox) >= count:
             found += numbers(client)
     return found + numbers(client)
 
@@ -91,10 +105,11 @@ def stops_reading(cluster, login):
     reading = in_thread(lambda: found.extend(read_until(reader, count)))
     slowest = publish(publisher, "stop/reading", count)
     reading.join(PATIENCE)
-    check.equal(found, list(range(count)), "who reads misses nothing of a topic that another does not read")
-    closed = until(lambda: counted(node, "mainstay_connections_closed_total", "reason").get("slow_consumer"), 30)
-    check.equal(closed, 1, "who reads nothing is closed as slow_consumer, nobody else")
-    check.say(f"a subscriber that stopped reading held its publisher up for {slowest:.1f} s at most")
+    assert_numbers(found, range(count), "who reads misses nothing of a topic that another does not read")
+    closed = until("a close as slow_consumer",
+                   lambda: counted(node, "mainstay_connections_closed_total", "reason").get("slow_consumer"), 30)
+    assert closed == 1, f"only the client that reads nothing is closed as slow_consumer, not {closed}"
+    say(f"a subscriber that stopped reading held its publisher up for {slowest:.1f} s at most")
     for client in deaf, reader, publisher:
         client.drop()
 
@@ -113,7 +128,7 @@ def one_for_many(cluster, login):
         thread.join(PATIENCE)
     for number in range(len(publishers)):
         own = [one for one in found if one // count == number]
-        check.equal(own, list(range(number * count, (number + 1) * count)), f"publisher {number}: all, in order")
+        assert_numbers(own, range(number * count, (number + 1) * count), f"publisher {number}: all, in order")
 
     before = counted(node, "mainstay_messages_dropped_total", "reason").get("qos0_slow", 0)
     count = 5_000
@@ -121,8 +136,8 @@ def one_for_many(cluster, login):
         client.socket.sendall(b"".join(message(f"many/{number}", one, qos=0) for one in range(count)))
     # The answer comes after all that was sent before it.
     for client in publishers:
-        client.socket.sendall(packet(0xC0, b""))
-        client.wait_for(0xD0, PATIENCE)
+        client.socket.sendall(packets.PING)
+        client.wait_for(packets.PINGRESP, PATIENCE)
     # Its answer waits until the subscriber has come so far.
     publishers[0].publish("many/end", b"%08d" % 99_999_999, wait=False)
     received = 0
@@ -132,13 +147,13 @@ def one_for_many(cluster, login):
             break
     received += len(got) - 1
     # A node adds up its counts once a round, and is done with it when the next answer comes.
-    dropped = until(lambda: counted(node, "mainstay_messages_dropped_total", "reason").get("qos0_slow", 0) - before
-                    == count * len(publishers) - received, 10)
-    check(dropped, f"of {count * len(publishers)} messages at QoS 0 {received} came, and the others are counted",
-          counted(node, "mainstay_messages_dropped_total", "reason"))
+    until(lambda: f"of {count * len(publishers)} messages at QoS 0 {received} came, and the others are counted: "
+                  f"{counted(node, 'mainstay_messages_dropped_total', 'reason')}",
+          lambda: counted(node, "mainstay_messages_dropped_total", "reason").get("qos0_slow", 0) - before
+          == count * len(publishers) - received, 10)
     # It reads nothing while they are sent, and sockets hold far less.
-    check(received < count * len(publishers), "QoS 0 above what a subscriber takes does not wait in memory", received)
-    check.say(f"QoS 0 above what a subscriber takes: {received} of {count * len(publishers)} came, the others are counted")
+    assert received < count * len(publishers), "QoS 0 above what a subscriber takes does not wait in memory"
+    say(f"QoS 0 above what a subscriber takes: {received} of {count * len(publishers)} came, the others are counted")
     for client in [slow, *publishers]:
         client.drop()
 
@@ -156,16 +171,17 @@ def above_the_hard_bound(cluster, login):
         client = publishers[number]
         client.socket.sendall(b"".join(message(f"hard/{number}", one, size) for one in range(count)))
         for _ in range(count):
-            client.wait_for(0x40, PATIENCE)
+            client.wait_for(packets.PUBACK, PATIENCE)
 
     threads = [in_thread(send, number) for number in range(len(publishers))]
     for thread in threads:
         thread.join(PATIENCE)
-    check(not any(thread.is_alive() for thread in threads), "all publishers are answered")
-    closed = until(lambda: counted(node, "mainstay_connections_closed_total", "reason").get("slow_consumer", 0) - before, 30)
-    check.equal(closed, 1, "who reads nothing is closed as slow_consumer, nobody else")
+    assert not any(thread.is_alive() for thread in threads), "all publishers are answered"
+    closed = until("a close as slow_consumer",
+                   lambda: counted(node, "mainstay_connections_closed_total", "reason").get("slow_consumer", 0) - before, 30)
+    assert closed == 1, f"only the client that reads nothing is closed as slow_consumer, not {closed}"
     total, most = count * size * len(publishers), most_memory(node)
-    check(most < total, f"of {total / 1e6:.0f} MB for one client most is never in memory", f"{most / 1e6:.0f} MB")
+    assert most < total, f"of {total / 1e6:.0f} MB for one client most is never in memory: {most / 1e6:.0f} MB"
     for client in deaf, *publishers:
         client.drop()
 
@@ -191,7 +207,7 @@ def each_other(cluster, login):
     for thread in threads:
         thread.join(2 * PATIENCE)
     for number, client in enumerate(clients):
-        check.equal(found.get(number), list(range(count)), f"client {number} gets all of the other's messages")
+        assert_numbers(found.get(number, []), range(count), f"client {number} gets all of the other's messages")
         client.drop()
 
 
@@ -209,11 +225,11 @@ def away(cluster, login):
         time.sleep(max(0.0, begun + number / AWAY_RATE - time.monotonic()))
         slowest = max(slowest, publish(publisher, "away/all", 40, number))
     took = time.monotonic() - begun
-    check.say(f"{count} messages to {AWAY_SESSIONS} sessions that are away: {count / took:.0f} a second, an answer "
-              f"took {slowest:.2f} s at most")
+    say(f"{count} messages to {AWAY_SESSIONS} sessions that are away: {count / took:.0f} a second, an answer "
+        f"took {slowest:.2f} s at most")
     for name in names[::AWAY_SESSIONS // 5]:
         client = Mqtt(node, name, *login, clean=False)
-        check.equal(read_until(client, count), list(range(count)), f"{name} gets all, in order")
+        assert_numbers(read_until(client, count), range(count), f"{name} gets all, in order")
         client.drop()
 
 
@@ -233,13 +249,14 @@ def smaller_limit():
         del os.environ["MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES"]
         node = cluster.nodes[0]
         for metric, reason in ("messages_dropped", "queue_full"), ("queue_left", "expired"):
-            dropped = until(lambda: counted(node, f"mainstay_{metric}_total", "reason").get(reason), 30)
-            check.equal(dropped, count - bound, f"what is dropped is counted by mainstay_{metric}_total")
+            dropped = until(f"mainstay_{metric}_total counts {reason}",
+                            lambda: counted(node, f"mainstay_{metric}_total", "reason").get(reason), 30)
+            assert dropped == count - bound, f"mainstay_{metric}_total counts {dropped} of {count - bound} dropped messages"
         client = Mqtt(node, "limited", *login, clean=False)
         kept = [*range(window), *range(count - bound + window, count)]
-        check.equal(read_until(client, bound), kept, "the newest are there, and those that may have been sent")
+        assert_numbers(read_until(client, bound), kept, "the newest are there, and those that may have been sent")
         client.drop()
-        check.equal(panics(cluster), [], "no panic")
+        assert not cluster.panics(), cluster.panics()
 
 
 def held():
@@ -259,27 +276,27 @@ def held():
         publisher.socket.sendall(b"".join(message("held/full", bound + number) for number in range(above)))
         # The others' answers come by the same log, after it.
         publish(other, "held/free", 500)
-        publisher.socket.sendall(packet(0xC0, b""))
-        check.equal(publisher.read(PATIENCE), (0xD0, b""), "no answer comes while the queue is full, but to a ping")
+        publisher.socket.sendall(packets.PING)
+        first = publisher.read(PATIENCE)
+        assert first == (packets.PINGRESP, b""), f"no answer comes while the queue is full, but to a ping: {first}"
 
         gone = Mqtt(cluster.nodes[1], "gone", *login)
         # The second is not read before the first is stored.
         stored = bytearray(message("held/full", 0))
         stored[0] |= 1
         gone.socket.sendall(stored + message("held/full", 1))
-        gone.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        gone.drop()
-        closed = until(lambda: counted(cluster.nodes[1], "mainstay_connections_closed_total", "reason"), 10)
-        check.equal(closed, {"io_error": 1}, "a publisher that is held back and breaks its connection is closed")
+        gone.reset()
+        closed = until("a close is counted", lambda: counted(cluster.nodes[1], "mainstay_connections_closed_total", "reason"), 10)
+        assert closed == {"io_error": 1}, f"a publisher that is held back and breaks its connection is closed: {closed}"
 
         client = Mqtt(cluster.nodes[2], "full", *login, clean=False)
-        check.equal(read_until(client, bound + above), list(range(bound + above)), "nothing is dropped, and all in order")
+        assert_numbers(read_until(client, bound + above), range(bound + above), "nothing is dropped, and all in order")
         for _ in range(above):
-            publisher.wait_for(0x40, PATIENCE)
-        check.say(f"{above} messages above a queue of {bound} waited for its client")
+            publisher.wait_for(packets.PUBACK, PATIENCE)
+        say(f"{above} messages above a queue of {bound} waited for its client")
         for one in client, publisher, other:
             one.drop()
-        check.equal(panics(cluster), [], "no panic")
+        assert not cluster.panics(), cluster.panics()
 
 
 def most_memory(node):
@@ -292,14 +309,14 @@ def main():
     with Cluster(nodes=1) as cluster:
         login = cluster.apis[0].broker(FOLDER, "overload", password=PASSWORD)["id"], PASSWORD
         for story in stops_reading, one_for_many, above_the_hard_bound, each_other, away:
-            check.story(story, cluster, login)
-            check.say(f"memory at most so far: {most_memory(cluster.nodes[0]) / 1e6:.0f} MB")
-        check(most_memory(cluster.nodes[0]) < MOST_BYTES, "the node stays below 1 GiB", most_memory(cluster.nodes[0]))
-        check.equal(panics(cluster), [], "no panic")
-    check.story(held)
-    check.story(smaller_limit)
-    return check.close()
+            timed(story, cluster, login)
+            say(f"memory at most so far: {most_memory(cluster.nodes[0]) / 1e6:.0f} MB")
+        assert most_memory(cluster.nodes[0]) < MOST_BYTES, "the node stays below 1 GiB"
+        assert not cluster.panics(), cluster.panics()
+    timed(held)
+    timed(smaller_limit)
+    say("passed")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

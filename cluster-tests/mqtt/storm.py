@@ -11,7 +11,6 @@ restart. Then 2,000 connections say nothing, and clients still get in.
 Time is printed and never judged; every device must get in, and no answer may be other than 0 or 3.
 """
 
-import fcntl
 import json
 import multiprocessing
 import os
@@ -20,14 +19,16 @@ import resource
 import select
 import socket
 import ssl
-import struct
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "api"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-from devcluster import LONG, Checks, Cluster, counted, number_of, panics, until  # noqa: E402
-from rawmqtt import Mqtt, packet, text  # noqa: E402
+from support import packets  # noqa: E402
+from support.admin import counted, number_of  # noqa: E402
+from support.client import Mqtt  # noqa: E402
+from support.cluster import LONG, Cluster  # noqa: E402
+from support.polling import until  # noqa: E402
 
 DEVICES = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000 if LONG else 500
 FOLDER, REGISTRY = "b1gstorm000000000000", "arestorm000000000000"
@@ -43,7 +44,9 @@ QUIET_SECONDS = 20 if LONG else 5
 PACE = 500
 SILENT, LATECOMERS = 2_000, 20
 
-check = Checks("storm")
+
+def say(text):
+    print(f"storm: {text}", flush=True)
 
 
 def device_id(number):
@@ -67,8 +70,8 @@ def move_in(cluster):
     begun = time.monotonic()
     code, _, err = cluster.run("import", export, "--passwords", passwords, seconds=60 + DEVICES / LEAST_RATE)
     took = time.monotonic() - begun
-    check.equal(code, 0, f"the import {err[-800:]}")
-    check.say(f"{DEVICES} devices with passwords imported in {took:.1f} s ({DEVICES / took:.0f} a second)")
+    assert code == 0, f"the import: exit code {code}: {err[-800:]}"
+    say(f"{DEVICES} devices with passwords imported in {took:.1f} s ({DEVICES / took:.0f} a second)")
 
 
 class Pair:
@@ -88,7 +91,7 @@ class Pair:
             # The pair stands for clients with machines of their own, which never wait for a core of the node's.
             os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
         except PermissionError:
-            check.say("NOT PERMITTED: a priority for the pair; what it waits for a core counts as the node's delay")
+            say("NOT PERMITTED: a priority for the pair; what it waits for a core counts as the node's delay")
         took, number, due = [], 0, time.monotonic()
         while not pipe.poll():
             due += 1 / PACE
@@ -96,11 +99,11 @@ class Pair:
             number += 1
             sent = time.monotonic()
             publisher.publish("storm/pair", b"%d" % number, qos=1, wait=False)
-            if [message[1] for message in subscriber.receive(1)] != [b"%d" % number]:
+            if [message.payload for message in subscriber.receive(1)] != [b"%d" % number]:
                 took.append((sent, None))
                 break
             took.append((sent, time.monotonic() - sent))
-            publisher.wait_for(0x40)
+            publisher.wait_for(packets.PUBACK)
         pipe.send(took)
 
     def end(self):
@@ -136,8 +139,7 @@ def log_in(address, context, number):
 
     yield from wait_in(tls.do_handshake)
     id = device_id(number)
-    body = text("MQTT") + bytes([4, 0xC2]) + struct.pack("!H", 0) + text(id) + text(id) + text(PASSWORD.format(id))
-    yield from wait_in(tls.sendall, packet(0x10, body))
+    yield from wait_in(tls.sendall, packets.connect(id, packets.Login(id, PASSWORD.format(id)), keep_alive=0))
     answer = yield from wait_in(tls.recv, 4)
     if len(answer) < 4:
         raise ConnectionResetError
@@ -262,26 +264,26 @@ def storm(cluster, login):
     took = devices.run()
     ended = time.monotonic()
     messages = pair.end()
-    check.equal(len(devices.inside), DEVICES, f"all get in: {devices.answers}")
+    assert len(devices.inside) == DEVICES, f"all get in: {devices.answers}"
     refused = {answer for answer in devices.answers if answer not in (0, 3) and isinstance(answer, int)}
-    check.equal(refused, set(), "no right password is refused")
-    check(all(message[1] is not None for message in messages), "the pair's messages arrive")
+    assert not refused, f"no right password is refused: {refused}"
+    assert all(message[1] is not None for message in messages), "the pair's messages arrive"
 
     def sent_in(since, until):
         return [took for sent, took in messages if since <= sent < until and took]
 
     befores = ("before", sent_in(0, awake)), ("before with cores awake", sent_in(awake, begun))
     meanwhile = sent_in(begun, ended)
-    check.say(f"{DEVICES} logins in {took:.1f} s: {len(devices.inside) / took:.0f} a second; the slowest waited "
-              f"{max(devices.took, default=0):.1f} s; answers {devices.answers}")
+    say(f"{DEVICES} logins in {took:.1f} s: {len(devices.inside) / took:.0f} a second; the slowest waited "
+        f"{max(devices.took, default=0):.1f} s; answers {devices.answers}")
     for percent in 50, 99:
         loud = percentile(meanwhile, percent)
-        check.say(f"p{percent} of publisher and subscriber: {loud:.2f} ms meanwhile ({len(meanwhile)} messages)")
+        say(f"p{percent} of publisher and subscriber: {loud:.2f} ms meanwhile ({len(meanwhile)} messages)")
         for name, before in befores:
             quiet = percentile(before, percent)
-            check.say(f"  {quiet:.2f} ms {name} ({len(before)}): x {loud / quiet:.1f}")
+            say(f"  {quiet:.2f} ms {name} ({len(before)}): x {loud / quiet:.1f}")
     refused = counted(node, "mainstay_connection_rejected_total", "reason")
-    check.say(f"refused by the node: {refused}")
+    say(f"refused by the node: {refused}")
     devices.close()
 
 
@@ -289,16 +291,16 @@ def restart(cluster):
     """All of them again, right after a kill."""
     file = os.path.join(cluster.data, "n0", "remembered-passwords")
     # Written every two seconds; it has not changed since then.
-    check(until(lambda: os.path.exists(file) and time.time() - os.path.getmtime(file) > 5, 60), "the passwords are written")
+    until("the passwords are written", lambda: os.path.exists(file) and time.time() - os.path.getmtime(file) > 5, 60)
     cluster.kill_and_start()
     node = cluster.nodes[0]
     devices = Storm(node, cluster.ca)
     took = devices.run()
-    check.equal(len(devices.inside), DEVICES, f"all get in after the restart: {devices.answers}")
+    assert len(devices.inside) == DEVICES, f"all get in after the restart: {devices.answers}"
     remembered = number_of(node, "mainstay_passwords_remembered_total")
-    check(remembered >= 0.99 * DEVICES, "hardly any password is hashed again", remembered)
-    check.say(f"after a restart {DEVICES} logins in {took:.1f} s: {len(devices.inside) / took:.0f} a second; "
-              f"{remembered:.0f} passwords were remembered")
+    assert remembered >= 0.99 * DEVICES, f"hardly any password is hashed again: {remembered} remembered"
+    say(f"after a restart {DEVICES} logins in {took:.1f} s: {len(devices.inside) / took:.0f} a second; "
+        f"{remembered:.0f} passwords were remembered")
     devices.close()
 
 
@@ -309,20 +311,18 @@ def slow_loris(cluster, login):
     silent = []
     for number in range(SILENT):
         one = socket.create_connection((host, int(port)), 30)
-        one.sendall(packet(0x10, text("MQTT") + bytes(60))[:number % 2 * 20])
-        # Out of the way: `select` of the clients knows low numbers only.
-        silent.append(fcntl.fcntl(one, fcntl.F_DUPFD_CLOEXEC, 2_000))
-        one.close()
+        one.sendall(packets.packet(packets.CONNECT, packets.text("MQTT") + bytes(60))[:number % 2 * 20])
+        silent.append(one)
     slowest = 0.0
     for number in range(LATECOMERS):
         begun = time.monotonic()
         client = Mqtt(node, f"late-{number}", *login)
-        check.equal(client.code, 0, f"a client gets in beside {SILENT} silent connections")
+        assert client.code == 0, f"a client gets in beside {SILENT} silent connections: CONNACK {client.code}"
         slowest = max(slowest, time.monotonic() - begun)
         client.disconnect()
-    check.say(f"beside {SILENT} silent connections {LATECOMERS} clients got in, the slowest within {slowest:.2f} s")
-    for descriptor in silent:
-        os.close(descriptor)
+    say(f"beside {SILENT} silent connections {LATECOMERS} clients got in, the slowest within {slowest:.2f} s")
+    for one in silent:
+        one.close()
 
 
 def main():
@@ -332,13 +332,13 @@ def main():
     with Cluster(nodes=1) as cluster:
         password = PASSWORD.format("the-pair")
         login = cluster.apis[0].broker(FOLDER, "pair", password=password)["id"], password
-        check.story(move_in, cluster)
-        check.story(storm, cluster, login)
-        check.story(restart, cluster)
-        check.story(slow_loris, cluster, login)
-        check.equal(panics(cluster), [], "no panic")
-    return check.close()
+        move_in(cluster)
+        storm(cluster, login)
+        restart(cluster)
+        slow_loris(cluster, login)
+        assert not cluster.panics(), cluster.panics()
+    say("passed")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import Will
+from support import packets
+from support.packets import Will
 
 MALFORMED = {
     "a lone continuation byte": b"a\x80",

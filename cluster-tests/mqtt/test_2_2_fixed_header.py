@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import BYE, PING, PINGRESP, packet
+from support import packets
+from support.packets import BYE, PING, PINGRESP, packet
 
 # A packet of each type that a client may send, as it should be.
 RIGHT = {

@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, UNSUBACK
+from support import packets
+from support.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, UNSUBACK
 
 IDS = [1, 255, 256, 0x8000, 65_535]
 # Messages that a client may have without a PUBACK: setting `send_window`.

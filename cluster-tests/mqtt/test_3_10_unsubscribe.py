@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PUBACK, UNSUBACK, UNSUBSCRIBE, number, packet, text
+from support import packets
+from support.packets import PUBACK, UNSUBACK, UNSUBSCRIBE, number, packet, text
 
 
 @pytest.mark.parametrize("body", [number(1), number(1) + b"\0\5a", number(1) + text("a") + b"\0", b"\1", b""],

@@ -2,7 +2,7 @@
 
 import pytest
 
-from packets import PING, PINGREQ, PINGRESP, packet
+from support.packets import PING, PINGREQ, PINGRESP, packet
 
 
 @pytest.mark.parametrize("count", [1, 2, 1_000])

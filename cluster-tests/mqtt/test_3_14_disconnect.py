@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import BYE, DISCONNECT, PING, packet
+from support import packets
+from support.packets import BYE, DISCONNECT, PING, packet
 
 
 def test_the_server_closes_the_connection(case):

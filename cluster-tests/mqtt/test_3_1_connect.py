@@ -5,10 +5,10 @@ import time
 
 import pytest
 
-import packets
-from packets import (BYE, CONNACK, PASSWORD, PING, PINGRESP, PUBACK, RESERVED, SUBACK, USER, WILL, WILL_QOS, WILL_RETAIN,
-                     Login, packet, text)
-from rawmqtt import Closed
+from support import packets
+from support.packets import (BYE, CONNACK, PASSWORD, PING, PINGRESP, PUBACK, RESERVED, SUBACK, USER, WILL, WILL_QOS, WILL_RETAIN,
+                             Login, packet, text)
+from support.client import Closed
 
 # What may not come first, each as it should be otherwise.
 OTHERS = {

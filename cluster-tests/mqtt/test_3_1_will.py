@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import BYE, PING, Will
+from support import packets
+from support.packets import BYE, PING, Will
 
 
 def fail(client):

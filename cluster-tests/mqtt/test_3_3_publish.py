@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PING, PUBACK, PUBLISH, packet
+from support import packets
+from support.packets import PING, PUBACK, PUBLISH, packet
 
 MAX_PAYLOAD = 262_144
 

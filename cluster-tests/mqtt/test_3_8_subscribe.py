@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PING, PUBACK, SUBACK, SUBSCRIBE, UNSUBACK, number, packet, text
+from support import packets
+from support.packets import PING, PUBACK, SUBACK, SUBSCRIBE, UNSUBACK, number, packet, text
 
 
 @pytest.mark.parametrize("body", [

@@ -4,9 +4,9 @@ from contextlib import suppress
 
 import pytest
 
-import packets
-from packets import PUBACK, PUBCOMP, PUBREC, PUBREL
-from rawmqtt import Closed
+from support import packets
+from support.packets import PUBACK, PUBCOMP, PUBREC, PUBREL
+from support.client import Closed
 
 BOTH = pytest.mark.parametrize("far", [False, True], ids=["same node", "another node"])
 

@@ -10,10 +10,10 @@ import time
 
 import pytest
 
-import packets
-from client import WAIT, Client
-from rawmqtt import Closed
+from case import WAIT
 from session_model import Session
+from support import packets
+from support.client import Client, Closed
 
 LONG = os.environ.get("MAINSTAY_LONG") == "1"
 STEPS = int(os.environ.get("MAINSTAY_STEPS") or (5_000 if LONG else 250))
@@ -53,7 +53,7 @@ class Story:
         self.published, self.told = 0, []
 
     def dial(self, node):
-        client = Returner(self.case.cluster.nodes[node], self.case.login)
+        client = Returner(self.case.cluster.nodes[node]["mqtt"], self.case.login, seconds=WAIT)
         client.near = node
         self.case.clients.append(client)
         return client

@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PUBACK
+from support import packets
+from support.packets import PUBACK
 
 
 @pytest.mark.parametrize("sent, asked", [(0, 0), (0, 1), (1, 0)])

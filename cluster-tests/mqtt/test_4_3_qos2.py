@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, number
+from support import packets
+from support.packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, number
 
 WITH_2 = [(2, 2), (2, 1), (2, 0), (1, 2), (0, 2)]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import PUBACK
+from support import packets
+from support.packets import PUBACK
 
 COUNT = 400
 

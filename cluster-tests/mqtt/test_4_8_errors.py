@@ -2,10 +2,10 @@
 
 import pytest
 
-import packets
-from client import WAIT
-from devcluster import until
-from packets import packet
+from case import WAIT
+from support import packets
+from support.packets import packet
+from support.polling import until
 
 # Well formed, but a server's.
 SERVERS = {
@@ -71,7 +71,7 @@ def test_an_id_may_be_used_again_after_an_error(case):
 ], ids=["CONNECT", "flags", "length", "text", "topic", "filter", "unsubscribed filter", "UNSUBACK", "long topic",
         "long payload", "long packet", "no right", "DISCONNECT"])
 def test_a_close_has_its_reason(case, sent, reason):
-    """As the table in `node/docs/mqtt.md` says; the log of the login tells it."""
+    """As the table in `node/docs/disconnect-reasons.md` says; the log of the login tells it."""
     login = case.space()
     client = case.client(login=login)
     client.send(sent)
@@ -81,4 +81,4 @@ def test_a_close_has_its_reason(case, sent, reason):
         lines = case.api.get(f"/mainstay/v1/logs/{login.user}").get("lines", [])
         return [line["message"] for line in lines if line["message"].startswith("disconnected: ")]
 
-    assert until(told, WAIT) == [f"disconnected: {reason}"]
+    assert until("the close is in the connection log", told, WAIT, 0.05) == [f"disconnected: {reason}"]

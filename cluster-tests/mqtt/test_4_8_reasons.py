@@ -1,12 +1,15 @@
-"""Each refusal and each close that the table in `node/docs/mqtt.md` names counts its reason, and no other.
+"""Each refusal and each close that `node/docs/disconnect-reasons.md` names counts its reason, and no other.
 
 One node of its own, and one client after the other: the counts are exact.
 """
 
-import packets
-from client import WAIT, Client
-from devcluster import Cluster, counted, until
-from packets import Login, Will
+from case import WAIT
+from support import packets
+from support.admin import counted
+from support.client import Client
+from support.cluster import Cluster
+from support.packets import Login, Will
+from support.polling import until
 
 REJECTED, CLOSED = "mainstay_connection_rejected_total", "mainstay_connections_closed_total"
 
@@ -54,12 +57,13 @@ def test_every_refusal_and_close_counts_its_reason():
         for what, metric, reason, keep_alive, sent in first + [
                 (what, CLOSED, reason, 60 if sent else 1, sent) for what, sent, reason in CLOSES]:
             before = counted(node, metric, "reason")
-            client = Client(node, login)
+            client = Client(node["mqtt"], login, seconds=WAIT)
             if keep_alive:
                 client.connect("c", keep_alive=keep_alive)
             client.send(sent)
             expected = {**before, reason: before.get(reason, 0) + 1}
             # A node adds up its counts once a round.
-            until(lambda: counted(node, metric, "reason") == expected, WAIT)
+            until(lambda: f"{what} counts as {reason}: expected {expected}, found {counted(node, metric, 'reason')}",
+                  lambda: counted(node, metric, "reason") == expected, WAIT)
             assert counted(node, metric, "reason") == expected, what
             client.drop()

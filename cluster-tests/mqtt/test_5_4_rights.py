@@ -2,8 +2,8 @@
 
 import pytest
 
-import packets
-from packets import Login
+from support import packets
+from support.packets import Login
 
 
 def own(case, login, kind, name="topic"):
