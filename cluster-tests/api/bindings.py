@@ -98,8 +98,8 @@ class Door:
     def __init__(self, cluster, node=0, token=None):
         self._channel = rig.channel(cluster, node, token)
         self._session = rig.direct()
-        self._session.verify = cluster.file["ca_file"]
-        self._host = cluster.api[node]
+        self._session.verify = cluster.ca
+        self._host = cluster.apis[node].address
         self._base = f"https://{self._host}"
         self._token = token
         if token is not None:

@@ -1,27 +1,23 @@
 """Certificates of every kind log in over TLS 1.2 and 1.3 on three nodes; those that cannot are named by the API.
 
-    MAINSTAY_BIN=... certificates.py
+    MAINSTAY_BIN=... python -m pytest cluster-tests/api/certificates.py
 """
 
 import datetime
-import os
 import ssl
-import sys
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import NameOID
 
-from devcluster import Checks, Cluster, panics
+import pytest
 from identities import fingerprint
-from rawmqtt import Mqtt, certificate_context
+from support.client import Mqtt, certificate_context
 
 DEVICES = "/iot-devices/v1/devices"
 NOW = datetime.datetime.now(datetime.timezone.utc).replace(tzinfo=None)
 YEAR = datetime.timedelta(days=365)
-
-check = Checks("certificates")
 
 
 def made(key, starts=NOW - YEAR, ends=NOW + YEAR, is_ca=False, version_1=False):
@@ -84,44 +80,36 @@ def pem(data):
     return ssl.DER_cert_to_PEM_cert(data)
 
 
-def main():
-    with Cluster() as cluster:
-        api, registry = cluster.apis[0], cluster.dev["registry"]["id"]
-        for number, (name, key, data) in enumerate(working()):
-            device = api.device(registry, f"certificate-{number}")["id"]
-            added = cluster.apis[number % 3].good("POST", f"{DEVICES}/{device}/certificates",
-                                                  {"certificateData": pem(data)})
-            check.equal(added.get("fingerprint"), fingerprint(pem(data)), f"{name}: the fingerprint is SHA-1 of the DER")
-            files = [os.path.join(cluster.folder, f"{number}.{end}") for end in ("pem", "key")]
-            text = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8,
-                                     serialization.NoEncryption())
-            for path, content in zip(files, (pem(data).encode(), text)):
-                with open(path, "wb") as file:
-                    file.write(content)
-            for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
-                for node in range(3):
-                    context = certificate_context(cluster.ca, files)
-                    context.minimum_version = context.maximum_version = version
-                    try:
-                        client = Mqtt(cluster.nodes[node], "kind", context=context)
-                        code = client.code
-                        granted = code == 0 and client.subscribe(f"$devices/{device}/commands") == [1]
-                        client.disconnect()
-                    except OSError as error:
-                        code, granted = repr(error), False
-                    check(granted, f"{name} over {version.name} on n{node}: logs in as its device", code)
-            other = api.device(registry, f"other-{number}")["id"]
-            status, answer = cluster.apis[(number + 1) % 3].call("POST", f"{DEVICES}/{other}/certificates",
-                                                                 {"certificateData": pem(data)})
-            check.equal((status, answer.get("code")), (409, 6), f"{name}: belongs to one principal only {answer}")
-        device = api.device(registry, "refused")["id"]
-        for name, data, words in refused():
-            status, answer = api.call("POST", f"{DEVICES}/{device}/certificates", {"certificateData": pem(data)})
-            check(status == 400 and answer.get("code") == 3 and words in answer.get("message", ""),
-                  f"{name}: refused with its reason", (status, answer))
-        check.equal(panics(cluster), [], "no node panicked")
-    return check.close()
+WORKING, REFUSED = list(working()), list(refused())
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("number", range(len(WORKING)), ids=[name for name, _, _ in WORKING])
+def test_a_certificate_logs_in_as_its_device(cluster, tmp_path, number):
+    api, registry = cluster.apis[0], cluster.dev["registry"]["id"]
+    _, key, data = WORKING[number]
+    device = api.device(registry, f"certificate-{number}")["id"]
+    added = cluster.apis[number % 3].good("POST", f"{DEVICES}/{device}/certificates", {"certificateData": pem(data)})
+    assert added.get("fingerprint") == fingerprint(pem(data)), "the fingerprint is SHA-1 of the DER"
+    files = tmp_path / "device.pem", tmp_path / "device.key"
+    files[0].write_text(pem(data))
+    files[1].write_bytes(
+        key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
+    for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
+        for node in range(3):
+            context = certificate_context(cluster.ca, files)
+            context.minimum_version = context.maximum_version = version
+            client = Mqtt(cluster.nodes[node], "kind", context=context)
+            assert client.code == 0 and client.subscribe(f"$devices/{device}/commands") == [1], f"{version.name} on n{node}"
+            client.disconnect()
+    other = api.device(registry, f"other-{number}")["id"]
+    status, answer = cluster.apis[(number + 1) % 3].call("POST", f"{DEVICES}/{other}/certificates",
+                                                         {"certificateData": pem(data)})
+    assert (status, answer.get("code")) == (409, 6), f"it belongs to one principal only: {answer}"
+
+
+@pytest.mark.parametrize("number", range(len(REFUSED)), ids=[name for name, _, _ in REFUSED])
+def test_a_certificate_is_refused_with_its_reason(cluster, number):
+    api, (_, data, words) = cluster.apis[0], REFUSED[number]
+    device = api.device(cluster.dev["registry"]["id"], f"refused-{number}")["id"]
+    status, answer = api.call("POST", f"{DEVICES}/{device}/certificates", {"certificateData": pem(data)})
+    assert status == 400 and answer.get("code") == 3 and words in answer.get("message", ""), (status, answer)

@@ -12,6 +12,7 @@ import threading
 import pytest
 import rig
 import yaml
+from support.polling import until
 
 DEVICES = 1_100
 GONE = 150
@@ -25,16 +26,16 @@ class CommandLine:
         self.cluster = cluster
         self.environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith(("MAINSTAY_", "SSL_"))},
-            "MAINSTAY_ENDPOINT": cluster.api[0],
-            "MAINSTAY_TOKEN": cluster.admin_token,
+            "MAINSTAY_ENDPOINT": cluster.apis[0].address,
+            "MAINSTAY_TOKEN": cluster.token,
             "MAINSTAY_FOLDER_ID": "commands",
-            "SSL_CERT_FILE": cluster.file["ca_file"],
-            "MAINSTAY": cluster.binary,
+            "SSL_CERT_FILE": cluster.ca,
+            "MAINSTAY": cluster.program,
         }
 
     def run(self, *arguments, **more):
         """The ended process."""
-        command = [self.cluster.binary, *arguments]
+        command = [self.cluster.program, *arguments]
         return subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=60, **more)
 
     def good(self, *arguments, **more):
@@ -45,8 +46,8 @@ class CommandLine:
 
     def publish(self, *arguments, **more):
         """As the device of the cluster."""
-        device = self.cluster.file["device"]
-        login = ["--endpoint", self.cluster.file["nodes"][0]["mqtts"], "-u", device["id"], "-P", device["password"]]
+        device = self.cluster.dev["device"]
+        login = ["--endpoint", self.cluster.nodes[0]["mqtts"], "-u", device["id"], "-P", device["password"]]
         return self.run("iot", "mqtt", "publish", *login, *arguments, **more)
 
 
@@ -123,7 +124,7 @@ def test_a_loop_over_a_list_keeps_its_lines(mainstay, fleet):
     pairs = [(name, f"Password-of-{name}") for name in ["d0", "nobody", "d2"]]
     printed, errors = loop("--read-password", "".join(f"{name}\n{password}\n" for name, password in pairs))
     assert printed == ["d0", "0", "nobody", "1", "d2", "0"], errors
-    login = ["--endpoint", mainstay.cluster.file["nodes"][0]["mqtts"], "-u", device_id(2), "-P", "Password-of-d2"]
+    login = ["--endpoint", mainstay.cluster.nodes[0]["mqtts"], "-u", device_id(2), "-P", "Password-of-d2"]
     mainstay.good("iot", "mqtt", "publish", *login, "-t", "$me/device/events", "-m", "x")
 
 
@@ -153,28 +154,28 @@ def test_a_list_that_was_cut_says_so(mainstay, fleet):
 def test_an_export_goes_on_while_devices_are_deleted(mainstay, fleet, tmp_path):
     backup = tmp_path / "backup"
     # One that is killed in the middle.
-    command = [mainstay.cluster.binary, "export", str(backup)]
+    command = [mainstay.cluster.program, "export", str(backup)]
     export = subprocess.Popen(command, env=mainstay.environment, stderr=subprocess.DEVNULL)
-    rig.until("certificates are written", 30, lambda: (backup / f"device-certs-{REGISTRY}").exists())
+    until("certificates are written", (backup / f"device-certs-{REGISTRY}").exists, 30)
     export.kill()
     export.wait()
     refused = mainstay.run("import", str(backup), "--dry-run")
     assert refused.returncode == 1 and "is not finished" in refused.stderr, refused.stderr
 
     api = rig.direct()
-    api.verify, api.headers["Authorization"] = mainstay.cluster.file["ca_file"], f"Bearer {mainstay.cluster.admin_token}"
+    api.verify, api.headers["Authorization"] = mainstay.cluster.ca, f"Bearer {mainstay.cluster.token}"
 
     answers = []
 
     def delete():
         for number in range(0, GONE * 5, 5):
-            url = f"https://{mainstay.cluster.api[1]}/iot-devices/v1/devices/{device_id(number)}"
+            url = f"https://{mainstay.cluster.apis[1].address}/iot-devices/v1/devices/{device_id(number)}"
             answers.append(api.delete(url, timeout=rig.CALL_SECONDS).status_code)
 
     deleting = threading.Thread(target=delete)
     deleting.start()
     try:
-        rig.until("the first is gone", 30, lambda: answers)
+        until("the first is gone", lambda: answers, 30)
         counts = json.loads(mainstay.good("export", str(backup), "--format", "json"))
     finally:
         deleting.join()
@@ -197,8 +198,9 @@ def test_a_backup_comes_from_the_api_of_any_node(mainstay, fleet, tmp_path):
     assert json.loads(mainstay.good("backup", "verify", str(local), "--json"))["cluster_id"] == made["cluster_id"]
 
     token = tmp_path / "token"
-    token.write_text(mainstay.cluster.token("admin", "commands"))
-    refused = mainstay.run("backup", "create", str(folder), "--endpoint", mainstay.cluster.api[0], "--token-file", str(token))
+    token.write_text(rig.token(mainstay.cluster, "admin", "commands"))
+    endpoint = mainstay.cluster.apis[0].address
+    refused = mainstay.run("backup", "create", str(folder), "--endpoint", endpoint, "--token-file", str(token))
     assert refused.returncode == 1 and "admin on all folders" in refused.stderr, refused.stderr
     both = mainstay.run("backup", "create", str(folder), "--data", "x", "--endpoint", "y")
     assert both.returncode == 2 and "cannot be used with" in both.stderr, both.stderr
@@ -206,6 +208,6 @@ def test_a_backup_comes_from_the_api_of_any_node(mainstay, fleet, tmp_path):
     try:
         nowhere = mainstay.run("backup", "create", str(folder))
     finally:
-        mainstay.environment["MAINSTAY_ENDPOINT"] = mainstay.cluster.api[0]
+        mainstay.environment["MAINSTAY_ENDPOINT"] = endpoint
     assert nowhere.returncode == 2 and "--data FOLDER" in nowhere.stderr, nowhere.stderr
     assert [str(path) for path in folder.iterdir()] == [made["file"]], "what was refused leaves nothing"

@@ -1,30 +1,22 @@
-"""One cluster for all tests of the API, and their closing line."""
-
-import shutil
+"""One cluster of three nodes for the tests of the API in one run."""
 
 import pytest
 import rig
 from bindings import Door
+from support.cluster import Cluster
 
 
 @pytest.fixture(scope="session")
-def cluster(request):
-    made = rig.Cluster()
-    try:
-        yield made
-    finally:
-        made.end()
-        panics = made.panics()
-    if request.session.testsfailed:
-        print(f"\nthe folder of the nodes is kept: {made.folder}")
-    else:
-        shutil.rmtree(made.folder, ignore_errors=True)
-    assert not panics, panics
+def cluster():
+    with Cluster() as cluster:
+        yield cluster
+        cluster.stop()
+        assert not cluster.panics()
 
 
 @pytest.fixture(scope="module")
 def admin(cluster):
-    door = Door(cluster, 0, cluster.admin_token)
+    door = Door(cluster, 0, cluster.token)
     yield door
     door.close()
 
@@ -32,7 +24,7 @@ def admin(cluster):
 @pytest.fixture(scope="module")
 def powerless(cluster):
     """A viewer of another folder: past the limits, it is let do nothing."""
-    door = Door(cluster, 1, cluster.token("viewer", "another-folder"))
+    door = Door(cluster, 1, rig.token(cluster, "viewer", "another-folder"))
     yield door
     door.close()
 
@@ -40,12 +32,4 @@ def powerless(cluster):
 @pytest.fixture(scope="session")
 def key(cluster):
     """The key of a service account that may do everything."""
-    return cluster.service_account("sdk-tests", "admin")
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_unconfigure(config):
-    reporter = config.pluginmanager.get_plugin("terminalreporter")
-    if reporter:
-        count = {what: len(reporter.stats.get(what, [])) for what in ("passed", "failed", "error", "skipped")}
-        print(f"api: {count['passed']} passed, {count['failed'] + count['error']} failed")
+    return rig.service_account(cluster, "sdk-tests", "admin")

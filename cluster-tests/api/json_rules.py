@@ -14,6 +14,7 @@ import pytest
 import requests
 import rig
 from bindings import METHODS, NOBODY, Door, base, binding, option, parsed
+from support.polling import until
 
 CERTIFICATE, _ = rig.certificate("rules")
 OPEN = {"ApiEndpointService.Get", "ApiEndpointService.List", "IamTokenService.Create"}
@@ -99,9 +100,9 @@ def test_both_spellings_null_and_numbers_as_texts_are_read(admin):
 
 
 def test_bytes_are_base64_of_both_alphabets(cluster, admin):
-    broker = cluster.file["broker"]["id"]
+    broker = cluster.dev["broker"]["id"]
     path, raw = f"/iot-broker/v1/brokers/{broker}/publish", bytes([0xFB, 0xFF, 0xFE, 0x3E])
-    login = ["-u", broker, "-P", cluster.file["broker"]["password"], "-F", "GOT %t %x"]
+    login = ["-u", broker, "-P", cluster.dev["broker"]["password"], "-F", "GOT %t %x"]
     with rig.Subscriber(cluster, 2, "bytes", login) as subscriber:
         for text in [base64.b64encode(raw), base64.urlsafe_b64encode(raw)]:
             found = admin.http("POST", path, {"topic": "bytes", "data": text.decode()})
@@ -113,7 +114,7 @@ def test_bytes_are_base64_of_both_alphabets(cluster, admin):
 
 
 def test_paths_verbs_and_bodies_that_do_not_fit(cluster, admin):
-    registry = cluster.file["registry"]["id"]
+    registry = cluster.dev["registry"]["id"]
     for path in ["/", "/nothing", f"{REGISTRIES}/", f"{REGISTRIES}/{registry}/x", f"{REGISTRIES}/{registry}:x/y"]:
         found = admin.http("GET", path)
         assert (found.status_code, found.json()["code"]) == (404, 5), path
@@ -138,7 +139,7 @@ def test_paths_verbs_and_bodies_that_do_not_fit(cluster, admin):
 
 
 def test_an_escaped_colon_is_a_part_of_a_name(cluster, admin):
-    registry = cluster.file["registry"]["id"]
+    registry = cluster.dev["registry"]["id"]
     escaped = admin.http("POST", f"{REGISTRIES}/{registry}%3Adisable")
     assert escaped.status_code == 405, escaped.text
     found = admin.http("GET", f"{REGISTRIES}/{registry}%3AlistDeviceTopicAliases")
@@ -165,9 +166,9 @@ def test_the_id_of_a_request_is_in_its_answer_and_in_the_log(cluster, admin):
         return any(audited(cluster, "CreateRegistry", one, "AlreadyExists") for one in asked)
 
     for given in ["0c6a2f4e-by-json", "x" * 200, "a\tb", None]:
-        rig.until("the audit line", 10, lambda given=given, asked=[]: is_in_log_by_json(given, asked))
+        until("the audit line", lambda given=given, asked=[]: is_in_log_by_json(given, asked), 10)
     method = METHODS["RegistryService.Delete"]
-    with rig.channel(cluster, 1, cluster.admin_token) as channel:
+    with rig.channel(cluster, 1, cluster.token) as channel:
         call = channel.unary_unary(f"/{method.containing_service.full_name}/Delete", bytes, bytes)
 
         def is_in_log_by_grpc():
@@ -177,12 +178,11 @@ def test_the_id_of_a_request_is_in_its_answer_and_in_the_log(cluster, admin):
             assert dict(error.trailing_metadata())["x-client-request-id"] == "by-grpc-7"
             return audited(cluster, "DeleteRegistry", "by-grpc-7", "NotFound")
 
-        rig.until("the audit line", 10, is_in_log_by_grpc)
+        until("the audit line", is_in_log_by_grpc, 10)
 
 
 def audited(cluster, *words):
-    with open(cluster.log_path, errors="replace") as log:
-        return any("cloud.audit" in line and all(word in line for word in words) for line in log)
+    return any("cloud.audit" in line and all(word in line for word in words) for line in cluster.output().splitlines())
 
 
 # --- codes ---------------------------------------------------------------------------------------------
@@ -308,7 +308,7 @@ def test_nobody_without_a_token(cluster, fleet):
                 assert door.http(verb, f"{wrong}?colour=%ff", b"{").status_code == 401, name
             door.close()
     door = Door(cluster)
-    for header in ["Basic YWRtaW46YWRtaW4=", "Bearer", "Bearer  ", cluster.admin_token, "Bearer é".encode()]:
+    for header in ["Basic YWRtaW46YWRtaW4=", "Bearer", "Bearer  ", cluster.token, "Bearer é".encode()]:
         found = door.http("GET", f"{REGISTRIES}?folderId=codes", headers={"Authorization": header})
         assert found.status_code == 401 and found.headers["WWW-Authenticate"] == "Bearer", (header, found.text)
     door.close()
@@ -351,7 +351,7 @@ def test_what_each_role_may(cluster, admin, role, where):
     """Every method of the resources on resources that are there; what may not is refused and does nothing."""
     folder = f"roles-{role}-{where}"
     place = {"all": None, "own": folder, "other": "somewhere-else"}[where]
-    door = Door(cluster, 1, cluster.token(role, place))
+    door = Door(cluster, 1, rig.token(cluster, role, place))
     ids = {"folder_id": folder}
     for word, name, request in [
         ("registry_id", "RegistryService.Create", {"folder_id": folder, "name": "r"}),
@@ -394,7 +394,7 @@ def test_what_each_role_may(cluster, admin, role, where):
 
 def test_rights_come_before_values(cluster, fleet):
     """Who may not is told so, whatever else is wrong with the request."""
-    door = Door(cluster, 2, cluster.token("viewer"))
+    door = Door(cluster, 2, rig.token(cluster, "viewer"))
     for name, request in [
         ("RegistryService.Create", {"folder_id": "codes", "certificates": [{"certificate_data": "x"}]}),
         ("DeviceService.Create", {"registry_id": "<registry>", "topic_aliases": {"$a": "x"}}),
@@ -415,7 +415,7 @@ def test_rights_come_before_values(cluster, fleet):
 
 
 def test_reads_are_the_same_by_both(cluster, admin):
-    ids = {f"{word}_id": cluster.file[word]["id"] for word in ("registry", "device", "broker")}
+    ids = {f"{word}_id": cluster.dev[word]["id"] for word in ("registry", "device", "broker")}
     ids |= {"folder_id": cluster.folder_id, "registry_name": "demo", "device_name": "device-1", "api_endpoint_id": "iam"}
     count = 0
     for name in METHODS:
@@ -438,7 +438,7 @@ def test_reads_are_the_same_by_both(cluster, admin):
 def test_random_requests_give_no_5xx(cluster, admin):
     """Verbs, paths, queries and bodies at random, most of them near to what is right."""
     dice = random.Random(SEED)
-    words = [NOBODY, cluster.file["registry"]["id"], cluster.folder_id, "a", "é", "%00", "%ff", "..", "", "x" * 3000, "-1", "{}"]
+    words = [NOBODY, cluster.dev["registry"]["id"], cluster.folder_id, "a", "é", "%00", "%ff", "..", "", "x" * 3000, "-1", "{}"]
     scalars = [None, True, 0, -1, 2**63, 1.5, 1e308, "", "a", "\0", "é" * 300, [], {}, [[]], {"a": {"b": []}}]
     names = [name for name in METHODS if binding(name)]
     last = None

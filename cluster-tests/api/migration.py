@@ -10,7 +10,8 @@ import os
 import re
 import subprocess
 
-import rig
+from support.cluster import Cluster, binary
+from support.ports import free_base
 
 PAGE = os.path.join(os.path.dirname(__file__), "..", "..", "node", "docs", "migration.md")
 # The node of the rehearsal, which the page starts in a terminal of its own.
@@ -26,10 +27,10 @@ def blocks(language):
 def test_the_commands_of_the_guide_move_its_sample(tmp_path):
     programs = tmp_path / "programs"
     programs.mkdir()
-    (programs / "mainstay").symlink_to(os.path.abspath(os.environ["MAINSTAY_BIN"]))
+    (programs / "mainstay").symlink_to(binary())
     folder = tmp_path / "fleet of the guide"
     folder.mkdir()
-    base = rig.free_base(1)
+    base = free_base(1)
     ports = {"8883": base + 1, "8443": base + 2, "9464": base + 3}
 
     def with_ports(text):
@@ -45,19 +46,10 @@ def test_the_commands_of_the_guide_move_its_sample(tmp_path):
     # Each command must succeed, and its output follows its block's number.
     parts = (f"printf '\\n=== {number}\\n'\n{with_ports(text)}" for number, text in enumerate(commands))
     script = "set -euo pipefail\n" + "".join(parts)
-    with open(tmp_path / "node.log", "wb") as log:
-        node = subprocess.Popen(
-            [*START.split(), "--port-base", str(base)], cwd=folder, env=environment, stdout=log, stderr=log
+    with Cluster(1, data=folder / "rehearsal", port_base=base, environment=environment):
+        done = subprocess.run(
+            ["bash", "-c", script], cwd=folder, env=environment, capture_output=True, text=True, timeout=ALL_SECONDS
         )
-        try:
-            manifest = folder / "rehearsal" / "dev.json"
-            rig.until("dev.json", rig.READY_SECONDS, lambda: manifest.exists() or node.poll() is not None)
-            done = subprocess.run(
-                ["bash", "-c", script], cwd=folder, env=environment, capture_output=True, text=True, timeout=ALL_SECONDS
-            )
-        finally:
-            node.terminate()
-            node.wait(rig.ENDED_SECONDS)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     printed = dict(zip(commands, re.split(r"^=== \d+\n", done.stdout, flags=re.MULTILINE)[1:], strict=True))
 
@@ -87,5 +79,5 @@ def test_the_configurations_of_the_guide_are_valid(tmp_path):
     for number, text in enumerate(blocks("toml")):
         file = tmp_path / f"{number}.toml"
         file.write_text(f'[node]\nname = "n0"\ndata = "{tmp_path}"\n{text}')
-        done = subprocess.run([os.environ["MAINSTAY_BIN"], "config", "check", file], capture_output=True, text=True)
+        done = subprocess.run([binary(), "config", "check", file], capture_output=True, text=True)
         assert done.returncode == 0, done.stderr

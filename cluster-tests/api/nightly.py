@@ -1,6 +1,6 @@
 """A nightly job with the command line, while the nodes behind HAProxy are restarted in turn.
 
-    MAINSTAY_BIN=... nightly.py            ten minutes with MAINSTAY_LONG=1
+    MAINSTAY_BIN=... python -m pytest cluster-tests/api/nightly.py    ten minutes with MAINSTAY_LONG=1
 
 Each round exports the fleet and compares it with what is known, adds labels from ten processes at once, rotates
 passwords and certificates, and publishes a command to every device. One node after the other gets SIGTERM or is killed,
@@ -15,15 +15,18 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from devcluster import LONG, Checks, Cluster, binary, free_base, panics, until
+import pytest
 from exportfiles import Fleet, content
 from identities import certificate, fingerprint
-from rawmqtt import Closed, Mqtt, certificate_context
+from support.client import Closed, Mqtt, certificate_context
+from support.cluster import LONG, binary
+from support.polling import until
+from support.ports import free_base
+from support.processes import ProcessGroup
 
 DEVICES, ROTATED, SECONDS = (1_000, 200, 600) if LONG else (60, 6, 8)
 LABELS_AT_ONCE = 10
@@ -60,15 +63,12 @@ backend api-http
 {servers}
 """
 
-check = Checks("nightly")
-
 
 class HAProxy:
-    """`deploy/haproxy.cfg` for MQTT and the API, and a second address of the API in HTTP mode; a context manager."""
+    """`deploy/haproxy.cfg` for MQTT and the API, and a second address of the API in HTTP mode."""
 
     def __init__(self, cluster):
         base = free_base(1)
-        self.log = os.path.join(cluster.folder, "haproxy.log")
         self.mqtt, tcp, http = (f"127.0.0.1:{base + number}" for number in range(3))
         self.apis = [tcp, http]
         self.environment = os.environ | {"MAINSTAY_LB_MQTTS": self.mqtt, "MAINSTAY_LB_API": tcp}
@@ -88,12 +88,6 @@ class HAProxy:
             file.write(HTTP_MODE.format(port=base + 2, certificate=pem, ca=cluster.ca, servers="\n".join(servers),
                                         socket=self.socket))
 
-    def __enter__(self):
-        with open(self.log, "wb") as log:
-            command = ["haproxy", "-f", DEPLOY, "-f", self.config]
-            self.process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
-        return self
-
     def has_all(self):
         """Whether it sends clients to every node, by its own health checks."""
         try:
@@ -106,9 +100,14 @@ class HAProxy:
             return False
         return len(states) == 9 and set(states) == {"UP"}
 
-    def __exit__(self, *_):
-        self.process.terminate()
-        self.process.wait()
+
+@pytest.fixture
+def haproxy(cluster):
+    haproxy = HAProxy(cluster)
+    with ProcessGroup(cluster.folder / "haproxy.log") as processes:
+        processes.spawn(["haproxy", "-f", DEPLOY, "-f", haproxy.config], haproxy.environment)
+        until(lambda: f"HAProxy finds all nodes: {processes.output()}", haproxy.has_all, 20)
+        yield haproxy
 
 
 class Restarts(threading.Thread):
@@ -125,7 +124,7 @@ class Restarts(threading.Thread):
                 return
             try:
                 self.cluster.restart(node, number)
-                assert until(self.haproxy.has_all, 20), f"HAProxy does not find n{node} again"
+                until(f"HAProxy finds n{node} again", self.haproxy.has_all, 20)
             except Exception as error:  # Whatever it is, the restarts have ended, and the job must not pass.
                 self.failure = repr(error)
                 return
@@ -143,7 +142,7 @@ class Commands:
     def __init__(self, cluster, haproxy, fleet):
         self.haproxy, self.turn, self.taken, self.failed = haproxy, itertools.count(), {}, []
         self.environment = {key: value for key, value in os.environ.items() if not key.startswith(("MAINSTAY_", "SSL_"))}
-        self.environment |= {"HOME": cluster.folder, "MAINSTAY_TOKEN": cluster.token, "SSL_CERT_FILE": cluster.ca,
+        self.environment |= {"HOME": str(cluster.folder), "MAINSTAY_TOKEN": cluster.token, "SSL_CERT_FILE": cluster.ca,
                              "MAINSTAY_FOLDER_ID": fleet.folder_id}
         self.environment.pop("XDG_CONFIG_HOME", None)
 
@@ -163,7 +162,7 @@ class Commands:
         self.taken.setdefault(what, []).append(took)
         if code != 0:
             self.failed.append(what)
-            check(False, f"{what} at {endpoint} ends with 0", f"{code} after {took:.1f} s: {told.strip()}")
+            print(f"{what} at {endpoint} failed with {code} after {took:.1f} s: {told.strip()}")
             return None
         return out
 
@@ -173,7 +172,7 @@ class Commands:
 
     def tell(self):
         for what, taken in sorted(self.taken.items()):
-            check.say(f"{what}: {len(taken)} times, {self.failed.count(what)} failed, the slowest took {max(taken):.1f} s")
+            print(f"{what}: {len(taken)} times, {self.failed.count(what)} failed, the slowest took {max(taken):.1f} s")
 
 
 def devices_in(folder):
@@ -210,7 +209,7 @@ class Job:
         """Compares an export with what is known."""
         expected, found = ({id: one for id, one in all.items() if id not in self.unsure} for all in (self.devices, found))
         other = {id: (expected.get(id), found.get(id)) for id in expected | found if expected.get(id) != found.get(id)}
-        check(not other, f"{what} is what is known to be there; known and found", dict(itertools.islice(other.items(), 3)))
+        assert not other, (f"{what} is what is known to be there; known and found", dict(itertools.islice(other.items(), 3)))
 
     def export(self):
         folder = os.path.join(self.cluster.folder, f"export-{self.rounds}")
@@ -239,7 +238,7 @@ class Job:
         device, password = ["iot", "device"], ["iot", "device", "password"]
         old = self.commands.json(*password, "list", *of)
         if id in self.passwords and id not in self.unsure and old is not None:
-            check.equal([one["id"] for one in old], [self.passwords[id][0]], f"{id} has only its last password")
+            assert [one["id"] for one in old] == [self.passwords[id][0]], f"{id} has only its last password"
         added = self.commands.json(*password, "add", *of, "--generate-password")
         done = [old, added, self.commands.run(*device, "certificate", "add", *of, "--certificate-file", files[0])]
         if added:
@@ -275,7 +274,7 @@ class Job:
             granted = device.code == 0 and device.subscribe(f"$devices/{id}/commands") == [1]
             device.disconnect()
             return granted
-        check(all(self.pool.map(one, self.fleet.devices)), "every device subscribes")
+        assert all(self.pool.map(one, self.fleet.devices)), "every device subscribes"
 
     def fetch(self):
         """Every device logs in with the certificate that it has now, and gets each command at least once."""
@@ -283,17 +282,17 @@ class Job:
             device, left, end = self.connect(id), set(self.published[id]), time.monotonic() + 20
             try:
                 while left and time.monotonic() < end:
-                    left -= {payload.decode() for _, payload, _ in device.receive(1, 1)}
+                    left -= {message.payload.decode() for message in device.receive(1, 1)}
             except (Closed, OSError) as error:
                 return id, device.code, repr(error)
             device.disconnect()
             return (id, device.code, sorted(left)) if left else None
         lost = [one for one in self.pool.map(missing, self.fleet.devices) if one]
-        check(not lost, f"{len(self.fleet.devices)} devices get all commands from their sessions; these do not", lost[:5])
+        assert not lost, (f"{len(self.fleet.devices)} devices get all commands from their sessions; these do not", lost[:5])
         context = certificate_context(self.cluster.ca, None)
         for id, (_, password) in itertools.islice(self.passwords.items(), 5):
             code = Mqtt({"mqtts": self.haproxy.mqtt}, "by-password", id, password, context=context).code
-            check.equal(code, 0, f"{id} logs in with its new password")
+            assert code == 0, f"{id} logs in with its new password"
 
     def compare_nodes(self):
         """The same state, asked of each node itself."""
@@ -308,13 +307,13 @@ class Job:
             self.same(devices_in(folder), f"the state of {node['name']}")
             expected = {id: [one] for id, (one, _) in self.passwords.items() if id not in self.unsure}
             have = {id: ids for id, ids in passwords.items() if id in expected}
-            check.equal(have, expected, f"{node['name']}: each rotated device has the one new password")
+            assert have == expected, f"{node['name']}: each rotated device has the one new password"
         for what, states in zip(("resources", "passwords"), zip(*found)):
-            check(all(one == states[0] for one in states), f"all nodes have the same {what}")
+            assert all(one == states[0] for one in states), f"all nodes have the same {what}"
         # A node may be a moment behind with what it answers from its own state.
         sessions = lambda: [self.sessions(node["name"]) for node in self.cluster.nodes]
-        same = until(lambda: (found := sessions()) == found[:1] * len(found), SETTLE_SECONDS)
-        check(same, "all nodes have the same sessions, with as many bytes in them", None if same else sessions())
+        until(lambda: f"all nodes have the same sessions, with as many bytes in them: {sessions()}",
+              lambda: (found := sessions()) == found[:1] * len(found), SETTLE_SECONDS)
 
     def sessions(self, node):
         """By registry, how many there are and what they hold, as this node knows it."""
@@ -323,33 +322,25 @@ class Job:
         return {one["id"]: (one["sessions"], one["queued_bytes"]) for one in json.loads(done.stdout)["usages"]}
 
 
-def main():
-    with Cluster() as cluster:
-        fleet = Fleet(os.path.join(cluster.folder, "fleet"), devices=DEVICES, keys=DEVICES)
-        # A hash takes 50 ms, and only registries log in by password.
-        logins = os.path.join(cluster.folder, "logins.csv")
-        with open(logins, "w") as file:
-            file.write("id,password\n" + "".join(f"{id},{fleet.passwords[id]}\n" for id in fleet.registries))
-        with HAProxy(cluster) as haproxy:
-            job = Job(cluster, haproxy, fleet)
-            check(until(haproxy.has_all, 20), "HAProxy finds all nodes")
-            job.commands.run("import", fleet.export, "--passwords", logins, seconds=EXPORT_SECONDS)
-            check.story(job.subscribe)
-            restarts, end = Restarts(cluster, haproxy), time.monotonic() + SECONDS
-            restarts.start()
-            try:
-                while (job.rounds < 2 or time.monotonic() < end or restarts.count < 3) and not restarts.failure:
-                    check.story(job.round)
-            finally:
-                restarts.stop()
-            check(restarts.count >= 3 and not restarts.failure, "every node was restarted", restarts.failure)
-            check.say(f"{job.rounds} rounds during {restarts.count} restarts")
-            for part in job.compare_nodes, job.fetch:
-                check.story(part)
-            job.commands.tell()
-        check.equal(panics(cluster), [], "no node panicked")
-    return check.close()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def test_the_job_survives_restarts(cluster, haproxy):
+    fleet = Fleet(os.path.join(cluster.folder, "fleet"), devices=DEVICES, keys=DEVICES)
+    # A hash takes 50 ms, and only registries log in by password.
+    logins = os.path.join(cluster.folder, "logins.csv")
+    with open(logins, "w") as file:
+        file.write("id,password\n" + "".join(f"{id},{fleet.passwords[id]}\n" for id in fleet.registries))
+    job = Job(cluster, haproxy, fleet)
+    job.commands.run("import", fleet.export, "--passwords", logins, seconds=EXPORT_SECONDS)
+    job.subscribe()
+    restarts, end = Restarts(cluster, haproxy), time.monotonic() + SECONDS
+    restarts.start()
+    try:
+        while (job.rounds < 2 or time.monotonic() < end or restarts.count < 3) and not restarts.failure:
+            job.round()
+    finally:
+        restarts.stop()
+    assert restarts.count >= 3 and not restarts.failure, f"every node was restarted: {restarts.failure}"
+    print(f"{job.rounds} rounds during {restarts.count} restarts")
+    job.compare_nodes()
+    job.fetch()
+    job.commands.tell()
+    assert not job.commands.failed, "every command ends with 0"

@@ -13,8 +13,11 @@ import subprocess
 import threading
 
 import grpc
+import pytest
 import rig
 from sdk import NODES, device_at, drop, make, pages, registry_at
+from support.cluster import Cluster
+from support.polling import until
 
 from yandex.cloud.iot.devices.v1 import device_service_pb2 as devices
 from yandex.cloud.iot.devices.v1 import registry_service_pb2 as registries
@@ -44,8 +47,8 @@ def test_no_change_is_lost_that_commands_make_of_one_device_at_once(cluster, key
     changes += [["add-topic-aliases", "--topic-aliases", f"a{n}/=$devices/{{id}}/"] for n in range(5)]
     started = []
     for number, (command, *given) in enumerate(changes):
-        api = ["--endpoint", cluster.api[number % len(NODES)], "--ca", cluster.file["ca_file"], "--token", cluster.admin_token]
-        words = [cluster.binary, "iot", "device", command, device, *given, *api]
+        api = ["--endpoint", cluster.apis[number % len(NODES)].address, "--ca", cluster.ca, "--token", cluster.token]
+        words = [cluster.program, "iot", "device", command, device, *given, *api]
         started.append(subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True))
     for process in started:
         errors = process.communicate(timeout=90)[1]
@@ -83,12 +86,12 @@ def test_nothing_is_lost_or_made_twice_while_leaders_are_killed(cluster, key):
     try:
         for _ in range(2):
             enough = len(answered) + 10
-            rig.until("writes go on", 60, lambda: len(answered) >= enough, lambda: errors)
-            leader = rig.until("a leader", 30, lambda: {"is": cluster.leader()} if cluster.leader() is not None else 0)["is"]
-            cluster.kill(leader)
+            until(lambda: f"writes go on; errors: {errors}", lambda: len(answered) >= enough, 60)
+            leader = until("a leader", lambda: [node for node in [cluster.leader()] if node is not None], 30)[0]
+            cluster.signal(leader, signal.SIGKILL)
             enough = len(answered) + 5
-            rig.until("writes go on without the leader", 60, lambda: len(answered) >= enough, lambda: errors)
-            cluster.restart(leader)
+            until(lambda: f"writes go on without the leader; errors: {errors}", lambda: len(answered) >= enough, 60)
+            cluster.start_node(leader)
             cluster.wait_ready(leader)
     finally:
         stop.set()
@@ -102,15 +105,22 @@ def test_nothing_is_lost_or_made_twice_while_leaders_are_killed(cluster, key):
     print(f"{len(answered)} devices written while two leaders were killed")
 
 
-def test_every_command_succeeds_once_while_its_only_node_restarts(tmp_path):
+@pytest.fixture
+def alone():
+    with Cluster(1) as alone:
+        yield alone
+        alone.stop()
+        assert not alone.panics()
+
+
+def test_every_command_succeeds_once_while_its_only_node_restarts(alone, tmp_path):
     """Commands in loops, and under them the node ends four times, by SIGKILL and by SIGTERM, and comes back."""
-    alone = rig.Cluster(1)
     made, ended, errors, stop = [], [], [], threading.Event()
-    flags = ["--endpoint", alone.api[0], "--ca", alone.file["ca_file"], "--folder-id", alone.folder_id, "--format", "json"]
-    environment = {**os.environ, "MAINSTAY_TOKEN": alone.admin_token}
+    flags = ["--endpoint", alone.apis[0].address, "--ca", alone.ca, "--folder-id", alone.folder_id, "--format", "json"]
+    environment = {**os.environ, "MAINSTAY_TOKEN": alone.token}
 
     def command(*arguments):
-        line = [alone.binary, *arguments, *flags]
+        line = [alone.program, *arguments, *flags]
         try:
             done = subprocess.run(line, env=environment, capture_output=True, text=True, timeout=60)
         except subprocess.TimeoutExpired as error:
@@ -139,21 +149,19 @@ def test_every_command_succeeds_once_while_its_only_node_restarts(tmp_path):
             loop.start()
         for by in [signal.SIGKILL, signal.SIGTERM] * 2:
             enough = len(ended) + 10
-            rig.until("commands end", 60, lambda: len(ended) >= enough or errors, lambda: errors)
-            alone.kill(0, by)
-            alone.restart(0)
+            until(lambda: f"commands end; errors: {errors}", lambda: len(ended) >= enough or errors, 60)
+            alone.end_node(0, by)
+            alone.start_node(0)
         enough = len(ended) + 10
-        rig.until("commands end after the last restart", 60, lambda: len(ended) >= enough or errors, lambda: errors)
+        until(lambda: f"commands end after the last restart; errors: {errors}", lambda: len(ended) >= enough or errors, 60)
         stop.set()
         for loop in loops:
             loop.join(60)
         assert not errors and not any(loop.is_alive() for loop in loops), errors
-        client = rig.Client(alone, token=alone.admin_token)
+        client = rig.Client(alone, token=alone.token)
         registries_there = registry_at(client).ask("List", "ListRegistriesRequest", folder_id=alone.folder_id).registries
         (home,) = [one for one in registries_there if one.name == "home"]
         listed = pages(device_at(client), "List", "ListDevicesRequest", "devices", registry_id=home.id, size=100)
         assert sorted(one.name for one in listed) == sorted(made)
     finally:
         stop.set()
-        alone.end()
-    assert not alone.panics()

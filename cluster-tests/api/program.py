@@ -22,7 +22,8 @@ from yandex.cloud.iot.devices.v1.registry_service_pb2_grpc import RegistryServic
 
 def test_a_program_as_a_customer_has_it(cluster, key):
     """Nothing but the SDK's public names, as its examples have them; only endpoint and CA are ours."""
-    sdk = rig.SDK(endpoint=cluster.api[2], root_certificates=cluster.ca, service_account_key=key, user_agent="fleet/1.0")
+    sdk = rig.SDK(endpoint=cluster.apis[2].address, root_certificates=rig.ca(cluster), service_account_key=key,
+                  user_agent="fleet/1.0")
     made = sdk.create_operation_and_get_result(
         request=registries.CreateRegistryRequest(folder_id=cluster.folder_id, name="customer", password=rig.PASSWORD),
         service=RegistryServiceStub,

@@ -1,6 +1,6 @@
 """Devices with small buffers: no TLS record is larger than the configuration says, over MQTT and over WebSocket.
 
-    MAINSTAY_BIN=... records.py
+    MAINSTAY_BIN=... python -m pytest cluster-tests/api/records.py
 
 60 retained messages come at once to a client that reads the headers of the records itself, over TLS 1.2 and 1.3.
 """
@@ -9,17 +9,16 @@ import os
 import socket
 import ssl
 import struct
-import sys
 
-from devcluster import Checks, Cluster, panics
-from rawmqtt import WAIT, Mqtt, Wire, packet, text
+import pytest
+from support import packets
+from support.client import WAIT, Mqtt, Wire
+from support.cluster import Cluster
 
 MOST = 1_024
 # What encryption adds to the text: a type and a tag, or a number and a tag.
 MORE = {ssl.TLSVersion.TLSv1_3: 17, ssl.TLSVersion.TLSv1_2: 24}
 MESSAGES, PAYLOAD = 60, b"x" * 400
-
-check = Checks("records")
 
 
 class Stream:
@@ -112,36 +111,31 @@ class WebSocket(Stream):
         return data
 
 
-def main():
-    # The node inherits it.
-    os.environ["MAINSTAY_TLS_MAX_RECORD_BYTES"] = str(MOST)
-    with Cluster(nodes=1) as cluster:
-        node, broker = cluster.nodes[0], cluster.dev["broker"]
-        login = broker["id"], broker["password"]
-        publisher = Mqtt(node, "publisher", *login)
+@pytest.fixture(scope="module")
+def cluster():
+    """One node with small records and the retained messages."""
+    with Cluster(1, environment=os.environ | {"MAINSTAY_TLS_MAX_RECORD_BYTES": str(MOST)}) as cluster:
+        publisher = Mqtt(cluster.nodes[0], "publisher", cluster.dev["broker"]["id"], cluster.dev["broker"]["password"])
         for number in range(MESSAGES):
             publisher.publish(f"records/{number}", PAYLOAD, retain=True)
-        connect = text("MQTT") + bytes([4, 0xC2]) + struct.pack("!H", 0) + b"".join(map(text, ["small", *login]))
-        for door, kind in ("mqtts", Stream), ("wss", WebSocket):
-            for version, more in MORE.items():
-                name = f"{door}, {version.name}"
-                stream = kind(node[door], cluster.ca, version)
-                wire = Wire(stream)
-                stream.sendall(packet(0x10, connect))
-                check.equal(wire.read(WAIT), (0x20, b"\0\0"), f"{name}: logs in")
-                stream.sendall(packet(0x82, b"\0\1" + text("records/#") + b"\0"))
-                found = []
-                while len(found) < MESSAGES and (got := wire.read(WAIT)):
-                    found += [got[1]] if got[0] & 0xF0 == 0x30 else []
-                check.equal(len(found), MESSAGES, f"{name}: all messages come")
-                check(all(one.endswith(PAYLOAD) for one in found), f"{name}: they are whole")
-                records = stream.records()
-                check.equal(max(records), MOST + more, f"{name}: the largest record is full")
-                wire.drop()
+        yield cluster
         publisher.disconnect()
-        check.equal(panics(cluster), [], "no panic")
-    return check.close()
+        assert not cluster.panics()
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("version", MORE, ids=lambda version: version.name)
+@pytest.mark.parametrize(("listener", "kind"), [("mqtts", Stream), ("wss", WebSocket)])
+def test_no_record_exceeds_the_limit(cluster, listener, kind, version):
+    login = packets.Login(cluster.dev["broker"]["id"], cluster.dev["broker"]["password"])
+    stream = kind(cluster.nodes[0][listener], cluster.ca, version)
+    wire = Wire(stream)
+    stream.sendall(packets.connect("small", login, keep_alive=0))
+    assert wire.read(WAIT) == (packets.CONNACK, b"\0\0"), "it logs in"
+    stream.sendall(packets.subscribe(1, ("records/#", 0)))
+    found = []
+    while len(found) < MESSAGES and (got := wire.read(WAIT)):
+        found += [got[1]] if got[0] & 0xF0 == packets.PUBLISH else []
+    assert len(found) == MESSAGES, "all messages come"
+    assert all(one.endswith(PAYLOAD) for one in found), "they are whole"
+    assert max(stream.records()) == MOST + MORE[version], "the largest record is full"
+    wire.drop()

@@ -1,22 +1,20 @@
 """Revocation on three nodes: from the call to the closed connection, and that nothing is served after the answer.
 
-    MAINSTAY_BIN=... revocation.py            12 rounds; 100 with MAINSTAY_LONG=1
+    MAINSTAY_BIN=... python -m pytest cluster-tests/api/revocation.py    12 rounds; 100 with MAINSTAY_LONG=1
 
 Each round removes a password, removes a certificate, disables a registry or deletes a device through one node while
 the connection is on another one. Then the same with a paused node, and aliases that change under live subscriptions.
 """
 
-import json
-import re
 import signal
-import subprocess
-import sys
 import threading
 import time
 
-from devcluster import LONG, Checks, Cluster, Stall, binary, panics, until
+import pytest
 from identities import certificate, fingerprint
-from rawmqtt import Closed, Mqtt, certificate_context
+from support.client import Closed, Mqtt, certificate_context
+from support.cluster import LONG
+from support.polling import until
 
 ROUNDS = 100 if LONG else 12
 ALIAS_ROUNDS = 30 if LONG else 6
@@ -27,7 +25,33 @@ PASSWORD, OTHER_PASSWORD = "Revoked-Passw0rd-1", "Another-Passw0rd-2"
 KINDS = ["password", "certificate", "disable", "delete"]
 REGISTRIES, DEVICES, BROKERS = "/iot-devices/v1/registries", "/iot-devices/v1/devices", "/iot-broker/v1/brokers"
 
-check = Checks("revocation")
+
+class Stall(threading.Thread):
+    """How long this process was kept from running at most: what of a measured time may be its own."""
+
+    def __init__(self):
+        super().__init__(daemon=True)
+        self.worst, self.ended = 0.0, False
+
+    def run(self):
+        last = time.monotonic()
+        while not self.ended:
+            time.sleep(0.005)
+            now = time.monotonic()
+            self.worst = max(self.worst, now - last - 0.005)
+            last = now
+
+    def take(self):
+        worst, self.worst = self.worst, 0.0
+        return worst
+
+
+@pytest.fixture(scope="module")
+def stall():
+    stall = Stall()
+    stall.start()
+    yield stall
+    stall.ended = True
 
 
 class Call(threading.Thread):
@@ -115,8 +139,7 @@ class Victim:
 
     def watch(self, node):
         watcher = Mqtt(self.cluster.nodes[node], "watcher", self.registry, PASSWORD)
-        check(watcher.code == 0 and watcher.subscribe("$devices/#") == [1], "the registry watches its devices",
-              watcher.code)
+        assert watcher.code == 0 and watcher.subscribe("$devices/#") == [1], ("the registry watches its devices", watcher.code)
         return watcher
 
     def topic(self, rest):
@@ -133,18 +156,18 @@ class Victim:
         """Nothing that was sent after the answer has arrived, live or stored."""
         if self.kind == "disable":
             self.cluster.apis[0].good("POST", f"{REGISTRIES}/{self.registry}:enable")
-            watcher = until(lambda: self.watch(node), 5)
+            watcher = self.watch(node)
         else:
             pilot = Mqtt(self.cluster.nodes[node], "pilot", self.pilot, PASSWORD)
             pilot.publish(f"$devices/{self.pilot}/events", "marker")
             got = watcher.receive_until("marker")
-            check(any(m[1] == b"marker" for m in got), f"{what}: the marker arrives", got)
-            check(not any(m[1] == b"late" for m in got), f"{what}: a publish after the answer does not arrive", got)
+            assert any(m[1] == b"marker" for m in got), (f"{what}: the marker arrives", got)
+            assert not any(m[1] == b"late" for m in got), (f"{what}: a publish after the answer does not arrive", got)
             pilot.disconnect()
             watcher.disconnect()
             watcher = self.watch(node)
         stored = watcher.receive(1, 0.3)
-        check(all(m[1] != b"late" for m in stored), f"{what}: a publish after the answer is not stored", stored)
+        assert all(m[1] != b"late" for m in stored), (f"{what}: a publish after the answer is not stored", stored)
         watcher.disconnect()
 
 
@@ -154,7 +177,7 @@ def one_round(cluster, number, stall):
     at = number % 3
     api, node, third = at, (at + 1 + number // 4 % 2) % 3, (at + 2 - number // 4 % 2) % 3
     client = victim.login(node, will=(victim.topic("events"), "late"))
-    check.equal(client.code, 0, f"{kind}: login before")
+    assert client.code == 0, f"{kind}: login before"
     client.subscribe(victim.topic("commands"))
     client.publish(victim.topic("state"), "before")
     watcher = victim.watch(third)
@@ -164,72 +187,82 @@ def one_round(cluster, number, stall):
     closed = client.wait_closed(10)
     call.join(60)
     own = stall.take()
-    check.equal(call.answer[0], 200, f"{kind}: the call is good {call.answer[1]}")
-    if closed is None:
-        check(False, f"{kind}: the connection closes within 10 s")
-        client.drop()
-        return kind, 10.0, call.took(), own
+    assert call.answer[0] == 200, f"{kind}: the call is good {call.answer[1]}"
+    assert closed is not None, f"{kind}: the connection closes within 10 s"
     lasted = closed - call.begun
-    check(lasted - own <= CLOSED_SECONDS, f"{kind}: closed within {CLOSED_SECONDS} s", lasted)
+    assert lasted - own <= CLOSED_SECONDS, (f"{kind}: closed within {CLOSED_SECONDS} s", lasted)
     victim.send_late(client)
     for again in range(3):
-        check.equal(victim.login(again, f"again-{again}").code, victim.code, f"{kind}: CONNECT on n{again} afterwards")
+        assert victim.login(again, f"again-{again}").code == victim.code, f"{kind}: CONNECT on n{again} afterwards"
     victim.check_late(watcher, node, kind)
     client.drop()
     return kind, lasted, call.took(), own
 
 
-def at_the_answer(cluster, number):
+def test_the_connection_closes_in_time(cluster, stall):
+    rounds = [one_round(cluster, number, stall) for number in range(ROUNDS)]
+    for kind in KINDS:
+        mine = [r for r in rounds if r[0] == kind]
+        print(f"{kind}: {len(mine)} rounds, worst close {max(r[1] for r in mine):.3f} s, "
+              f"worst answer {max(r[2] for r in mine):.3f} s")
+    worst = max(rounds, key=lambda r: r[1])
+    print(f"worst close of {len(rounds)}: {worst[1]:.3f} s ({worst[0]}, own stall then {worst[3]:.3f} s)")
+
+
+@pytest.mark.parametrize("number", range(16 if LONG else 4))
+def test_at_the_answer(cluster, number):
     """The old connection is not looked at before the answer; then it publishes at once."""
     kind = KINDS[number % 4]
     victim = Victim(cluster, kind, 1_000 + number)
     client, watcher = victim.login((number + 1) % 3), victim.watch((number + 2) % 3)
     client.publish(victim.topic("state"), "before")
     method, path = victim.call
-    check.equal(cluster.apis[number % 3].call(method, path)[0], 200, f"{kind}: the call is good")
+    assert cluster.apis[number % 3].call(method, path)[0] == 200, f"{kind}: the call is good"
     victim.send_late(client)
-    check.equal(victim.login((number + 1) % 3, "again").code, victim.code, f"{kind}: CONNECT right after the answer")
-    check(client.wait_closed(CLOSED_SECONDS) is not None, f"{kind}: closed after the answer")
+    assert victim.login((number + 1) % 3, "again").code == victim.code, f"{kind}: CONNECT right after the answer"
+    assert client.wait_closed(CLOSED_SECONDS) is not None, f"{kind}: closed after the answer"
     victim.check_late(watcher, (number + 1) % 3, f"{kind}, at the answer")
 
 
-
-def in_a_storm(cluster, number):
+@pytest.mark.parametrize("number", range(20 if LONG else 4))
+def test_in_a_storm(cluster, number):
     """Logins through all nodes while the credential goes: none of them is served after the answer."""
     kind = KINDS[number % 4]
     victim = Victim(cluster, kind, 3_000 + number)
     watcher = victim.watch(number % 3)
     storms = [Storm(victim, node) for node in range(3)]
-    until(lambda: all(len(storm.accepted) >= 5 for storm in storms), 10)
-    method, path = victim.call
-    status, answer = cluster.apis[(number + 1) % 3].call(method, path)
-    answered = time.monotonic()
-    check.equal(status, 200, f"storm, {kind}: the call is good {answer}")
-    time.sleep(0.3)
-    for storm in storms:
-        storm.ended = True
+    try:
+        until("every node accepts logins", lambda: all(len(storm.accepted) >= 5 for storm in storms), 10)
+        method, path = victim.call
+        status, answer = cluster.apis[(number + 1) % 3].call(method, path)
+        answered = time.monotonic()
+        assert status == 200, f"storm, {kind}: the call is good {answer}"
+        time.sleep(0.3)
+    finally:
+        for storm in storms:
+            storm.ended = True
     for storm in storms:
         storm.join(20)
     accepted = [client for storm in storms for client in storm.accepted]
     still = [client for client in accepted if client.wait_closed(max(0.0, answered + 1 - time.monotonic())) is None]
-    check(not still, f"storm, {kind}: all {len(accepted)} connections are closed within 1 s", len(still))
+    assert not still, (f"storm, {kind}: all {len(accepted)} connections are closed within 1 s", len(still))
     # A code that was read a moment after the answer may have been on its way before it: what counts is what is served.
     codes = {code for storm in storms for at, code in storm.codes if at > answered + 0.1}
-    check.equal(codes, {victim.code}, f"storm, {kind}: CONNECTs after the answer")
+    assert codes == {victim.code}, f"storm, {kind}: CONNECTs after the answer"
     if kind != "disable":
         pilot = Mqtt(cluster.nodes[0], "pilot", victim.pilot, PASSWORD)
         pilot.publish(f"$devices/{victim.pilot}/events", "marker")
         got = [message[1] for message in watcher.receive_until("marker")]
-        check(b"marker" in got, f"storm, {kind}: the marker arrives")
+        assert b"marker" in got, f"storm, {kind}: the marker arrives"
         late = [float(payload) - answered for payload in got if payload != b"marker" and float(payload) > answered]
-        check(not late, f"storm, {kind}: of {len(got)} messages none was sent after the answer", late)
+        assert not late, (f"storm, {kind}: of {len(got)} messages none was sent after the answer", late)
         pilot.disconnect()
     for client in accepted + [watcher]:
         client.drop()
-    return len(accepted)
+    print(f"{len(accepted)} connections of a storm of logins: none is served after the answer")
 
 
-def only_that(cluster):
+def test_only_that(cluster):
     """All connections of the credential close, on every node; those of others stay. Registries and brokers too."""
     api, folder = cluster.apis[0], cluster.dev["folder_id"]
     for kind, path in ("device", DEVICES), ("registry", REGISTRIES), ("broker", BROKERS):
@@ -250,7 +283,7 @@ def only_that(cluster):
                     "both": Mqtt(at, f"both-{node}", id, OTHER_PASSWORD, context=context)}
 
         clients = [ways(node) for node in range(3)]
-        check.equal({c.code for some in clients for c in some.values()}, {0}, f"{kind}: every way logs in")
+        assert {c.code for some in clients for c in some.values()} == {0}, f"{kind}: every way logs in"
 
         def stay(words, what):
             for some in clients:
@@ -260,9 +293,9 @@ def only_that(cluster):
                             client.socket.sendall(b"\xc0\x00")
                             client.wait_for(0xD0, 3)
                         except (Closed, OSError, AssertionError) as error:
-                            check(False, f"{kind}: {what}: the connection by {word} stays", repr(error))
+                            pytest.fail(f"{kind}: {what}: the connection by {word} stays: {error!r}")
                     elif client.closed is None:
-                        check(client.wait_closed(1) is not None, f"{kind}: {what}: the connection by {word} closes")
+                        assert client.wait_closed(1) is not None, f"{kind}: {what}: the connection by {word} closes"
 
         api.good("DELETE", f"{path}/{id}/passwords/{first}")
         stay([second, "certificate", "both"], "first password removed")
@@ -276,16 +309,15 @@ def only_that(cluster):
     broker = api.broker(folder, "to-be-deleted", password=PASSWORD)["id"]
     for path, ids in (f"{REGISTRIES}/{registry}", [registry] + devices), (f"{BROKERS}/{broker}", [broker]):
         clients = [Mqtt(cluster.nodes[n % 3], "all", id, PASSWORD) for n, id in enumerate(ids)]
-        check.equal({client.code for client in clients}, {0}, "all of a space log in")
+        assert {client.code for client in clients} == {0}, "all of a space log in"
         api.good("DELETE", path)
         for id, client in zip(ids, clients):
-            check(client.wait_closed(1) is not None, f"deleted space: the connection of {id} closes")
-            check.equal(Mqtt(cluster.nodes[1], "again", id, PASSWORD).code, 4, "CONNECT to a deleted space")
-        status = until(lambda: api.call("GET", path)[0] == 404, 10)
-        check(status, "the deleted space is gone in the end", api.call("GET", path))
+            assert client.wait_closed(1) is not None, f"deleted space: the connection of {id} closes"
+            assert Mqtt(cluster.nodes[1], "again", id, PASSWORD).code == 4, "CONNECT to a deleted space"
+        until(lambda: f"the deleted space is gone: {api.call('GET', path)}", lambda: api.call("GET", path)[0] == 404, 10)
 
 
-def reused(cluster):
+def test_reused(cluster):
     """What a deleted device had is free at once, on every node: name, alias, certificate; its stored values are gone."""
     registry = cluster.apis[0].registry(cluster.dev["folder_id"], "reused", password=PASSWORD)["id"]
     pem, files = certificate("reused", cluster.folder)
@@ -295,7 +327,7 @@ def reused(cluster):
         device = api.device(registry, "reused", password=PASSWORD, certificates=[{"certificateData": pem}])["id"]
         api.aliases(device, {"reused/": f"$devices/{device}/"})
         owner = Mqtt(cluster.nodes[(number + 1) % 3], "owner", context=context)
-        check.equal(owner.code, 0, "the certificate logs in as its new device")
+        assert owner.code == 0, "the certificate logs in as its new device"
         owner.publish("reused/state", f"state {number}")
         owner.publish("$me/device/state/deep", f"deep {number}")
         watcher = Mqtt(cluster.nodes[(number + 2) % 3], "watcher", registry, PASSWORD)
@@ -304,65 +336,23 @@ def reused(cluster):
         state, deep = f"state {number}".encode(), f"deep {number}".encode()
         expected = [(f"$devices/{device}/state", state), (f"$devices/{device}/state/deep", deep),
                     ("reused/state", state), ("reused/state/deep", deep)]
-        check.equal(got, sorted(expected), "stored values are those of the present device alone")
+        assert got == sorted(expected), "stored values are those of the present device alone"
         cluster.apis[(number + 1) % 3].good("DELETE", f"{DEVICES}/{device}")
         again = Mqtt(cluster.nodes[number % 3], "again", registry, PASSWORD)
         again.subscribe("reused/#", "$devices/#")
-        check.equal(again.receive(1, 0.2), [], "no stored value of a deleted device")
+        assert again.receive(1, 0.2) == [], "no stored value of a deleted device"
         watcher.disconnect()
         again.disconnect()
 
 
-def leader(cluster):
-    """The index of the leading node, as the nodes say it."""
-    done = subprocess.run([binary(), "cluster", "status", "--data", cluster.data, "--format", "json"],
-                          capture_output=True, text=True, timeout=30)
-    status = json.loads(done.stdout)
-    return int(re.search(r'"leader": "?n(\d)', json.dumps(status)).group(1))
-
-
-def paused(cluster, kind, node, number, stall):
-    """With the connection's node stopped, the answer waits until it counts as down; it serves nothing afterwards."""
-    victim = Victim(cluster, kind, 2_000 + number)
-    client, watcher = victim.login(node), victim.watch((node + 1) % 3)
-    client.publish(victim.topic("state"), "before")
-    watcher.receive_until("before")
-    stall.take()
-    cluster.signal(node, signal.SIGSTOP)
-    try:
-        call = Call(cluster.apis[(node + 2) % 3], *victim.call)
-        call.start()
-        call.join(PAUSED_SECONDS)
-        if check(call.answer is not None and call.answer[0] == 200, f"paused, {kind}: the call is answered", call.answer):
-            check.say(f"n{node} paused, {kind}: answered after {call.took():.2f} s (own stall {stall.take():.3f} s; "
-                      f"503 and tried again at {call.unavailable} s)")
-            for other in ((node + 1) % 3, (node + 2) % 3):
-                code = victim.login(other, "again").code
-                check.equal(code, victim.code, f"paused, {kind}: CONNECT on n{other} after the answer")
-        victim.send_late(client)
-    finally:
-        cluster.signal(node, signal.SIGCONT)
-    begun = time.monotonic()
-    closed = client.wait_closed(10)
-    check(closed is not None, f"paused, {kind}: the connection closes once the node goes on")
-    if closed:
-        check.say(f"n{node} continued: closed after {closed - begun:.3f} s")
-    client.drop()
-    began = time.monotonic()
-    check(until(lambda: cluster.is_ready(node), 30), f"paused, {kind}: the node is ready again")
-    check.say(f"n{node} ready again {time.monotonic() - began:.2f} s after that")
-    check.equal(victim.login(node, "again").code, victim.code, f"paused, {kind}: CONNECT on n{node} itself")
-    victim.check_late(watcher, node, f"paused, {kind}")
-
-
-def aliases(cluster):
+def test_aliases(cluster):
     """Subscribed through one node, changed through another, published through the third."""
     api = cluster.apis[1]
     registry = api.registry(cluster.dev["folder_id"], "aliases", password=PASSWORD)["id"]
     device = api.device(registry, "aliased", password=PASSWORD)["id"]
     sender = Mqtt(cluster.nodes[0], "sender", device, PASSWORD)
     watcher = Mqtt(cluster.nodes[2], "watcher", registry, PASSWORD)
-    check.equal(watcher.subscribe("#", "$devices/+/events/end"), [1, 1], "a registry subscribes to all aliases")
+    assert watcher.subscribe("#", "$devices/+/events/end") == [1, 1], "a registry subscribes to all aliases"
     worst = 0.0
     for number in range(ALIAS_ROUNDS):
         for alias in (f"car/{number}/", f"bus/{number}/", None):
@@ -382,41 +372,44 @@ def aliases(cluster):
             topics = sorted(m[0] for m in got)
             expected = sorted([f"$devices/{device}/events/end"]
                               + ([f"{alias}events/x", f"{alias}events/end"] if alias else []))
-            check.equal(topics, expected, f"alias {alias} of round {number}")
-    check.say(f"{3 * ALIAS_ROUNDS} changes of an alias took effect with the answer; the slowest answer {worst:.3f} s")
+            assert topics == expected, f"alias {alias} of round {number}"
+    print(f"{3 * ALIAS_ROUNDS} changes of an alias took effect with the answer; the slowest answer {worst:.3f} s")
     sender.disconnect()
     watcher.disconnect()
 
 
-def main():
-    stall = Stall()
-    stall.start()
-    with Cluster() as cluster:
-        rounds = [one_round(cluster, number, stall) for number in range(ROUNDS)]
-        for kind in KINDS:
-            mine = [r for r in rounds if r[0] == kind]
-            check.say(f"{kind}: {len(mine)} rounds, worst close {max(r[1] for r in mine):.3f} s, "
-                      f"worst answer {max(r[2] for r in mine):.3f} s")
-        in_time = sum(lasted - own <= CLOSED_SECONDS for _, lasted, _, own in rounds)
-        worst = max(rounds, key=lambda r: r[1])
-        check.say(f"closed within {CLOSED_SECONDS} s: {in_time} of {len(rounds)}; worst {worst[1]:.3f} s ({worst[0]}, "
-                  f"own stall then {worst[3]:.3f} s)")
-        for number in range(4 if not LONG else 16):
-            at_the_answer(cluster, number)
-        accepted = sum(in_a_storm(cluster, number) for number in range(4 if not LONG else 20))
-        check.say(f"{accepted} connections of a storm of logins: none is served after the answer")
-        check.story(only_that, cluster)
-        check.story(reused, cluster)
-        check.story(aliases, cluster)
-        kinds = KINDS * 2 if LONG else ["password", "disable"]
-        for number, kind in enumerate(kinds):
-            first = leader(cluster)
-            node = first if number % 2 else (first + 1) % 3
-            check.say(f"pausing n{node}, {'the leader' if node == first else 'a follower'}")
-            paused(cluster, kind, node, number, stall)
-        check.equal(panics(cluster), [], "no node panicked")
-    return check.close()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize(("number", "kind"), list(enumerate(KINDS * 2 if LONG else ["password", "disable"])))
+def test_paused(cluster, stall, number, kind):
+    """With the connection's node stopped, the answer waits until it counts as down; it serves nothing afterwards."""
+    leader = cluster.leader(30)
+    node = leader if number % 2 else (leader + 1) % 3
+    print(f"pausing n{node}, {'the leader' if node == leader else 'a follower'}")
+    victim = Victim(cluster, kind, 2_000 + number)
+    client, watcher = victim.login(node), victim.watch((node + 1) % 3)
+    client.publish(victim.topic("state"), "before")
+    watcher.receive_until("before")
+    stall.take()
+    cluster.signal(node, signal.SIGSTOP)
+    try:
+        call = Call(cluster.apis[(node + 2) % 3], *victim.call)
+        call.start()
+        call.join(PAUSED_SECONDS)
+        assert call.answer is not None and call.answer[0] == 200, (f"paused, {kind}: the call is answered", call.answer)
+        print(f"n{node} paused, {kind}: answered after {call.took():.2f} s (own stall {stall.take():.3f} s; "
+              f"503 and tried again at {call.unavailable} s)")
+        for other in ((node + 1) % 3, (node + 2) % 3):
+            code = victim.login(other, "again").code
+            assert code == victim.code, f"paused, {kind}: CONNECT on n{other} after the answer"
+        victim.send_late(client)
+    finally:
+        cluster.signal(node, signal.SIGCONT)
+    begun = time.monotonic()
+    closed = client.wait_closed(10)
+    assert closed is not None, f"paused, {kind}: the connection closes once the node goes on"
+    print(f"n{node} continued: closed after {closed - begun:.3f} s")
+    client.drop()
+    began = time.monotonic()
+    cluster.wait_ready(node, 30)
+    print(f"n{node} ready again {time.monotonic() - began:.2f} s after that")
+    assert victim.login(node, "again").code == victim.code, f"paused, {kind}: CONNECT on n{node} itself"
+    victim.check_late(watcher, node, f"paused, {kind}")

@@ -6,6 +6,7 @@ Each node gets the whole life of a registry, a device and a broker; what was wri
 the next. At the end the methods that were called are compared with those that the services have.
 """
 
+import json
 import subprocess
 import sys
 import time
@@ -101,7 +102,7 @@ def drop(of, resource_id):
 
 def test_descriptors_of_the_running_server(cluster):
     script = Path(__file__).parent / "descriptors.py"
-    arguments = ["--server", cluster.api[1], "--ca", cluster.file["ca_file"]]
+    arguments = ["--server", cluster.apis[1].address, "--ca", cluster.ca]
     done = subprocess.run([sys.executable, script, *arguments], capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -110,12 +111,12 @@ def test_descriptors_of_the_running_server(cluster):
 def test_discovery_needs_no_token_and_leads_to_the_node(cluster, node):
     found = rig.endpoints(cluster, node)
     ids = {"endpoint", "iam", "iot-broker", "iot-data", "iot-devices", "operation"}
-    assert found == dict.fromkeys(ids, cluster.api[node])
+    assert found == dict.fromkeys(ids, cluster.apis[node].address)
     with rig.channel(cluster, node) as plain:
         stub = ApiEndpointServiceStub(grpc.intercept_channel(plain, RECORDER))
         assert len(stub.List(endpoint.ListApiEndpointsRequest()).endpoints) == len(ids)
         one = stub.Get(endpoint.GetApiEndpointRequest(api_endpoint_id="iot-devices"))
-        assert (one.id, one.address) == ("iot-devices", cluster.api[node])
+        assert (one.id, one.address) == ("iot-devices", cluster.apis[node].address)
         unknown = rig.failure(stub.Get, endpoint.GetApiEndpointRequest(api_endpoint_id="compute"))
         assert unknown.code() == grpc.StatusCode.NOT_FOUND
 
@@ -134,8 +135,8 @@ def test_tokens_of_the_iam_service(cluster, key):
         stub = IamTokenServiceStub(grpc.intercept_channel(plain, RECORDER))
         made = stub.Create(iam.CreateIamTokenRequest(jwt=assertion(key, fixed)))
         assert made.iam_token and 0 < made.expires_at.seconds - time.time() <= 12 * 3600 + 5
-        by_token = stub.Create(iam.CreateIamTokenRequest(yandex_passport_oauth_token=cluster.admin_token))
-        assert by_token.iam_token not in ("", cluster.admin_token)
+        by_token = stub.Create(iam.CreateIamTokenRequest(yandex_passport_oauth_token=cluster.token))
+        assert by_token.iam_token not in ("", cluster.token)
         for wrong in [
             assertion(key, "https://elsewhere/iam/v1/tokens"),
             assertion(key, fixed, life=7200),
@@ -151,7 +152,7 @@ def test_tokens_of_the_iam_service(cluster, key):
     get = registries.ListRegistriesRequest(folder_id=cluster.folder_id)
     for node, token in [(0, made.iam_token), (2, by_token.iam_token)]:
         rig.Client(cluster, node, RECORDER, iam_token=token).stub(RegistryServiceStub).List(get)
-    rig.Client(cluster, 0, RECORDER, token=cluster.admin_token).stub(RegistryServiceStub).List(get)
+    rig.Client(cluster, 0, RECORDER, token=cluster.token).stub(RegistryServiceStub).List(get)
 
     # The SDK sends no token to this service, so these two need a channel that does.
     with rig.channel(cluster, 2, made.iam_token) as bearer:
@@ -168,21 +169,21 @@ def test_tokens_of_the_iam_service(cluster, key):
 
 def test_accounts_of_one_folder_and_what_ends_with_their_parent(cluster):
     """A service account of a folder sees no other; deleting it, or revoking a token, ends what they made."""
-    bound = cluster.service_account("bound", "viewer", "bound")
+    bound = rig.service_account(cluster, "bound", "viewer", "bound")
     client = rig.Client(cluster, 1, service_account_key=bound)
     listed = client.stub(RegistryServiceStub)
     listed.List(registries.ListRegistriesRequest(folder_id="bound"))
     other = rig.failure(listed.List, registries.ListRegistriesRequest(folder_id=cluster.folder_id))
     assert other.code() == grpc.StatusCode.NOT_FOUND
-    parent = cluster.token("viewer", "parent")
+    parent = rig.token(cluster, "viewer", "parent")
     with rig.channel(cluster, 2) as plain:
         child = IamTokenServiceStub(plain).Create(iam.CreateIamTokenRequest(yandex_passport_oauth_token=parent))
     get = registries.ListRegistriesRequest(folder_id="parent")
     rig.Client(cluster, 0, iam_token=child.iam_token).stub(RegistryServiceStub).List(get)
 
-    cluster.command("token", "service-account", "delete", bound["service_account_id"])
-    (line,) = [line for line in cluster.command("token", "list").splitlines() if " parent " in line]
-    cluster.command("token", "revoke", line.split()[0])
+    cluster.local("token", "service-account", "delete", bound["service_account_id"])
+    (listed_token,) = [one for one in json.loads(cluster.local("token", "list", "--json")) if one["folder_id"] == "parent"]
+    cluster.local("token", "revoke", listed_token["id"])
     ended = rig.failure(listed.List, registries.ListRegistriesRequest(folder_id="bound"))
     assert ended.code() == grpc.StatusCode.UNAUTHENTICATED
     for node in NODES:

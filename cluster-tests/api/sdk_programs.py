@@ -15,9 +15,10 @@ from pathlib import Path
 
 import npm
 import pytest
+from support.cluster import binary
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "node" / "docs" / "sdk.md"
+PAGE = ROOT / "node" / "docs" / "api-and-sdks.md"
 START = "mainstay dev --data trial\n"
 ALL_SECONDS = 120
 # Brings up loopback, then becomes the command that follows.
@@ -43,7 +44,7 @@ def run_programs(folder, language, command, **environment):
         pytest.fail(why) if os.environ.get("CI") else pytest.skip(why)
     start, variables = blocks("bash")
     assert start == START
-    (folder / "mainstay").symlink_to(os.path.abspath(os.environ["MAINSTAY_BIN"]))
+    (folder / "mainstay").symlink_to(binary())
     script = ["set -euo pipefail", f"{START.strip()} >node.log 2>&1 &"]
     script += ["for _ in {1..600}; do [ -e trial/dev.json ] && break; sleep 0.1; done", variables]
     for number, program in enumerate(blocks(language)):

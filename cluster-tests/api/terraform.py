@@ -38,7 +38,7 @@ class Provider:
         self._plain = rig.channel(cluster, node)
         found = self.call("ApiEndpointService.List", {"page_size": 100}, self._plain)
         self.addresses = {one["id"]: one["address"] for one in found["endpoints"]}
-        token = {"yandex_passport_oauth_token": cluster.admin_token}
+        token = {"yandex_passport_oauth_token": cluster.token}
         token = self.call("IamTokenService.Create", token, self._plain)["iam_token"]
         self._bearer = rig.channel(cluster, node, token)
         self.calls = []
@@ -176,7 +176,7 @@ def providers(cluster):
 def test_discovery_names_each_service(cluster, providers):
     wanted = {"iam", "operation", "iot-devices", "iot-broker", "iot-data", "endpoint"}
     for node, provider in enumerate(providers):
-        assert provider.addresses == dict.fromkeys(wanted, cluster.api[node])
+        assert provider.addresses == dict.fromkeys(wanted, cluster.apis[node].address)
 
 
 @pytest.mark.parametrize("node", range(3))
