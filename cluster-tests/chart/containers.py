@@ -17,27 +17,13 @@ import socketserver
 import subprocess
 import tempfile
 import threading
-import time
 import urllib.error
 import urllib.request
 
+from support.polling import until
+from support.ports import free_port
+
 READY_SECONDS = 60
-
-
-def free_port() -> int:
-    """A port that is free on all addresses."""
-    with socket.socket() as one:
-        one.bind(("", 0))
-        return one.getsockname()[1]
-
-
-def until(condition, what, seconds: float = READY_SECONDS):
-    """Waits for a condition, and gives what it gave; `what` is waited for, or says so."""
-    deadline = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what() if callable(what) else what}"
-        time.sleep(0.02)
-    return found
 
 
 class Containers:
@@ -108,7 +94,7 @@ class Containers:
                 return self.probe(name, "/readyz")[0] == 200
 
         for name in names:
-            until(lambda: is_ready(name), lambda: f"{name} is ready:\n{self.log(name)}")
+            until(lambda: f"{name} is ready:\n{self.log(name)}", lambda: is_ready(name), READY_SECONDS)
 
     def log(self, name: str) -> str:
         return (self.folder / f"{name}.log").read_text()[-3000:]

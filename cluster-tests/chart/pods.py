@@ -15,7 +15,8 @@ import subprocess
 import threading
 import time
 
-from containers import Containers, binary, until
+from containers import Containers, binary
+from support.polling import until
 from test_chart import kind, one
 
 NAMESPACE = "iot"
@@ -166,7 +167,7 @@ class StatefulSet:
         deadline = time.monotonic() + self.template["terminationGracePeriodSeconds"]
         for ordinal in ordinals:
             process = self.processes[ordinal]
-            until(lambda: process.poll() is not None, lambda: f"{self.pod(ordinal)} ends:\n{self.containers.log(self.pod(ordinal))}", deadline - time.monotonic())
+            until(lambda: f"{self.pod(ordinal)} ends:\n{self.containers.log(self.pod(ordinal))}", lambda: process.poll() is not None, deadline - time.monotonic())
             assert process.returncode == 0, self.containers.log(self.pod(ordinal))
             del self.processes[ordinal]
             self.api.present -= 1

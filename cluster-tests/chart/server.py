@@ -1,4 +1,4 @@
-"""A server on which the commands of node/docs/one-node.md run as they are written.
+"""A server on which the commands of node/docs/single-node.md and docker.md run as they are written.
 
 It is a folder with a network of its own. `mainstay` runs with that folder as its root, so that nothing of this machine
 helps it; other commands run outside, on the same paths below the folder. `systemctl` runs what the installed unit says,
@@ -15,10 +15,11 @@ import shlex
 import signal
 import socket
 import subprocess
-import time
+
+from support.polling import until
 
 ROOT = pathlib.Path(__file__).parents[2]
-PAGE = ROOT / "node" / "docs" / "one-node.md"
+PAGE = ROOT / "node" / "docs" / "single-node.md"
 WAIT = 60
 # Brings up loopback and what the system mounts, then lives as long as its standard input.
 SYSTEM = """
@@ -33,23 +34,15 @@ sys.stdin.read()
 """
 
 
-def until(what, look):
-    deadline = time.monotonic() + WAIT
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"{what}: not within {WAIT} s"
-        time.sleep(0.02)
-    return found
-
-
-def blocks(heading, language):
+def blocks(heading, language, page=PAGE):
     """The text blocks below a heading of the page."""
-    section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", PAGE.read_text(), re.DOTALL | re.MULTILINE)[1]
+    section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", page.read_text(), re.DOTALL | re.MULTILINE)[1]
     return re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
 
 
-def shell_blocks(heading):
+def shell_blocks(heading, page=PAGE):
     """The shell commands below a heading of the page, as lists of lines."""
-    return [block.replace("\\\n", " ").splitlines() for block in blocks(heading, "sh")]
+    return [block.replace("\\\n", " ").splitlines() for block in blocks(heading, "sh", page)]
 
 
 class Server:
@@ -134,7 +127,7 @@ class Server:
                     self.outside("install", "-D", os.environ["MAINSTAY_BIN"], self.path(place))
                 case ["docker", "run", *words]:
                     self.node = self.container(words)
-                    until("the container serves", lambda: self.probe("/readyz") == 200)
+                    until("the container serves", lambda: self.probe("/readyz") == 200, WAIT)
                 case ["docker", "build" | "create" | "rm", *_]:
                     pass
                 case words:
@@ -222,7 +215,7 @@ class Server:
             message = self.manager.recv(4096).decode() if ready else ""
             return message if wanted in message else None
 
-        return until(f"{wanted} is said", hear)
+        return until(f"{wanted} is said", hear, WAIT)
 
     def log(self):
         return (self.folder / "log").read_text()

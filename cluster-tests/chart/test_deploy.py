@@ -175,13 +175,14 @@ def test_dependencies_are_licensed_and_allowed():
 
 
 def satisfied(expression: str, allowed: list[str]) -> bool:
-    """Whether an SPDX expression can be met; "/" is its old spelling of OR."""
+    """Whether an SPDX expression can be met; "/" is its old spelling of OR, and "X+" means X or a later version."""
     words = expression.replace("/", " OR ").replace(" WITH ", "+WITH+")
     known = {licence.replace(" WITH ", "+WITH+") for licence in allowed}
-    truth = re.sub(r"[\w.+-]+", lambda w: {"OR": "or", "AND": "and"}.get(w[0], str(w[0] in known)), words)
+    truth = re.sub(r"[\w.+-]+", lambda w: {"OR": "or", "AND": "and"}.get(w[0], str(w[0].removesuffix("+") in known)), words)
     return bool(truth.strip()) and eval(truth, {"__builtins__": {}})
 
 
 def test_a_licence_outside_the_list_is_seen():
     assert satisfied("(MIT OR GPL-3.0-only) AND Zlib", ["MIT", "Zlib"])
+    assert satisfied("MPL-2.0+", ["MPL-2.0"]) and not satisfied("GPL-2.0+", ["MPL-2.0"])
     assert not satisfied("MIT AND GPL-3.0-only", ["MIT"]) and not satisfied("", ["MIT"])

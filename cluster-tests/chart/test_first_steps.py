@@ -16,8 +16,9 @@ import subprocess
 
 import pytest
 
-from containers import Containers, binary, resolving, until
+from containers import READY_SECONDS, Containers, binary, resolving
 from pods import StatefulSet, secrets_of
+from support.polling import until
 from test_chart import CHART, kind, parse, render
 from test_deploy import DEPLOY, compose
 
@@ -88,7 +89,7 @@ def follow_the_guide(folder: pathlib.Path, data: pathlib.Path, endpoint: str, ca
     assert all(word in script for word in ["registries.json", "passwords.csv", "> key.json", "mainstay import fleet"]), script
     # It is written when the node serves.
     first = data / "first-admin-token"
-    token = until(lambda: first.exists() and first.read_text().strip(), first)
+    token = until(f"a token in {first}", lambda: first.exists() and first.read_text().strip(), READY_SECONDS)
     (folder / "mainstay").symlink_to(os.path.abspath(binary()))
     # What the guide exports, with the values of this installation.
     environment = {

@@ -13,7 +13,8 @@ import threading
 
 import pytest
 
-from containers import free_port, until
+from support.polling import until
+from support.ports import free_port
 
 CONFIG = pathlib.Path(__file__).parents[2] / "deploy" / "haproxy.cfg"
 FOLLOWS_WITHIN = 3
@@ -90,10 +91,10 @@ def test_haproxy_follows_a_node_to_its_new_address(tmp_path):
         haproxy = subprocess.Popen(command, env=os.environ | settings | {"MAINSTAY_LB_MQTTS": f"127.0.0.1:{port}"}, stdout=log, stderr=log)
     try:
         with node(f"{network}.1", [mqtts, admin]):
-            until(lambda: who_answers(port) == f"{network}.1", "the first address answers", 20)
+            until("the first address answers", lambda: who_answers(port) == f"{network}.1", 20)
         with node(f"{network}.2", [mqtts, admin]):
             Names.address = f"{network}.2"
-            until(lambda: who_answers(port) == f"{network}.2", "the new address answers", FOLLOWS_WITHIN)
+            until("the new address answers", lambda: who_answers(port) == f"{network}.2", FOLLOWS_WITHIN)
     finally:
         haproxy.kill()
         haproxy.wait()

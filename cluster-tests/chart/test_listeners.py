@@ -4,11 +4,9 @@ import contextlib
 import datetime
 import os
 import pathlib
-import random
 import shutil
 import socket
 import subprocess
-import time
 import urllib.request
 
 import pytest
@@ -17,29 +15,15 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import NameOID
 
+from support import packets
+from support.polling import until
+from support.ports import free_port
+
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
 DEVICES = {"password": "areoldtlspassword000", "valid": "areoldtlsvalid000000", "expired": "areoldtlsexpired0000"}
 PASSWORD = "Old-password-0001"
 SECONDS = 30
 ACCEPTED, REFUSED = 0, 4
-
-
-def until(what, condition):
-    end = time.monotonic() + SECONDS
-    while not (value := condition()):
-        assert time.monotonic() < end, f"waited {SECONDS} s until {what}"
-        time.sleep(0.05)
-    return value
-
-
-def free_ports(count):
-    """Below those that the system gives to clients, so that none of them is taken before its server starts."""
-    free = set()
-    while len(free) < count:
-        port = random.randrange(18_000, 32_000)
-        with contextlib.suppress(OSError), socket.create_server(("0.0.0.0", port)):
-            free |= {port}
-    return list(free)
 
 
 @pytest.fixture(scope="module")
@@ -84,7 +68,7 @@ def serve(start, folder, admin):
         with contextlib.suppress(OSError), urllib.request.urlopen(f"http://127.0.0.1:{admin}/readyz", timeout=5) as answer:
             return answer.status == 200
 
-    until("the node is ready", ready)
+    until("the node is ready", ready, SECONDS)
 
 
 def has_ipv6():
@@ -147,7 +131,7 @@ def test_files_that_are_missing_or_do_not_belong_together_are_told_apart(mainsta
 def test_all_listeners_treat_ipv4_and_ipv6_alike(mainstay, tmp_path, addresses, ipv6):
     assert mainstay("config", "certs", "--out", tmp_path / "certs", "--names", "n0")[0] == 0
     names = ["listeners.mqtts", "listeners.mqtt", "listeners.wss", "listeners.ws", "admin", "api", "cluster"]
-    ports = dict(zip(names, free_ports(len(names))))
+    ports = {name: free_port() for name in names}
     text = f'[node]\nname = "n0"\ndata = "{tmp_path}/data"\n'
     for name, port in ports.items():
         text += f"[{name}]\n{'listen' if name == 'cluster' else 'addresses'} = {[f'{address}:{port}' for address in addresses]}\n"
@@ -160,7 +144,7 @@ def test_all_listeners_treat_ipv4_and_ipv6_alike(mainstay, tmp_path, addresses, 
     with processes(tmp_path / "log") as start:
         serve(start, tmp_path, ports["admin"])
         # The API opens last.
-        until("all listeners are open", lambda: all(accepts("127.0.0.1", port) for port in ports.values()))
+        until("all listeners are open", lambda: all(accepts("127.0.0.1", port) for port in ports.values()), SECONDS)
         found = {name: accepts("::1", port) for name, port in ports.items()}
     assert found == dict.fromkeys(names, ipv6 and has_ipv6())
 
@@ -217,7 +201,7 @@ def devices(mainstay, tmp_path_factory):
     folder = tmp_path_factory.mktemp("old-tls")
     certificates = {name: certificate(folder, name, days) for name, days in {"valid": 9, "expired": -1, "unknown": 9}.items()}
     certificate(folder, "server", 9)
-    mqtts, mqtt, admin, balancer, old = free_ports(5)
+    mqtts, mqtt, admin, balancer, old = (free_port() for _ in range(5))
     (folder / "mainstay.toml").write_text(config(folder, mqtts, mqtt, admin))
     (folder / "seed.toml").write_text(seed(certificates))
     assert mainstay("config", "certs", "--out", folder / "certs", "--names", "n0")[0] == 0
@@ -229,15 +213,12 @@ def devices(mainstay, tmp_path_factory):
         status, text = mainstay("node", "seed", "--data", folder / "data", "--file", folder / "seed.toml")
         assert status == 0, text
         start("haproxy", "-db", "-f", DEPLOY / "haproxy.cfg", "-f", DEPLOY / "haproxy-old-tls.cfg", **addresses)
-        until("HAProxy listens", lambda: accepts("127.0.0.1", old))
+        until("HAProxy listens", lambda: accepts("127.0.0.1", old), SECONDS)
         yield {"folder": folder, "old": old, "mqtt": mqtt}
 
 
-def connect(username="", password=""):
-    field = lambda text: len(text).to_bytes(2, "big") + text.encode()  # noqa: E731
-    flags = 0x02 | (0x80 if username else 0) | (0x40 if password else 0)
-    body = field("MQTT") + bytes([4, flags, 0, 60]) + field("c") + b"".join(field(one) for one in [username, password] if one)
-    return bytes([0x10, len(body)]) + body
+def connect(username=None, password=None):
+    return packets.connect("c", packets.Login(username, password))
 
 
 def old_client(devices, port, packet, own=None):

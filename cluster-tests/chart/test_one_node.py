@@ -1,4 +1,4 @@
-"""The Debian package and the archive, made of the binary that MAINSTAY_BIN names, and node/docs/one-node.md with each."""
+"""The Debian package and the archive, made of the binary that MAINSTAY_BIN names, and node/docs/single-node.md with each."""
 
 import os
 import pathlib
@@ -10,7 +10,8 @@ import sys
 
 import pytest
 
-from server import ROOT, Server, blocks, shell_blocks, until
+from server import ROOT, WAIT, Server, blocks, shell_blocks
+from support.polling import until
 
 BINARY = os.environ.get("MAINSTAY_BIN")
 MISSING = [tool for tool in ["unshare", "nsenter", "chroot", "useradd", "dpkg", "dpkg-deb"] if not shutil.which(tool)]
@@ -76,7 +77,7 @@ def exchange(server, registry, device):
         _, *words = server.words(subscribe, registry)
         subscriber = subprocess.Popen(server.command(*words), env=server.environment, stdout=file)
     try:
-        until("the message arrives", lambda: server.follow(publish, **device) or "hello\n" in heard.read_text())
+        until("the message arrives", lambda: server.follow(publish, **device) or "hello\n" in heard.read_text(), WAIT)
     finally:
         subscriber.kill()
         subscriber.wait()
@@ -105,7 +106,7 @@ def test_a_debian_pre_release_sorts_before_its_release(packages: pathlib.Path) -
     version = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True).strip()
     release, _, pre_release = subprocess.check_output([BINARY, "-V"], text=True).split()[1].partition("-")
     subprocess.run(["dpkg", "--compare-versions", version, "lt" if pre_release else "eq", release], check=True)
-    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/one-node.md").read_text()
+    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/single-node.md").read_text()
 
 
 @pytest.mark.parametrize("kind", ["deb", "archive"])
@@ -129,7 +130,7 @@ def test_the_page_leads_to_a_message_of_a_device_also_after_a_restore(packages, 
 
 
 def test_the_page_leads_to_a_message_with_docker_too(packages, server):
-    prepare, run = shell_blocks("With Docker")
+    prepare, run = shell_blocks("With Docker", ROOT / "node/docs/docker.md")
     server.follow(prepare, folder=ROOT)
     server.follow(shell_blocks("From a CA of your own")[0])
     server.follow(run)
@@ -175,7 +176,7 @@ certificate_file = "/etc/mainstay/certs/peer/tls.crt"
 key_file = "/etc/mainstay/certs/peer/tls.key"
 """)
     server.node = server.start()
-    until("it has started", lambda: server.probe("/startupz") == 200)
+    until("it has started", lambda: server.probe("/startupz") == 200, WAIT)
     assert (server.probe("/livez"), server.probe("/readyz")) == (200, 503)
 
 

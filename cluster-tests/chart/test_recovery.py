@@ -1,4 +1,4 @@
-"""The commands of "Recover in Kubernetes" in node/docs/operations.md, on pods that lost most of their volumes for good.
+"""The commands of node/docs/kubernetes-recovery.md, on pods that lost most of their volumes for good.
 
 A shell runs them as they stand there. `helm` and `kubectl` are programs that ask this process, which does to the processes of
 pods.py what they would do to pods.
@@ -20,14 +20,15 @@ from collections.abc import Iterator
 import paho.mqtt.client as paho
 import pytest
 
-from containers import Containers, Server, binary, until
+from containers import READY_SECONDS, Containers, Server, binary
 from pods import StatefulSet, secrets_of
+from support.polling import until
 from test_chart import CHART, KUBERNETES, ROOT, check_strictly, kind, one, parse, pods_of, render
 from test_scaling import PASSWORD, broker, members, run, status
 from traffic import Service
 
 needs_binary = pytest.mark.skipif(not binary(), reason="MAINSTAY_BIN is not set: there is nothing to start")
-HEADING = "### Recover in Kubernetes\n"
+PAGE = ROOT / "node" / "docs" / "kubernetes-recovery.md"
 # What `helm` and `kubectl` are on the path of the shell.
 COMMAND = """#!{python}
 import json, pathlib, socket, sys
@@ -40,14 +41,9 @@ sys.exit(status)
 """
 
 
-def section() -> str:
-    text = (ROOT / "node" / "docs" / "operations.md").read_text().split(HEADING)[1]
-    return re.split(r"^##", text, flags=re.M)[0]
-
-
 def steps(replaced: dict[str, str]) -> list[str]:
     """The shell commands of the page, block by block, with other numbers of pods."""
-    text = section()
+    text = PAGE.read_text()
     for old, new in replaced.items():
         assert old in text
         text = text.replace(old, new)
@@ -157,7 +153,7 @@ class Kubernetes:
         if pod not in self.recovering:
             raise Refused(f"pod {pod} does not have a host assigned")
         process, file = self.recovering[pod], self.pods.containers.folder / f"{pod}.log"
-        until(lambda: process.poll() is not None or "type the ID" in file.read_text(), lambda: f"{pod} waits for the ID: {file.read_text()}")
+        until(lambda: f"{pod} waits for the ID: {file.read_text()}", lambda: process.poll() is not None or "type the ID" in file.read_text(), READY_SECONDS)
         return file.read_text()
 
     def _attach(self, pod: str, typed: str) -> str:
@@ -230,7 +226,7 @@ class Keeper:
         self.client.on_subscribe = lambda *_: setattr(self, "is_subscribed", True)
         self.client.connect("localhost", port)
         self.client.loop_start()
-        until(self.client.is_connected, "the client is connected")
+        until("the client is connected", self.client.is_connected, READY_SECONDS)
 
     def end(self) -> None:
         self.client.disconnect()
@@ -241,7 +237,7 @@ def leave_a_message(port: int, user: str, ca: pathlib.Path) -> None:
     """Queues one for a persistent session whose client is away."""
     keeper = Keeper(port, user, ca)
     keeper.client.subscribe("orders", 1)
-    until(lambda: keeper.is_subscribed, "the session has its subscription")
+    until("the session has its subscription", lambda: keeper.is_subscribed, READY_SECONDS)
     keeper.end()
     publisher = paho.Client(paho.CallbackAPIVersion.VERSION2, client_id="publishes")
     publisher.username_pw_set(user, PASSWORD)
@@ -268,7 +264,7 @@ def release(count: int) -> Iterator[tuple[StatefulSet, Kubernetes, pathlib.Path]
 
 def wait_for_members(pods: StatefulSet, count: int) -> None:
     names = [pods.pod(ordinal) for ordinal in range(count)]
-    until(lambda: members(pods) == (names, names), lambda: f"{count} nodes vote: {status(pods)}")
+    until(lambda: f"{count} nodes vote: {status(pods)}", lambda: members(pods) == (names, names), READY_SECONDS)
 
 
 def lag(pods: StatefulSet, ordinal: int) -> int:
@@ -296,7 +292,7 @@ def test_the_commands_of_the_page_recover_a_cluster_from_one_volume(lost, behind
             kubernetes.lose(ordinal, with_volume=False)
         leave_a_message(service.port, user, ca)
         # A majority may have it without the pod that will be left.
-        until(lambda: lag(pods, 2) == 0, lambda: f"mainstay-2 has all: {status(pods)}")
+        until(lambda: f"mainstay-2 has all: {status(pods)}", lambda: lag(pods, 2) == 0, READY_SECONDS)
         former = status(pods)["cluster_id"]
         for ordinal in lost:
             kubernetes.lose(ordinal, with_volume=True)
@@ -311,7 +307,7 @@ def test_the_commands_of_the_page_recover_a_cluster_from_one_volume(lost, behind
         said = kubernetes.shell(recover, f"{cluster}\n")
         assert "recovered: " in said and "systemctl" not in said
         (step,) = re.findall(r'step (\d) of "Recover in Kubernetes"', said)
-        assert f"\n{step}. Keep the volumes of all other pods" in section()
+        assert f"\n{step}. Keep the volumes of all other pods" in PAGE.read_text()
         for step in [keep, drop, start]:
             kubernetes.shell(step)
         wait_for_members(pods, count)
@@ -323,7 +319,7 @@ def test_the_commands_of_the_page_recover_a_cluster_from_one_volume(lost, behind
         assert not list(pods.data(2).glob("before-recover-*"))
 
         keeper = Keeper(service.port, user, ca)
-        until(lambda: keeper.arrived == [b"before the loss"], lambda: f"the message is there: {keeper.arrived}")
+        until(lambda: f"the message is there: {keeper.arrived}", lambda: keeper.arrived == [b"before the loss"], READY_SECONDS)
         keeper.end()
         service.end()
 

@@ -11,8 +11,9 @@ import subprocess
 
 import pytest
 
-from containers import Containers, binary, until
+from containers import READY_SECONDS, Containers, binary
 from pods import StatefulSet, secrets_of
+from support.polling import until
 from test_chart import CHART, parse, render
 from traffic import Service, Traffic
 
@@ -49,7 +50,7 @@ def broker(pods: StatefulSet, ca) -> str:
     """Makes a broker by the API of the first pod; gives its ID."""
     containers = pods.containers
     token = pods.data(0) / "first-admin-token"
-    until(lambda: token.exists() and token.read_text().strip(), token)
+    until(f"a token in {token}", lambda: token.exists() and token.read_text().strip(), READY_SECONDS)
     api = f"{containers.addresses['mainstay-0']}:{containers.ports[8443]}"
     # The certificate has no such name, but is the one that was given.
     certificate = ca.with_name("tls.crt")
@@ -79,8 +80,8 @@ def test_nodes_come_and_go_by_the_number_of_pods_alone():
                     pods.wait_ready()
                     names = [pods.pod(ordinal) for ordinal in range(count)]
                     voters = voters_of(count, len(voters))
-                    until(lambda: members(pods) == (names, voters), lambda: f"{count} pods: {status(pods)}")
-                    until(lambda: len(traffic.acknowledged) > before, "messages are acknowledged")
+                    until(lambda: f"{count} pods: {status(pods)}", lambda: members(pods) == (names, voters), READY_SECONDS)
+                    until("messages are acknowledged", lambda: len(traffic.acknowledged) > before, READY_SECONDS)
                     # What a user may do with the volumes of ordinals that are gone. Half of them come back with theirs.
                     for ordinal in range(count, 9, 2):
                         shutil.rmtree(pods.data(ordinal), ignore_errors=True)
@@ -97,13 +98,13 @@ def test_a_first_pod_without_its_volume_founds_no_second_cluster_beside_volumes_
             pods.scale(3)
             pods.wait_ready()
             names = [pods.pod(ordinal) for ordinal in range(3)]
-            until(lambda: members(pods) == (names, names), lambda: f"3 pods: {status(pods)}")
+            until(lambda: f"3 pods: {status(pods)}", lambda: members(pods) == (names, names), READY_SECONDS)
             cluster = status(pods)["cluster_id"]
             pods.scale(0)
             shutil.rmtree(pods.data(0))
 
             pods.scale(1)
-            until(lambda: "waiting for a node" in containers.log(names[0]), lambda: f"it says that it waits: {containers.log(names[0])}")
+            until(lambda: f"it says that it waits: {containers.log(names[0])}", lambda: "waiting for a node" in containers.log(names[0]), READY_SECONDS)
             said = "start as many pods as before, or delete its claim data-mainstay-1"
             assert said in containers.log(names[0]) and said in containers.probe(names[0], "/readyz")[1]
             waiting = status(pods)["waiting"]
@@ -111,5 +112,5 @@ def test_a_first_pod_without_its_volume_founds_no_second_cluster_beside_volumes_
 
             pods.scale(3)
             pods.wait_ready()
-            until(lambda: members(pods) == (names, names), lambda: f"3 pods again: {status(pods)}")
+            until(lambda: f"3 pods again: {status(pods)}", lambda: members(pods) == (names, names), READY_SECONDS)
             assert status(pods)["cluster_id"] == cluster

@@ -14,7 +14,8 @@ import urllib.request
 
 import paho.mqtt.client as paho
 
-from containers import Server, join, until
+from containers import READY_SECONDS, Server, join
+from support.polling import until
 
 TOPIC = "load"
 
@@ -57,7 +58,7 @@ class Service:
 
     def wait_ready(self) -> None:
         """Before the first look at the probes it leads nowhere."""
-        until(lambda: self._ready, "the Service knows of a ready pod")
+        until("the Service knows of a ready pod", lambda: self._ready, READY_SECONDS)
 
     def end(self) -> None:
         self._is_over.set()
@@ -81,7 +82,7 @@ class Traffic:
         self._subscriber.on_subscribe = lambda *_: subscribed.set()
         self._subscriber.on_message = lambda _, __, message: self.arrived.add(tuple(map(int, message.payload.split())))
         self._start(self._subscriber)
-        until(subscribed.is_set, "the persistent session has its subscription")
+        until("the persistent session has its subscription", subscribed.is_set, READY_SECONDS)
         self._threads = [threading.Thread(target=self._publish, args=[number], daemon=True) for number in range(publishers)]
         for thread in self._threads:
             thread.start()
@@ -101,7 +102,7 @@ class Traffic:
         """One message after the other, each once the one before is acknowledged."""
         client = self._client(f"publisher-{publisher}")
         self._start(client)
-        until(client.is_connected, "a publisher is connected")
+        until("a publisher is connected", client.is_connected, READY_SECONDS)
         number = 0
         while not self._is_over.wait(self._pause):
             sent = time.monotonic()
@@ -124,7 +125,7 @@ class Traffic:
         for thread in self._threads:
             thread.join(60)
             assert not thread.is_alive(), "a message is not acknowledged within a minute"
-        until(lambda: not self.lost(), lambda: f"{len(self.lost())} of {len(self.acknowledged)} acknowledged messages are lost")
+        until(lambda: f"{len(self.lost())} of {len(self.acknowledged)} acknowledged messages are lost", lambda: not self.lost(), READY_SECONDS)
 
     def __enter__(self):
         return self
