@@ -11,11 +11,11 @@ const HIGHEST_RATE: u32 = 1_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Drain {
-    /// Seconds for which a node that was told to end still accepts clients, while `/readyz` already fails: as long as the
-    /// load balancer needs to [notice that](operations.md#behind-a-load-balancer). Default: 3.
+    /// How long a node that is shutting down keeps accepting clients after `/readyz` starts to fail. Set it to the time that the
+    /// [load balancer](load-balancer.md) needs to detect the failure. Default: 3.
     #[schemars(range(max = LONGEST_DELAY))]
     pub delay_seconds: u64,
-    /// Connections that are then closed per second. 0: all within 3 s. Default: 0.
+    /// Connections closed per second during a drain; 0 closes all of them within 3 s. Default: 0.
     #[schemars(range(max = HIGHEST_RATE))]
     pub rate: u32,
 }

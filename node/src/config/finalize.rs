@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Finalize {
-    /// The cluster itself, once all nodes know the next level.
+    /// Automatically, once all nodes support the next level.
     #[default]
     Auto,
-    /// `mainstay cluster finalize`.
+    /// By `mainstay cluster finalize`.
     Manual,
 }

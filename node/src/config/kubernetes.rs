@@ -12,20 +12,20 @@ pub(super) const ORDINAL: &str = "{ordinal}";
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Kubernetes {
-    /// The StatefulSet whose pod this node is. An empty node then waits for the pods that this has at the time, and not
-    /// for `cluster.seeds`. It founds no cluster while a pod that is not started has a volume. A pod that is ended because there
-    /// are to be fewer leaves the cluster. Needs `kubernetes.pod_address`, and a ServiceAccount that may `get` the StatefulSet and
-    /// the claims of its volumes, `data-POD`.
+    /// Name of the StatefulSet that this pod belongs to. An empty node then waits for the StatefulSet's current pods instead of
+    /// `cluster.seeds`, and does not bootstrap a cluster while a pod that has not started has a volume. A pod that is terminated
+    /// by a scale-down leaves the cluster. Requires `kubernetes.pod_address` and a ServiceAccount that may `get` the StatefulSet
+    /// and its PersistentVolumeClaims, `data-POD`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stateful_set: Option<String>,
-    /// The `host:port` at which other nodes reach a pod, with `{ordinal}` for its number.
+    /// The `host:port` at which other nodes reach a pod; `{ordinal}` is replaced by the pod's ordinal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_address: Option<String>,
-    /// The domain of the pods' host names. Certificates between nodes may have `NAME.DOMAIN` in place of `node.name`, and so
-    /// `*.DOMAIN` for all pods.
+    /// DNS domain of the pods. A peer certificate may then be issued for `NAME.DOMAIN` instead of `node.name`, or for `*.DOMAIN`
+    /// to cover all pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain: Option<String>,
-    /// The folder with `token`, `ca.crt` and `namespace` of the ServiceAccount. Default:
+    /// Directory with the ServiceAccount's `token`, `ca.crt` and `namespace`. Default:
     /// /var/run/secrets/kubernetes.io/serviceaccount.
     pub service_account: PathBuf,
 }

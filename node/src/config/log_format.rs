@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The form of log lines.
+/// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
@@ -11,6 +11,6 @@ pub enum LogFormat {
     #[default]
     Auto,
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }

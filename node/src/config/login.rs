@@ -16,24 +16,23 @@ const MOST_HALF_OPEN: usize = 50_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
-    /// Size of a CONNECT packet. A longer one gets CONNACK 3. The default is enough for the longest
-    /// will, and for names and a password of 1 KiB each. Default: 73,728.
+    /// Maximum size of a CONNECT packet; a larger one gets CONNACK 3. The default allows the largest will, plus names and a
+    /// password of 1 KiB each. Default: 73,728.
     #[schemars(range(min = LEAST_CONNECT, max = LONGEST_CONNECT))]
     pub max_connect_bytes: usize,
-    /// Milliseconds from the accept to the complete CONNECT, with PROXY header, TLS handshake and
-    /// WebSocket request. Then the connection is closed. Default: 10,000.
+    /// Timeout from accepting a connection to receiving the complete CONNECT, including the PROXY header, TLS handshake and
+    /// WebSocket upgrade. Default: 10,000.
     #[schemars(range(min = 1_000, max = 60_000))]
     pub connect_timeout_ms: u64,
-    /// Connections of this node without a complete CONNECT. Each takes up to 30 KiB during its TLS
-    /// handshake. Above it a new connection replaces one that is older than five seconds, or waits to be accepted.
-    /// Default: 4,000.
+    /// Maximum connections on this node that have not sent a complete CONNECT. Each uses up to 30 KiB during its TLS handshake.
+    /// At the limit, a new connection replaces one that is older than five seconds, or waits to be accepted. Default: 4,000.
     #[schemars(range(min = 10, max = MOST_HALF_OPEN))]
     pub max_half_open: usize,
-    /// Bytes of all CONNECT packets above 4 KiB together, at least `login.max_connect_bytes`. A packet that would
-    /// exceed it gets CONNACK 3. Each connection has 4 KiB and a TLS record beside it. Default: 16,777,216.
+    /// Maximum total size of the pending CONNECT packets that are larger than 4 KiB, at least `login.max_connect_bytes`. A packet
+    /// that would exceed it gets CONNACK 3. Each connection may also buffer 4 KiB and one TLS record. Default: 16,777,216.
     pub max_held_bytes: usize,
-    /// Whether a password that was right once is checked by a cheaper keyed hash from then on, also after a restart of
-    /// the node. Default: true.
+    /// After a password has been verified once, check it with a faster keyed hash, also across restarts of the node. Default:
+    /// true.
     pub remember_passwords: bool,
 }
 

@@ -18,7 +18,7 @@ const MODEL: &str = concat!(
     include_str!("login.rs")
 );
 
-const HEAD: &str = "| key, variable | type | default | bounds | restart | meaning |\n";
+const HEAD: &str = "| key, variable | type | default | range | restart | description |\n";
 
 struct Row {
     key: String,
@@ -61,7 +61,7 @@ fn kind_of(key: &str, schema: &Value, kind: ValueKind) -> String {
             "path".to_owned()
         }
         ValueKind::Text if name == "advertise" => "`host:port`".to_owned(),
-        ValueKind::Text => "text".to_owned(),
+        ValueKind::Text => "string".to_owned(),
         ValueKind::Number => match units.iter().find(|(end, _)| name.ends_with(end)) {
             Some((_, unit)) => format!("number, {unit}"),
             None => "number".to_owned(),
@@ -71,7 +71,7 @@ fn kind_of(key: &str, schema: &Value, kind: ValueKind) -> String {
             "addresses" | "listen" => "list of `IP:port`",
             "trusted_networks" => "list of networks",
             "seeds" => "list of `name=host:port`",
-            _ => "list of texts",
+            _ => "list of strings",
         }
         .to_owned(),
         ValueKind::Tables => "tables".to_owned(),
@@ -110,14 +110,14 @@ impl Row {
         Self {
             key: key.to_owned(),
             variable: if in_table || kind == ValueKind::Tables {
-                "in the file only".to_owned()
+                "file only".to_owned()
             } else {
                 format!("`MAINSTAY_{}`", key.replace('.', "_").to_uppercase())
             },
             kind: kind_of(key, schema, kind),
             bounds: bounds_of(schema),
             restart: if is_file {
-                "no, if the file changes"
+                "no, if only the contents change"
             } else {
                 "yes"
             },
