@@ -121,25 +121,17 @@ impl Files {
 
     /// Describes the metrics and sets the limits.
     pub fn describe(&self) {
-        describe_gauge!(
-            OPEN,
-            Unit::Count,
-            "files and sockets that the process has open"
-        );
-        describe_gauge!(
-            LIMIT,
-            Unit::Count,
-            "files and sockets that the process may have open"
-        );
+        describe_gauge!(OPEN, Unit::Count, "Open file descriptors of the process");
+        describe_gauge!(LIMIT, Unit::Count, "File descriptor limit of the process");
         describe_gauge!(
             CONNECTIONS,
             Unit::Count,
-            "open files of clients and callers of the API"
+            "File descriptors used by MQTT and API connections"
         );
         describe_gauge!(
             CONNECTIONS_LIMIT,
             Unit::Count,
-            "how many open files clients and callers of the API may have; the rest is kept for the node itself"
+            "File descriptors available to MQTT and API connections; the rest are reserved for the node"
         );
         gauge!(LIMIT).set(self.limit as f64);
         gauge!(CONNECTIONS_LIMIT).set(self.for_connections as f64);

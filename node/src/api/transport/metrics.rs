@@ -37,17 +37,17 @@ pub(super) fn describe(descriptors: &Descriptors) {
     describe_counter!(
         REQUESTS,
         Unit::Count,
-        "answered requests of both bindings, by method and code"
+        "Completed gRPC and HTTP API requests, by method and status code"
     );
     describe_histogram!(
         DURATION,
         Unit::Seconds,
-        "from a whole request to its answer"
+        "API latency, from the complete request to the response"
     );
     describe_counter!(
         REFUSED,
         Unit::Count,
-        "connections that were closed because the process may not open enough files"
+        "API connections closed because the open file limit was reached"
     );
     counter!(REFUSED).absolute(0);
     for method in descriptors.methods() {

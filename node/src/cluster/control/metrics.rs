@@ -22,41 +22,41 @@ pub fn describe_metrics() {
     describe_gauge!(
         SESSIONS,
         Unit::Count,
-        "persistent sessions of the cluster, by whether their client is connected"
+        "Persistent sessions in the cluster, by whether the client is connected"
     );
     describe_gauge!(
         QUEUED,
         Unit::Count,
-        "copies of messages in the queues of persistent sessions"
+        "Messages in persistent session queues, counted once per queue"
     );
     describe_gauge!(
         QUEUED_BYTES,
         Unit::Bytes,
-        "topics and payloads in the queues of persistent sessions, and 64 bytes for each message; a message counts in each queue that has it"
+        "Size of the persistent session queues: topic, payload and 64 bytes per message, counted once per queue"
     );
     describe_counter!(
         LEFT,
-        "copies that left the queues of persistent sessions in the whole cluster since this node started: acknowledged (consumed), dropped because a queue was full (expired), deleted with their session (ended); mainstay_messages_dropped_total{reason=\"queue_full\"} has the second on one node each"
+        "Messages removed from persistent session queues, cluster-wide, since this node started: acknowledged (consumed), dropped from a full queue (expired) or deleted with the session (ended); mainstay_messages_dropped_total{reason=\"queue_full\"} counts each such drop on one node only"
     );
     describe_gauge!(
         RETAINED,
         Unit::Count,
-        "topics with a retained or permanent value"
+        "Topics with a retained message or a permanent value"
     );
     describe_gauge!(
         RETAINED_BYTES,
         Unit::Bytes,
-        "bytes of retained and permanent values"
+        "Size of retained messages and values of permanent topics"
     );
     describe_gauge!(
         LEVEL,
         Unit::Count,
-        "feature level that the cluster uses; it rises once every member runs a build that knows the next one"
+        "Feature level of the cluster; it can be raised once every member supports the next one"
     );
     describe_gauge!(
         CLOCK,
         Unit::Seconds,
-        "what the cluster's clock shows, which ends persistent sessions; it stands while nobody is served"
+        "Cluster time, by which persistent sessions expire; it pauses while the cluster serves no clients"
     );
 }
 

@@ -170,17 +170,17 @@ pub fn describe_metrics() {
     use metrics::{describe_counter, describe_gauge, describe_histogram};
     describe_gauge!(
         HAS_LEADER,
-        "1 while this node knows a leader that a majority follows, 0 without a quorum"
+        "1 while this node knows a leader with a quorum, otherwise 0"
     );
-    describe_gauge!(GROUPS, "Local groups by role");
-    describe_gauge!(MEMBERS, "Members of the group by role");
+    describe_gauge!(GROUPS, "Raft groups on this node, by role");
+    describe_gauge!(MEMBERS, "Members of the Raft group, by role");
     describe_counter!(LEADER_CHANGES, "Leader changes seen");
     describe_counter!(PROPOSALS, "Proposals by result");
-    describe_gauge!(PROPOSALS_PENDING, "Proposals under way");
+    describe_gauge!(PROPOSALS_PENDING, "Proposals in progress");
     describe_histogram!(
         COMMIT_DURATION,
         Unit::Seconds,
-        "Time from a proposal to its commit"
+        "Commit latency of a proposal"
     );
     describe_gauge!(APPLY_LAG, "Committed entries that are not applied yet");
     describe_gauge!(REPLICATION_LAG, peers::LAG_HELP);
@@ -188,17 +188,17 @@ pub fn describe_metrics() {
     describe_gauge!(
         CLOCK_DIFFERENCE,
         Unit::Seconds,
-        "How far this node's time of day differs from the leader's; 0 on the leader"
+        "Clock skew between this node's wall clock and the leader's; 0 on the leader"
     );
     describe_gauge!(
         DISK_FREE,
         Unit::Bytes,
-        "Bytes free on the disk of the data folder"
+        "Free disk space in the data directory"
     );
     describe_gauge!(
         DISK_NEEDED,
         Unit::Bytes,
-        "Bytes that have to be free on the disk of the data folder for the state to grow: limits.min_free_disk_* and the next snapshot"
+        "Free disk space required for the state to grow: limits.min_free_disk_* plus the next snapshot"
     );
     describe_gauge!(
         DISK_LOW,
@@ -206,7 +206,7 @@ pub fn describe_metrics() {
     );
     describe_gauge!(
         DISKS_FULL,
-        "1 while the cluster refuses what makes its state larger, since too many disks are low"
+        "1 while the cluster refuses writes that grow its state because too many nodes are low on disk space"
     );
     // Known before it first changes.
     disks_full(false);

@@ -62,7 +62,7 @@ pub fn count_answer(answer: &str) {
 pub fn describe() {
     describe_counter!(
         REFUSALS,
-        "connections and calls between nodes that this node or the other one refused, by reason"
+        "Peer connections and calls refused by this node or by the peer, by reason"
     );
     // An increase from nothing is none to Prometheus.
     for reason in Refusal::ALL {

@@ -10,12 +10,12 @@ pub fn describe() {
     describe_gauge!(
         DRAINING,
         Unit::Count,
-        "1 while the node sends its clients to other nodes and takes no more, else 0"
+        "1 while the node is draining and accepts no new clients, otherwise 0"
     );
     describe_gauge!(
         REMAINING,
         Unit::Count,
-        "connections that a draining node still has; 0 while it does not drain"
+        "Connections left on a draining node; 0 if it is not draining"
     );
     record(None);
 }

@@ -29,12 +29,12 @@ pub fn describe() {
     describe_counter!(
         AUTHENTICATIONS,
         Unit::Count,
-        "checks of credentials, by method and result"
+        "Authentication attempts, by method and result"
     );
     describe_counter!(
         REMEMBERED,
         Unit::Count,
-        "passwords that were known from before the node's start and needed no whole hash"
+        "Passwords verified without the full hash because they were remembered from before the node's restart"
     );
     counter!(REMEMBERED).absolute(0);
     for method in [Method::Password, Method::Certificate] {

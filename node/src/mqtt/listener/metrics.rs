@@ -13,9 +13,9 @@ pub fn describe() {
     describe_counter!(
         REJECTED,
         Unit::Count,
-        "connections refused before or at CONNECT, by reason"
+        "Connections refused before or at CONNECT, by reason"
     );
-    describe_gauge!(LIMIT, Unit::Count, "configured maximum of connections");
+    describe_gauge!(LIMIT, Unit::Count, "Configured connection limit");
     for listener in ListenerKind::ALL {
         for why in Reject::ALL {
             let labels = [("listener", listener.label()), ("reason", why.label())];

@@ -34,66 +34,62 @@ const PROTOCOL: &str = "3.1.1";
 
 /// Names, units and zeros.
 pub fn describe() {
-    describe_gauge!(CONNECTIONS, Unit::Count, "open client connections");
-    describe_counter!(OPENED, Unit::Count, "accepted CONNECTs");
-    describe_counter!(CLOSED, Unit::Count, "closed client connections, by reason");
+    describe_gauge!(CONNECTIONS, Unit::Count, "Open client connections");
+    describe_counter!(OPENED, Unit::Count, "Accepted client connections");
+    describe_counter!(CLOSED, Unit::Count, "Closed client connections, by reason");
     describe_histogram!(
         CONNECT_DURATION,
         Unit::Seconds,
-        "time from the accept to the CONNACK"
+        "Latency from accepting a connection to sending CONNACK"
     );
-    describe_counter!(RECEIVED_BYTES, Unit::Bytes, "bytes read from clients");
-    describe_counter!(SENT_BYTES, Unit::Bytes, "bytes written to clients");
+    describe_counter!(RECEIVED_BYTES, Unit::Bytes, "Bytes received from clients");
+    describe_counter!(SENT_BYTES, Unit::Bytes, "Bytes sent to clients");
     describe_counter!(
         DROPPED,
         Unit::Count,
-        "messages or copies that were not delivered, by reason"
+        "Messages or copies that were not delivered, by reason"
     );
     describe_counter!(
         DENIED,
         Unit::Count,
-        "publishes, wills and filters without the right to them, and wills that are too large"
+        "Publishes, wills and subscriptions denied for lack of permission, and wills that are too large"
     );
     describe_counter!(
         BEYOND_SUBSCRIPTIONS,
         Unit::Count,
-        "filters refused to clients with as many subscriptions as limits.session_subscriptions allows"
+        "Subscriptions refused because the client reached limits.session_subscriptions"
     );
     describe_gauge!(
         UNREAD,
         Unit::Bytes,
-        "bytes that wait for connected clients which do not read; limits.unread_bytes bounds them"
+        "Bytes buffered for slow consumers; limited by limits.unread_bytes"
     );
     describe_counter!(
         PACKETS_RECEIVED,
         Unit::Count,
-        "packets read from clients, by type; a CONNECT once its credential is right"
+        "Packets received from clients, by type; CONNECT is counted after successful authentication"
     );
     describe_counter!(
         PACKETS_SENT,
         Unit::Count,
-        "packets written to clients, by type"
+        "Packets sent to clients, by type"
     );
     describe_counter!(
         RECEIVED,
         Unit::Count,
-        "messages accepted from clients, by QoS"
+        "Messages accepted from clients, by QoS"
     );
     describe_counter!(
         DELIVERED,
         Unit::Count,
-        "messages handed to subscribers, by QoS"
+        "Messages delivered to subscribers, by QoS"
     );
     describe_counter!(
         RATE_LIMITED,
         Unit::Count,
-        "times that a client was not read because its device or space published as much as it may"
+        "Times that reading from a client was paused by the rate limit of its device or space"
     );
-    describe_gauge!(
-        INFLIGHT,
-        Unit::Count,
-        "messages without their acknowledgement"
-    );
+    describe_gauge!(INFLIGHT, Unit::Count, "Messages awaiting acknowledgement");
     // Making the handles sets all combinations to zero.
     Meter::new();
 }

@@ -15,21 +15,17 @@ const LISTENERS: [&str; 2] = ["tls", "wss"];
 
 /// Names, units and zeros.
 pub fn describe() {
-    describe_counter!(HANDSHAKES, Unit::Count, "TLS handshakes, by how they ended");
+    describe_counter!(HANDSHAKES, Unit::Count, "TLS handshakes, by result");
     describe_histogram!(
         HANDSHAKE_DURATION,
         Unit::Seconds,
-        "server-side time of a TLS handshake"
+        "Server-side duration of a TLS handshake"
     );
-    describe_counter!(
-        RELOADS,
-        Unit::Count,
-        "readings of changed certificates, by how they ended"
-    );
+    describe_counter!(RELOADS, Unit::Count, "Certificate reloads, by result");
     describe_gauge!(
         NOT_AFTER,
         Unit::Seconds,
-        "end of the certificate that expires first, since 1970, by listener; between nodes cluster and cluster_ca"
+        "Earliest certificate expiry per listener, in Unix time; cluster and cluster_ca are the peer certificate and its CA"
     );
     for listener in LISTENERS {
         for result in ["ok", "failed"] {

@@ -34,17 +34,17 @@ pub fn describe() {
     describe_counter!(
         EVENTS,
         Unit::Count,
-        "lines written to the node's connection log"
+        "Events written to the node's connection log"
     );
     describe_counter!(
         DROPPED,
         Unit::Count,
-        "events that the connection log did not take, by reason"
+        "Events not written to the connection log, by reason"
     );
     describe_gauge!(
         BYTES,
         Unit::Bytes,
-        "size of the node's connection log on disk"
+        "Size of the node's connection log on disk"
     );
     events().absolute(0);
     for reason in LeftOutCause::ALL {

@@ -10,11 +10,11 @@ pub fn describe_metrics() {
     metrics::describe_gauge!(
         STORAGE_SIZE,
         Unit::Bytes,
-        "Bytes on disk by store; messages: contents of queued messages that memory has no room for"
+        "Disk usage by store; the messages store holds queued messages spilled from memory"
     );
     metrics::describe_counter!(
         PUT_AWAY,
-        "Contents of queued messages written to disk, since memory had no room for them; one that is moved there counts again"
+        "Queued messages spilled from memory to disk; a message that is moved on disk is counted again"
     );
     stored(0);
     put_away(0);

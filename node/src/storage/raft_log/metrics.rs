@@ -15,12 +15,12 @@ pub fn describe_metrics() {
     metrics::describe_histogram!(
         WAL_FSYNC_DURATION,
         Unit::Seconds,
-        "Time of one fsync of the log"
+        "Latency of one fsync of the write-ahead log"
     );
     metrics::describe_gauge!(
         WAL_BYTES,
         Unit::Bytes,
-        "Bytes of the log on disk, files prepared for later included"
+        "Size of the write-ahead log on disk, including preallocated files"
     );
 }
 

@@ -10,8 +10,8 @@ use std::{
 
 use super::{KIND, PEER_RTT, REPLICATION_LAG};
 
-pub(super) const LAG_HELP: &str = "On the leader, entries that a peer has not got yet";
-pub(super) const RTT_HELP: &str = "Heartbeat round trips to peers";
+pub(super) const LAG_HELP: &str = "Log entries not yet replicated to a peer; on the leader only";
+pub(super) const RTT_HELP: &str = "Round-trip time of heartbeats to peers";
 /// Upper bounds in seconds, as released.
 const RTT_BUCKETS: [f64; 14] = [
     0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0,
