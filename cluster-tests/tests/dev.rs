@@ -1,6 +1,7 @@
 //! `mainstay dev --nodes 3` as a user meets it, with clients that nobody here wrote.
 
 use std::{
+    net::TcpListener,
     os::unix::fs::PermissionsExt,
     path::Path,
     process::Command,
@@ -8,8 +9,8 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    Connecting, DevCluster, DevFile, Login, Process, Tool, mainstay, mosquitto_pub, mosquitto_sub,
-    run_test, unexpected_lines, until,
+    Connecting, DevCluster, DevFile, Login, Process, Temporary, Tool, free_base, mainstay,
+    mosquitto_pub, mosquitto_sub, run_test, unexpected_lines, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::process::Signal;
@@ -74,6 +75,40 @@ fn messages_cross_nodes_over_tls_as_device_and_registry() {
     });
 }
 
+fn shell(line: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", line]);
+    command
+}
+
+/// The command line in a text that contains `word`.
+fn line_with<'a>(text: &'a str, word: &str) -> &'a str {
+    let line = text.lines().find(|line| line.contains(word));
+    line.unwrap_or_else(|| panic!("no {word} in {text}")).trim()
+}
+
+/// Runs the mosquitto commands of a text, and expects the subscriber to get the message.
+async fn paste_pair(cluster: &DevCluster, text: &str, name: &str) {
+    let (subscribe, publish) = (
+        line_with(text, "mosquitto_sub"),
+        line_with(text, "mosquitto_pub"),
+    );
+    // -C ends it after a message, -d tells when it is subscribed; else as printed.
+    let subscribe = shell(&format!("exec stdbuf -oL {subscribe} -C 1 -W 30 -d"));
+    let mut sub = subscribed(cluster, subscribe, &format!("sub-{name}.out")).await;
+    run(cluster, shell(publish), &format!("pub-{name}.out")).await;
+    sub.ended(SOON).await;
+    let message = publish
+        .rsplit(' ')
+        .next()
+        .expect("it ends with the message");
+    assert!(
+        sub.output().contains(message),
+        "{publish}: {}",
+        sub.output()
+    );
+}
+
 #[test]
 fn the_printed_lines_work_as_they_stand() {
     run_test(Duration::from_secs(90), async {
@@ -81,64 +116,81 @@ fn the_printed_lines_work_as_they_stand() {
             return;
         }
         let mut cluster = DevCluster::start("lines", 3).await;
-        let printed = until("the lines are printed", SOON, || {
+        let (printed, _) = until("the lines are printed", SOON, || {
             let output = cluster.parent().output();
-            async move { output.contains("/metrics").then_some(output) }
+            async move { output.contains("Examples:").then_some(output) }
         })
-        .await
-        .0;
-        let lines: Vec<&str> = printed
-            .lines()
-            .map(str::trim)
-            .filter(|line| line.starts_with("mosquitto_"))
-            .collect();
-        assert_eq!(lines.len(), 4, "two pairs: {printed}");
-        let shell = |line: &str| {
-            let mut command = Command::new("sh");
-            command.args(["-c", line]);
-            command
+        .await;
+        paste_pair(&cluster, &printed, "screen").await;
+        let status = line_with(&printed, "Status:").trim_start_matches("Status:");
+        let status = run(&cluster, shell(status), "status.out").await;
+        assert!(status.contains("n2"), "{status}");
+
+        let examples = std::fs::read_to_string(cluster.data().join("examples.txt"));
+        let examples = examples.expect("it is written before dev.json");
+        paste_pair(&cluster, &examples, "examples").await;
+        let list = ["export ", "device list"].map(|word| line_with(&examples, word));
+        let devices = run(&cluster, shell(&list.join("\n")), "list.out").await;
+        assert!(devices.contains("device-1"), "{devices}");
+
+        let kill = line_with(&printed, "Failover:").trim_start_matches("Failover:");
+        assert!(kill.contains(&format!(" {} ", cluster.pid(1))), "{kill}");
+    });
+}
+
+/// `dev` on a terminal, with no other program on its `PATH`.
+fn dev_on_terminal(script: &Tool, folder: &Path, base: u16, name: &str) -> Process {
+    let (program, data) = (mainstay(), folder.join("dev"));
+    let (program, data) = (program.display(), data.display());
+    let dev = format!("PATH=/nowhere exec '{program}' dev --data '{data}' --port-base {base}");
+    let mut command = script.command();
+    command
+        .args(["-qefc", &dev, "/dev/null"])
+        .env("SHELL", "/bin/sh");
+    Process::start(&mut command, &folder.join(name))
+}
+
+#[test]
+fn a_terminal_gets_a_short_screen_that_needs_no_other_client() {
+    run_test(Duration::from_secs(90), async {
+        let Some(script) = Tool::find("script") else {
+            return;
         };
-        for (number, pair) in lines.chunks(2).enumerate() {
-            // -C ends it after a message, -d tells when it is subscribed; else as printed.
-            let name = format!("line-{number}.out");
-            let mut sub = subscribed(
-                &cluster,
-                shell(&format!("exec stdbuf -oL {} -C 1 -W 30 -d", pair[0])),
-                &name,
-            )
-            .await;
-            sub.is_running();
-            run(&cluster, shell(pair[1]), &format!("pub-{number}.out")).await;
-            sub.ended(SOON).await;
-            let message = pair[1]
-                .rsplit(' ')
-                .next()
-                .expect("it ends with the message");
-            assert!(
-                sub.output().contains(message),
-                "{}: {}",
-                pair[0],
-                sub.output()
-            );
-        }
-        let folder = cluster.folder().to_owned();
-        let status = printed
-            .lines()
-            .map(str::trim)
-            .find(|line| line.starts_with("mainstay cluster status"));
-        let status = status.expect("it is printed").replacen(
-            "mainstay",
-            &cluster_tests::harness::mainstay().display().to_string(),
-            1,
-        );
-        let mut process = Process::start(&mut shell(&status), &folder.join("status.out"));
-        assert_eq!(
-            process.ended(SOON).await.code,
-            Some(0),
-            "{}",
-            process.output()
-        );
-        assert!(process.output().contains("n2"), "{}", process.output());
+        let (folder, base) = (Temporary::new("terminal"), free_base(1));
+        let folder = folder.path();
+
+        // The log is in a file, but why a node cannot start is still shown.
+        let taken = TcpListener::bind(("127.0.0.1", base)).expect("it was free");
+        let mut failed = dev_on_terminal(&script, folder, base, "failed.out");
+        assert_eq!(failed.ended(Duration::from_secs(30)).await.code, Some(1));
+        let said = failed.output();
+        assert!(said.contains(&format!(":{base}")), "{said}");
+        drop(taken);
+
+        let mut dev = dev_on_terminal(&script, folder, base, "dev.out");
+        let (screen, _) = until("the screen", Duration::from_secs(30), || async {
+            Some(dev.output()).filter(|output| output.contains("Logs:"))
+        })
+        .await;
+        assert!(screen.starts_with("Mainstay runs 1 node "), "{screen}");
+        assert!(screen.lines().count() <= 24, "{screen}");
+        let log = std::fs::read_to_string(folder.join("dev/logs/n0.log")).expect("a log");
+        assert!(log.contains("INFO"), "{log}");
+
+        let subscribe = format!("exec {}", line_with(&screen, "mqtt subscribe"));
+        let sub = Process::start(&mut shell(&subscribe), &folder.join("sub.out"));
+        // The subscriber does not say when it is subscribed.
+        until("the message arrives", Duration::from_secs(30), || async {
+            let mut publish = shell(line_with(&screen, "mqtt publish"));
+            let mut publish = Process::start(&mut publish, &folder.join("pub.out"));
+            let ended = publish.ended(SOON).await;
+            assert_eq!(ended.code, Some(0), "{}", publish.output());
+            sub.output().contains("world").then_some(())
+        })
+        .await;
+        // `script` passes the signal on, and waits for `dev`.
+        dev.signal(Signal::TERM);
+        dev.ended(Duration::from_secs(15)).await;
     });
 }
 
@@ -364,8 +416,8 @@ fn children_end_with_their_parent_and_a_dead_child_is_reported() {
     run_test(Duration::from_secs(90), async {
         let mut cluster = DevCluster::start("children", 3).await;
         cluster.kill_node(2).await;
-        until("the parent says that n2 ended", SOON, || {
-            let said = cluster.parent().output().contains("node n2 ended");
+        until("the parent says that n2 exited", SOON, || {
+            let said = cluster.parent().output().contains("node n2 exited");
             async move { said.then_some(()) }
         })
         .await;

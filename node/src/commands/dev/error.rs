@@ -10,7 +10,7 @@ use std::{io, path::PathBuf, time::Duration};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file of the folder cannot be read or written.
-    #[error("dev folder: {}", path.display())]
+    #[error("dev directory: {}", path.display())]
     File {
         path: PathBuf,
         #[source]
@@ -20,7 +20,7 @@ pub enum Error {
     #[error(transparent)]
     Certificates(#[from] authority::Error),
     /// The option contradicts what the folder was made for.
-    #[error("--{option} {given}: the folder was made with {kept}")]
+    #[error("--{option} {given}: the directory was created with {kept}")]
     Contradiction {
         option: &'static str,
         given: u16,
@@ -31,16 +31,16 @@ pub enum Error {
     #[error("--port-base {base}: {nodes} nodes need ports up to base + 10 x nodes below 65536")]
     Ports { base: u16, nodes: u16 },
     /// There is no such node in the folder.
-    #[error("--node {given}: the folder has nodes 0 to {last}")]
+    #[error("--node {given}: the cluster has nodes 0 to {last}")]
     NoSuchNode { given: u16, last: u16 },
     /// `--node` without a folder makes no sense.
-    #[error("--node needs --data, the folder of the cluster that it belongs to")]
+    #[error("--node needs --data, the directory of its cluster")]
     NodeNeedsData,
     /// More nodes than a machine is for.
     #[error("--nodes {given}: expected 1 to 9")]
     Nodes { given: u16 },
     /// A node ended before the cluster was ready.
-    #[error("node n{node} ended before the cluster was ready ({status}); its log above says why")]
+    #[error("node n{node} exited before the cluster was ready ({status}); see its log above")]
     Died { node: u16, status: String },
     /// The cluster did not become ready.
     #[error("the cluster was not ready after {} s", after.as_secs())]

@@ -16,6 +16,7 @@ use crate::{
         authority::Authority,
         dev::{
             Error, Options,
+            lines::{self, Programs},
             manifest::{Manifest, Ports},
             secrets::{Secrets, write_secret_file},
         },
@@ -95,11 +96,14 @@ impl Folder {
         self.node(index).join("mainstay.toml")
     }
 
-    /// Writes `dev.json`, by rename under the file lock.
+    /// Writes the examples and then `dev.json`, by rename under the file lock.
     pub(super) fn write_manifest(&self, pids: &[u32]) -> Result<Manifest, Error> {
         let _lock = lock(&self.path)?;
         let ca_file = self.path.join("ca.crt").display().to_string();
         let manifest = Manifest::new(ca_file, &self.secrets, pids);
+        let path = self.path.join(lines::EXAMPLES_FILE);
+        let examples = lines::examples(&manifest, &Programs::find());
+        write_secret_file(&path, &examples).map_err(|source| Error::File { path, source })?;
         self.replace_manifest(&manifest)?;
         Ok(manifest)
     }

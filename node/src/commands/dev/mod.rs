@@ -9,6 +9,7 @@ mod error;
 mod folder;
 mod lines;
 mod manifest;
+mod node_logs;
 mod options;
 mod parent;
 mod secrets;

@@ -35,7 +35,7 @@ impl Options {
         {
             let kept = match kept.port_base {
                 Some(base) => format!("port base {base}"),
-                None => "the usual ports".to_owned(),
+                None => "the default ports".to_owned(),
             };
             return Err(Error::Contradiction {
                 option: "port-base",

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    env,
     io::{self, Write},
     path::Path,
     process::Stdio,
@@ -17,7 +18,12 @@ use tokio::{
 
 use crate::{
     commands::{
-        dev::{Error, folder::Folder, lines},
+        dev::{
+            Error,
+            folder::Folder,
+            lines::{self, Programs},
+            node_logs::NodeLogs,
+        },
         serve::{self, Signals},
         socket,
     },
@@ -29,15 +35,26 @@ use crate::{
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// A node drains within 10 s; after that it is killed.
 const DRAIN_WITHIN: Duration = Duration::from_secs(12);
+const LOG_FORMAT: &str = "MAINSTAY_LOG_FORMAT";
 
 /// All nodes as children of this process.
 pub(super) fn run_all(folder: &Folder, signals: &Signals) -> Result<(), Error> {
     runtime()?.block_on(async {
-        let mut children = Children::start(folder)?;
+        let logs = NodeLogs::on_terminal(&folder.path);
+        let mut children = Children::start(folder, logs.as_ref())?;
         let outcome = tokio::select! {
-            outcome = serve_all(folder, &mut children) => outcome,
+            outcome = serve_all(folder, &mut children, logs.as_ref()) => outcome,
             () = told_to_end(signals) => Ok(()),
         };
+        if let Some(logs) = &logs {
+            match outcome {
+                Err(Error::Died { node, .. }) => logs.print_end(node),
+                Err(Error::NotReady { .. }) => {
+                    (0..folder.secrets.nodes).for_each(|node| logs.print_end(node));
+                }
+                _ => {}
+            }
+        }
         children.end().await;
         outcome
     })
@@ -53,15 +70,23 @@ async fn told_to_end(signals: &Signals) {
 }
 
 /// Never ends by itself once all are ready.
-async fn serve_all(folder: &Folder, children: &mut Children) -> Result<(), Error> {
+async fn serve_all(
+    folder: &Folder,
+    children: &mut Children,
+    logs: Option<&NodeLogs>,
+) -> Result<(), Error> {
     until_ready(folder, children).await?;
     socket::seed(&folder.node(0), &folder.secrets.seed()).await?;
     create_token(folder, &folder.node(0)).await?;
     let manifest = folder.write_manifest(&children.pids())?;
-    let text = lines::text(&manifest, &folder.path.display().to_string());
-    writeln!(io::stdout(), "{text}").map_err(Error::Output)?;
+    let programs = Programs::find();
+    let logs = logs.map(|logs| logs.directory.as_path());
+    let screen = lines::screen(&manifest, &folder.path, logs, &programs);
+    write!(io::stdout(), "{screen}").map_err(Error::Output)?;
+    let data = lines::quoted(&folder.path);
+    let dev = format!("{} dev --data {data}", programs.mainstay);
     loop {
-        children.report_deaths().await;
+        children.report_deaths(&dev).await;
     }
 }
 
@@ -173,14 +198,21 @@ struct Children {
 }
 
 impl Children {
-    fn start(folder: &Folder) -> Result<Self, Error> {
+    fn start(folder: &Folder, logs: Option<&NodeLogs>) -> Result<Self, Error> {
         let mut all = Self {
             children: Vec::new(),
             pids: Vec::new(),
         };
         for node in 0..folder.secrets.nodes {
             let spawn = |source| Error::Spawn { node, source };
-            let child = Command::new(std::env::current_exe().map_err(spawn)?)
+            let mut command = Command::new(env::current_exe().map_err(spawn)?);
+            if let Some(logs) = logs {
+                // Text, as the node would write to the terminal.
+                let format = env::var_os(LOG_FORMAT).unwrap_or_else(|| "text".into());
+                command.env(LOG_FORMAT, format);
+                command.stderr(logs.open(node).map_err(spawn)?);
+            }
+            let child = command
                 .arg("serve")
                 .arg("--exit-with-stdin")
                 .arg("--config")
@@ -214,15 +246,15 @@ impl Children {
         Ok(())
     }
 
-    /// Waits for the next death and says so; never returns when all are gone.
-    async fn report_deaths(&mut self) {
+    /// Waits for the next death and says so; never returns when all are gone. `dev` is the command for this directory.
+    async fn report_deaths(&mut self, dev: &str) {
         loop {
             if let Err(death) = self.check_alive() {
                 let Error::Died { node, status } = death else {
                     return;
                 };
                 logging::plain_line(&format!(
-                    "node n{node} ended ({status}); start it again with --node {node}, the others go on"
+                    "node n{node} exited ({status}); to restart it:\n  {dev} --node {node}"
                 ));
                 return;
             }
@@ -240,7 +272,7 @@ impl Children {
         for mut child in self.children.drain(..).flatten() {
             let left = deadline.saturating_duration_since(Instant::now());
             if timeout(left, child.wait()).await.is_err() {
-                logging::plain_line("a node did not drain in time and is killed");
+                logging::plain_line("a node did not drain in time; killing it");
                 let _gone_already = child.kill().await;
             }
         }
