@@ -371,7 +371,13 @@ impl FakeState {
                 ("devices", "folder_id") => folders.get(&text(r, "registry_id")) == Some(&wanted),
                 _ => text(r, place) == wanted,
             };
-            all.filter(fits).cloned().map(Value::Message).collect()
+            let view = request.get_field_by_name("device_view");
+            let is_full = view.and_then(|view| view.as_enum_number()) == Some(1);
+            let mut all: Vec<_> = all.filter(fits).cloned().collect();
+            if is_full {
+                all.iter_mut().for_each(add_monitoring_data);
+            }
+            all.into_iter().map(Value::Message).collect()
         } else {
             let devices = self.resources.entry("devices").or_default().values();
             let devices = devices.filter(|d| text(d, "registry_id") == wanted);
@@ -468,6 +474,13 @@ pub(crate) fn text(message: &DynamicMessage, field: &str) -> String {
     value
         .and_then(|v| v.as_str().map(str::to_owned))
         .unwrap_or_default()
+}
+
+fn add_monitoring_data(device: &mut DynamicMessage) {
+    let data = device.get_field_by_name_mut("monitoring_data");
+    let data = data.and_then(Value::as_message_mut).unwrap();
+    data.set_field_by_name("last_auth_ip", Value::String("192.0.2.7".into()));
+    data.set_field_by_name("last_online_time", time(1_765_000_000, 500_000_000));
 }
 
 pub(crate) fn time(seconds: i64, nanos: i32) -> Value {

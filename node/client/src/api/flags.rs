@@ -4,6 +4,10 @@ use std::{convert::Infallible, path::PathBuf};
 
 use super::Secret;
 
+/// The heading of these flags in `--help`. It is set on each flag, because `next_help_heading` would also apply to the
+/// flags that a command declares after these.
+const HEADING: &str = "Connection options";
+
 /// Where the API is and who calls. What is not given comes from variables and from a profile: see [`super::Settings`],
 /// which reads the variables that the help names.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -11,58 +15,66 @@ pub struct Flags {
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "HOST:PORT",
-        help = "Address of the API [env: MAINSTAY_ENDPOINT]"
+        help = "API address [env: MAINSTAY_ENDPOINT]"
     )]
     pub endpoint: Option<String>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "HOST:PORT",
-        help = "Address of an MQTT listener, for `iot mqtt`; --endpoint unless given [env: MAINSTAY_MQTT_ENDPOINT]"
+        help = "MQTT address for `iot mqtt` (default: --endpoint) [env: MAINSTAY_MQTT_ENDPOINT]"
     )]
     pub mqtt_endpoint: Option<String>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "TOKEN",
-        help = "The bearer token [env: MAINSTAY_TOKEN]"
+        help = "API token [env: MAINSTAY_TOKEN]"
     )]
     pub token: Option<Secret>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "FILE",
-        help = "A file that holds the token [env: MAINSTAY_TOKEN_FILE]"
+        help = "File that contains the API token [env: MAINSTAY_TOKEN_FILE]"
     )]
     pub token_file: Option<PathBuf>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "FILE",
-        help = "The CA of the server's certificate, or that certificate itself, PEM; the system's CAs unless given [env: SSL_CERT_FILE]"
+        help = "CA or server certificate to trust, PEM (default: system CAs) [env: SSL_CERT_FILE]"
     )]
     pub ca: Option<PathBuf>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "ID",
-        help = "The folder in which resources are made, listed and looked up by name [env: MAINSTAY_FOLDER_ID]"
+        help = "Folder in which to create, list and look up resources [env: MAINSTAY_FOLDER_ID]"
     )]
     pub folder_id: Option<String>,
     #[arg(
         long,
         global = true,
+        help_heading = HEADING,
         value_name = "NAME",
-        help = "A profile of ~/.config/mainstay/profiles.toml, which counts more than variables; `default` unless \
-                given [env: MAINSTAY_PROFILE]"
+        help = "Profile in ~/.config/mainstay/profiles.toml; overrides environment variables \
+                (default: `default`) [env: MAINSTAY_PROFILE]"
     )]
     pub profile: Option<String>,
-    /// Prints each call to standard error, without tokens and contents.
-    #[arg(long, global = true)]
+    /// Log each API call to standard error, without tokens or message bodies.
+    #[arg(long, global = true, help_heading = HEADING)]
     pub debug: bool,
-    /// How often a call is sent again while the server is unavailable (5 unless given); -1 for two minutes.
+    /// Retries while the server is unavailable; -1 retries for two minutes (default: 5).
     #[arg(long, global = true, value_name = "N", allow_negative_numbers = true)]
+    #[arg(help_heading = HEADING)]
     pub retry: Option<i64>,
     #[command(flatten)]
     pub of_yc: FlagsOfYc,

@@ -6,21 +6,21 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Import {
-    /// The folder of export files.
+    /// Directory of export files.
     pub dir: PathBuf,
-    /// Known passwords: lines of ID,PASSWORD, or a list as a spreadsheet saves it.
+    /// Known passwords: ID,PASSWORD lines, or a table saved from a spreadsheet.
     #[arg(long, value_name = "CSV")]
     pub passwords: Option<PathBuf>,
-    /// Checks everything, here and at the server, and writes nothing there.
+    /// Validate the files locally and on the server without importing anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// Leaves out what conflicts with something that is there, instead of stopping.
+    /// Skip entries that conflict with existing resources instead of stopping.
     #[arg(long)]
     pub skip_conflicts: bool,
-    /// Stops before anything is written if something is missing: a file, a certificate, or the login of a device.
+    /// Import nothing if a file, a certificate or a device's credentials are missing.
     #[arg(long)]
     pub strict: bool,
-    /// Where to list what is missing; DIR-missing.csv, beside the folder, unless given.
+    /// File for the list of missing items (default: DIR-missing.csv, next to the directory).
     #[arg(long, value_name = "CSV")]
     pub missing_file: Option<PathBuf>,
 }
@@ -29,6 +29,6 @@ pub struct Import {
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Export {
-    /// The folder: new, empty, or left by an export that did not finish.
+    /// Output directory: new, empty, or left by an interrupted export.
     pub dir: PathBuf,
 }

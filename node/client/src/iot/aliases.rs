@@ -62,6 +62,6 @@ pub(super) async fn list(
     let place = ("registry_id", fields::text(registry.id(session).await?));
     let method = "ListDeviceTopicAliases";
     let service = Kind::Registry.service();
-    let items = session.list(service, method, place, "aliases", limit);
+    let items = session.list(service, method, vec![place], "aliases", limit);
     session.print_list(items.await?, limit, COLUMNS)
 }

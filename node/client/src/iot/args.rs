@@ -35,13 +35,13 @@ fn alias(text: &str) -> Result<(String, String), String> {
 /// Names a registry or broker.
 #[derive(Clone, Debug, Args)]
 pub struct ResourceSelector {
-    /// Its name or ID.
+    /// Name or ID of the resource.
     #[arg(value_name = "NAME|ID", conflicts_with_all = ["id", "name"])]
     given: Option<String>,
-    /// Its ID.
+    /// Select the resource by ID.
     #[arg(long)]
     id: Option<String>,
-    /// Its name.
+    /// Select the resource by name.
     #[arg(long, conflicts_with = "id")]
     name: Option<String>,
 }
@@ -64,10 +64,10 @@ impl ResourceSelector {
 /// Names the registry of a device.
 #[derive(Clone, Debug, Default, Args)]
 pub struct InRegistry {
-    /// The ID of its registry.
+    /// Registry ID.
     #[arg(long)]
     registry_id: Option<String>,
-    /// The name of its registry.
+    /// Registry name.
     #[arg(long, conflicts_with = "registry_id")]
     registry_name: Option<String>,
 }
@@ -131,10 +131,10 @@ impl Owner for OfRegistry {
 /// `--device-id` or `--device-name`, this with its registry where needed.
 #[derive(Clone, Debug, Args)]
 pub struct OfDevice {
-    /// The ID of the device.
+    /// Device ID.
     #[arg(long)]
     device_id: Option<String>,
-    /// The name of the device.
+    /// Device name.
     #[arg(long, conflicts_with = "device_id")]
     device_name: Option<String>,
     #[command(flatten)]
@@ -156,10 +156,10 @@ impl Owner for OfDevice {
 /// `--broker-id` or `--broker-name`.
 #[derive(Clone, Debug, Args)]
 pub struct OfBroker {
-    /// The ID of the broker.
+    /// Broker ID.
     #[arg(long)]
     broker_id: Option<String>,
-    /// The name of the broker.
+    /// Broker name.
     #[arg(long, conflicts_with = "broker_id")]
     broker_name: Option<String>,
 }
@@ -178,7 +178,7 @@ impl Owner for OfBroker {
 /// `--labels k=v,…`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Labels {
-    /// Labels: key=value, separated by commas.
+    /// Labels as key=value, separated by commas.
     #[arg(long, value_name = "K=V,…", value_delimiter = ',', value_parser = label)]
     labels: Option<Vec<(String, String)>>,
 }
@@ -194,7 +194,7 @@ impl Labels {
 pub struct NewLabelSet {
     #[command(flatten)]
     labels: Labels,
-    /// Removes all labels.
+    /// Remove all labels.
     #[arg(long, conflicts_with = "labels")]
     clear_labels: bool,
 }
@@ -209,10 +209,10 @@ impl NewLabelSet {
 /// `--topic-aliases alias=prefix,…`, and `--topic-alias alias prefix` for what that cannot say.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Aliases {
-    /// Aliases: alias=topic prefix, separated by commas.
+    /// Topic aliases as alias=prefix, separated by commas.
     #[arg(long, value_name = "ALIAS=PREFIX,…", value_delimiter = ',', value_parser = alias)]
     topic_aliases: Option<Vec<(String, String)>>,
-    /// One alias and its topic prefix as two words, which may have commas and equals signs; may be given again.
+    /// One alias and its topic prefix, which may contain commas and equals signs; can be repeated.
     #[arg(long, num_args = 2, value_names = ["ALIAS", "PREFIX"])]
     topic_alias: Vec<String>,
 }
@@ -232,7 +232,7 @@ impl Aliases {
 pub struct NewAliasSet {
     #[command(flatten)]
     aliases: Aliases,
-    /// Removes all aliases.
+    /// Remove all topic aliases.
     #[arg(long, conflicts_with_all = ["topic_aliases", "topic_alias"])]
     clear_topic_aliases: bool,
 }
@@ -247,7 +247,7 @@ impl NewAliasSet {
 /// Names of aliases to remove.
 #[derive(Clone, Debug, Default, Args)]
 pub struct AliasNames {
-    /// Aliases, separated by commas.
+    /// Topic aliases, separated by commas.
     #[arg(
         long,
         value_name = "ALIAS,…",
@@ -255,7 +255,7 @@ pub struct AliasNames {
         required_unless_present = "topic_alias"
     )]
     topic_aliases: Vec<String>,
-    /// One alias, which may have commas; may be given again.
+    /// One alias, which may contain commas; can be repeated.
     #[arg(long, value_name = "ALIAS")]
     topic_alias: Vec<String>,
 }
@@ -269,17 +269,11 @@ impl AliasNames {
 /// Levels of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Level {
-    /// Everything.
     Trace,
-    /// For developers.
     Debug,
-    /// What happens.
     Info,
-    /// What is odd.
     Warn,
-    /// What failed.
     Error,
-    /// What ended.
     Fatal,
 }
 
@@ -300,16 +294,16 @@ impl Level {
 /// What is logged of a registry or broker.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct Logging {
-    /// Nothing is logged.
+    /// Disable the connection log.
     #[arg(long)]
     pub(super) no_logging: bool,
-    /// The log group, kept for clients that read it back.
+    /// Log group ID; stored for compatibility, with no effect.
     #[arg(long, conflicts_with = "log_folder_id")]
     pub(super) log_group_id: Option<String>,
-    /// The folder of the log group, kept for clients that read it back.
+    /// Folder of the log group; stored for compatibility, with no effect.
     #[arg(long)]
     pub(super) log_folder_id: Option<String>,
-    /// Lines from this level on are kept.
+    /// Minimum level of the entries written to the connection log.
     #[arg(long, value_enum)]
     pub(super) min_log_level: Option<Level>,
 }
@@ -317,13 +311,13 @@ pub(super) struct Logging {
 /// A password, from one of the places where it can come from.
 #[derive(Clone, Debug, Default, Args)]
 pub struct PasswordFrom {
-    /// The password; seen by whoever sees the list of processes.
+    /// Password; other users can see it in the process list.
     #[arg(long, conflicts_with_all = ["read_password", "generate_password"])]
     pub(super) password: Option<Secret>,
-    /// Asks for the password, or reads one line of standard input if that is not a terminal.
+    /// Prompt for the password, or read one line from standard input if it is not a terminal.
     #[arg(long, conflicts_with = "generate_password")]
     pub(super) read_password: bool,
-    /// Makes a password and prints it, this once.
+    /// Generate a password and print it once.
     #[arg(long)]
     pub(super) generate_password: bool,
 }
@@ -331,7 +325,7 @@ pub struct PasswordFrom {
 /// Credentials that a resource is created with.
 #[derive(Clone, Debug, Default, Args)]
 pub struct FirstCredentials {
-    /// A certificate, PEM or DER; may be given again.
+    /// Client certificate (PEM or DER); can be repeated.
     #[arg(long, value_name = "FILE")]
     pub(super) certificate_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -341,7 +335,7 @@ pub struct FirstCredentials {
 /// `--async`.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct AsyncFlag {
-    /// Prints the operation at once, without waiting for its result.
+    /// Print the operation immediately instead of waiting for its result.
     #[arg(long = "async")]
     pub(super) no_wait: bool,
 }

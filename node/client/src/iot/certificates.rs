@@ -18,31 +18,31 @@ const COLUMNS: &[Column] = &[("FINGERPRINT", "fingerprint"), ("CREATED AT", "cre
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Certificates<O: Owner> {
-    /// Adds a certificate.
+    /// Add a client certificate.
     Add {
         #[command(flatten)]
         of: O,
-        /// The certificate, PEM or DER.
+        /// Client certificate (PEM or DER).
         #[arg(long, value_name = "FILE")]
         certificate_file: PathBuf,
-        /// The private key of the certificate, PEM or DER: it stays here, and signs a proof for servers that ask for one.
+        /// Private key (PEM or DER), used locally to sign a proof of possession for servers that require one.
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Lists certificates.
+    /// List client certificates.
     List {
         #[command(flatten)]
         of: O,
         #[command(flatten)]
         limit: Limit,
     },
-    /// Removes a certificate; connections that used it are closed.
+    /// Delete a certificate and close the connections that used it.
     Delete {
         #[command(flatten)]
         of: O,
-        /// Its fingerprint, as the list shows it.
+        /// Certificate fingerprint, as shown by `certificate list`.
         #[arg(long)]
         fingerprint: String,
         #[command(flatten)]

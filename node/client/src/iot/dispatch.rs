@@ -61,8 +61,15 @@ pub(super) async fn device(session: &Session<'_>, command: &Device) -> Result<()
             resources::get_full(session, &which.reference()?).await
         }
         Device::Get { which, .. } => resources::get(session, &which.reference()?).await,
-        Device::List { registry, limit } => {
+        Device::List {
+            registry,
+            limit,
+            full,
+        } => {
             let registry = registry.given().map(|_| registry.required()).transpose()?;
+            if *full {
+                return resources::list_full(session, registry, *limit).await;
+            }
             resources::list(session, Kind::Device, registry, *limit).await
         }
         Device::Update {

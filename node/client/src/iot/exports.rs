@@ -24,43 +24,43 @@ const COLUMNS: &[Column] = &[
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Exports {
-    /// Adds an export; a registry has at most one. It is kept, and delivers nothing yet.
+    /// Add an export (at most one per registry); it is stored, but no data is delivered.
     Add {
         #[command(flatten)]
         registry: InRegistry,
-        /// Its name.
+        /// Export name.
         #[arg(long)]
         name: Option<String>,
-        /// The database.
+        /// Database of the stream.
         #[arg(long)]
         database: String,
-        /// The stream.
+        /// Stream name.
         #[arg(long)]
         stream: String,
-        /// Only topics that this filter matches.
+        /// Export only topics that match this filter.
         #[arg(long)]
         mqtt_topic_filter: Option<String>,
-        /// The service account, sent as its ID: there is no directory to look a name up in.
+        /// Service account ID; names are not resolved.
         #[arg(long, alias = "stream-service-account-id")]
         stream_service_account_name: String,
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Lists exports.
+    /// List exports.
     List {
         #[command(flatten)]
         registry: InRegistry,
         #[command(flatten)]
         limit: Limit,
     },
-    /// Removes an export.
+    /// Delete an export.
     Delete {
         #[command(flatten)]
         registry: InRegistry,
-        /// Its ID.
+        /// Export ID.
         #[arg(long, alias = "yds-export-id")]
         id: Option<String>,
-        /// Its name.
+        /// Export name.
         #[arg(long, conflicts_with = "id")]
         name: Option<String>,
         #[command(flatten)]

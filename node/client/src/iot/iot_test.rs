@@ -472,3 +472,24 @@ async fn an_update_of_nothing_is_wrong_usage() {
         "r"
     );
 }
+
+#[tokio::test]
+async fn a_full_device_list_has_monitoring_data_on_every_page() {
+    let fake = Fake::start().await;
+    ok(&fake, "registry create demo").await;
+    for number in 0..9 {
+        let create = format!("device create d{number} --registry-name demo");
+        ok(&fake, &create).await;
+    }
+    for list in ["device list", "device list --registry-name demo"] {
+        let table = ok(&fake, &format!("{list} --full")).await;
+        assert!(table.contains("LAST ONLINE"), "{table}");
+        let cells = "| 2025-12-06 05:46:40 |                 | 192.0.2.7 |";
+        assert_eq!(table.matches(cells).count(), 9, "{table}");
+        let address = "--jq .[8].monitoring_data.last_auth_ip";
+        let full = ok(&fake, &format!("{list} --full {address}")).await;
+        assert_eq!(full, "192.0.2.7\n");
+        assert_eq!(ok(&fake, &format!("{list} {address}")).await, "null\n");
+        assert!(!ok(&fake, list).await.contains("LAST"));
+    }
+}

@@ -8,7 +8,7 @@ const DEFAULT: usize = 1_000;
 /// How much of a list is printed.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct Limit {
-    /// At most so many; without it, a note says if there are more [default: 1000]
+    /// Maximum number of entries; without this option, a note says when there are more [default: 1000]
     #[arg(long, value_name = "LIMIT")]
     limit: Option<usize>,
 }

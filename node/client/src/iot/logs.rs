@@ -22,24 +22,31 @@ const POLL: Duration = Duration::from_secs(1);
 /// Lines of several nodes do not come in order: so much is looked at again.
 const OVERLAP_SECONDS: i64 = 5;
 
+/// The end of `--help` of the `logs` commands.
+pub(super) const HELP: &str = "In an entry, `password:` is the ID of the password that the client used, as shown by `password list`.
+The password itself is never logged.
+
+Example:
+  mainstay iot device logs pump-1 --registry-name sensors --since 2h --follow";
+
 /// Which lines.
 #[derive(Clone, Debug, Args)]
 pub struct LogLines {
     #[command(flatten)]
     limit: Limit,
-    /// From this time on: HH:MM:SS (UTC), RFC 3339, or so long ago (2h).
+    /// Show entries from this time on: HH:MM:SS (UTC), RFC 3339, or an age such as 2h.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Before this time.
+    /// Show entries before this time.
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<String>,
-    /// Waits for further lines.
+    /// Keep printing new entries.
     #[arg(short, long)]
     follow: bool,
-    /// Only lines of these levels.
+    /// Show only these levels, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     levels: Vec<Level>,
-    /// Only lines that contain this text.
+    /// Show only entries that contain this text.
     #[arg(long)]
     filter: Option<String>,
 }

@@ -14,7 +14,7 @@ const COLUMNS: &[Column] = &[("ID", "id"), ("CREATED AT", "created_at")];
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Passwords<O: Owner> {
-    /// Adds a password; without a flag for it a person is asked.
+    /// Add a password; prompts for it if no password option is given.
     Add {
         #[command(flatten)]
         of: O,
@@ -23,18 +23,18 @@ pub enum Passwords<O: Owner> {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Lists passwords by their IDs.
+    /// List password IDs.
     List {
         #[command(flatten)]
         of: O,
         #[command(flatten)]
         limit: Limit,
     },
-    /// Removes a password; connections that used it are closed.
+    /// Delete a password and close the connections that used it.
     Delete {
         #[command(flatten)]
         of: O,
-        /// Its ID, as the list shows it.
+        /// Password ID, as shown by `password list`.
         #[arg(long)]
         password_id: String,
         #[command(flatten)]

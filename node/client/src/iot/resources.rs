@@ -23,6 +23,14 @@ use super::{
 use crate::random;
 
 const COLUMNS: &[Column] = &[("ID", "id"), ("NAME", "name"), ("STATUS", "status")];
+/// The columns that `--full` adds.
+const MONITORING_COLUMNS: &[Column] = &[
+    ("LAST ONLINE", "monitoring_data.last_online_time"),
+    ("LAST DISCONNECT", "monitoring_data.last_disconnect_time"),
+    ("LAST IP", "monitoring_data.last_auth_ip"),
+];
+/// `DeviceView.FULL` of the API.
+const FULL_VIEW: i32 = 1;
 /// How long an update is made again because others change the same resource.
 const UPDATE_WITHIN: Duration = Duration::from_secs(60);
 /// The longest wait before an update is made again: doubled from the first, up to the last.
@@ -47,11 +55,7 @@ pub(super) async fn create(session: &Session<'_>, kind: Kind, new: New<'_>) -> R
         .credentials
         .map(|credentials| secrets::choose(&credentials.password));
     let password = password.transpose()?.flatten();
-    let place = match &new.registry {
-        Some(registry) => ("registry_id", fields::text(registry.id(session).await?)),
-        None => ("folder_id", fields::text(session.settings().folder()?)),
-    };
-    let mut request = vec![place];
+    let mut request = vec![parent(session, new.registry.as_ref()).await?];
     if let Some(name) = new.name {
         request.push(("name", fields::text(name)));
     }
@@ -97,7 +101,7 @@ pub(super) async fn get_full(session: &Session<'_>, reference: &Reference) -> Re
     let id = reference.id(session).await?;
     let request = vec![
         (kind.id_field(), fields::text(id)),
-        ("device_view", Value::EnumNumber(1)),
+        ("device_view", Value::EnumNumber(FULL_VIEW)),
     ];
     let device = session.api().call(kind.service(), "Get", request).await?;
     session.print(&device)
@@ -110,14 +114,35 @@ pub(super) async fn list(
     registry: Option<Reference>,
     limit: Limit,
 ) -> Result<(), Error> {
-    let place = match registry {
+    let request = vec![parent(session, registry.as_ref()).await?];
+    let items = session.list(kind.service(), "List", request, kind.list_field(), limit);
+    session.print_list(items.await?, limit, COLUMNS)
+}
+
+/// Lists devices with their monitoring data.
+pub(super) async fn list_full(
+    session: &Session<'_>,
+    registry: Option<Reference>,
+    limit: Limit,
+) -> Result<(), Error> {
+    let kind = Kind::Device;
+    let request = vec![
+        parent(session, registry.as_ref()).await?,
+        ("device_view", Value::EnumNumber(FULL_VIEW)),
+    ];
+    let items = session.list(kind.service(), "List", request, kind.list_field(), limit);
+    session.print_list(items.await?, limit, &[COLUMNS, MONITORING_COLUMNS].concat())
+}
+
+/// The request field that names the registry, or else the folder.
+async fn parent(
+    session: &Session<'_>,
+    registry: Option<&Reference>,
+) -> Result<(&'static str, Value), Error> {
+    Ok(match registry {
         Some(registry) => ("registry_id", fields::text(registry.id(session).await?)),
         None => ("folder_id", fields::text(session.settings().folder()?)),
-    };
-    let items = session
-        .list(kind.service(), "List", place, kind.list_field(), limit)
-        .await?;
-    session.print_list(items, limit, COLUMNS)
+    })
 }
 
 /// What an update changes; what is not given stays.

@@ -70,11 +70,10 @@ impl<'a> Session<'a> {
         &self,
         service: &str,
         method: &str,
-        place: (&str, Field),
+        place: Dynamic<'_>,
         list: &str,
         limit: Limit,
     ) -> Result<Vec<DynamicMessage>, Error> {
-        let place = vec![place];
         let mut items = Vec::new();
         let mut token = String::new();
         while items.len() < limit.wanted() {
@@ -230,10 +229,11 @@ impl<'a> Session<'a> {
     }
 }
 
-/// A field as a cell: times without fractions.
+/// A field as a cell: times without fractions. A dot in `field` leads into a nested message.
 fn cell(value: &Value, field: &str) -> String {
-    let text = value.field(field).map(Value::text).unwrap_or_default();
-    if field == "created_at" && text.len() >= 19 {
+    let found = field.split('.').try_fold(value, Value::field);
+    let text = found.map(Value::text).unwrap_or_default();
+    if (field == "created_at" || field.ends_with("_time")) && text.len() >= 19 {
         return text.chars().take(19).collect::<String>().replace('T', " ");
     }
     text.to_owned()

@@ -13,7 +13,7 @@ use super::{
     kind::Kind,
     labels,
     limit::Limit,
-    logs::LogLines,
+    logs::{self, LogLines},
     mqtt,
     passwords::Passwords,
     resources::{self, Changes, New},
@@ -23,22 +23,22 @@ use super::{
 /// What `mainstay iot` works on.
 #[derive(Debug, Subcommand)]
 pub enum IotCommand {
-    /// Registries: spaces of devices.
+    /// Manage registries: groups of devices, with a login for the back end.
     Registry {
         #[command(subcommand)]
         command: Registry,
     },
-    /// Devices.
+    /// Manage devices: clients with their own credentials and topics.
     Device {
         #[command(subcommand)]
         command: Device,
     },
-    /// Brokers: spaces without devices.
+    /// Manage brokers: isolated MQTT namespaces with free-form topics and no devices.
     Broker {
         #[command(subcommand)]
         command: Broker,
     },
-    /// Publishes and subscribes, at --mqtt-endpoint.
+    /// Publish and subscribe with the built-in MQTT client.
     Mqtt {
         #[command(subcommand)]
         command: mqtt::MqttCommand,
@@ -48,13 +48,13 @@ pub enum IotCommand {
 /// What a registry or broker is created with.
 #[derive(Debug, clap::Args)]
 pub struct Create {
-    /// Its name.
+    /// Name of the new resource.
     #[arg(value_name = "NAME", conflicts_with = "name")]
     given: Option<String>,
-    /// Its name.
+    /// Name of the new resource.
     #[arg(long)]
     name: Option<String>,
-    /// A description.
+    /// Description.
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
@@ -87,10 +87,10 @@ impl Create {
 pub struct Update {
     #[command(flatten)]
     which: ResourceSelector,
-    /// A new name.
+    /// New name.
     #[arg(long)]
     new_name: Option<String>,
-    /// A new description.
+    /// New description.
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
@@ -148,7 +148,7 @@ pub struct NewLabels {
 /// Labels to remove.
 #[derive(Debug, clap::Args)]
 pub struct LabelKeys {
-    /// Keys, separated by commas.
+    /// Label keys, separated by commas.
     #[arg(
         long = "labels",
         value_name = "K,…",
@@ -185,59 +185,62 @@ impl LabelKeys {
 /// Commands of registries.
 #[derive(Debug, Subcommand)]
 pub enum Registry {
-    /// Creates a registry.
+    /// Create a registry.
+    #[command(after_help = "Example:\n  mainstay iot registry create sensors --generate-password")]
     Create(Create),
-    /// Shows a registry.
+    /// Show a registry.
     Get(ResourceSelector),
-    /// Lists registries.
+    /// List registries.
+    #[command(after_help = "Example:\n  mainstay iot registry list --jq '.[].id'")]
     List(Limit),
-    /// Changes a registry.
+    /// Update a registry.
     Update(Update),
-    /// Deletes a registry with its devices; their connections are closed.
+    /// Delete a registry and its devices, and close their connections.
     Delete(SelectedResource),
-    /// Lets the registry and its devices connect again.
+    /// Allow the registry and its devices to connect again.
     Enable(SelectedResource),
-    /// Closes all connections of the registry and its devices, and lets none in.
+    /// Close all connections of the registry and its devices, and refuse new ones.
     Disable(SelectedResource),
-    /// Adds labels.
+    /// Add labels.
     AddLabels {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         labels: NewLabels,
     },
-    /// Removes labels.
+    /// Remove labels.
     RemoveLabels {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         labels: LabelKeys,
     },
-    /// Shows what happened to connections of the registry itself.
+    /// Show the connection log of clients that log in as the registry.
+    #[command(after_help = logs::HELP)]
     Logs {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         logs: LogLines,
     },
-    /// Lists the aliases of all devices.
+    /// List the topic aliases of all devices in the registry.
     ListDeviceTopicAliases {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         limit: Limit,
     },
-    /// Certificates of the registry.
+    /// Manage the registry's client certificates.
     Certificate {
         #[command(subcommand)]
         command: Certificates<OfRegistry>,
     },
-    /// Passwords of the registry.
+    /// Manage the registry's passwords.
     Password {
         #[command(subcommand)]
         command: Passwords<OfRegistry>,
     },
-    /// Exports of the registry to a stream.
+    /// Manage the registry's Data Streams exports (stored for compatibility; no data is delivered).
     YdsExport {
         #[command(subcommand)]
         command: Exports,
@@ -247,17 +250,20 @@ pub enum Registry {
 /// Commands of devices.
 #[derive(Debug, Subcommand)]
 pub enum Device {
-    /// Creates a device.
+    /// Create a device.
+    #[command(after_help = "Examples:
+  mainstay iot device create pump-1 --registry-name sensors --generate-password
+  mainstay iot device create pump-2 --registry-name sensors --certificate-file pump-2.pem")]
     Create {
         #[command(flatten)]
         registry: InRegistry,
-        /// Its name.
+        /// Name of the new resource.
         #[arg(value_name = "NAME", conflicts_with = "name")]
         given: Option<String>,
-        /// Its name.
+        /// Name of the new resource.
         #[arg(long)]
         name: Option<String>,
-        /// A description.
+        /// Description.
         #[arg(long)]
         description: Option<String>,
         #[command(flatten)]
@@ -269,29 +275,38 @@ pub enum Device {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Shows a device.
+    /// Show a device.
+    #[command(
+        after_help = "Example:\n  mainstay iot device get pump-1 --registry-name sensors --full"
+    )]
     Get {
         #[command(flatten)]
         which: WhichDevice,
-        /// Shows what it did last as well.
+        /// Include monitoring data: last login, activity and disconnect.
         #[arg(long)]
         full: bool,
     },
-    /// Lists the devices of a registry, or of the folder.
+    /// List the devices in a registry or in the folder.
+    ///
+    /// STATUS is the state of the resource, not of its connection. Use --full to see when a device was last online.
+    #[command(after_help = "Example:\n  mainstay iot device list --registry-name sensors --full")]
     List {
         #[command(flatten)]
         registry: InRegistry,
         #[command(flatten)]
         limit: Limit,
+        /// Include monitoring data: last login, activity and disconnect.
+        #[arg(long)]
+        full: bool,
     },
-    /// Changes a device.
+    /// Update a device.
     Update {
         #[command(flatten)]
         which: WhichDevice,
-        /// A new name.
+        /// New name.
         #[arg(long)]
         new_name: Option<String>,
-        /// A new description.
+        /// New description.
         #[arg(long)]
         description: Option<String>,
         #[command(flatten)]
@@ -301,21 +316,22 @@ pub enum Device {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Deletes a device; its connections are closed.
+    /// Delete a device and close its connections.
     Delete {
         #[command(flatten)]
         which: WhichDevice,
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Shows what happened to connections of the device.
+    /// Show the device's connection log.
+    #[command(after_help = logs::HELP)]
     Logs {
         #[command(flatten)]
         which: WhichDevice,
         #[command(flatten)]
         logs: LogLines,
     },
-    /// Adds aliases.
+    /// Add topic aliases.
     AddTopicAliases {
         #[command(flatten)]
         which: WhichDevice,
@@ -324,7 +340,7 @@ pub enum Device {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Removes aliases.
+    /// Remove topic aliases.
     RemoveTopicAliases {
         #[command(flatten)]
         which: WhichDevice,
@@ -333,26 +349,30 @@ pub enum Device {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
-    /// Adds labels.
+    /// Add labels.
     AddLabels {
         #[command(flatten)]
         which: WhichDevice,
         #[command(flatten)]
         labels: NewLabels,
     },
-    /// Removes labels.
+    /// Remove labels.
     RemoveLabels {
         #[command(flatten)]
         which: WhichDevice,
         #[command(flatten)]
         labels: LabelKeys,
     },
-    /// Certificates of the device.
+    /// Manage the device's client certificates.
+    #[command(after_help = "Example:
+  mainstay iot device certificate add --device-name pump-1 --registry-name sensors --certificate-file pump-1.pem")]
     Certificate {
         #[command(subcommand)]
         command: Certificates<OfDevice>,
     },
-    /// Passwords of the device.
+    /// Manage the device's passwords.
+    #[command(after_help = "Example:
+  mainstay iot device password add --device-name pump-1 --registry-name sensors --generate-password")]
     Password {
         #[command(subcommand)]
         command: Passwords<OfDevice>,
@@ -362,43 +382,45 @@ pub enum Device {
 /// Commands of brokers.
 #[derive(Debug, Subcommand)]
 pub enum Broker {
-    /// Creates a broker.
+    /// Create a broker.
+    #[command(after_help = "Example:\n  mainstay iot broker create home --generate-password")]
     Create(Create),
-    /// Shows a broker.
+    /// Show a broker.
     Get(ResourceSelector),
-    /// Lists brokers.
+    /// List brokers.
     List(Limit),
-    /// Changes a broker.
+    /// Update a broker.
     Update(Update),
-    /// Deletes a broker; its connections are closed.
+    /// Delete a broker and close its connections.
     Delete(SelectedResource),
-    /// Adds labels.
+    /// Add labels.
     AddLabels {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         labels: NewLabels,
     },
-    /// Removes labels.
+    /// Remove labels.
     RemoveLabels {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         labels: LabelKeys,
     },
-    /// Shows what happened to connections of the broker.
+    /// Show the broker's connection log.
+    #[command(after_help = logs::HELP)]
     Logs {
         #[command(flatten)]
         which: ResourceSelector,
         #[command(flatten)]
         logs: LogLines,
     },
-    /// Certificates of the broker.
+    /// Manage the broker's client certificates.
     Certificate {
         #[command(subcommand)]
         command: Certificates<OfBroker>,
     },
-    /// Passwords of the broker.
+    /// Manage the broker's passwords.
     Password {
         #[command(subcommand)]
         command: Passwords<OfBroker>,

@@ -2,16 +2,13 @@
 
 use clap::ValueEnum;
 
-/// How answers are printed.
+/// The output format. `Text` is a table, or YAML for one resource; `Json` has snake_case field names, `JsonRest` camelCase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people: a table, or YAML of one resource.
+    // No doc comments on the values: clap would switch every `--help` to its long layout.
     #[default]
     Text,
-    /// YAML.
     Yaml,
-    /// JSON with the names of the messages' fields (snake_case).
     Json,
-    /// JSON as the HTTP API has it (camelCase).
     JsonRest,
 }

@@ -28,39 +28,44 @@ use crate::{
 /// What it does.
 #[derive(Debug, Subcommand)]
 pub enum MqttCommand {
-    /// Publishes.
+    /// Publish a message.
+    #[command(after_help = "Examples:
+  mainstay iot mqtt publish --mqtt-endpoint localhost:8883 -u BROKER_ID -P PASSWORD -t demo/hello -m world
+  mainstay iot mqtt publish --cert pump-1.pem --key pump-1.key -t '$devices/DEVICE_ID/events' -q 1 -m 21.5")]
     Publish(publish::Publish),
-    /// Prints what arrives, until it is stopped.
+    /// Subscribe to a topic filter and print messages until interrupted.
+    #[command(after_help = "Example:
+  mainstay iot mqtt subscribe --mqtt-endpoint localhost:8883 -u BROKER_ID -P PASSWORD -t 'demo/#'")]
     Subscribe(subscribe::Subscribe),
-    /// Makes a broker, sends a message through it, and deletes it: whether API and MQTT work.
+    /// Test the API and MQTT end to end: create a broker, send a message through it and delete it.
     Check,
 }
 
 /// Who connects, and how.
 #[derive(Debug, Args)]
 pub(super) struct Login {
-    /// The client certificate, PEM or DER.
+    /// Client certificate (PEM or DER).
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its private key, PEM or DER.
+    /// Private key of the client certificate (PEM or DER).
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// The ID of the device, registry or broker.
+    /// User name: the ID of the device, registry or broker.
     #[arg(short, long)]
     username: Option<String>,
     #[arg(
         short = 'P',
         long,
-        help = "Its password; seen by whoever sees the list of processes [env: MAINSTAY_MQTT_PASSWORD]"
+        help = "Password; other users can see it in the process list [env: MAINSTAY_MQTT_PASSWORD]"
     )]
     password: Option<Secret>,
-    /// Without TLS, as `mainstay dev` offers on port 1883.
+    /// Connect without TLS, for example to port 1883 of `mainstay dev`.
     #[arg(long)]
     plain: bool,
-    /// The topic, or the filter.
+    /// Topic to publish to, or topic filter to subscribe to.
     #[arg(short, long)]
     topic: String,
-    /// The quality of service: 0 or 1.
+    /// Quality of service: 0 or 1.
     #[arg(short, long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=1))]
     qos: u8,
 }

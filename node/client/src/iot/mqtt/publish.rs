@@ -22,13 +22,13 @@ const LONGEST: u64 = 16 * 1024 * 1024;
 pub struct Publish {
     #[command(flatten)]
     login: Login,
-    /// The message.
+    /// Message payload.
     #[arg(short, long, conflicts_with_all = ["file", "stdin"])]
     message: Option<String>,
-    /// A file that is the message; - is standard input.
+    /// Read the payload from a file, or from standard input with `-`.
     #[arg(short, long, conflicts_with = "stdin")]
     file: Option<PathBuf>,
-    /// Each line of standard input is a message.
+    /// Publish each line of standard input as a message.
     #[arg(short = 'l', long)]
     stdin: bool,
 }

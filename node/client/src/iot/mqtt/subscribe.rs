@@ -14,10 +14,10 @@ use crate::{
 pub struct Subscribe {
     #[command(flatten)]
     login: Login,
-    /// Prints topic, QoS and message ID too.
+    /// Also print the topic, QoS and packet ID.
     #[arg(long)]
     details: bool,
-    /// Ends after so many messages.
+    /// Exit after N messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
 }
