@@ -1,11 +1,20 @@
 //! The program itself: which settings count, exit codes, standard error, completions.
 
 use std::{
-    io::{Read, Write},
-    net::TcpListener,
-    path::Path,
-    process::{Command, Output},
+    fs::{self, File},
+    io::{self, Read, Write},
+    net::{SocketAddr, TcpListener, TcpStream},
+    path::{Path, PathBuf},
+    process::{Child, Command, Output},
+    sync::Arc,
     thread,
+    time::{Duration, Instant},
+};
+
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, SignatureScheme,
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring},
+    pki_types::{CertificateDer, SignatureVerificationAlgorithm, pem::PemObject},
 };
 
 fn mainstay(arguments: &[&str]) -> Output {
@@ -26,7 +35,7 @@ fn write_ca(file: &Path) {
     let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     let made = params.self_signed(&key).expect("a certificate");
-    std::fs::write(file, made.pem()).expect("a file");
+    fs::write(file, made.pem()).expect("a file");
 }
 
 fn stderr(output: &Output) -> String {
@@ -55,19 +64,19 @@ fn all_that_is_released_has_one_version() {
         ),
         ("helm/mainstay/README.md", format!("mainstay:{version}"), 2),
         (
-            "node/docs/one-node.md",
+            "node/docs/single-node.md",
             // In a Debian version, `~` sorts a pre-release before its release.
             format!("mainstay_{}_amd64.deb", version.replacen('-', "~", 1)),
             1,
         ),
         (
-            "node/docs/one-node.md",
+            "node/docs/single-node.md",
             format!("mainstay-{version}-linux"),
             2,
         ),
     ] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
-        let text = std::fs::read_to_string(path).expect("a file of the repository");
+        let text = fs::read_to_string(path).expect("a file of the repository");
         assert_eq!(text.matches(&name).count(), count, "{file}: {name}");
     }
 }
@@ -184,8 +193,8 @@ fn a_command_goes_where_it_was_told() {
         ca.display()
     );
     let profiles = folder.path().join(".config/mainstay");
-    std::fs::create_dir_all(&profiles).expect("a folder");
-    std::fs::write(profiles.join("profiles.toml"), text).expect("a file");
+    fs::create_dir_all(&profiles).expect("a folder");
+    fs::write(profiles.join("profiles.toml"), text).expect("a file");
     let (home, ca) = (
         folder.path().display().to_string(),
         ca.display().to_string(),
@@ -298,5 +307,123 @@ fn completions_are_printed_for_each_shell() {
         for word in ["add-topic-aliases", "mqtt-endpoint"] {
             assert!(script.contains(word), "{shell}: {word}");
         }
+    }
+}
+
+/// A node whose `mqtts` listener has a certificate from `config certs`; killed when dropped.
+struct TlsNode {
+    process: Child,
+    address: SocketAddr,
+    directory: tempfile::TempDir,
+}
+
+impl TlsNode {
+    fn start(certs_flags: &[&str]) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().display().to_string();
+        let certs = ["config", "certs", "--names", "n0", "--out", &path];
+        let made = mainstay(&[&certs, certs_flags].concat());
+        assert_eq!((made.status.code(), &*stderr(&made)), (Some(0), ""));
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
+        let address = free.expect("a port");
+        let config = format!(
+            "node = {{ name = 'n0', data = 'data', shards = 1 }}
+             admin.addresses = ['127.0.0.1:0']
+             [listeners.mqtts]
+             addresses = ['{address}']
+             certificate_file = 'server/tls.crt'
+             key_file = 'server/tls.key'"
+        );
+        fs::write(directory.path().join("node.toml"), config).expect("a file");
+        let process = Command::new(env!("CARGO_BIN_EXE_mainstay"))
+            .args(["serve", "--config", "node.toml"])
+            .env_clear()
+            .current_dir(&directory)
+            .stderr(File::create(directory.path().join("log")).expect("a file"))
+            .spawn()
+            .expect("the program runs");
+        let node = Self {
+            process,
+            address,
+            directory,
+        };
+        node.log_line("\"started\"");
+        node
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Waits for a line of the log that contains a text.
+    fn log_line(&self, text: &str) -> String {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            let log = fs::read_to_string(self.file("log")).expect("a log");
+            let mut lines = log.split_inclusive('\n');
+            if let Some(line) = lines.find(|line| line.contains(text) && line.ends_with('\n')) {
+                return line.to_owned();
+            }
+            assert!(Instant::now() < deadline, "no {text} in {log}");
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// A handshake as old firmware does it: TLS 1.2, ECDHE-RSA, and no ECDSA anywhere in the chain.
+    fn shake_hands_with_rsa_only(&self) -> io::Result<()> {
+        static RSA: &[&dyn SignatureVerificationAlgorithm] =
+            &[webpki::ring::RSA_PKCS1_2048_8192_SHA256];
+        static SCHEMES: &[(SignatureScheme, &[&dyn SignatureVerificationAlgorithm])] =
+            &[(SignatureScheme::RSA_PKCS1_SHA256, RSA)];
+        let provider = CryptoProvider {
+            cipher_suites: vec![ring::cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256],
+            signature_verification_algorithms: WebPkiSupportedAlgorithms {
+                all: RSA,
+                mapping: SCHEMES,
+            },
+            ..ring::default_provider()
+        };
+        let mut roots = RootCertStore::empty();
+        let ca = CertificateDer::from_pem_file(self.file("server/ca.crt"));
+        roots.add(ca.expect("a certificate")).expect("a CA");
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .expect("a cipher suite of TLS 1.2")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let name = "n0".try_into().expect("a name");
+        let mut client = ClientConnection::new(Arc::new(config), name).expect("a client");
+        let mut socket = TcpStream::connect(self.address)?;
+        socket.set_read_timeout(Some(Duration::from_secs(30)))?;
+        while client.is_handshaking() {
+            client.complete_io(&mut socket)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TlsNode {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn a_client_with_only_ecdhe_rsa_connects_with_key_type_rsa() {
+    let node = TlsNode::start(&["--key-type", "rsa"]);
+    node.shake_hands_with_rsa_only().expect("a handshake");
+}
+
+#[test]
+fn the_log_names_the_key_types_when_no_certificate_suits_a_client() {
+    let node = TlsNode::start(&[]);
+    node.shake_hands_with_rsa_only().expect_err("no RSA key");
+    let line = node.log_line("--key-type");
+    for field in [
+        r#""client_key_types":"RSA""#,
+        r#""server_key_types":"ECDSA""#,
+    ] {
+        assert!(line.contains(field), "{line}");
     }
 }

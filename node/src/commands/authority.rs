@@ -3,9 +3,7 @@
 
 use std::{
     fs,
-    io::Write,
     net::IpAddr,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -13,15 +11,65 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
-use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
+use rsa::{RsaPrivateKey, pkcs8::EncodePrivateKey, rand_core::OsRng};
+use rustls::{
+    SignatureAlgorithm,
+    crypto::ring::sign::any_supported_type,
+    pki_types::{CertificateDer, UnixTime, pem::PemObject},
+};
 use webpki::{EndEntityCert, KeyUsage};
 
-use mainstay_files::pem;
+use mainstay_files::{
+    atomic::{self, Durability, PRIVATE, PUBLIC},
+    pem,
+};
 
-/// Rights of a new file for everybody, before the process's mask.
-const PUBLIC: u32 = 0o666;
-/// Rights of a new file for its owner alone.
-const SECRET: u32 = 0o600;
+/// The smallest size that current clients accept, and the largest that small TLS libraries support by default.
+const RSA_BITS: usize = 2048;
+
+/// The algorithm of a new key: ECDSA on P-256, or RSA for clients that support nothing else.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum KeyType {
+    #[default]
+    Ecdsa,
+    Rsa,
+}
+
+impl KeyType {
+    /// The type of the private key in a file; `None` for any other algorithm.
+    ///
+    /// # Errors
+    /// If the file cannot be read or holds no key.
+    pub fn of_file(path: &Path) -> Result<Option<Self>, Error> {
+        let key = pem::key_of_file(path).map_err(|source| Error::Key {
+            path: path.to_owned(),
+            source,
+        })?;
+        Ok(match any_supported_type(&key).map(|key| key.algorithm()) {
+            Ok(SignatureAlgorithm::ECDSA) => Some(Self::Ecdsa),
+            Ok(SignatureAlgorithm::RSA) => Some(Self::Rsa),
+            _ => None,
+        })
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ecdsa => "ECDSA",
+            Self::Rsa => "RSA",
+        }
+    }
+
+    fn generate(self) -> Result<KeyPair, rcgen::Error> {
+        if self == Self::Ecdsa {
+            return KeyPair::generate();
+        }
+        // ring signs with RSA keys, but cannot generate them.
+        let key = RsaPrivateKey::new(&mut OsRng, RSA_BITS).ok();
+        let der = key.and_then(|key| key.to_pkcs8_der().ok());
+        let der = der.ok_or(rcgen::Error::KeyGenerationUnavailable)?;
+        KeyPair::try_from(der.as_bytes())
+    }
+}
 
 /// What can go wrong when certificates are made.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +110,13 @@ pub enum Error {
         folder.join("ca.crt").display()
     )]
     NamesWithoutCaKey { folder: PathBuf, names: Vec<String> },
+    /// An existing certificate has another type of key than the one requested.
+    #[error(
+        "{} is not an {} key: use another directory with --out, or delete tls.crt and tls.key there and run the command again",
+        folder.join("tls.key").display(),
+        wanted.name()
+    )]
+    OtherKeyType { folder: PathBuf, wanted: KeyType },
     /// A name that no certificate can have.
     #[error(
         "{name:?} has letters that no certificate can have: give the name in its form with xn--"
@@ -102,6 +157,14 @@ impl Authority {
     /// # Errors
     /// If a file cannot be read or written, or is no CA.
     pub fn open_or_make(folder: &Path) -> Result<Self, Error> {
+        Self::open_or_make_with(folder, KeyType::default())
+    }
+
+    /// As [`Self::open_or_make`]; `key_type` applies only to a new CA.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written, or is not a valid CA.
+    pub fn open_or_make_with(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let (certificate_file, key_file) = (folder.join("ca.crt"), folder.join("ca.key"));
         if certificate_file.exists() && key_file.exists() {
             let certificates = pem::certificates_of_file(&certificate_file);
@@ -124,7 +187,7 @@ impl Authority {
                 certificate: pem::write_certificates(&certificates),
             });
         }
-        Self::make(folder)
+        Self::make_with(folder, key_type)
     }
 
     /// Makes a CA in a folder, in place of one that is there.
@@ -132,13 +195,17 @@ impl Authority {
     /// # Errors
     /// If a file cannot be written.
     pub fn make(folder: &Path) -> Result<Self, Error> {
+        Self::make_with(folder, KeyType::default())
+    }
+
+    fn make_with(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let make = |source| Error::Make {
             name: "ca".into(),
             source,
         };
-        let key = KeyPair::generate().map_err(make)?;
+        let key = key_type.generate().map_err(make)?;
         let certificate = params().self_signed(&key).map_err(make)?.pem();
-        write(folder, "ca.key", &key.serialize_pem(), SECRET)?;
+        write(folder, "ca.key", &key.serialize_pem(), PRIVATE)?;
         write(folder, "ca.crt", &certificate, PUBLIC)?;
         Ok(Self {
             issuer: Issuer::new(params(), key),
@@ -160,6 +227,19 @@ impl Authority {
         names: &[String],
         addresses: &[IpAddr],
     ) -> Result<IssuedCertificate, Error> {
+        self.issue_with(names, addresses, KeyType::default())
+    }
+
+    /// As [`Self::issue`], with a key of the given type.
+    ///
+    /// # Errors
+    /// If a name is not a valid DNS name.
+    pub fn issue_with(
+        &self,
+        names: &[String],
+        addresses: &[IpAddr],
+        key_type: KeyType,
+    ) -> Result<IssuedCertificate, Error> {
         let label = names.first().cloned().unwrap_or_default();
         let make = |source| Error::Make {
             name: label.clone(),
@@ -174,11 +254,15 @@ impl Authority {
             .push(DnType::CommonName, label.as_str());
         params.use_authority_key_identifier_extension = true;
         params.key_usages.push(KeyUsagePurpose::DigitalSignature);
+        if key_type == KeyType::Rsa {
+            // For RSA key exchange, which a proxy for legacy TLS offers with this certificate.
+            params.key_usages.push(KeyUsagePurpose::KeyEncipherment);
+        }
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        let key = KeyPair::generate().map_err(make)?;
+        let key = key_type.generate().map_err(make)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(make)?;
         Ok(IssuedCertificate {
             certificate: certificate.pem(),
@@ -220,7 +304,7 @@ impl IssuedCertificate {
     /// # Errors
     /// If a file cannot be written.
     pub fn write(&self, folder: &Path, stem: &str) -> Result<(), Error> {
-        write(folder, &format!("{stem}.key"), &self.key, SECRET)?;
+        write(folder, &format!("{stem}.key"), &self.key, PRIVATE)?;
         write(folder, &format!("{stem}.crt"), &self.certificate, PUBLIC)
     }
 }
@@ -244,22 +328,8 @@ fn write(folder: &Path, name: &str, text: &str, mode: u32) -> Result<(), Error> 
     let path = folder.join(name);
     // Behind a link stands the file that is meant.
     let path = fs::canonicalize(&path).unwrap_or(path);
-    let new = path.with_file_name(format!(".{name}.new"));
-    let write = || {
-        let mut file = fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(mode)
-            .open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, &path)
-    };
-    write().map_err(|source| Error::File {
-        path: path.clone(),
-        source,
-    })
+    atomic::write(&path, text, mode, Durability::Synced)
+        .map_err(|source| Error::File { path, source })
 }
 
 #[cfg(test)]

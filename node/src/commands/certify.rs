@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
 use crate::{
-    commands::authority::{Authority, Error},
+    commands::authority::{Authority, Error, KeyType},
     runtime::tls,
 };
 
@@ -20,16 +20,22 @@ use crate::{
 pub struct NewCertificates {
     /// Whether there is a new certificate.
     pub is_new: bool,
-    /// A sentence for each name that no client can connect to. Earlier releases took them, so they are no error.
+    /// A sentence for each name that no client can connect to (earlier releases accepted them), and for a CA that RSA-only
+    /// clients cannot verify.
     pub warnings: Vec<String>,
 }
 
-/// Makes a CA and a certificate for names in a folder, for this machine too. What is there already is kept.
+/// Makes a CA and a certificate for names in a folder, for this machine too. What is there already is kept. Without
+/// `key_type`, new keys are ECDSA and an existing key may be of any type.
 ///
 /// # Errors
 /// If a file cannot be read or written, a name for a new certificate is not ASCII, or the certificate that is there lacks
-/// one of the names.
-pub fn certify(folder: &Path, names: &[String]) -> Result<NewCertificates, Error> {
+/// one of the names or has another type of key.
+pub fn certify(
+    folder: &Path,
+    names: &[String],
+    key_type: Option<KeyType>,
+) -> Result<NewCertificates, Error> {
     let names = names.iter().map(|name| name.trim());
     let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
     let exists = |file: &str| folder.join(file).exists();
@@ -60,13 +66,28 @@ pub fn certify(folder: &Path, names: &[String]) -> Result<NewCertificates, Error
             folder: folder.to_owned(),
         });
     }
+    if let Some(wanted) = key_type
+        && is_kept
+        && KeyType::of_file(&folder.join("tls.key"))? != key_type
+    {
+        let folder = folder.to_owned();
+        return Err(Error::OtherKeyType { folder, wanted });
+    }
     if !is_kept || !exists("ca.crt") {
-        let authority = Authority::open_or_make(folder)?;
+        let key_type = key_type.unwrap_or_default();
+        let authority = Authority::open_or_make_with(folder, key_type)?;
+        if key_type == KeyType::Rsa && KeyType::of_file(&folder.join("ca.key"))? != Some(key_type) {
+            warnings.push(format!(
+                "{} is not an RSA CA, so clients that support only RSA cannot verify the certificate: use another directory with --out",
+                folder.join("ca.crt").display()
+            ));
+        }
         if !is_kept {
             let all = ["localhost"].into_iter().chain(names);
             let all: Vec<_> = all.map(str::to_owned).collect();
             let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-            authority.issue(&all, &loopback)?.write(folder, "tls")?;
+            let issued = authority.issue_with(&all, &loopback, key_type)?;
+            issued.write(folder, "tls")?;
             return Ok(NewCertificates {
                 is_new: true,
                 warnings,
@@ -136,7 +157,7 @@ mod tests {
         let folder = folder.path().join("server");
         let certify = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-            let certified = certify(&folder, &names).map_err(|error| error.to_string())?;
+            let certified = certify(&folder, &names, None).map_err(|error| error.to_string())?;
             assert_eq!(certified.warnings, [""; 0]);
             Ok::<_, String>(certified.is_new)
         };
@@ -179,6 +200,26 @@ mod tests {
     }
 
     #[test]
+    fn an_existing_key_of_another_type_is_reported_and_kept() {
+        let folder = tempfile::TempDir::new().unwrap();
+        let certify = |key_type| certify(folder.path(), &["n0".to_owned()], key_type);
+        let type_of = |file| KeyType::of_file(&folder.path().join(file)).unwrap();
+        let (ecdsa, rsa) = (Some(KeyType::Ecdsa), Some(KeyType::Rsa));
+        assert!(certify(None).unwrap().is_new);
+        assert!(!certify(ecdsa).unwrap().is_new);
+        let refused = certify(rsa).unwrap_err().to_string();
+        assert!(refused.contains("tls.key is not an RSA key"), "{refused}");
+        assert_eq!(type_of("tls.key"), ecdsa);
+
+        fs::remove_file(folder.path().join("tls.crt")).unwrap();
+        let warnings = certify(rsa).unwrap().warnings;
+        assert!(warnings[0].contains("is not an RSA CA"), "{warnings:?}");
+        assert_eq!((type_of("ca.key"), type_of("tls.key")), (ecdsa, rsa));
+        assert!(!certify(None).unwrap().is_new);
+        assert!(certify(ecdsa).is_err());
+    }
+
+    #[test]
     fn the_same_names_are_taken_again_however_they_are_written() {
         for (names, warned) in [
             (&["n0", "n1", ""][..], &[][..]),
@@ -193,7 +234,7 @@ mod tests {
             let folder = tempfile::TempDir::new().unwrap();
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
             for is_new in [true, false] {
-                let certified = certify(folder.path(), &names).unwrap();
+                let certified = certify(folder.path(), &names, None).unwrap();
                 assert_eq!(certified.is_new, is_new, "{names:?}");
                 let warnings = certified.warnings;
                 assert_eq!(warnings.len(), warned.len(), "{warnings:?}");
@@ -211,7 +252,7 @@ mod tests {
         let authority = Authority::make(folder.path()).unwrap();
         let issued = authority.issue(&names, &[]).unwrap();
         issued.write(folder.path(), "tls").unwrap();
-        let certified = certify(folder.path(), &names).unwrap();
+        let certified = certify(folder.path(), &names, None).unwrap();
         assert!(!certified.is_new);
         let [warning] = &certified.warnings[..] else {
             panic!("{certified:?}")
@@ -220,7 +261,8 @@ mod tests {
         assert!(warning.contains("delete"), "{warning}");
 
         fs::remove_file(folder.path().join("ca.key")).unwrap();
-        let certified = certify(folder.path(), &["n1".to_owned(), "насос".to_owned()]).unwrap();
+        let certified =
+            certify(folder.path(), &["n1".to_owned(), "насос".to_owned()], None).unwrap();
         let [unusable, blank] = &certified.warnings[..] else {
             panic!("{certified:?}")
         };
@@ -231,7 +273,7 @@ mod tests {
     #[test]
     fn a_name_that_no_certificate_can_have_is_refused_before_anything_is_written() {
         let folder = tempfile::TempDir::new().unwrap();
-        let refused = certify(folder.path(), &["насос".to_owned()]).unwrap_err();
+        let refused = certify(folder.path(), &["насос".to_owned()], None).unwrap_err();
         assert!(refused.to_string().starts_with("\"насос\" has letters"));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }

@@ -16,10 +16,18 @@ use super::{
     invite::Invitation,
     move_clients::{Drain, Rebalance, Undrain},
 };
-use crate::commands::dev;
+use crate::commands::{authority::KeyType, dev};
 
 const BEFORE_HELP: &str =
-    "The options of iot, import and export, such as --profile, can also stand before the command.";
+    "The connection options of iot, import and export, such as --profile, may also precede the command.
+
+Examples:
+  mainstay dev
+  mainstay serve --config /etc/mainstay/mainstay.toml
+  mainstay cluster status --data /var/lib/mainstay";
+
+/// The heading in `--help` of the flags that every command has.
+const GLOBAL: &str = "Global options";
 
 /// What `--version` prints behind the name. The first line is the same as that of `-V`, since programs read it.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -39,14 +47,15 @@ pub(super) struct Arguments {
     _client_flags: FlagsBeforeCommand,
     #[command(subcommand)]
     pub(super) command: Command,
-    /// How answers are printed.
+    /// Output format; json has snake_case field names, json-rest has camelCase as in the HTTP API.
     #[arg(long, global = true, value_enum, default_value_t = Format::Text, overrides_with = "format")]
+    #[arg(help_heading = GLOBAL)]
     format: Format,
-    /// The same as --format json.
-    #[arg(long, global = true, overrides_with = "json")]
+    /// Same as --format json.
+    #[arg(long, global = true, overrides_with = "json", help_heading = GLOBAL)]
     json: bool,
-    /// Prints what this jq program makes of the answer as JSON; texts without quotes.
-    #[arg(long, global = true, value_name = "PROGRAM", overrides_with = "jq")]
+    /// Filter the JSON output with a jq program; strings are printed without quotes.
+    #[arg(long, global = true, value_name = "PROGRAM", overrides_with = "jq", help_heading = GLOBAL)]
     jq: Option<String>,
 }
 
@@ -59,42 +68,46 @@ impl Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Runs a cluster on loopback with everything made for it.
+    /// Run a local development cluster with generated certificates and credentials.
+    #[command(after_help = "Examples:
+  mainstay dev
+  mainstay dev --nodes 3 --data ./cluster")]
     Dev(Dev),
-    /// Runs one node.
+    /// Run a node.
+    #[command(after_help = "Example:\n  mainstay serve --config /etc/mainstay/mainstay.toml")]
     Serve {
-        /// The configuration file (TOML).
+        /// Configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
-        /// Overrides one key of the file: --set timing.renew_ms=200.
+        /// Override a configuration key, such as log.level=debug; can be repeated.
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
-        /// Drains and exits when standard input ends.
+        /// Drain and exit when standard input is closed.
         #[arg(long, hide = true)]
         exit_with_stdin: bool,
     },
-    /// Checks configurations, makes certificates.
+    /// Validate a configuration; create TLS certificates.
     Config {
         #[command(subcommand)]
         command: ConfigCommand,
     },
-    /// Asks about the cluster.
+    /// Show cluster status; add, remove and recover nodes.
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Saves the whole state of a cluster, and makes a new cluster of it.
+    /// Create, verify and restore backups.
     Backup {
         #[command(subcommand)]
         command: BackupCommand,
     },
-    /// Works on one node through its local socket.
+    /// Drain, decommission or seed a node on this machine.
     Node {
         #[command(subcommand)]
         command: NodeCommand,
     },
     // Of a flag that is given again the last counts, as wrappers of the service's command line expect.
-    /// Manages registries, devices and brokers through the API.
+    /// Manage registries, devices and brokers; publish and subscribe.
     #[command(args_override_self = true)]
     Iot {
         #[command(flatten)]
@@ -102,7 +115,10 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: iot::IotCommand,
     },
-    /// Moves a fleet in from a folder of export files.
+    /// Import registries, devices and brokers from a directory of export files.
+    #[command(after_help = "Examples:
+  mainstay import ./fleet --dry-run
+  mainstay import ./fleet --passwords passwords.csv")]
     #[command(args_override_self = true)]
     Import {
         #[command(flatten)]
@@ -110,7 +126,8 @@ pub(super) enum Command {
         #[command(flatten)]
         options: fleet::Import,
     },
-    /// Writes a fleet to a folder, in the form that import reads.
+    /// Export registries, devices and brokers to a directory that `import` can read.
+    #[command(after_help = "Example:\n  mainstay export ./fleet")]
     #[command(args_override_self = true)]
     Export {
         #[command(flatten)]
@@ -118,12 +135,15 @@ pub(super) enum Command {
         #[command(flatten)]
         options: fleet::Export,
     },
-    /// Prints a completion script for a shell.
+    /// Print a shell completion script.
+    #[command(
+        after_help = "Example:\n  mainstay completions bash > /etc/bash_completion.d/mainstay"
+    )]
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
-    /// Makes and ends tokens and service accounts of the API.
+    /// Manage API tokens and service accounts.
     Token {
         #[command(subcommand)]
         command: TokenCommand,
@@ -132,38 +152,41 @@ pub(super) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TokenCommand {
-    /// Makes a token and prints it last.
+    /// Create an API token; the secret is printed once, on the last line.
+    #[command(
+        after_help = "Example:\n  mainstay token create --role editor --name ci --expires 90d --data /var/lib/mainstay"
+    )]
     Create {
         #[command(flatten)]
         grant: GrantOptions,
-        /// What people know it by.
+        /// Display name of the token.
         #[arg(long, default_value = "")]
         name: String,
-        /// When it ends by itself, such as 12h or 90d; never unless given.
+        /// Time until the token expires, such as 12h or 90d (default: never).
         #[arg(long, value_name = "DURATION", value_parser = lifetime_seconds)]
         expires: Option<u64>,
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Lists tokens; never their secrets.
+    /// List tokens, without their secrets.
     List {
-        /// Also those that clients got in exchange for a key or a token.
+        /// Include tokens that clients obtained in exchange for a key or another token.
         #[arg(long)]
         all: bool,
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Ends a token, and those that were made with it.
+    /// Revoke a token and all tokens derived from it.
     Revoke {
-        /// Its ID.
+        /// Token ID, as shown by `token list`.
         id: String,
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Accounts of programs, which prove themselves by a key.
+    /// Manage service accounts, which authenticate with a private key.
     ServiceAccount {
         #[command(subcommand)]
         command: AccountCommand,
@@ -172,28 +195,30 @@ pub(super) enum TokenCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AccountCommand {
-    /// Makes an account and prints its key file (JSON), which is kept nowhere else.
+    /// Create a service account and print its key file (JSON); the private key is not stored.
+    #[command(after_help = "Example:
+  mainstay token service-account create --role editor --name terraform --data /var/lib/mainstay > key.json")]
     Create {
         #[command(flatten)]
         grant: GrantOptions,
-        /// Unique in the cluster.
+        /// Account name, unique in the cluster.
         #[arg(long)]
         name: String,
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Lists accounts.
+    /// List service accounts.
     List {
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Ends an account and its tokens.
+    /// Delete a service account and revoke its tokens.
     Delete {
-        /// Its ID.
+        /// Service account ID.
         id: String,
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
@@ -202,10 +227,10 @@ pub(super) enum AccountCommand {
 /// What a token or an account may do.
 #[derive(Debug, clap::Args)]
 pub(super) struct GrantOptions {
-    /// admin, editor, viewer, publisher or operator.
+    /// Role: admin, editor, viewer, publisher or operator.
     #[arg(long)]
     pub(super) role: String,
-    /// In this folder only; without the option, in all folders.
+    /// Restrict the role to this folder (default: all folders).
     #[arg(long, value_name = "ID", value_parser = folder_id)]
     pub(super) folder: Option<String>,
 }
@@ -229,17 +254,16 @@ fn folder_id(text: &str) -> Result<String, String> {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Dev {
-    /// How many nodes (1 to 9; 1 unless given).
+    /// Number of nodes, 1 to 9 (default: 1).
     #[arg(long)]
     nodes: Option<u16>,
-    /// The folder of the cluster; a temporary one unless given.
+    /// Directory for the cluster's files and data (default: a temporary directory, deleted on exit).
     #[arg(long)]
     data: Option<PathBuf>,
-    /// Node I listens at P + 10 x I: +0 MQTT, +1 MQTT over TLS, +2 API, +3 admin, +4 peers,
-    /// +5 MQTT over WebSocket, +6 the same over TLS.
+    /// First port; node I uses P + 10 x I for MQTT, +1 MQTT/TLS, +2 API, +3 admin, +4 peers, +5 WS, +6 WSS.
     #[arg(long, value_name = "P")]
     port_base: Option<u16>,
-    /// Starts this one node of the folder again, in the foreground.
+    /// Restart only node I of the cluster in --data, in the foreground.
     #[arg(long, value_name = "I")]
     node: Option<u16>,
 }
@@ -264,43 +288,53 @@ impl From<Dev> for dev::Options {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Checks a configuration with its certificates and keys, without starting anything.
+    /// Validate a configuration file and its certificates and keys without starting a node.
     ///
-    /// Warns of files that cannot be read here, since the configuration may be for another machine.
+    /// Unreadable files cause only a warning, because the configuration may be for another machine.
+    #[command(after_help = "Example:\n  mainstay config check /etc/mainstay/mainstay.toml")]
     Check {
-        /// The file.
+        /// Configuration file (TOML).
         file: PathBuf,
-        /// Overrides a key, as in `serve`: `--set timing.renew_ms=200`.
+        /// Override a configuration key, as in `serve`; can be repeated.
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
-    /// Makes a CA and a certificate for all names, for clients and for other nodes.
+    /// Create CAs and TLS certificates for the listeners (server/) and for traffic between nodes (peer/).
+    #[command(after_help = "Examples:
+  mainstay config certs --out certs --names n0,n1,n2,mqtt.example.org
+  mainstay config certs --out certs-rsa --names mqtt.example.org --key-type rsa")]
     Certs {
-        /// The folder; an existing CA in it is used again.
+        /// Output directory; an existing CA or certificate in it is kept.
         #[arg(long)]
         out: PathBuf,
-        /// The names, separated by commas.
+        /// Node names, host names and IP addresses for the certificates, separated by commas.
         #[arg(long, value_delimiter = ',', required = true)]
         names: Vec<String>,
+        /// Key type of the server certificate and of a new server CA; rsa is for firmware without ECDSA (default: ecdsa).
+        #[arg(long, value_enum, value_name = "TYPE")]
+        key_type: Option<KeyType>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Prints leader and members: role, state, version, zone, connections, and how many log entries each lacks.
+    /// Show the leader and each member's role, state, replication lag, version, zone and connections.
+    #[command(after_help = "Example:\n  mainstay cluster status --data /var/lib/mainstay --watch")]
     Status {
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
-        /// Goes on until Ctrl-C: renewed each second on a terminal, else printed when something has changed.
+        /// Refresh every second until Ctrl-C; if the output is not a terminal, print only when the status changes.
         #[arg(long)]
         watch: bool,
     },
-    /// Ends an upgrade: raises the feature level to the newest that this node knows. No node can go back after it.
+    /// Finish a rolling upgrade by raising the feature level; nodes cannot be rolled back afterwards.
     ///
-    /// If other nodes do not know it or are down, they are named, nothing is changed, and the exit status is 1.
+    /// The new level is the newest that this node supports. If other nodes do not support it or are down, the command lists them,
+    /// changes nothing and exits with status 1.
+    #[command(after_help = "Example:\n  mainstay cluster finalize --data /var/lib/mainstay")]
     Finalize {
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
@@ -313,49 +347,63 @@ pub(super) enum ClusterCommand {
         #[arg(long, default_value = "/var/lib/mainstay")]
         data: PathBuf,
     },
-    /// Prints what registries and brokers use, those that use most first.
+    /// Show resource usage per registry and broker, highest first.
+    #[command(
+        after_help = "Example:\n  mainstay cluster usage --data /var/lib/mainstay --sort queued"
+    )]
     Usage {
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
-        /// Only registries and brokers of this folder.
+        /// Show only the registries and brokers in this folder.
         #[arg(long, value_name = "ID", value_parser = folder_id)]
         folder: Option<String>,
-        /// What decides which use most.
+        /// Column to sort by.
         #[arg(long, value_enum, default_value_t = UsageColumn::Messages)]
         sort: UsageColumn,
-        /// At most so many (1 to 1000).
+        /// Maximum number of rows, 1 to 1000.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i32).range(1..=1000))]
         limit: i32,
     },
-    /// Makes a new cluster of what one node has, when a majority of the nodes is lost for good.
+    /// Create a new cluster from one node's data after a majority of the nodes is permanently lost.
     ///
-    /// The node must not run. Run it with --dry-run on each node whose disk is left, and then on the one that has most.
+    /// Stop the node first. Run the command with --dry-run on every node whose disk survived, then recover the node with the most
+    /// recent log.
+    #[command(
+        after_help = "Example:\n  mainstay cluster recover --data /var/lib/mainstay --dry-run"
+    )]
     Recover(RecoverOptions),
-    /// Has nodes with more clients than the mean close some, once. These connect again, through the load balancer.
+    /// Disconnect some clients of nodes with more than the average, so that the load balancer redistributes them.
+    #[command(
+        after_help = "Example:\n  mainstay cluster rebalance --data /var/lib/mainstay --dry-run"
+    )]
     Rebalance(Rebalance),
-    /// Removes a dead node for good. Its vote moves to another node first, if there is one.
+    /// Permanently remove a failed node; a learner, if there is one, is promoted in its place.
+    #[command(after_help = "Example:\n  mainstay cluster remove n2 --data /var/lib/mainstay")]
     Remove {
-        /// The node's name; its ID where several have the name.
+        /// Node name, or node ID if several members have that name.
         member: String,
-        /// The data folder of any running node, or a `dev` folder.
+        /// Data directory of any running node, or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Makes the certificate with which a new node joins, and prints its configuration.
+    /// Create the peer certificate for a new node and print its configuration.
+    #[command(
+        after_help = "Example:\n  mainstay cluster invite n3 --ca-key certs/peer/ca.key --data /var/lib/mainstay"
+    )]
     Invite(Invitation),
-    /// Measures how fast the replicated log takes commands that change nothing. Clients are slower meanwhile.
+    /// Measure the throughput and latency of the replicated log with no-op commands; this slows clients down.
     MeasureLog {
-        /// The data folder of the node that proposes them, or a `dev` folder.
+        /// Data directory of the node that proposes the commands, or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
-        /// For how long (1 to 60).
+        /// Duration in seconds, 1 to 60.
         #[arg(long, default_value_t = 3)]
         seconds: u32,
-        /// Bytes of a command, as topic and payload of a message have them (1 to 65536).
+        /// Size of each command in bytes, 1 to 65536; corresponds to a message's topic and payload.
         #[arg(long, default_value_t = 64)]
         bytes: u32,
-        /// Commands under way at once (1 to 4096); 1 shows how long a single one takes.
+        /// Number of concurrent commands, 1 to 4096; use 1 to measure latency.
         #[arg(long, default_value_t = 1024)]
         in_flight: u32,
     },
@@ -390,7 +438,10 @@ impl From<UsageColumn> for UsageOrder {
 }
 
 /// The form of a seed file.
-const SEED_HELP: &str = r#"A seed file has any number of registries, devices and brokers:
+const SEED_HELP: &str = r#"Example:
+  mainstay node seed --data /var/lib/mainstay --file seed.toml
+
+A seed file lists any number of registries, devices and brokers:
 
 folder = "plant"
 
@@ -406,31 +457,33 @@ password = "Device-pass-0001"
 name = "backend"
 password = "Broker-pass-0001"
 
-folder       ID of the folder. Without it, the first folder of the cluster, or a new one
+folder       folder ID (default: the cluster's first folder, or a new one)
 name         1 to 50 Latin letters, digits, '-' and '_'; required
-id           20 characters, which are also the MQTT user name. Without it, a new one, which is printed
-password     at least 14 characters, of three of these kinds: lower case, upper case, digits, others
-certificate  a client certificate, PEM, in three quotation marks before and behind"#;
+id           20 characters; also the MQTT user name (default: generated and printed)
+password     at least 14 characters from three of these classes: lower case, upper case, digits, other
+certificate  client certificate (PEM), as a TOML multi-line string"#;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {
-    /// Sends the clients of a node to other nodes, and takes no more until `undrain`.
+    /// Disconnect the node's clients and refuse new ones until `undrain`; the process keeps running.
+    #[command(after_help = "Example:\n  mainstay node drain --data /var/lib/mainstay --wait")]
     Drain(Drain),
-    /// Lets this node leave the cluster: its clients and its vote go to others, and its process ends.
+    /// Decommission the node: drain it, remove it from the cluster and stop its process.
+    #[command(after_help = "Example:\n  mainstay node leave --data /var/lib/mainstay")]
     Leave {
-        /// The data folder of the node.
+        /// Data directory of the node.
         #[arg(long)]
         data: PathBuf,
     },
-    /// Has a node take clients again.
+    /// Cancel a drain and accept clients again.
     Undrain(Undrain),
-    /// Creates a folder, registries, devices and brokers; run again it changes nothing.
+    /// Create a folder, registries, devices and brokers from a file; running it again changes nothing.
     #[command(after_help = SEED_HELP)]
     Seed {
-        /// A node's data folder, or a `dev` folder.
+        /// Data directory of a node or of `mainstay dev`.
         #[arg(long)]
         data: PathBuf,
-        /// The seed file (TOML), as below.
+        /// Seed file (TOML), described below.
         #[arg(long)]
         file: PathBuf,
     },
@@ -490,6 +543,6 @@ mod tests {
         let end = SEED_HELP.find("\n\nfolder  ").unwrap();
         let example = &SEED_HELP[start..end];
         assert_eq!(SeedFile::parse(example).unwrap().broker.len(), 1);
-        assert!(include_str!("../../../docs/operations.md").contains(example));
+        assert!(include_str!("../../../docs/resources.md").contains(example));
     }
 }

@@ -122,7 +122,7 @@ fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> R
     }
     let text = format!(
         "{}restored to {} as the first node of cluster {}\n\n\
-         Next: start this node, then the others with empty data folders. They join, and get all data.\n",
+         Next: start this node, then the others with empty data directories. They join, and get all data.\n",
         summary(&restored.loaded),
         data.display(),
         restored.cluster_id

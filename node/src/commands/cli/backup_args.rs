@@ -10,33 +10,40 @@ pub(super) const CONFIGURATION: &str = "/etc/mainstay/mainstay.toml";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Saves devices, credentials, retained messages, sessions and their queues, while the cluster serves.
+    /// Back up resources, credentials, retained messages, sessions and queues while the cluster is running.
     ///
-    /// The state comes from a node of this machine (--data), or from the API of any node (--endpoint), which needs a token with
-    /// the role admin on all folders.
+    /// The backup is read from a node on this machine (--data) or through the API of any node (--endpoint). The API requires a
+    /// token with the admin role on all folders.
+    #[command(
+        after_help = "Example:\n  mainstay backup create /var/backups/mainstay --data /var/lib/mainstay --keep 7"
+    )]
     Create {
-        /// The file or pipe to write. In an existing directory the file is named after cluster and time; `-` is standard output.
+        /// Output file or pipe, an existing directory (the file is named after cluster and time), or `-` for standard output.
         file: PathBuf,
-        /// The data folder of a node that runs on this machine, or a `dev` folder. Without it the API is called.
+        /// Data directory of a running node or of `mainstay dev` (default: use the API).
         #[arg(long, conflicts_with_all = ["endpoint", "token", "token_file", "profile"])]
         data: Option<PathBuf>,
-        /// Removes older backups of this cluster from the folder, so that so many are left.
+        /// Keep only the newest N backups of this cluster in the directory.
         #[arg(long, value_name = "N")]
         keep: Option<NonZeroUsize>,
         // Boxed, since the other commands need little room.
         #[command(flatten)]
         remote: Box<api::Flags>,
     },
-    /// Loads a backup as a restore would, and compares the state with what was saved.
+    /// Check that a backup can be restored and matches the state that was saved.
+    #[command(after_help = "Example:\n  mainstay backup verify mainstay.backup")]
     Verify {
-        /// The file; `-` is standard input.
+        /// Backup file, or `-` for standard input.
         file: PathBuf,
     },
-    /// Makes the data folder of a new cluster's first node. Start it, and let other nodes join with empty folders.
+    /// Restore a backup as the first node of a new cluster; other nodes then join with empty data directories.
+    #[command(
+        after_help = "Example:\n  mainstay backup restore mainstay.backup --data /var/lib/mainstay"
+    )]
     Restore {
-        /// The file; `-` is standard input.
+        /// Backup file, or `-` for standard input.
         file: PathBuf,
-        /// The data folder of a node that does not run; it must be empty.
+        /// Empty data directory of a stopped node.
         #[arg(long)]
         data: PathBuf,
     },
@@ -44,19 +51,19 @@ pub(super) enum BackupCommand {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RecoverOptions {
-    /// The data folder of the node: what node.data says in its configuration.
+    /// Data directory of the node (node.data in its configuration).
     #[arg(long)]
     pub(super) data: PathBuf,
-    /// The node's configuration. Its certificates are needed to ask whether other members run.
+    /// Configuration file of the node; its certificates are used to check whether other members are running.
     #[arg(long, default_value = CONFIGURATION)]
     pub(super) config: PathBuf,
-    /// Shows what the node has, and changes nothing.
+    /// Show the node's state without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// A member that is lost for good, although something answers at its address that is no node of this cluster; can be repeated.
+    /// Treat this member as permanently lost although another service responds at its address; can be repeated.
     #[arg(long, value_name = "NAME")]
     pub(super) lost: Vec<String>,
-    /// Does not ask for the ID of the cluster.
+    /// Skip the confirmation prompt.
     #[arg(long, conflicts_with = "dry_run")]
     pub(super) yes: bool,
 }

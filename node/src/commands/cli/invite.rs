@@ -14,15 +14,15 @@ use crate::{
 /// What `mainstay cluster invite` is given.
 #[derive(Debug, clap::Args)]
 pub(super) struct Invitation {
-    /// The name of the new node, `node.name` of its configuration.
+    /// Name of the new node (node.name in its configuration).
     name: String,
-    /// The key of the CA of the certificates between nodes; its certificate, `ca.crt`, lies beside it.
+    /// Private key of the peer CA; ca.crt must be in the same directory.
     #[arg(long, value_name = "FILE")]
     ca_key: PathBuf,
-    /// A new folder for the certificate. Without it, one with the name of the node.
+    /// Directory to create for the certificate (default: the node name).
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
-    /// The data folder of a member on this machine: the configuration then has the addresses of the members.
+    /// Data directory of a member on this machine, used to fill in the members' addresses.
     #[arg(long)]
     pub(super) data: Option<PathBuf>,
 }
@@ -58,7 +58,7 @@ pub(super) fn run(
         .is_some_and(|file| file == "ca.key");
     if !is_expected || !invitation.ca_key.exists() || !folder.join("ca.crt").exists() {
         return Err(Failure::Invitation(format!(
-            "{} was expected to be the file ca.key of the certificates between nodes, with ca.crt beside it, as `mainstay config certs` writes them to the folder peer",
+            "{} was expected to be the file ca.key of the certificates between nodes, with ca.crt beside it, as `mainstay config certs` writes them to the directory peer",
             invitation.ca_key.display()
         )));
     }
@@ -68,7 +68,7 @@ pub(super) fn run(
         .unwrap_or_else(|| PathBuf::from(name));
     if out.exists() {
         return Err(Failure::Invitation(format!(
-            "{} exists already: give another folder with --out",
+            "{} exists already: give another directory with --out",
             out.display()
         )));
     }
@@ -103,7 +103,7 @@ pub(super) fn run(
     };
     let text = format!(
         "wrote ca.crt, tls.crt and tls.key to {folder}\n\
-         Copy the folder to the new node, as /etc/mainstay/certs/peer, and put this into its configuration:\n\n\
+         Copy the directory to the new node, as /etc/mainstay/certs/peer, and put this into its configuration:\n\n\
          [cluster]\n\
          listen = [\"[::]:7400\"]\n\
          advertise = \"{name}:7400\"  # where the other nodes reach it\n\
@@ -111,7 +111,7 @@ pub(super) fn run(
          ca_file = \"/etc/mainstay/certs/peer/ca.crt\"\n\
          certificate_file = \"/etc/mainstay/certs/peer/tls.crt\"\n\
          key_file = \"/etc/mainstay/certs/peer/tls.key\"\n\n\
-         Start it with an empty data folder and the name {name}. It joins the cluster, and gets all data.\n",
+         Start it with an empty data directory and the name {name}. It joins the cluster, and gets all data.\n",
         folder = out.display()
     );
     Ok(printer.raw(text.as_bytes())?)

@@ -6,6 +6,8 @@ mod args;
 mod backup;
 mod backup_args;
 mod client_flags;
+#[cfg(test)]
+mod help_test;
 mod invite;
 mod move_clients;
 mod output;
@@ -33,7 +35,7 @@ use mainstay_proto::{
 
 use crate::{
     commands::{
-        authority,
+        authority::{self, KeyType},
         certify::certify,
         cli::args::{Arguments, ClusterCommand, Command, ConfigCommand, NodeCommand},
         dev,
@@ -98,8 +100,13 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             command: ConfigCommand::Check { file, set },
         } => check_configuration(&file, &set, &printer),
         Command::Config {
-            command: ConfigCommand::Certs { out, names },
-        } => make_certificates(&out, &names, &printer),
+            command:
+                ConfigCommand::Certs {
+                    out,
+                    names,
+                    key_type,
+                },
+        } => make_certificates(&out, &names, key_type, &printer),
         Command::Cluster {
             command: ClusterCommand::Status { data, watch: true },
         } => watch::watch(&data, &printer),
@@ -295,11 +302,17 @@ fn check_configuration(file: &Path, set: &[String], printer: &Printer) -> Result
 }
 
 /// Writes `server/` and `peer/` with a CA, a certificate and a key each; what is there already is kept.
-fn make_certificates(out: &Path, names: &[String], printer: &Printer) -> Result<(), Failure> {
+fn make_certificates(
+    out: &Path,
+    names: &[String],
+    key_type: Option<KeyType>,
+    printer: &Printer,
+) -> Result<(), Failure> {
     let mut lacking = Vec::new();
-    for part in ["server", "peer"] {
+    // Only nodes see the peer certificate.
+    for (part, key_type) in [("server", key_type), ("peer", None)] {
         let folder = out.join(part);
-        let certified = match certify(&folder, names) {
+        let certified = match certify(&folder, names, key_type) {
             Ok(certified) => certified,
             Err(
                 error @ (authority::Error::Names { .. }
@@ -372,7 +385,7 @@ enum Failure {
         path: String,
         source: std::io::Error,
     },
-    #[error("the drain was taken back by `mainstay node undrain`, or the node was restarted")]
+    #[error("the drain was canceled by `mainstay node undrain`, or the node was restarted")]
     Undrained,
     #[error("listening for signals: {0}")]
     Signals(std::io::Error),

@@ -28,13 +28,13 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// `mainstay node drain`
 #[derive(Debug, clap::Args)]
 pub(super) struct Drain {
-    /// The data folder of the node.
+    /// Data directory of the node.
     #[arg(long)]
     data: PathBuf,
-    /// Connections that are closed per second; as `drain.rate` says unless given.
+    /// Connections to close per second (default: drain.rate of the node's configuration).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Returns when no client is left.
+    /// Wait until all clients are disconnected.
     #[arg(long)]
     wait: bool,
 }
@@ -42,7 +42,7 @@ pub(super) struct Drain {
 /// `mainstay node undrain`
 #[derive(Debug, clap::Args)]
 pub(super) struct Undrain {
-    /// The data folder of the node.
+    /// Data directory of the node.
     #[arg(long)]
     data: PathBuf,
 }
@@ -50,13 +50,13 @@ pub(super) struct Undrain {
 /// `mainstay cluster rebalance`
 #[derive(Debug, clap::Args)]
 pub(super) struct Rebalance {
-    /// A node's data folder, or a `dev` folder.
+    /// Data directory of a node or of `mainstay dev`.
     #[arg(long)]
     data: PathBuf,
-    /// Connections that each of these nodes closes per second.
+    /// Connections to close per second on each node.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    /// Prints what would be closed, and closes nothing.
+    /// Show how many connections would be closed, without closing any.
     #[arg(long)]
     dry_run: bool,
 }
@@ -70,7 +70,7 @@ pub(super) async fn drain(options: Drain, printer: &Printer) -> Result<(), Failu
     let begun = socket::call(&data, ask).await?;
     if !begun.others_ready {
         logging::plain_line(
-            "warning: no other node takes clients now; `mainstay node undrain` takes the drain back",
+            "warning: no other node accepts clients now; `mainstay node undrain` cancels the drain",
         );
     }
     let mut left = begun.connections;
@@ -162,7 +162,7 @@ fn shares(found: &RebalanceResponse, printer: &Printer) -> Result<(), Error> {
     table(&mut out, &rows)?;
     if !found.missing_nodes.is_empty() {
         let missing = found.missing_nodes.join(", ");
-        writeln!(out, "without {missing}: no answer")?;
+        writeln!(out, "not included: {missing} (no response)")?;
     }
     Ok(())
 }

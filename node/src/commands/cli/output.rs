@@ -48,10 +48,10 @@ pub(super) fn removed(removed: &RemoveMemberResponse, printer: &Printer) -> Resu
     let name = &removed.name;
     let text = match removed.is_gone {
         true => format!(
-            "{name} is removed. To use its machine again, start it with an empty data folder.\n"
+            "{name} is removed. To use its machine again, start it with an empty data directory.\n"
         ),
         false => format!(
-            "{name} is to be removed as soon as its vote has moved: see mainstay cluster status\n"
+            "{name} will be removed once it is no longer a voter: see mainstay cluster status\n"
         ),
     };
     printer.raw(text.as_bytes())
@@ -154,7 +154,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
         let (name, address, reason) = (&one.name, &one.address, &one.reason);
         write!(out, "waiting for {name} at {address}: {reason}")?;
         match one.silent_seconds {
-            Some(seconds) => writeln!(out, "; last heard {seconds} s ago")?,
+            Some(seconds) => writeln!(out, "; last contact {seconds} s ago")?,
             None => writeln!(out)?,
         }
     }
@@ -162,13 +162,13 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
         writeln!(out, "what to do: {}", found.advice)?;
     }
     if !status.low_disks.is_empty() {
-        writeln!(out, "disks nearly full: {}", status.low_disks.join(", "))?;
+        writeln!(out, "low disk space: {}", status.low_disks.join(", "))?;
     }
     for line in &status.warnings {
         writeln!(out, "warning: {line}")?;
     }
     for line in &status.under_way {
-        writeln!(out, "under way: {line}")?;
+        writeln!(out, "in progress: {line}")?;
     }
     let names = [
         "NAME",
@@ -313,7 +313,7 @@ pub(super) fn usage(usage: &ListUsageResponse, printer: &Printer) -> Result<(), 
     table(&mut out, &rows)?;
     if !usage.missing_nodes.is_empty() {
         let missing = usage.missing_nodes.join(", ");
-        writeln!(out, "without the clients of {missing}: no answer")?;
+        writeln!(out, "clients of {missing} are not included: no response")?;
     }
     Ok(())
 }
@@ -372,8 +372,8 @@ pub(super) fn measured(
     } = asked;
     Ok(writeln!(
         io::stdout().lock(),
-        "{rate} commands a second of {bytes} bytes, {in_flight} under way, through {}\n\
-         {mean} us each on average, {slowest} us at most",
+        "{rate} commands/s of {bytes} bytes, {in_flight} in flight, through {}\n\
+         latency: {mean} us mean, {slowest} us maximum",
         found.node
     )?)
 }

@@ -98,7 +98,7 @@ fn line(member: &FormerMember, heard: &LastHeard) -> String {
         Presence::Gone(reason) | Presence::Runs(reason) | Presence::Unclear(reason) => {
             reason.as_str()
         }
-        Presence::New => "a node with an empty data folder is there now, and will join",
+        Presence::New => "a node with an empty data directory is there now, and will join",
     };
     format!("{name} at {address}: {last}; {now}\n")
 }
@@ -213,7 +213,7 @@ fn show_recovered(
     }
     let text = format!(
         "\nrecovered: this node is the first of the new cluster {}\n\
-         Its former log and snapshots ({}) are kept in {former}. Delete that folder when all is well.\n\n\
+         Its former log and snapshots ({}) are kept in {former}. Delete that directory when all is well.\n\n\
          Next:\n{}",
         recovered.cluster_id,
         bytes(recovered.former_bytes as f64),
@@ -225,18 +225,18 @@ fn show_recovered(
 /// What is left to do, which in a pod is done by Kubernetes.
 fn next_steps(data: &str, is_pod: bool) -> String {
     if is_pod {
-        return "Go on with step 5 of \"Recover in Kubernetes\" in node/docs/operations.md: keep the volumes of all other pods, and \
-                delete their claims. Only then start the nodes.\n"
+        return "Go on with step 5 of \"Recover in Kubernetes\" (node/docs/kubernetes-recovery.md#recover-in-kubernetes): keep the \
+                volumes of all other pods, and delete their claims. Only then start the nodes.\n"
             .to_owned();
     }
     format!(
         "1. Make sure that no lost node can start with its data, also where it is only switched off: a majority of them would serve \
          clients as the former cluster, beside this one.\n\n\
          2. Start this node. It serves clients alone.\n\n    systemctl start mainstay\n\n\
-         3. On each other machine, whether its disk is left or not: move the data folder of that node away, and start it with its \
+         3. On each other machine, whether its disk is left or not: move the data directory of that node away, and start it with its \
          configuration and certificates. It joins as a new node and gets all data. If these are lost too, `mainstay cluster invite NAME \
          --ca-key FILE --data {data}` on this machine makes the certificate between nodes; take the rest from this node.\n\n    \
-         systemctl stop mainstay\n    mv FOLDER FOLDER.former    # its own, not {data} of this node\n    systemctl start mainstay\n\n\
+         systemctl stop mainstay\n    mv DIR DIR.former    # its own, not {data} of this node\n    systemctl start mainstay\n\n\
          4. See that all nodes are there:\n\n    mainstay cluster status --data {data}\n",
     )
 }

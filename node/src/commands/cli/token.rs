@@ -82,7 +82,7 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
         AccountCommand::Create { grant, name, data } => {
             if grant.folder.is_none() {
                 logging::plain_line(
-                    "this account counts in all folders; --folder ID limits it to one",
+                    "this account has access to all folders; --folder ID limits it to one",
                 );
             }
             let node = socket::running_node(&data).await?;
@@ -206,7 +206,7 @@ fn warn_of_missing(nodes: &[String]) {
     if !nodes.is_empty() {
         let nodes = nodes.join(", ");
         logging::plain_line(&format!(
-            "LAST USED lacks what was used on {nodes}: no answer"
+            "LAST USED does not include use on {nodes}: no response"
         ));
     }
 }

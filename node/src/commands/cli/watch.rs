@@ -93,7 +93,7 @@ mod tests {
                 applied_index: 1_000 - lag,
                 ..Member::default()
             }],
-            under_way: vec![format!("n1 catches up: it lacks {lag} log entries")],
+            under_way: vec![format!("n1 is catching up: {lag} log entries behind")],
             ..StatusResponse::default()
         };
         let shown = without_numbers(&status("learner", 900));

@@ -23,8 +23,8 @@ use crate::{
     runtime::tasks::clock,
 };
 
-/// Unless a rate is given, all clients are closed within this. `node/docs/operations.md` and the comment of `drain.rate` have
-/// it too.
+/// Unless a rate is given, all clients are closed within this. `node/docs/drain-and-restart.md` and the comment of `drain.rate`
+/// have it too.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
 /// Unless a rate is given, so many are closed per second at least: fewer are no storm for the other nodes.
 const LEAST_RATE: usize = 500;
@@ -80,7 +80,7 @@ struct Surplus {
 
 /// A drain cannot be taken back.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("this node was told to end, and does so; start it again")]
+#[error("the node is shutting down; restart it to accept clients")]
 pub struct FinalDrain;
 
 impl Drainer {

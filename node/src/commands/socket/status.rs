@@ -101,7 +101,8 @@ pub(super) async fn status(
     };
     let mut under_way = Vec::new();
     if members.is_empty() {
-        under_way.push("this node belongs to no cluster yet: stop no other node now".to_owned());
+        under_way
+            .push("this node has not joined a cluster yet: do not stop another node".to_owned());
     } else if no_quorum.is_some() {
         under_way.push("the cluster has no quorum".to_owned());
     } else {
@@ -125,8 +126,8 @@ pub(super) async fn status(
         let gone = gone.filter(|_| !leader.is_empty());
         under_way.extend(gone.map(|node| {
             format!(
-                "{}{} does not answer: if this goes on, its clients are given up in some seconds, and until then publishers may \
-                 wait for them",
+                "{}{} is unreachable: if this continues, it is declared down within seconds; until then publishers may be \
+                 blocked by its clients",
                 if has_successor(&node) { "the former " } else { "" },
                 node.name
             )
@@ -145,7 +146,7 @@ pub(super) async fn status(
         let drains = told.drains && told.silent.is_none();
         drains.then(|| {
             format!(
-                "{} drains: {} clients are left",
+                "{} is draining: {} connections left",
                 member.name, member.connections
             )
         })
@@ -153,8 +154,8 @@ pub(super) async fn status(
     under_way.extend(members.iter().filter_map(|member| {
         let name = &member.name;
         Some(match state.departure(NodeId(member.id))? {
-            Departure::Leaves => format!("{name} leaves"),
-            Departure::Removed => format!("{name} is removed"),
+            Departure::Leaves => format!("{name} is leaving the cluster"),
+            Departure::Removed => format!("{name} is being removed"),
         })
     }));
     under_way.extend(awaited_level(state.level(), &details));
@@ -193,8 +194,8 @@ fn catching_up(members: &[Member], details: &BTreeMap<NodeId, &MemberDetails>) -
         let usual = if member.state == "down" { 0 } else { USUAL_LAG };
         match member.state.as_str() {
             _ if member.consistency == Verdict::Diverged.label() => None,
-            _ if lag > usual => Some(format!("{name} catches up: it lacks {lag} log entries")),
-            "down" => Some(format!("{name} starts, and serves no clients yet")),
+            _ if lag > usual => Some(format!("{name} is catching up: {lag} log entries behind")),
+            "down" => Some(format!("{name} is starting and does not serve clients yet")),
             _ => None,
         }
     });
@@ -218,7 +219,7 @@ fn none_to_spare(members: &[Member], is_missing: impl Fn(&Member) -> bool) -> Op
     let (voters, silent) = (voters.count(), silent.count());
     let answering = voters - silent;
     (silent > 0 && answering <= voters / 2 + 1).then(|| {
-        format!("{answering} of {voters} voting nodes answer, and a majority is needed: stop no other node now")
+        format!("{answering} of {voters} voters are reachable, and a quorum needs a majority: do not stop another node")
     })
 }
 
@@ -228,7 +229,8 @@ fn too_few_vote(members: &[Member], max_voters: usize) -> Option<String> {
     let wanted = most - usize::from(most.is_multiple_of(2));
     let voters = members.iter().filter(|member| member.role != "learner");
     let voters = voters.count();
-    (voters < wanted).then(|| format!("{voters} of {wanted} nodes vote yet: stop none of them now"))
+    (voters < wanted)
+        .then(|| format!("only {voters} of {wanted} voters so far: do not stop a node"))
 }
 
 /// For whom a higher feature level waits. Nothing if it rises by itself in a moment.
@@ -245,7 +247,7 @@ fn awaited_level(used: FeatureLevel, details: &[MemberDetails]) -> Option<String
     let by_operator = details.iter().any(|one| one.holds_level);
     by_operator.then(|| {
         format!(
-            "feature level {newest} waits for `mainstay cluster finalize`; until then nodes can go back to the earlier release"
+            "feature level {newest} waits for `mainstay cluster finalize`; until then nodes can be rolled back to the previous release"
         )
     })
 }
@@ -302,7 +304,7 @@ mod tests {
         let by_id = all.iter().map(|one| (one.node, one)).collect();
         assert_eq!(
             catching_up(&members, &by_id),
-            ["n2 catches up: it lacks 5000 log entries"],
+            ["n2 is catching up: 5000 log entries behind"],
             "n3 does not answer"
         );
     }
@@ -325,7 +327,7 @@ mod tests {
         assert_eq!(warning(&[]), None);
         assert_eq!(warning(&[4]), None, "it does not vote");
         let text = warning(&[3, 4]).unwrap();
-        assert!(text.starts_with("2 of 3 voting nodes answer"), "{text}");
+        assert!(text.starts_with("2 of 3 voters are reachable"), "{text}");
         assert!(warning(&[2, 3]).is_some());
         assert_eq!(too_few_vote(&members, 3), None);
         assert_eq!(too_few_vote(&members[..2], 3), None);
@@ -335,7 +337,7 @@ mod tests {
             member(3, "learner"),
         ];
         let text = too_few_vote(&joining, 5).unwrap();
-        assert!(text.starts_with("1 of 3 nodes vote yet"), "{text}");
+        assert!(text.starts_with("only 1 of 3 voters so far"), "{text}");
         assert_eq!(too_few_vote(&joining, 1), None);
     }
 }

@@ -1,6 +1,9 @@
 //! Which server certificate a client is shown: by the name that it asks for, and what it can verify.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use arc_swap::ArcSwap;
 use rustls::{
@@ -10,6 +13,7 @@ use rustls::{
 };
 
 use super::key_pair::KeyPair;
+use crate::runtime::logging;
 
 /// Certificates by name. Whole tables are swapped; a handshake sees one.
 #[derive(Debug)]
@@ -58,11 +62,33 @@ impl Table {
         name: Option<&str>,
         schemes: &[SignatureScheme],
     ) -> Option<Arc<CertifiedKey>> {
-        let named = name.and_then(|name| self.named(&name.to_ascii_lowercase()));
-        let all = named.into_iter().flatten().chain(&self.fallback);
-        all.into_iter()
+        self.candidates(name)
             .find(|pair| pair.key.choose_scheme(schemes).is_some())
             .cloned()
+    }
+
+    fn candidates(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<CertifiedKey>> {
+        let named = name.and_then(|name| self.named(&name.to_ascii_lowercase()));
+        named.into_iter().flatten().chain(&self.fallback)
+    }
+
+    /// Explains a failed [`Self::choose`]; rustls reports only that no certificate was resolved.
+    fn log_mismatch(&self, name: Option<&str>, schemes: &[SignatureScheme]) {
+        // rustls has removed the schemes that no shared cipher suite can use. If none is left, no key would help.
+        let client_key_types = key_types(schemes.iter().filter_map(|one| algorithm(*one)));
+        if client_key_types.is_empty() {
+            return;
+        }
+        if let Some(left_out) = logging::client_line() {
+            tracing::info!(
+                server_name = name,
+                client_key_types,
+                server_key_types =
+                    key_types(self.candidates(name).map(|pair| pair.key.algorithm())),
+                left_out,
+                "no server certificate has a key type that the client supports; see --key-type of `mainstay config certs`"
+            );
+        }
     }
 
     fn named(&self, name: &str) -> Option<&Vec<Arc<CertifiedKey>>> {
@@ -75,8 +101,34 @@ impl Table {
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0
-            .load()
-            .choose(hello.server_name(), hello.signature_schemes())
+        let (name, schemes) = (hello.server_name(), hello.signature_schemes());
+        let table = self.0.load();
+        let chosen = table.choose(name, schemes);
+        if chosen.is_none() {
+            table.log_mismatch(name, schemes);
+        }
+        chosen
     }
+}
+
+/// The type of key that signs with a scheme, for the schemes that a node supports.
+fn algorithm(scheme: SignatureScheme) -> Option<SignatureAlgorithm> {
+    use SignatureScheme as S;
+    match scheme {
+        S::RSA_PKCS1_SHA256
+        | S::RSA_PKCS1_SHA384
+        | S::RSA_PKCS1_SHA512
+        | S::RSA_PSS_SHA256
+        | S::RSA_PSS_SHA384
+        | S::RSA_PSS_SHA512 => Some(SignatureAlgorithm::RSA),
+        S::ECDSA_NISTP256_SHA256 | S::ECDSA_NISTP384_SHA384 => Some(SignatureAlgorithm::ECDSA),
+        S::ED25519 => Some(SignatureAlgorithm::ED25519),
+        _ => None,
+    }
+}
+
+/// Such as `ECDSA, RSA`.
+fn key_types(algorithms: impl Iterator<Item = SignatureAlgorithm>) -> String {
+    let names: BTreeSet<_> = algorithms.filter_map(|one| one.as_str()).collect();
+    Vec::from_iter(names).join(", ")
 }

@@ -1,0 +1,123 @@
+//! Rules for the `--help` of every command.
+
+use clap::{Command, CommandFactory, Parser};
+
+use super::args::Arguments;
+
+/// Every command with its full name, global flags included.
+fn commands() -> Vec<(String, Command)> {
+    let mut root = Arguments::command();
+    root.build();
+    let mut all = vec![("mainstay".to_owned(), root)];
+    let mut next = 0;
+    while let Some((name, command)) = all.get(next).cloned() {
+        let below = command.get_subcommands();
+        let below = below.filter(|below| below.get_name() != "help");
+        all.extend(below.map(|below| (format!("{name} {}", below.get_name()), below.clone())));
+        next += 1;
+    }
+    all
+}
+
+fn help(command: &Command) -> String {
+    command.clone().render_long_help().to_string()
+}
+
+#[test]
+fn own_flags_come_first_and_global_ones_have_a_heading() {
+    for (name, command) in commands() {
+        let help = help(&command);
+        let own = help.find("\nOptions:\n").expect(&name);
+        for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+            let (id, heading) = (flag.get_id(), flag.get_help_heading());
+            assert_eq!(heading.is_some(), flag.is_global_set(), "{name}: {id}");
+            if let Some(heading) = heading {
+                let place = help.find(&format!("\n{heading}:\n"));
+                assert!(place > Some(own), "{help}");
+            }
+        }
+    }
+}
+
+#[test]
+fn everything_is_described_in_the_standard_terms() {
+    for (name, command) in commands() {
+        let about = command.get_about().expect(&name).to_string();
+        let verb = about.split([' ', ',']).next().unwrap();
+        assert!(!verb.ends_with('s'), "{name}: not imperative: {about}");
+        for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+            assert!(flag.get_help().is_some(), "{name}: {}", flag.get_id());
+        }
+        let help = help(&command).to_lowercase();
+        for paraphrase in [
+            "data folder",
+            "`dev` folder",
+            "unless given",
+            "under way",
+            "for good",
+            "go back",
+            "whoever",
+            "time-out",
+            " ends ",
+            " makes ",
+            " rights",
+            " answer",
+        ] {
+            assert!(!help.contains(paraphrase), "{name}: {paraphrase:?}");
+        }
+    }
+}
+
+#[test]
+fn common_commands_have_examples_and_all_examples_parse() {
+    let mut with_example = Vec::new();
+    for (name, command) in commands() {
+        for line in help(&command).lines() {
+            if !line.starts_with("  mainstay ") {
+                continue;
+            }
+            let words = line.split_whitespace().take_while(|word| *word != ">");
+            let words = words.map(|word| word.trim_matches('\''));
+            Arguments::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
+            if line.trim_start().starts_with(&name) {
+                with_example.push(name.clone());
+            }
+        }
+    }
+    for common in [
+        "dev",
+        "serve",
+        "config check",
+        "config certs",
+        "cluster status",
+        "cluster remove",
+        "backup create",
+        "backup restore",
+        "node drain",
+        "node seed",
+        "token create",
+        "iot registry create",
+        "iot device create",
+        "iot device list",
+        "iot device logs",
+        "iot broker create",
+        "iot mqtt publish",
+        "iot mqtt subscribe",
+        "import",
+        "export",
+    ] {
+        let name = format!("mainstay {common}");
+        assert!(with_example.contains(&name), "{name}");
+    }
+}
+
+#[test]
+fn logs_explains_the_password_field() {
+    let mut all = commands();
+    all.retain(|(name, _)| name.ends_with(" logs"));
+    assert_eq!(all.len(), 3);
+    for (name, command) in all {
+        let sentence = "`password:` is the ID of the password";
+        assert!(help(&command).contains(sentence), "{name}");
+    }
+}
