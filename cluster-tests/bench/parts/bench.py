@@ -5,7 +5,7 @@
 import contextlib
 import dataclasses
 
-from .brokers import Mainstay, Mosquitto, Relay
+from .brokers import Mainstay, Mosquitto, Other, Relay
 from .load import noise
 
 
@@ -41,10 +41,11 @@ class Result:
 class Bench:
     """The state of one run; brokers that several rows use are started when first asked for."""
 
-    def __init__(self, programs, rounds, secs, patience, before=()):
+    def __init__(self, programs, rounds, secs, patience, before=(), others=()):
         self.programs, self.rounds, self.secs, self.patience = programs, rounds, secs, patience
         # Earlier builds of the broker, to be measured beside this one; each is known by its file's name.
         self.before = {path.name: {"mainstay": path} for path in before}
+        self.other_programs = others
         self.stack = contextlib.ExitStack()
         self.kept = {}
 
@@ -78,6 +79,11 @@ class Bench:
     def earlier(self):
         """One node of each earlier build, by its name."""
         return {name: self.keep(name, lambda: Mainstay(programs)) for name, programs in self.before.items()}
+
+    @property
+    def others(self):
+        """The brokers that BENCH_BROKERS names."""
+        return [self.keep(path, lambda: Other(path)) for path in self.other_programs]
 
     @property
     def cluster(self):

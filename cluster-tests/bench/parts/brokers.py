@@ -4,8 +4,6 @@ Used by the rows. A broker gives its address, the process IDs whose CPU counts, 
 It never touches a process that it did not start.
 """
 import contextlib
-import http.client
-import json
 import os
 import shutil
 import signal
@@ -16,11 +14,15 @@ import tempfile
 import time
 from pathlib import Path
 
-from .machine import Failed, free_ports, settle, wait_for
+from support import admin
+from support.cluster import Cluster
+from support.polling import Timeout, until
+from support.ports import free_port
+from support.processes import ProcessGroup
+
+from .machine import Failed, descendants, settle
 
 READY_SECONDS = 60
-# A node drains in at most 10 s.
-END_SECONDS = 15
 
 
 class Broker:
@@ -30,18 +32,21 @@ class Broker:
 
     def __init__(self):
         self.folder = Path(tempfile.mkdtemp(prefix="bench-"))
+        self.group = ProcessGroup(self.folder / "log")
         self.process = None
         self.addresses = []
         self.pids = []
         self.login = []
 
-    def start(self, command, variables=None):
-        """`variables` are added to the environment."""
-        self.log = open(self.folder / "log", "wb")
-        self.process = subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL,
-                                        stdout=self.log, stderr=subprocess.STDOUT,
-                                        env={**os.environ, **(variables or {})})
-        self.pids = [self.process.pid]
+    def start(self, command):
+        """Starts the process in the folder, and waits until it listens."""
+        try:
+            self.process = self.group.spawn([str(word) for word in command], cwd=self.folder)
+            self.pids = [self.process.pid]
+            self.wait_until(self.listens)
+        except BaseException:
+            self.__exit__()
+            raise
 
     def wait_until(self, condition):
         def look():
@@ -50,12 +55,12 @@ class Broker:
             return condition()
 
         try:
-            return wait_for(f"{self.name} is ready", look, READY_SECONDS)
-        except Failed as error:
+            return until(f"{self.name} is ready", look, READY_SECONDS)
+        except Timeout as error:
             raise Failed(f"{error}; its log: {self.tail()}") from None
 
     def tail(self):
-        return (self.folder / "log").read_text(errors="replace")[-2000:]
+        return self.group.output()[-2000:]
 
     def listens(self):
         host, _, port = self.addresses[0].rpartition(":")
@@ -79,15 +84,7 @@ class Broker:
         return self
 
     def __exit__(self, *_):
-        if self.process and self.process.poll() is None:
-            self.process.terminate()
-            try:
-                self.process.wait(END_SECONDS)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
-        if self.process:
-            self.log.close()
+        self.group.close()
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
@@ -102,19 +99,19 @@ class Mosquitto(Broker):
     name = "mosquitto"
 
     def __init__(self, server=None, client=None, passwords=None, inflight=20):
-        super().__init__()
         program = shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin:/usr/local/sbin")
         if not program:
             raise Failed("mosquitto is missing (Debian's package of that name)")
-        port = free_ports(2)
+        super().__init__()
+        port, tls_port = free_port(), free_port()
         # max_connections belongs to the listener named before it.
         lines = ["log_type error", f"allow_anonymous {'false' if passwords else 'true'}",
                  f"max_inflight_messages {inflight}", f"listener {port} 127.0.0.1", "max_connections -1"]
         self.addresses, self.tls = [f"127.0.0.1:{port}"], None
         server = server or self.make_certificate()
         if server:
-            self.tls = f"127.0.0.1:{port + 1}"
-            lines += [f"listener {port + 1} 127.0.0.1", "max_connections -1", f"certfile {server[0]}",
+            self.tls = f"127.0.0.1:{tls_port}"
+            lines += [f"listener {tls_port} 127.0.0.1", "max_connections -1", f"certfile {server[0]}",
                       f"keyfile {server[1]}"]
         if client:
             lines += [f"cafile {client}", "require_certificate true"]
@@ -125,7 +122,6 @@ class Mosquitto(Broker):
             lines.insert(0, "user root")
         (self.folder / "conf").write_text("\n".join(lines) + "\n")
         self.start([program, "-c", self.folder / "conf"])
-        self.wait_until(self.listens)
 
     def make_certificate(self):
         if not shutil.which("openssl"):
@@ -144,9 +140,23 @@ class Relay(Broker):
 
     def __init__(self, programs):
         super().__init__()
-        self.addresses = [f"127.0.0.1:{free_ports(1)}"]
+        self.addresses = [f"127.0.0.1:{free_port()}"]
         self.start([programs["mqrelay"], "--listen", self.addresses[0], "--mode", "frame"])
-        self.wait_until(self.listens)
+
+
+class Other(Broker):
+    """Any other MQTT broker, named after the program that starts it.
+
+    `PROGRAM PORT` runs in an empty directory. It must stay in the foreground and accept clients without a login on
+    127.0.0.1:PORT. The CPU of its child processes counts too.
+    """
+
+    def __init__(self, program):
+        super().__init__()
+        self.name, port = program.name, free_port()
+        self.addresses = [f"127.0.0.1:{port}"]
+        self.start([program, port])
+        self.pids += descendants(self.process.pid)
 
 
 class Mainstay(Broker):
@@ -155,12 +165,15 @@ class Mainstay(Broker):
     name = "Mainstay"
 
     def __init__(self, programs, nodes=1, variables=None):
-        super().__init__()
-        self.program = programs["mainstay"]
-        self.data = self.folder / "data"
-        self.start([self.program, "dev", "--nodes", nodes, "--data", self.data, "--port-base",
-                    free_ports(10 * nodes)], variables)
-        self.look()
+        self.cluster = Cluster(nodes, program=programs["mainstay"], environment={**os.environ, **(variables or {})})
+        self.program, self.data = self.cluster.program, self.cluster.data
+        self.folder, self.group = self.cluster.folder, self.cluster.processes
+        try:
+            self.cluster.launch()
+            self.look()
+        except BaseException:
+            self.__exit__()
+            raise
         self.addresses = [node["mqtt"] for node in self.manifest["nodes"]]
         # An earlier build may have none.
         self.websocket = self.manifest["nodes"][0].get("ws")
@@ -169,26 +182,16 @@ class Mainstay(Broker):
 
     def look(self):
         """Reads the manifest of the nodes that run now, once they are ready."""
-        self.manifest = self.wait_until(self.read_manifest)
+        self.cluster.wait_started(READY_SECONDS)
+        self.process, self.manifest = self.cluster.process, self.cluster.dev
         self.pids = [node["pid"] for node in self.manifest["nodes"]]
-
-    def read_manifest(self):
-        with contextlib.suppress(OSError, ValueError):
-            return json.loads((self.data / "dev.json").read_text())
-        return None
 
     def restart_killed(self, limit):
         """Ends all nodes by kill -9, and starts them again; the seconds from the start until all are ready."""
-        for pid in self.pids:
-            os.kill(pid, signal.SIGKILL)
-        self.process.terminate()
-        self.process.wait(END_SECONDS)
-        self.log.close()
-        (self.data / "dev.json").unlink(missing_ok=True)
-        nodes, begun = self.manifest["nodes"], time.monotonic()
-        self.start([self.program, "dev", "--nodes", len(nodes), "--data", self.data, "--port-base",
-                    nodes[0]["mqtt"].rpartition(":")[2]])
-        wait_for("all nodes are ready again", lambda: all(map(is_ready, nodes)), limit)
+        self.cluster.kill()
+        begun = time.monotonic()
+        self.cluster.launch()
+        until("all nodes are ready again", lambda: all(map(admin.is_ready, self.manifest["nodes"])), limit, 0.05)
         back = time.monotonic() - begun
         self.look()
         return back
@@ -219,24 +222,9 @@ class Mainstay(Broker):
         self.wait_until(is_shown)
 
     def leader(self):
-        done = subprocess.run([str(self.program), "cluster", "status", "--data", str(self.data), "--json"],
-                              capture_output=True, text=True)
-        with contextlib.suppress(ValueError):
-            return json.loads(done.stdout).get("leader")
+        with contextlib.suppress(AssertionError):
+            return self.cluster.status().get("leader")
         return None
-
-
-def is_ready(node):
-    """Whether a node of `dev.json` says that it takes clients."""
-    host, _, port = node["admin"].rpartition(":")
-    door = http.client.HTTPConnection(host, int(port), timeout=2)
-    try:
-        door.request("GET", "/readyz")
-        return door.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        door.close()
 
 
 def rss(pids):

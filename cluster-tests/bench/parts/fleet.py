@@ -3,15 +3,16 @@
 Time and memory of their import, pages of `List`, a login by certificate, a backup, and a restart of all nodes until they are
 ready.
 """
-import http.client
 import json
 import resource
-import socket
 import ssl
 import statistics
 import subprocess
 import time
 from pathlib import Path
+
+from support.api import Api
+from support.client import Mqtt
 
 from .bench import Result
 from .brokers import Mainstay, rss
@@ -29,31 +30,15 @@ def run(*command):
     return done.stdout
 
 
-class Api:
-    """The JSON door of a node."""
-
-    def __init__(self, manifest):
-        self.host, _, port = manifest["nodes"][0]["api"].rpartition(":")
-        context = ssl.create_default_context(cafile=manifest["ca_file"])
-        self.door = http.client.HTTPSConnection(self.host, int(port), context=context, timeout=30)
-        self.headers = {"Authorization": f"Bearer {manifest['api_token']}"}
-
-    def get(self, path):
-        self.door.request("GET", path, headers=self.headers)
-        answer = self.door.getresponse()
-        body = json.loads(answer.read())
-        if answer.status != 200:
-            raise Failed(f"GET {path}: {answer.status} {body}")
-        return body
-
-
 def pages(manifest, registry):
     """Milliseconds of pages of 1,000 devices."""
-    api, times, token = Api(manifest), [], ""
+    api, times, token = Api(manifest["nodes"][0]["api"], manifest["api_token"], manifest["ca_file"]), [], ""
     for _ in range(PAGES):
         begun = time.monotonic()
-        page = api.get(f"/iot-devices/v1/devices?registryId={registry}&pageSize=1000&pageToken={token}")
+        status, page = api.call("GET", f"/iot-devices/v1/devices?registryId={registry}&pageSize=1000&pageToken={token}", seconds=30)
         times.append((time.monotonic() - begun) * 1000)
+        if status != 200:
+            raise Failed(f"a page of devices: {status} {page}")
         token = page.get("nextPageToken", "")
         if not token:
             break
@@ -64,16 +49,13 @@ def logins(manifest, secrets, device, count=50):
     """Milliseconds from connecting to CONNACK, by certificate."""
     context = ssl.create_default_context(cafile=manifest["ca_file"])
     context.load_cert_chain(*(str(next(secrets.rglob(f"*{device}*.{end}"))) for end in ("pem", "key")))
-    host, _, port = manifest["nodes"][1]["mqtts"].rpartition(":")
     times = []
     for number in range(count):
-        name = f"login-{number}".encode()
-        body = b"\0\4MQTT\4\2\0\0" + len(name).to_bytes(2, "big") + name
         begun = time.monotonic()
-        with context.wrap_socket(socket.create_connection((host, int(port))), server_hostname=host) as door:
-            door.sendall(b"\x10" + bytes([len(body)]) + body)
-            if door.recv(4) != b"\x20\2\0\0":
-                raise Failed("a login by certificate was refused")
+        client = Mqtt(manifest["nodes"][1], f"login-{number}", context=context, keep_alive=0)
+        client.drop()
+        if client.code != 0 or client.present:
+            raise Failed("a login by certificate was refused")
         times.append((time.monotonic() - begun) * 1000)
     return times
 

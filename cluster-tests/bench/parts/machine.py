@@ -1,12 +1,10 @@
-"""What the benchmark needs of the machine: open-file limits, free ports, builds, CPU use from /proc.
+"""What the benchmark needs of the machine: open-file limits, builds, CPU use from /proc.
 
 Used by `brokers` and by `run`. It starts nothing that outlives a call.
 """
 import os
-import random
 import resource
 import shutil
-import socket
 import subprocess
 import sys
 import time
@@ -39,34 +37,6 @@ def raise_open_files():
         except (ValueError, OSError):
             continue
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-
-
-def is_free(port):
-    for family, address in ((socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")):
-        with socket.socket(family) as probe:
-            try:
-                probe.bind((address, port))
-            except OSError as error:
-                # No IPv6 on this machine is no reason to call the port taken.
-                if family == socket.AF_INET or error.errno == 98:
-                    return False
-    return True
-
-
-def free_ports(count):
-    """The first of `count` consecutive ports that nobody listens on.
-
-    Below the range from which the kernel gives ports to clients, so that no connection takes one meanwhile.
-    """
-    try:
-        ephemeral = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    except (OSError, ValueError):
-        ephemeral = 32768
-    for _ in range(1000):
-        first = random.randrange(10_000, max(10_001, min(ephemeral, 65_000) - count))
-        if all(is_free(port) for port in range(first, first + count)):
-            return first
-    raise Failed(f"no {count} free ports in a row")
 
 
 def cargo(*arguments):
@@ -108,6 +78,12 @@ def cpu_seconds(pids):
     return total / TICK
 
 
+def descendants(pid):
+    """The process IDs of all children, and of theirs."""
+    children = [int(child) for file in Path(f"/proc/{pid}/task").glob("*/children") for child in file.read_text().split()]
+    return children + [below for child in children for below in descendants(child)]
+
+
 def idle_seconds():
     """How long processors have been idle, all together."""
     fields = Path("/proc/stat").read_text().splitlines()[0].split()
@@ -125,15 +101,3 @@ def settle(pids, cores=0.08, limit=60.0):
             return True
         before, since = now, moment
     return False
-
-
-def wait_for(what, condition, limit):
-    """Waits until `condition` returns something true, and returns it."""
-    end = time.monotonic() + limit
-    while True:
-        result = condition()
-        if result:
-            return result
-        if time.monotonic() > end:
-            raise Failed(f"{what}: not within {limit:.0f} s")
-        time.sleep(0.05)

@@ -1,11 +1,10 @@
-"""The row of the time from SUBSCRIBE to SUBACK on idle brokers, by a small MQTT 3.1.1 client on a raw socket.
-
-The client speaks what it needs and nothing else: CONNECT, SUBSCRIBE, and their answers.
-"""
+"""The row of the time from SUBSCRIBE to SUBACK on idle brokers."""
 import random
-import socket
 import statistics
 import time
+
+from support import packets
+from support.client import Client
 
 from .bench import Result
 from .machine import Failed
@@ -17,77 +16,31 @@ TIMEOUT = 30
 PAUSE = 0.02
 
 
-class Client:
-    """One connection that subscribes; a context manager."""
-
-    def __init__(self, address, client_id, login):
-        host, _, port = address.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), TIMEOUT)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        words = [client_id, *login]
-        flags = 0x02 | (0xC0 if login else 0)
-        body = text("MQTT") + bytes([4, flags, 0, 0]) + b"".join(map(text, words))
-        self.socket.sendall(packet(0x10, body))
-        kind, answer = self.read()
-        if kind != 0x20 or answer[1] != 0:
-            raise Failed(f"{address}: CONNACK {answer.hex()}")
-
-    def subscribe(self, number, topic):
-        """Subscribes and waits for the answer; returns the time in milliseconds."""
-        data = packet(0x82, number.to_bytes(2, "big") + text(topic) + b"\x01")
-        start = time.perf_counter()
-        self.socket.sendall(data)
-        kind, answer = self.read()
-        taken = time.perf_counter() - start
-        if kind != 0x90 or answer != number.to_bytes(2, "big") + b"\x01":
-            raise Failed(f"SUBACK {kind:#x} {answer.hex()}")
-        return taken * 1e3
-
-    def read(self):
-        """One packet; the answers here are shorter than 128 bytes."""
-        head = self.exactly(2)
-        return head[0], self.exactly(head[1])
-
-    def exactly(self, count):
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
-            if not more:
-                raise Failed("the broker closed the connection")
-            data += more
-        return data
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.socket.close()
-
-
-def text(value):
-    value = value.encode()
-    return len(value).to_bytes(2, "big") + value
-
-
-def packet(head, body):
-    size, length = b"", len(body)
-    while True:
-        length, part = length >> 7, length & 0x7F
-        size += bytes([part | (0x80 if length else 0)])
-        if not length:
-            return bytes([head]) + size + body
+def subscribe(client, number, topic):
+    """Subscribes and waits for the answer; returns the time in milliseconds."""
+    data = packets.subscribe(number, (topic, 1))
+    start = time.perf_counter()
+    client.send(data)
+    granted = client.expect_id(packets.SUBACK, number)
+    taken = time.perf_counter() - start
+    if granted != b"\x01":
+        raise Failed(f"SUBACK {granted.hex()}")
+    return taken * 1e3
 
 
 def measure(address, login):
     """Times in ms of filters that are new on the node, then of the same ones by a second client."""
     run = f"suback-{random.getrandbits(48):x}"
     found = []
-    with Client(address, run + "-a", login) as first, Client(address, run + "-b", login) as second:
+    first, second = (Client(address, packets.Login(*login), seconds=TIMEOUT) for _ in range(2))
+    with first.socket, second.socket:
+        first.connect(run + "-a", keep_alive=0)
+        second.connect(run + "-b", keep_alive=0)
         for client in (first, second):
             times = []
             for number in range(1, COUNT + 1):
                 time.sleep(PAUSE * random.uniform(0.5, 1.5))
-                times.append(client.subscribe(number, f"{run}/{number}"))
+                times.append(subscribe(client, number, f"{run}/{number}"))
             found.append(sorted(times))
     return found
 

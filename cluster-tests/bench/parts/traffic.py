@@ -44,10 +44,17 @@ def qos2(bench, row):
 
 def beside(bench, row, *brokers):
     title, scenario, bound, times = PEERS[row]
-    targets = [Target(broker.name, broker, broker.options()) for broker in brokers]
+    targets = [Target(broker.name, broker, broker.options()) for broker in [*brokers, *bench.others]]
     targets += [Target(name, broker, broker.options()) for name, broker in bench.earlier.items()]
     cells = rounds(bench, [*scenario, "--secs", str(bench.secs * times)], targets)
-    return [result(row, title, cells, "Mainstay", "mosquitto", bound), *against_earlier(bench, row, cells, COST)]
+    return [result(row, title, cells, "Mainstay", "mosquitto", bound), *against_earlier(bench, row, cells, COST),
+            *against_others(bench, row, cells)]
+
+
+def against_others(bench, row, cells):
+    """The same cells, Mainstay against each broker of BENCH_BROKERS; no bound."""
+    return [result(f"{row} / {name}", f"{row}: Mainstay / {name}", {of: cells[of] for of in ("Mainstay", name)},
+                   "Mainstay", name, None) for name in (other.name for other in bench.others)]
 
 
 def against_earlier(bench, row, cells, cost):
