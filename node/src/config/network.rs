@@ -1,19 +1,13 @@
 //! An IP network in CIDR notation.
 
-use std::{
-    fmt,
-    net::{IpAddr, Ipv6Addr},
-    str::FromStr,
-};
+use std::{fmt, net::IpAddr, str::FromStr};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Addresses that share a prefix, such as `10.0.0.0/8` or `::1/128`; a bare address is a network of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Network {
-    base: IpAddr,
-    prefix: u8,
-}
+pub struct Network(IpNet);
 
 /// A text that is no network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,36 +19,19 @@ pub struct BadNetwork {
 impl Network {
     /// The network that one client has: an IPv4 address, or 64 bits of IPv6, in which it can choose any address.
     pub fn of_client(address: IpAddr) -> Self {
-        match address.to_canonical() {
-            address @ IpAddr::V4(_) => Self {
-                base: address,
-                prefix: 32,
-            },
-            IpAddr::V6(address) => Self {
-                base: Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-                prefix: 64,
-            },
-        }
+        let address = address.to_canonical();
+        let prefix = if address.is_ipv4() { 32 } else { 64 };
+        Self(IpNet::new_assert(address, prefix).trunc())
     }
 
     /// Whether it has all addresses of its family.
     pub(super) fn is_everything(&self) -> bool {
-        self.prefix == 0
+        self.0.prefix_len() == 0
     }
 
     /// Whether the address is in the network; an IPv4 address mapped into IPv6 counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.base, address.to_canonical()) {
-            (IpAddr::V4(base), IpAddr::V4(address)) => {
-                let shift = 32 - u32::from(self.prefix);
-                shift == 32 || base.to_bits() >> shift == address.to_bits() >> shift
-            }
-            (IpAddr::V6(base), IpAddr::V6(address)) => {
-                let shift = 128 - u32::from(self.prefix);
-                shift == 128 || base.to_bits() >> shift == address.to_bits() >> shift
-            }
-            _ => false,
-        }
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -65,27 +42,22 @@ impl FromStr for Network {
         let bad = || BadNetwork {
             found: text.to_owned(),
         };
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix)),
-            None => (text, None),
+        // Not `IpNet`'s parser: it takes `010.0.0.1` as decimal, which other tools read as octal.
+        let network = match text.split_once('/') {
+            Some((address, prefix)) => {
+                let address = address.parse().map_err(|_| bad())?;
+                let prefix = prefix.parse().map_err(|_| bad())?;
+                IpNet::new(address, prefix).map_err(|_| bad())?
+            }
+            None => text.parse::<IpAddr>().map_err(|_| bad())?.into(),
         };
-        let base: IpAddr = address.parse().map_err(|_| bad())?;
-        let longest = if base.is_ipv4() { 32 } else { 128 };
-        let prefix = match prefix {
-            Some(prefix) => prefix
-                .parse()
-                .ok()
-                .filter(|p| *p <= longest)
-                .ok_or_else(bad)?,
-            None => longest,
-        };
-        Ok(Self { base, prefix })
+        Ok(Self(network))
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix)
+        self.0.fmt(f)
     }
 }
 
@@ -128,11 +100,20 @@ mod tests {
     }
 
     #[test]
+    fn prints_the_address_as_given_and_the_prefix() {
+        let printed = |text: &str| text.parse::<Network>().unwrap().to_string();
+        assert_eq!(printed("10.1.2.3/8"), "10.1.2.3/8");
+        assert_eq!(printed("10.1.2.3"), "10.1.2.3/32");
+        assert_eq!(printed("::1"), "::1/128");
+    }
+
+    #[test]
     fn refuses_what_is_no_network() {
         for text in [
             "",
             "10.0.0.0/33",
             "10.0.0",
+            "010.0.0.0/8",
             "::/129",
             "localhost",
             "10.0.0.0/x",

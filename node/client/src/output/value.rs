@@ -1,4 +1,8 @@
 //! A value with ordered keys.
+//!
+//! `serde_json::Value` keeps the order only with the feature `preserve_order`, which Cargo would turn on for the whole
+//! binary. The REST gateway, service account key files and the configuration schema rely on its sorted maps, so each of
+//! them, and every later use, would have to sort its keys to keep the released output.
 
 use serde::{
     Serialize, Serializer,

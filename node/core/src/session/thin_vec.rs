@@ -1,48 +1,41 @@
 //! A `Vec` that takes eight bytes while it is empty.
 //!
-//! For parts of a connection that are nearly always empty, since most connections are idle.
+//! For parts of a connection that are nearly always empty, since most connections are idle. The `thin-vec` crate has the
+//! layout. This adds the allocation policy: the crate alone reserves four elements for the first, and keeps them when emptied.
 
 use std::ops::{Deref, DerefMut};
 
-/// A list in a box that is there only while the list is not empty.
+/// A list that holds memory only while it is not empty.
 #[derive(Debug)]
-pub struct ThinVec<T>(
-    #[expect(
-        clippy::box_collection,
-        reason = "the sixteen bytes that it saves are the purpose"
-    )]
-    Option<Box<Vec<T>>>,
-);
+pub struct ThinVec<T>(thin_vec::ThinVec<T>);
 
 impl<T> Default for ThinVec<T> {
     fn default() -> Self {
-        Self(None)
+        Self(thin_vec::ThinVec::new())
     }
 }
 
 impl<T> ThinVec<T> {
     pub fn push(&mut self, element: T) {
-        let list = self.0.get_or_insert_default();
-        // Most have one element; doubling would reserve four.
-        if list.len() == list.capacity() {
-            list.reserve_exact(list.len().max(1));
+        // Most have one element.
+        if self.0.len() == self.0.capacity() {
+            self.0.reserve_exact(self.0.len().max(1));
         }
-        list.push(element);
+        self.0.push(element);
     }
 
     /// Takes the element at a place out; `None` if there is none.
     pub fn remove(&mut self, at: usize) -> Option<T> {
-        let list = self.0.as_mut().filter(|list| at < list.len())?;
-        let element = list.remove(at);
-        if list.is_empty() {
-            self.0 = None;
+        let element = (at < self.0.len()).then(|| self.0.remove(at));
+        if self.0.is_empty() {
+            *self = Self::default();
         }
-        Some(element)
+        element
     }
 
     /// Takes all elements out.
-    pub fn take(&mut self) -> Vec<T> {
-        self.0.take().map(|list| *list).unwrap_or_default()
+    pub fn take(&mut self) -> thin_vec::ThinVec<T> {
+        std::mem::take(&mut self.0)
     }
 }
 
@@ -50,13 +43,13 @@ impl<T> Deref for ThinVec<T> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
-        self.0.as_deref().map_or(&[], Vec::as_slice)
+        &self.0
     }
 }
 
 impl<T> DerefMut for ThinVec<T> {
     fn deref_mut(&mut self) -> &mut [T] {
-        self.0.as_deref_mut().map_or(&mut [], Vec::as_mut_slice)
+        &mut self.0
     }
 }
 
@@ -74,9 +67,11 @@ mod tests {
         assert_eq!((rare.remove(2), rare.remove(0)), (None, Some('A')));
         assert_eq!(*rare, ['B']);
         assert_eq!(rare.remove(0), Some('B'));
-        assert!(rare.0.is_none());
+        assert_eq!(rare.0.capacity(), 0);
         rare.push('c');
-        assert_eq!((rare.take(), rare.0.is_none()), (vec!['c'], true));
+        assert_eq!(rare.0.capacity(), 1);
+        assert_eq!(*rare.take(), ['c']);
+        assert_eq!(rare.0.capacity(), 0);
         assert_eq!(size_of::<ThinVec<char>>(), 8);
     }
 }

@@ -11,7 +11,6 @@ mod filter;
 mod hash;
 mod name;
 mod node;
-mod short;
 mod slab;
 mod table;
 mod targets;

@@ -4,12 +4,13 @@
 //! the levels. A filter with no sibling below its node is kept as one [`Tail`]; a [`Branch`] always
 //! has two filters or more (the root aside). Below [`MAX_DEPTH`] there are no branches, so that
 //! recursion, dropping included, is bounded whatever a client subscribes to.
+//!
+//! A search mostly compares levels. `SmolStr` stores short ones in the node itself, and clones of long ones share memory.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
-
-use super::short::Short;
+use smol_str::SmolStr;
 
 /// The deepest level that has nodes of its own. Real filters have about ten levels. Deeper ones lie
 /// in one list a node and are compared one by one: a filter there costs its own levels at most, of
@@ -31,12 +32,12 @@ pub(super) enum Link<V> {
     /// Two filters or more.
     Branch(Arc<Branch<V>>),
     /// Two filters or more at [`MAX_DEPTH`], by their rest.
-    Deep(Arc<OrdMap<Short, V>>),
+    Deep(Arc<OrdMap<SmolStr, V>>),
 }
 
 #[derive(Debug)]
 pub(super) struct Tail<V> {
-    rest: Short,
+    rest: SmolStr,
     value: V,
 }
 
@@ -54,28 +55,28 @@ pub(super) struct Branch<V> {
 #[derive(Debug, Clone)]
 enum Children<V> {
     /// In no order.
-    Few(Vec<(Short, Link<V>)>),
-    Many(OrdMap<Short, Link<V>>),
+    Few(Vec<(SmolStr, Link<V>)>),
+    Many(OrdMap<SmolStr, Link<V>>),
 }
 
 /// Parts the first level from the rest. `levels` does not begin with the `/` of a rest.
 #[inline]
-fn part(levels: &[u8]) -> (&[u8], &[u8]) {
-    match levels.iter().position(|&byte| byte == b'/') {
+fn part(levels: &str) -> (&str, &str) {
+    match levels.bytes().position(|byte| byte == b'/') {
         Some(at) => levels.split_at(at),
-        None => (levels, &[]),
+        None => (levels, ""),
     }
 }
 
 /// Parts the first level of a rest from what remains; `None` at the end.
 #[inline]
-fn descend(rest: &[u8]) -> Option<(&[u8], &[u8])> {
-    rest.split_first().map(|(_, levels)| part(levels))
+fn descend(rest: &str) -> Option<(&str, &str)> {
+    rest.strip_prefix('/').map(part)
 }
 
 /// Whether the rest of a filter matches the rest of a name, and how many levels were looked at.
 #[inline]
-fn rest_matches(mut filter: &[u8], mut name: &[u8]) -> (bool, usize) {
+fn rest_matches(mut filter: &str, mut name: &str) -> (bool, usize) {
     let mut levels = 0;
     loop {
         let Some((wanted, filter_rest)) = descend(filter) else {
@@ -83,11 +84,11 @@ fn rest_matches(mut filter: &[u8], mut name: &[u8]) -> (bool, usize) {
         };
         levels += 1;
         // Before the end of the name is looked at: `a/#` matches `a` [MQTT-4.7.1-2].
-        if wanted == b"#" {
+        if wanted == "#" {
             return (true, levels);
         }
         match descend(name) {
-            Some((level, name_rest)) if wanted == b"+" || wanted == level => {
+            Some((level, name_rest)) if wanted == "+" || wanted == level => {
                 (filter, name) = (filter_rest, name_rest);
             }
             _ => return (false, levels),
@@ -108,10 +109,10 @@ impl<V: Clone> Branch<V> {
     /// Matches a whole name at the root. Wildcards of the first level are left out for a name that
     /// starts with `$` [MQTT-4.7.2-1].
     #[inline]
-    pub(super) fn find_root(&self, name: &[u8], visit: &mut impl FnMut(&V)) -> usize {
+    pub(super) fn find_root(&self, name: &str, visit: &mut impl FnMut(&V)) -> usize {
         let (level, rest) = part(name);
         let mut visits = 1;
-        if name.first() != Some(&b'$') {
+        if !name.starts_with('$') {
             if let Some(value) = &self.hash {
                 visit(value);
             }
@@ -125,7 +126,7 @@ impl<V: Clone> Branch<V> {
         visits
     }
 
-    fn find(&self, rest: &[u8], visit: &mut impl FnMut(&V)) -> usize {
+    fn find(&self, rest: &str, visit: &mut impl FnMut(&V)) -> usize {
         if let Some(value) = &self.hash {
             visit(value);
         }
@@ -145,71 +146,71 @@ impl<V: Clone> Branch<V> {
         visits
     }
 
-    pub(super) fn get_root(&self, filter: &[u8]) -> Option<&V> {
+    pub(super) fn get_root(&self, filter: &str) -> Option<&V> {
         let (level, rest) = part(filter);
         self.get_level(level, rest)
     }
 
-    fn get(&self, rest: &[u8]) -> Option<&V> {
+    fn get(&self, rest: &str) -> Option<&V> {
         match descend(rest) {
             None => self.end.as_ref(),
             Some((level, rest)) => self.get_level(level, rest),
         }
     }
 
-    fn get_level(&self, level: &[u8], rest: &[u8]) -> Option<&V> {
+    fn get_level(&self, level: &str, rest: &str) -> Option<&V> {
         match level {
-            b"#" => self.hash.as_ref(),
-            b"+" => self.plus.as_ref()?.get(rest),
+            "#" => self.hash.as_ref(),
+            "+" => self.plus.as_ref()?.get(rest),
             _ => self.children.get(level)?.get(rest),
         }
     }
 
-    pub(super) fn put_root(&mut self, filter: &[u8], value: V) {
+    pub(super) fn put_root(&mut self, filter: &str, value: V) {
         let (level, rest) = part(filter);
         self.put_level(level, rest, value, 0);
     }
 
-    fn put(&mut self, rest: &[u8], value: V, depth: usize) {
+    fn put(&mut self, rest: &str, value: V, depth: usize) {
         match descend(rest) {
             None => self.end = Some(value),
             Some((level, rest)) => self.put_level(level, rest, value, depth),
         }
     }
 
-    fn put_level(&mut self, level: &[u8], rest: &[u8], value: V, depth: usize) {
+    fn put_level(&mut self, level: &str, rest: &str, value: V, depth: usize) {
         let link = match level {
-            b"#" => {
+            "#" => {
                 self.hash = Some(value);
                 return;
             }
-            b"+" => self.plus.as_mut(),
+            "+" => self.plus.as_mut(),
             _ => self.children.get_mut(level),
         };
         match (link, level) {
             (Some(link), _) => link.put(rest, value, depth + 1),
-            (None, b"+") => self.plus = Some(Link::tail(rest, value)),
+            (None, "+") => self.plus = Some(Link::tail(rest, value)),
             (None, _) => self.children.insert(level, Link::tail(rest, value)),
         }
     }
 
     /// Takes out a filter that is there.
-    pub(super) fn take_root(&mut self, filter: &[u8]) {
+    pub(super) fn take_root(&mut self, filter: &str) {
         let (level, rest) = part(filter);
         self.take_level(level, rest);
     }
 
-    fn take(&mut self, rest: &[u8]) {
+    fn take(&mut self, rest: &str) {
         match descend(rest) {
             None => self.end = None,
             Some((level, rest)) => self.take_level(level, rest),
         }
     }
 
-    fn take_level(&mut self, level: &[u8], rest: &[u8]) {
+    fn take_level(&mut self, level: &str, rest: &str) {
         match level {
-            b"#" => self.hash = None,
-            b"+" => {
+            "#" => self.hash = None,
+            "+" => {
                 if self.plus.as_mut().is_some_and(|link| link.take(rest)) {
                     self.plus = None;
                 }
@@ -225,8 +226,8 @@ impl<V: Clone> Branch<V> {
 
     /// The one filter that is left, if one is: the branch is then replaced by its tail.
     fn lone(&self) -> Option<Tail<V>> {
-        let tail = |parts: [&[u8]; 3], value: &V| Tail {
-            rest: Short::new(&parts.concat()),
+        let tail = |parts: [&str; 3], value: &V| Tail {
+            rest: SmolStr::new(parts.concat()),
             value: value.clone(),
         };
         let child = match self.children.len() {
@@ -235,13 +236,13 @@ impl<V: Clone> Branch<V> {
             _ => return None,
         };
         match (&self.end, &self.hash, &self.plus, child) {
-            (Some(value), None, None, None) => Some(tail([b"", b"", b""], value)),
-            (None, Some(value), None, None) => Some(tail([b"/#", b"", b""], value)),
+            (Some(value), None, None, None) => Some(tail(["", "", ""], value)),
+            (None, Some(value), None, None) => Some(tail(["/#", "", ""], value)),
             (None, None, Some(Link::Tail(below)), None) => {
-                Some(tail([b"/+", below.rest.as_bytes(), b""], &below.value))
+                Some(tail(["/+", below.rest.as_str(), ""], &below.value))
             }
             (None, None, None, Some((name, Link::Tail(below)))) => Some(tail(
-                [b"/", name.as_bytes(), below.rest.as_bytes()],
+                ["/", name.as_str(), below.rest.as_str()],
                 &below.value,
             )),
             _ => None,
@@ -250,12 +251,12 @@ impl<V: Clone> Branch<V> {
 }
 
 impl<V: Clone> Link<V> {
-    fn tail(rest: &[u8], value: V) -> Self {
-        let rest = Short::new(rest);
+    fn tail(rest: &str, value: V) -> Self {
+        let rest = SmolStr::new(rest);
         Self::Tail(Arc::new(Tail { rest, value }))
     }
 
-    fn find(&self, rest: &[u8], visit: &mut impl FnMut(&V)) -> usize {
+    fn find(&self, rest: &str, visit: &mut impl FnMut(&V)) -> usize {
         match self {
             Self::Tail(tail) => find_tail(&tail.rest, &tail.value, rest, visit),
             Self::Branch(branch) => branch.find(rest, visit),
@@ -266,37 +267,37 @@ impl<V: Clone> Link<V> {
         }
     }
 
-    fn get(&self, rest: &[u8]) -> Option<&V> {
+    fn get(&self, rest: &str) -> Option<&V> {
         match self {
-            Self::Tail(tail) => (tail.rest.as_bytes() == rest).then_some(&tail.value),
+            Self::Tail(tail) => (tail.rest.as_str() == rest).then_some(&tail.value),
             Self::Branch(branch) => branch.get(rest),
             Self::Deep(tails) => tails.get(rest),
         }
     }
 
-    fn put(&mut self, rest: &[u8], value: V, depth: usize) {
+    fn put(&mut self, rest: &str, value: V, depth: usize) {
         match self {
-            Self::Tail(tail) if tail.rest.as_bytes() == rest => *self = Self::tail(rest, value),
+            Self::Tail(tail) if tail.rest.as_str() == rest => *self = Self::tail(rest, value),
             Self::Tail(tail) if depth >= MAX_DEPTH => {
                 let mut tails = OrdMap::unit(tail.rest.clone(), tail.value.clone());
-                tails.insert(Short::new(rest), value);
+                tails.insert(SmolStr::new(rest), value);
                 *self = Self::Deep(Arc::new(tails));
             }
             Self::Tail(tail) => {
                 let mut branch = Branch::new();
-                branch.put(tail.rest.as_bytes(), tail.value.clone(), depth);
+                branch.put(tail.rest.as_str(), tail.value.clone(), depth);
                 branch.put(rest, value, depth);
                 *self = Self::Branch(Arc::new(branch));
             }
             Self::Branch(branch) => Arc::make_mut(branch).put(rest, value, depth),
             Self::Deep(tails) => {
-                Arc::make_mut(tails).insert(Short::new(rest), value);
+                Arc::make_mut(tails).insert(SmolStr::new(rest), value);
             }
         }
     }
 
     /// Takes out a filter that is there; true if nothing is left.
-    fn take(&mut self, rest: &[u8]) -> bool {
+    fn take(&mut self, rest: &str) -> bool {
         let lone = match self {
             Self::Tail(_) => return true,
             Self::Branch(branch) => {
@@ -324,8 +325,8 @@ impl<V: Clone> Link<V> {
 }
 
 #[inline]
-fn find_tail<V>(tail: &Short, value: &V, rest: &[u8], visit: &mut impl FnMut(&V)) -> usize {
-    let (matches, levels) = rest_matches(tail.as_bytes(), rest);
+fn find_tail<V>(tail: &SmolStr, value: &V, rest: &str, visit: &mut impl FnMut(&V)) -> usize {
+    let (matches, levels) = rest_matches(tail.as_str(), rest);
     if matches {
         visit(value);
     }
@@ -340,7 +341,7 @@ impl<V: Clone> Children<V> {
         }
     }
 
-    fn first(&self) -> Option<(&Short, &Link<V>)> {
+    fn first(&self) -> Option<(&SmolStr, &Link<V>)> {
         match self {
             Self::Few(few) => few.first().map(|(name, link)| (name, link)),
             Self::Many(many) => many.get_min().map(|(name, link)| (name, link)),
@@ -348,29 +349,29 @@ impl<V: Clone> Children<V> {
     }
 
     #[inline]
-    fn get(&self, name: &[u8]) -> Option<&Link<V>> {
+    fn get(&self, name: &str) -> Option<&Link<V>> {
         match self {
             Self::Few(few) => few
                 .iter()
-                .find(|(child, _)| child.as_bytes() == name)
+                .find(|(child, _)| child.as_str() == name)
                 .map(|(_, link)| link),
             Self::Many(many) => many.get(name),
         }
     }
 
-    fn get_mut(&mut self, name: &[u8]) -> Option<&mut Link<V>> {
+    fn get_mut(&mut self, name: &str) -> Option<&mut Link<V>> {
         match self {
             Self::Few(few) => few
                 .iter_mut()
-                .find(|(child, _)| child.as_bytes() == name)
+                .find(|(child, _)| child.as_str() == name)
                 .map(|(_, link)| link),
             Self::Many(many) => many.get_mut(name),
         }
     }
 
     /// Adds a child that is not there.
-    fn insert(&mut self, name: &[u8], link: Link<V>) {
-        let name = Short::new(name);
+    fn insert(&mut self, name: &str, link: Link<V>) {
+        let name = SmolStr::new(name);
         match self {
             Self::Few(few) if few.len() < FEW => few.push((name, link)),
             Self::Few(few) => {
@@ -384,9 +385,9 @@ impl<V: Clone> Children<V> {
         }
     }
 
-    fn remove(&mut self, name: &[u8]) {
+    fn remove(&mut self, name: &str) {
         match self {
-            Self::Few(few) => few.retain(|(child, _)| child.as_bytes() != name),
+            Self::Few(few) => few.retain(|(child, _)| child.as_str() != name),
             Self::Many(many) => {
                 many.remove(name);
                 if many.len() <= FEW_AGAIN {

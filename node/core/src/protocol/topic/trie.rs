@@ -44,7 +44,7 @@ impl<V: Clone> Trie<V> {
     /// The value of exactly this filter.
     #[must_use]
     pub fn get(&self, filter: &TopicFilter) -> Option<&V> {
-        self.root.get_root(filter.as_str().as_bytes())
+        self.root.get_root(filter.as_str())
     }
 
     /// Calls `visit` with the value of each filter that matches `name`, each once, in no promised
@@ -54,7 +54,7 @@ impl<V: Clone> Trie<V> {
     /// filter, 1 and its levels, so a bound on the levels of all filters bounds every match.
     #[inline]
     pub fn find(&self, name: &str, mut visit: impl FnMut(&V)) -> usize {
-        self.root.find_root(name.as_bytes(), &mut visit)
+        self.root.find_root(name, &mut visit)
     }
 
     /// Gives a filter a new value made of its present one; `None` stands for no such filter, both
@@ -64,11 +64,11 @@ impl<V: Clone> Trie<V> {
         let was_there = present.is_some();
         match change(present) {
             Some(value) => {
-                Arc::make_mut(&mut self.root).put_root(filter.as_str().as_bytes(), value);
+                Arc::make_mut(&mut self.root).put_root(filter.as_str(), value);
                 self.len += usize::from(!was_there);
             }
             None if was_there => {
-                Arc::make_mut(&mut self.root).take_root(filter.as_str().as_bytes());
+                Arc::make_mut(&mut self.root).take_root(filter.as_str());
                 self.len -= 1;
             }
             None => {}
