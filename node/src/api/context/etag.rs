@@ -1,7 +1,7 @@
 //! Changes that are made only if a resource is still as its caller has read it, by HTTP's own headers: answers that show one
 //! resource have `etag`, and an update can have `if-match`.
 //!
-//! Nodes of commit 6af4f93 know neither.
+//! Nodes of release 0.1.0 know neither.
 
 use mainstay_core::state::catalog::Resource;
 use ring::digest::{SHA256, digest};

@@ -204,7 +204,7 @@ mod tests {
     fn what_a_node_has_in_its_identity_folder_stays() {
         let folder = TempDir::new().unwrap();
         let folder = folder.path().join("identity");
-        // As commit 6af4f93 left it, with a file of somebody else.
+        // As release 0.1.0 left it, with a file of somebody else.
         fs::create_dir(&folder).unwrap();
         let authority = authority::Authority::open_or_make(&folder).unwrap();
         let issued = authority.issue(&["node".to_owned()], &[]).unwrap();

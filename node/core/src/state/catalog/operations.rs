@@ -92,7 +92,7 @@ impl Operations {
         let Some(oldest) = folder.and_then(OrdSet::get_min).copied() else {
             return;
         };
-        // What 6af4f93 does: one that is older than all others comes in addition to them.
+        // What 0.1.0 does: one that is older than all others comes in addition to them.
         let is_added = time.is_none() && (new.created_at, new.id) < oldest;
         if !is_added {
             self.remove(oldest.1);
@@ -343,7 +343,7 @@ mod tests {
             operations.keep(numbered(n, 1_000 + i64::from(n)), None);
         }
         operations.keep(numbered(full, 1), None);
-        assert_eq!(operations.len(), FOLDER_OPERATIONS + 1, "as 6af4f93 has it");
+        assert_eq!(operations.len(), FOLDER_OPERATIONS + 1, "as 0.1.0 has it");
         // A node that loads a snapshot of it.
         let mut restored = Operations::default();
         for one in operations.iter() {

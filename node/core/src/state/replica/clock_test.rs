@@ -240,7 +240,7 @@ fn a_node_that_loaded_a_snapshot_is_equal_to_the_others_once_the_level_has_risen
     }
     let snapshot = replayed.replica.write_snapshot();
     restored.replica = Replica::read_snapshot(&snapshot).unwrap();
-    assert_ne!(kept(&replayed).1, kept(&restored).1, "as 6af4f93 has it");
+    assert_ne!(kept(&replayed).1, kept(&restored).1, "as 0.1.0 has it");
     let raise = raise();
     for log in [&mut replayed, &mut restored] {
         log.one(one, raise.clone());

@@ -105,7 +105,7 @@ pub enum Command {
     /// Ends persistent sessions that had no connection for too long, removes entries that ended ones left, and gives
     /// changed limits to sessions; all in bounded numbers.
     Expire {
-        /// A leader of 6af4f93 has its time of day here, by which sessions end. A leader of this build has 0, by which
+        /// A leader of 0.1.0 has its time of day here, by which sessions end. A leader of this build has 0, by which
         /// none does. From [`FeatureLevel::CLOCK`] on it means nothing: the cluster's clock decides.
         at: WallTime,
     },

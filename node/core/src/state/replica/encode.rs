@@ -10,7 +10,7 @@ use crate::{
     state::replica::{Entry, Error},
 };
 
-/// The version that this build writes, and the newest that it reads.
+/// The only version that this build writes and reads.
 const VERSION: u8 = 4;
 
 impl Entry {
@@ -21,10 +21,10 @@ impl Entry {
         bytes.into()
     }
 
-    /// Reads what [`Entry::encode`] wrote, of this version or an earlier one.
+    /// Reads what [`Entry::encode`] wrote.
     ///
     /// # Errors
-    /// When the bytes are no entry of a known version, or anything follows it.
+    /// When the bytes are not an entry of this version, or anything follows it.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let Some((&VERSION, body)) = bytes.split_first() else {
             return Err(Error::EntryVersion {

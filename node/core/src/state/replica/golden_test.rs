@@ -1,4 +1,4 @@
-//! Fixed logs with full queues give the state and the effects that commit 6af4f93 gives, which runs beside this one
+//! Fixed logs with full queues give the state and the effects that release 0.1.0 gives, which runs beside this one
 //! while a cluster is upgraded. A change of these sums is a break: it waits for a feature level.
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crate::{
     time::WallTime,
 };
 
-/// The sums of commit 6af4f93 by seed, and how many messages full queues dropped.
+/// The sums of release 0.1.0 by seed, and how many messages full queues dropped.
 const SUMS: [(u32, u64); 8] = [
     (1_618_973_766, 30_493),
     (4_032_869_056, 29_489),

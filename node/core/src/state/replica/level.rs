@@ -15,7 +15,7 @@ use crate::state::replica::Error;
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// What commit 6af4f93 reads and writes.
+    /// What release 0.1.0 reads and writes.
     pub const FIRST: Self = Self(1);
     /// [`super::Command::RaiseLevel`] and the cluster's clock ([`super::Command::AdvanceClock`]).
     pub const CLOCK: Self = Self(2);

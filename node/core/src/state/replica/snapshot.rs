@@ -27,7 +27,7 @@ use crate::{
     time::{ClusterTime, WallTime},
 };
 
-/// The version that this build writes, and the newest that it reads.
+/// The only version that this build writes and reads.
 const VERSION: u8 = 4;
 
 /// Bytes that are written at once: few system calls, little memory.
@@ -120,7 +120,7 @@ impl Replica {
         self.pieces(|piece| writer.write_all(piece))
     }
 
-    /// Reads what [`Replica::write_snapshot`] wrote, in this version or an earlier one.
+    /// Reads what [`Replica::write_snapshot`] wrote.
     ///
     /// # Errors
     /// When the bytes are no snapshot of a known version, are cut, or hold a state that cannot be.
