@@ -1,11 +1,11 @@
 //! One file of an export: a JSON array that has its name only when it is whole, readable by its owner alone.
 
 use std::{
-    fs::{self, File, OpenOptions},
     io::{self, BufWriter, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
+
+use mainstay_files::atomic::{self, AtomicFile, Durability};
 
 use super::Error;
 
@@ -13,8 +13,7 @@ use super::Error;
 #[derive(Debug)]
 pub(super) struct ExportFile {
     path: PathBuf,
-    unfinished: PathBuf,
-    out: BufWriter<File>,
+    out: BufWriter<AtomicFile>,
     items: u64,
 }
 
@@ -24,13 +23,10 @@ impl ExportFile {
         let mut name = std::ffi::OsString::from(".");
         name.push(path.file_name().unwrap_or_default());
         let unfinished = path.with_file_name(name);
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let opened = options.open(&unfinished);
+        let opened = AtomicFile::create_via(path, &unfinished, atomic::PRIVATE);
         let file = opened.map_err(|source| failed(&unfinished, source))?;
         Ok(Self {
             path: path.to_owned(),
-            unfinished,
             out: BufWriter::new(file),
             items: 0,
         })
@@ -50,9 +46,9 @@ impl ExportFile {
     /// Gives the file its name. How many items it has.
     pub(super) fn finish(mut self) -> Result<u64, Error> {
         let end: &[u8] = if self.items == 0 { b"[]\n" } else { b"\n]\n" };
-        let written = self.out.write_all(end).and_then(|()| self.out.flush());
+        let written = self.out.write_all(end);
         written
-            .and_then(|()| fs::rename(&self.unfinished, &self.path))
+            .and_then(|()| self.out.into_inner()?.commit(Durability::Unsynced))
             .map_err(|source| failed(&self.path, source))?;
         Ok(self.items)
     }

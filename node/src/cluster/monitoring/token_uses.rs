@@ -16,6 +16,7 @@ use mainstay_core::{
     state::catalog::{Token, TokenParent, Tokens},
     time::WallTime,
 };
+use mainstay_files::atomic::{self, Durability};
 use tokio_util::sync::CancellationToken;
 
 /// How exact the times are, and how often they are written.
@@ -88,7 +89,8 @@ impl TokenUses {
             let text = self.lock().changed_text(&is_known);
             if let Some(text) = text {
                 let file = file.clone();
-                let write = move || replace(&file, &text);
+                let write =
+                    move || atomic::write(&file, text, atomic::PUBLIC, Durability::Unsynced);
                 let written = tokio::task::spawn_blocking(write).await?;
                 if let Err(error) = &written
                     && !is_told
@@ -133,17 +135,6 @@ impl Times {
         }
         Some(text)
     }
-}
-
-/// The file is the old or the new one, also after a kill. A failure leaves nothing else on the disk.
-fn replace(file: &PathBuf, text: &str) -> io::Result<()> {
-    let part = file.with_extension("part");
-    let written = fs::write(&part, text).and_then(|()| fs::rename(&part, file));
-    if written.is_err() {
-        // It may not be there at all.
-        let _ = fs::remove_file(&part);
-    }
-    written
 }
 
 #[cfg(test)]

@@ -104,13 +104,7 @@ pub async fn create(
     );
     let cluster = &description.cluster_id;
     let destination = Destination::open(target, cluster, &description.made_at)?;
-    let state_bytes = match write(&mut parts, &destination, &description).await {
-        Ok(bytes) => bytes,
-        Err(error) => {
-            destination.abandon();
-            return Err(error);
-        }
-    };
+    let state_bytes = write(&mut parts, &destination, &description).await?;
     let file = destination.finish()?;
     let removed = match keep {
         Some(keep) => remove_older(target, cluster, keep, file.as_deref())?,

@@ -4,10 +4,12 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, IsTerminal, Write},
     num::NonZeroUsize,
-    os::unix::fs::{FileTypeExt, OpenOptionsExt},
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
     time::Duration,
 };
+
+use mainstay_files::atomic::{self, AtomicFile, Durability};
 
 use super::Error;
 use crate::runtime::random;
@@ -33,7 +35,7 @@ pub(super) enum Destination {
     File {
         path: PathBuf,
         part: PathBuf,
-        file: File,
+        file: AtomicFile,
     },
 }
 
@@ -85,35 +87,19 @@ impl Destination {
         part.push(format!(".{random}{PART}"));
         let part = PathBuf::from(part);
         // Hashes of passwords and tokens are in it, and the contents of messages.
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&part)
+        let file = AtomicFile::create_via(&path, &part, atomic::PRIVATE)
             .map_err(Error::file("create", &part))?;
         Ok(Self::File { path, part, file })
     }
 
     /// Makes the file durable and gives it its name; `None` for standard output and streams.
     pub(super) fn finish(self) -> Result<Option<PathBuf>, Error> {
-        let Self::File { path, part, file } = self else {
+        let Self::File { path, file, .. } = self else {
             return Ok(None);
         };
-        file.sync_all().map_err(Error::file("sync", &part))?;
-        fs::rename(&part, &path).map_err(Error::file("rename", &part))?;
-        let folder = folder_of(&path);
-        File::open(folder)
-            .and_then(|folder| folder.sync_all())
-            .map_err(Error::file("sync", folder))?;
+        file.commit(Durability::Synced)
+            .map_err(Error::file("write", &path))?;
         Ok(Some(path))
-    }
-
-    /// Removes what was written.
-    pub(super) fn abandon(self) {
-        if let Self::File { part, .. } = self {
-            // The next backup removes it.
-            let _ = fs::remove_file(part);
-        }
     }
 
     pub(super) fn name(&self) -> PathBuf {
@@ -128,16 +114,15 @@ impl Write for &Destination {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Destination::StandardOutput => io::stdout().write(bytes),
-            Destination::Stream { file, .. } | Destination::File { file, .. } => {
-                (&*file).write(bytes)
-            }
+            Destination::Stream { file, .. } => (&*file).write(bytes),
+            Destination::File { file, .. } => file.as_file().write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Destination::StandardOutput => io::stdout().flush(),
-            Destination::Stream { file, .. } | Destination::File { file, .. } => (&*file).flush(),
+            Destination::Stream { .. } | Destination::File { .. } => Ok(()),
         }
     }
 }
@@ -266,7 +251,7 @@ mod tests {
         fs::write(&path, "before").unwrap();
         let to = Destination::open(&path, "c", "").unwrap();
         (&to).write_all(b"half").unwrap();
-        to.abandon();
+        drop(to);
         assert_eq!(fs::read(&path).unwrap(), b"before");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }

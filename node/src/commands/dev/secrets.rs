@@ -1,13 +1,12 @@
 //! What `dev` makes once and keeps: IDs, passwords, the API token, the shape of the cluster.
 
 use std::{
-    fs,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use mainstay_core::ids::ResourceId;
+use mainstay_files::atomic::{self, AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::random;
@@ -85,16 +84,11 @@ impl Account {
     }
 }
 
-/// Writes a file that only its owner reads: a new file beside it, synced, then renamed over it.
+/// Writes a file that only its owner reads.
 pub(super) fn write_secret_file(path: &Path, text: &str) -> io::Result<()> {
+    // Several processes may start in one directory at once.
     let temporary = path.with_extension(format!("tmp{}", std::process::id()));
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?;
+    let mut file = AtomicFile::create_via(path, &temporary, atomic::PRIVATE)?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)
+    file.commit(Durability::Synced).map(drop)
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use mainstay_core::{ids::ResourceId, time::WallTime};
+use mainstay_files::atomic::{self, AtomicFile, Durability};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
@@ -152,23 +153,13 @@ impl ActivityFile {
     }
 }
 
-/// The file is the old or the new one, also after a kill. A failure leaves nothing else on the disk.
+/// Returns the new file, open for appending.
 fn replace(path: &Path, all: &[(ResourceId, Activity)]) -> io::Result<File> {
-    let part = path.with_extension("part");
     let mut bytes = HEADER.to_vec();
     bytes.extend(all.iter().flat_map(encode));
-    let write = || {
-        let mut file = File::create(&part)?;
-        file.write_all(&bytes)?;
-        fs::rename(&part, path)?;
-        Ok(file)
-    };
-    let written = write();
-    if written.is_err() {
-        // It may not be there at all.
-        let _ = fs::remove_file(&part);
-    }
-    written
+    let mut file = AtomicFile::create(path, atomic::PUBLIC)?;
+    file.write_all(&bytes)?;
+    file.commit(Durability::Unsynced)
 }
 
 fn encode((device, activity): &(ResourceId, Activity)) -> [u8; RECORD] {

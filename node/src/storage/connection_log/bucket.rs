@@ -12,6 +12,7 @@ use std::{
 };
 
 use mainstay_core::ids::ResourceId;
+use mainstay_files::atomic::{self, AtomicFile, Durability};
 
 use super::{
     record::Record,
@@ -150,18 +151,10 @@ impl Bucket {
         let (entries, resources) = self.entries(is_gone)?;
         let kept = share::kept(&entries, resources, self.bound / KEPT_PART);
         let target = self.folder.join(REWRITE);
-        let size = self.copy(&kept, &target);
-        let moved = size.and_then(|size| {
-            fs::rename(&target, &self.path)?;
-            Ok(size)
-        });
-        match moved {
-            Ok(size) => self.size = size,
-            Err(error) => {
-                let _ = fs::remove_file(&target);
-                return Err(error);
-            }
-        }
+        let mut file = AtomicFile::create_via(&self.path, &target, atomic::PRIVATE)?;
+        let size = self.copy(&kept, &mut file)?;
+        file.commit(Durability::Unsynced)?;
+        self.size = size;
         Ok(())
     }
 
@@ -196,14 +189,8 @@ impl Bucket {
         Ok((entries, resources))
     }
 
-    fn copy(&self, kept: &[Entry], target: &Path) -> io::Result<u64> {
+    fn copy(&self, kept: &[Entry], to: &mut AtomicFile) -> io::Result<u64> {
         let mut from = BufReader::with_capacity(BUFFER, File::open(&self.path)?);
-        let to = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(target)?;
         let mut to = BufWriter::with_capacity(BUFFER, to);
         let (mut at, mut size) = (0, 0);
         for entry in kept {

@@ -44,6 +44,8 @@ pub trait Folder: Debug + Send + Sync + 'static {
     }
 
     /// Replaces a small file atomically; the new content is durable at the return.
+    ///
+    /// Not `mainstay_files::atomic`: the crash tests and the Raft simulation must be able to interrupt each step.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let part = format!("{name}.part");
         let file = self.create(&part)?;

@@ -12,6 +12,7 @@ use std::{
 };
 
 use mainstay_core::{cluster::membership::ANSWERS_WITHIN, ids::NodeId, time::WallTime};
+use mainstay_files::atomic::{self, Durability};
 
 use super::state::MembershipState;
 use crate::runtime::tasks::{blocking, clock};
@@ -49,8 +50,7 @@ impl LastHeard {
             // Writing to a string does not fail.
             let _ = writeln!(text, "{} {name}", time.0.div_euclid(SECOND));
         }
-        let (file, part) = (data.join(FILE), data.join(format!("{FILE}.part")));
-        fs::write(&part, text).and_then(|()| fs::rename(&part, file))
+        atomic::write(&data.join(FILE), text, atomic::PUBLIC, Durability::Unsynced)
     }
 }
 

@@ -5,8 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
-    io::{self, Write},
+    fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -16,6 +15,7 @@ use mainstay_core::{
     ids::{Index, NodeId},
     state::replica::Replica,
 };
+use mainstay_files::atomic::{self, Durability};
 use openraft::EntryPayload;
 use tokio::sync::mpsc;
 
@@ -446,11 +446,7 @@ fn take_back(folder: &Path, former: &Path) -> Result<(), RestoreError> {
 
 /// The mark names the folder of the former data, and is there with all its text or not at all.
 fn mark(folder: &Path, former: &str) -> Result<(), RestoreError> {
-    let path = folder.join(UNFINISHED_RECOVERY);
-    let part = path.with_extension("part");
-    write(&part, former)?;
-    fs::rename(&part, &path).map_err(RestoreError::folder("write", &path))?;
-    sync(folder)
+    write(&folder.join(UNFINISHED_RECOVERY), former)
 }
 
 fn write_former_clusters(new: &Path, clusters: &[ClusterId]) -> Result<(), RestoreError> {
@@ -458,12 +454,8 @@ fn write_former_clusters(new: &Path, clusters: &[ClusterId]) -> Result<(), Resto
     write(&new.join(FORMER_CLUSTERS), &lines.collect::<String>())
 }
 
-/// Writes a new file, durably but for its name.
 fn write(path: &Path, text: &str) -> Result<(), RestoreError> {
-    let written = File::create(path).and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    });
+    let written = atomic::write(path, text, atomic::PUBLIC, Durability::Synced);
     written.map_err(RestoreError::folder("write", path))
 }
 
