@@ -33,7 +33,7 @@ pub(crate) enum JwtError {
     Future,
     #[error("the claim nbf is more than {SKEW} s ahead of this node's clock")]
     NotYet,
-    #[error("the claim exp is past")]
+    #[error("the JWT has expired (claim exp)")]
     Expired,
     #[error("exp is not within {LONGEST} s after iat")]
     Long,

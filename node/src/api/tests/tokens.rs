@@ -137,7 +137,7 @@ async fn each_claim_of_an_assertion_counts() {
         ("iss", json!("areaaaaaaaaaaaaaaaaa"), "iss"),
         ("iss", json!("x"), "iss"),
         ("exp", json!(now + 3601), "within 3600"),
-        ("exp", json!(now - 61), "exp is past"),
+        ("exp", json!(now - 61), "has expired (claim exp)"),
         ("iat", json!(now + 61), "iat"),
         ("iat", json!("now"), "JSON"),
         ("nbf", json!(now + 61), "nbf"),

@@ -88,7 +88,7 @@ impl Opener {
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
-        let (peer, number) = (self.name.to.node, self.name.number.0);
+        let number = self.name.number.0;
         self.standing.expect(self.shared.shards.count()).await;
         let mut has_stood = false;
         loop {
@@ -98,15 +98,28 @@ impl Opener {
             self.shared.learn(self.name.to, wire.peer.shards).await;
             match self.hold(wire).await {
                 Ok(StreamEnd::Broken(what)) => {
-                    tracing::error!(%peer, number, what, "the peer breaks the rules of the link");
+                    tracing::error!(
+                        peer = self.peer_name(),
+                        number,
+                        what,
+                        "the peer breaks the rules of the link"
+                    );
                     tokio::time::sleep(LONGEST_PAUSE).await;
                 }
-                Ok(end) => tracing::debug!(%peer, number, reason = %end, "link is down"),
+                Ok(end) => {
+                    tracing::debug!(peer = self.peer_name(), number, reason = %end, "link is down")
+                }
                 // The hub ends this task soon, or the shard could not take the stream.
                 Err(NoShard) => tokio::time::sleep(LONGEST_PAUSE).await,
             }
             self.say(LinkState::Reset).await;
         }
+    }
+
+    /// For the log; the peer's ID if it is not a member.
+    fn peer_name(&self) -> String {
+        let node = self.name.to.node;
+        (self.shared.directory)(node).map_or_else(|| node.to_string(), |endpoint| endpoint.name)
     }
 
     /// Gives a stream to its shard and waits for its end.
@@ -126,7 +139,11 @@ impl Opener {
             ended: ended_in,
         });
         if carried.await.is_ok() {
-            tracing::debug!(peer = %self.name.to.node, number = self.name.number.0, "link is up");
+            tracing::debug!(
+                peer = self.peer_name(),
+                number = self.name.number.0,
+                "link is up"
+            );
             self.say(LinkState::Connected).await;
         }
         let ended = tokio::select! {
@@ -167,7 +184,7 @@ impl Opener {
                 Ok(wire) => return Some(wire),
                 Err(error) => {
                     let error: &dyn std::error::Error = &error;
-                    tracing::debug!(peer = %self.name.to.node, error, "dial");
+                    tracing::debug!(peer = self.peer_name(), error, "dial");
                 }
             }
             tokio::time::sleep(pause).await;

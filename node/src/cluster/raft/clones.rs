@@ -14,7 +14,10 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::{member_places::MemberPlaces, types::NodeId};
-use crate::cluster::transport::{CONNECT_TIMEOUT, Channels, Repeats};
+use crate::{
+    cluster::transport::{CONNECT_TIMEOUT, Channels},
+    runtime::logging::Throttle,
+};
 
 /// Opening a connection, and the response. The first call of a restarted member can wait this long.
 const CHECK_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(500));
@@ -27,7 +30,7 @@ pub(super) struct CloneCheck {
     channels: Arc<Channels>,
     places: Arc<MemberPlaces>,
     processes: Mutex<Processes>,
-    refusals: Repeats,
+    refusals: Throttle,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +46,7 @@ impl CloneCheck {
             channels,
             places,
             processes: Mutex::default(),
-            refusals: Repeats::new(),
+            refusals: Throttle::per_minute(),
         }
     }
 

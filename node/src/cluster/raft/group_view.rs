@@ -79,7 +79,9 @@ impl Watcher {
                 metrics::leader_changed();
             }
             if (now.leads, now.term, now.leader) != (next.leads, next.term, next.leader) {
-                tracing::info!(term = next.term, leads = next.leads, leader = ?next.leader, "leadership");
+                let leader = next.leader.map(|leader| self.places.name(leader));
+                let leader = leader.as_deref().unwrap_or("none");
+                tracing::info!(term = next.term, leads = next.leads, leader, "leadership");
             }
             *now = next;
             true

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::node_file::NodeFile;
 use crate::{
-    cluster::transport::{ClusterId, Repeats},
-    runtime::tasks::blocking,
+    cluster::transport::ClusterId,
+    runtime::{logging::Throttle, tasks::blocking},
     storage::raft_log::{Folder, Reader},
 };
 
@@ -66,7 +66,7 @@ pub(super) struct LogEndFile {
     written: Mutex<LogEnd>,
     /// Apart from `written`, so that it is tried again after a failed write.
     lost: OnceLock<String>,
-    failures: Repeats,
+    failures: Throttle,
 }
 
 impl LogEndFile {
@@ -77,7 +77,7 @@ impl LogEndFile {
             log,
             written: Mutex::default(),
             lost: OnceLock::new(),
-            failures: Repeats::new(),
+            failures: Throttle::per_minute(),
         }
     }
 

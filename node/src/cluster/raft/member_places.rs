@@ -6,9 +6,11 @@
 //! nodes were moved.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, PoisonError},
 };
+
+use mainstay_core::ids::NodeId;
 
 use super::types::MemberAddress;
 
@@ -86,6 +88,19 @@ impl MemberPlaces {
             let place = places.get(&node)?;
             Some(place.found.as_ref().unwrap_or(&place.known).clone())
         })
+    }
+
+    /// A member's name for the log, or its ID if the membership does not have it.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        self.of(node.0)
+            .map_or_else(|| node.to_string(), |at| at.name)
+    }
+
+    /// As [`Self::name`], sorted and separated by commas.
+    pub(super) fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let mut names: Vec<String> = nodes.iter().map(|node| self.name(*node)).collect();
+        names.sort();
+        names.join(", ")
     }
 
     /// Where a member says that it is, if it is called elsewhere.

@@ -38,8 +38,8 @@ use super::{
     wire::{self, GROUP, Kind},
 };
 use crate::{
-    cluster::transport::{self, Channels, ClusterStub, Endpoint, Repeats},
-    runtime::causes::WithCauses,
+    cluster::transport::{self, Channels, ClusterStub, Endpoint},
+    runtime::{causes::WithCauses, logging::Throttle},
     storage::raft_log::Snapshot,
 };
 
@@ -55,7 +55,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// A peer that cannot be reached is tried again after this; short, since it also delays its return.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 /// Followers that lost entries, and snapshots that cannot be read.
-static DAMAGE: Repeats = Repeats::new();
+static DAMAGE: Throttle = Throttle::per_minute();
 
 /// Makes connections for openraft.
 #[derive(Clone, Debug)]

@@ -61,6 +61,9 @@ pub enum NodeFileError {
     /// The operating system gave no random bytes.
     #[error("no random bytes for a node id")]
     Random,
+    /// The task that writes the file panicked or was cancelled.
+    #[error("the task that writes the node file failed")]
+    Task(#[source] tokio::task::JoinError),
     /// The folder belongs to another cluster.
     #[error("this node belongs to cluster {ours}, not to {theirs}")]
     OtherCluster {

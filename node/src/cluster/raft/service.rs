@@ -37,13 +37,16 @@ use super::{
     wire::{self, GROUP, Kind},
 };
 use crate::{
-    cluster::transport::{CallingNode, ClusterId, Endpoint, Repeats},
-    runtime::tasks::{blocking, clock},
+    cluster::transport::{CallingNode, ClusterId, Endpoint},
+    runtime::{
+        logging::Throttle,
+        tasks::{blocking, clock},
+    },
     storage::raft_log::Snapshots,
 };
 
 /// Nodes that are neither members nor seeds.
-static UNKNOWN: Repeats = Repeats::new();
+static UNKNOWN: Throttle = Throttle::per_minute();
 
 /// Addresses that another node may have checked with one call: the known one and the new one.
 const MOST_ADDRESSES: usize = 2;

@@ -273,7 +273,10 @@ impl Upkeep {
             return;
         };
         last.transfer = Some(Instant::now());
-        tracing::warn!(%to, "handing the leadership over to a node whose disk has room");
+        tracing::warn!(
+            to = self.shared.places.name(to),
+            "handing the leadership over to a node whose disk has room"
+        );
         // As above.
         let _ = self.shared.raft.trigger().transfer_leader(to.0).await;
     }

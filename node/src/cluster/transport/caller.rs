@@ -15,15 +15,15 @@ use super::{
     identity::Credentials,
     metrics::Refusal,
     node_names::names,
-    repeats::Repeats,
 };
+use crate::runtime::logging::Throttle;
 
 const NODE: &str = "mainstay-node";
 const CLUSTER: &str = "mainstay-cluster";
 /// Between the words of every refusal of another cluster, and what follows for a caller of a former one.
 const RECOVERED: &str = ": cluster ";
 /// Callers that were refused.
-static REFUSED: Repeats = Repeats::new();
+static REFUSED: Throttle = Throttle::per_minute();
 
 /// Has a call claim a cluster, where its channel names none.
 pub fn claim_cluster<T>(request: &mut Request<T>, cluster: &ClusterId) {

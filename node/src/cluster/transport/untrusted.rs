@@ -6,13 +6,13 @@ use std::{fmt, io, net::SocketAddr};
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-use super::{metrics::Refusal, repeats::Repeats};
+use super::metrics::Refusal;
 use crate::{
     cluster::transport::endpoint::Endpoint,
-    runtime::{rfc3339, tasks::clock},
+    runtime::{logging::Throttle, rfc3339, tasks::clock},
 };
 
-static SAID: Repeats = Repeats::new();
+static SAID: Throttle = Throttle::per_minute();
 
 /// A handshake between nodes that failed for a certificate.
 #[derive(Clone, Debug)]

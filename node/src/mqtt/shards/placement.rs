@@ -33,9 +33,9 @@ pub struct ConnectionLimits {
 /// There are as many connections as there may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectionLimitReached {
-    #[error("the device has as many connections as it may (limits.device_connections)")]
+    #[error("device connection limit reached (limits.device_connections)")]
     Device,
-    #[error("the registry or broker has as many connections as it may (limits.space_connections)")]
+    #[error("registry or broker connection limit reached (limits.space_connections)")]
     Space,
 }
 

@@ -3,64 +3,30 @@
 //! Whoever knows an ID can have logins refused in its name, as fast as the network carries them. So few lines are written
 //! for them that they never push others out of the log.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use mainstay_core::{ids::ResourceId, time::Moment};
 
-use crate::storage::connection_log::LoginFailure;
+use crate::{
+    runtime::logging::{Throttle, ThrottleDecision, ThrottlePolicy},
+    storage::connection_log::LoginFailure,
+};
 
-/// After the first line. Each further one is followed by a pause that is twice as long …
-const FIRST_PAUSE: Duration = Duration::from_secs(60);
-/// … up to this one: some thirty lines a day for each cause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
-/// Between two searches for entries that are over, while there are too many. Each goes through all under the lock.
-const SEARCH_PAUSE: Duration = Duration::from_secs(1);
-/// Of so many IDs and causes it is known when the last line was written. Beyond, others get none.
-const KNOWN: usize = 64 * 1024;
+/// About thirty lines a day for each ID and cause. Beyond `keys` of them, others get none.
+const POLICY: ThrottlePolicy = ThrottlePolicy {
+    lines: 1,
+    window: Duration::from_secs(60),
+    max_backoff: Some(Duration::from_secs(3_600)),
+    keys: 64 * 1024,
+};
 
 /// Decides which refused logins are written; shared by all listeners of a node.
-#[derive(Debug, Default)]
-pub(super) struct RefusedLogins(Mutex<KnownRefusals>);
+#[derive(Debug)]
+pub(super) struct RefusedLogins(Throttle<(ResourceId, LoginFailure)>);
 
-#[derive(Debug, Default)]
-struct KnownRefusals {
-    last_lines: HashMap<(ResourceId, LoginFailure), LastLine>,
-    /// When entries that are over may be searched for again.
-    next_search: Moment,
-    #[cfg(test)]
-    searches: usize,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct LastLine {
-    /// No further line is written before.
-    until: Moment,
-    pause: Duration,
-    left_out: u32,
-}
-
-impl LastLine {
-    fn is_over(&self, now: Moment) -> bool {
-        now >= self.until + LONGEST_PAUSE
-    }
-}
-
-impl KnownRefusals {
-    /// Whether one more can be known, if need be after those that are over were removed.
-    fn has_room(&mut self, now: Moment) -> bool {
-        if self.last_lines.len() >= KNOWN && now >= self.next_search {
-            self.next_search = now + SEARCH_PAUSE;
-            self.last_lines.retain(|_, last| !last.is_over(now));
-            #[cfg(test)]
-            {
-                self.searches += 1;
-            }
-        }
-        self.last_lines.len() < KNOWN
+impl Default for RefusedLogins {
+    fn default() -> Self {
+        Self(Throttle::new(POLICY))
     }
 }
 
@@ -72,26 +38,10 @@ impl RefusedLogins {
         cause: LoginFailure,
         now: Moment,
     ) -> Option<u32> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !known.last_lines.contains_key(&(resource, cause)) && !known.has_room(now) {
-            return None;
+        match self.0.decide(&(resource, cause), now) {
+            ThrottleDecision::Write { left_out } => Some(left_out.try_into().unwrap_or(u32::MAX)),
+            ThrottleDecision::Suppress { .. } | ThrottleDecision::Untracked => None,
         }
-        let never = LastLine {
-            until: now,
-            pause: FIRST_PAUSE / 2,
-            left_out: 0,
-        };
-        let last = known.last_lines.entry((resource, cause)).or_insert(never);
-        if last.is_over(now) {
-            last.pause = never.pause;
-        }
-        if now < last.until {
-            last.left_out = last.left_out.saturating_add(1);
-            return None;
-        }
-        last.pause = (last.pause * 2).min(LONGEST_PAUSE);
-        last.until = now + last.pause;
-        Some(std::mem::take(&mut last.left_out))
     }
 }
 
@@ -132,10 +82,8 @@ mod tests {
             let id = format!("{number:020}").parse().unwrap();
             refused.admit(id, LoginFailure::WrongPassword, Moment(now))
         };
-        assert!((0..KNOWN).all(|number| admit(number, 0).is_some()));
-        assert!((0..1_000).all(|number| admit(KNOWN + number, number as u64).is_none()));
-        let searches = refused.0.lock().unwrap().searches;
-        assert_eq!(searches, 1, "in a second");
-        assert_eq!(admit(KNOWN, 2 * 3_600 * 1_000), Some(0));
+        assert!((0..POLICY.keys).all(|number| admit(number, 0).is_some()));
+        assert!((0..1_000).all(|number| admit(POLICY.keys + number, number as u64).is_none()));
+        assert_eq!(admit(POLICY.keys, 2 * 3_600 * 1_000), Some(0));
     }
 }

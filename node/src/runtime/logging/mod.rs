@@ -5,6 +5,7 @@
 mod lines;
 mod queue;
 mod targets;
+mod throttle;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -18,6 +19,7 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 pub use lines::{api_line, client_line, login_line};
+pub use throttle::{Throttle, ThrottleDecision, ThrottlePolicy};
 
 use crate::config::{self, Log, LogFormat};
 use queue::Queue;
@@ -93,7 +95,11 @@ pub fn start(log: &Log) -> Result<(), Error> {
         let layer = layer.log_internal_errors(false);
         registry.with(layer).try_init().map_err(Error::Twice)?;
     } else {
-        let layer = fmt::layer().with_writer(lines).log_internal_errors(false);
+        let mut layer = fmt::layer().with_writer(lines).log_internal_errors(false);
+        // On a terminal the library's default stays, which honors NO_COLOR.
+        if !io::stderr().is_terminal() {
+            layer = layer.with_ansi(false);
+        }
         registry.with(layer).try_init().map_err(Error::Twice)?;
     }
     // Set up once, as the line before has found.
@@ -164,18 +170,18 @@ pub fn describe_process() {
     describe_counter!(
         DROPPED,
         Unit::Count,
-        "log lines that nobody read in time, or that could not be written"
+        "Log lines dropped because the reader was too slow or the write failed"
     );
     let dropped = counter!(DROPPED);
     dropped.absolute(0);
     if let Some(queue) = QUEUE.get() {
         queue.count_in(dropped);
     }
-    describe_gauge!("mainstay_build_info", "Constant 1; joins the version");
+    describe_gauge!("mainstay_build_info", "Always 1; the label has the version");
     describe_gauge!(
         "mainstay_start_time_seconds",
         Unit::Seconds,
-        "Start of the process, Unix time"
+        "Start time of the process, in Unix time"
     );
     gauge!("mainstay_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     let started = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

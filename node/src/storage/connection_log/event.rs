@@ -78,7 +78,7 @@ pub enum EventKind {
 }
 
 /// Why a login was refused. Whoever knows the ID can have caused it, except where the credential or certificate is right.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LoginFailure {
     WrongPassword,
     /// Too many wrong passwords came from the address, so this one was not checked.

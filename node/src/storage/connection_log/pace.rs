@@ -2,14 +2,16 @@
 //!
 //! A client can ask for refusals as fast as the network carries them; without this the disk would write as fast.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use mainstay_core::{ids::ResourceId, time::Moment};
+
+use crate::runtime::logging::{Throttle, ThrottleDecision, ThrottlePolicy};
 
 /// Lines of one resource in a second: a back end with hundreds of connections that comes back at once is below.
 pub(super) const LINES_A_SECOND: u32 = 500;
 const WINDOW: Duration = Duration::from_secs(1);
-/// Resources that are counted in one second; beyond, the counts begin anew, which only lets more through.
+/// Resources that are counted at one time; the lines of others are written.
 const RESOURCES: usize = 64 * 1024;
 
 /// What becomes of a line.
@@ -23,24 +25,26 @@ pub(super) enum PaceDecision {
 }
 
 /// Counts the lines of the present second.
-#[derive(Debug, Default)]
-pub(super) struct Pace {
-    since: Moment,
-    lines: HashMap<ResourceId, u32>,
+#[derive(Debug)]
+pub(super) struct Pace(Throttle<ResourceId>);
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self(Throttle::new(ThrottlePolicy {
+            lines: LINES_A_SECOND.into(),
+            window: WINDOW,
+            max_backoff: None,
+            keys: RESOURCES,
+        }))
+    }
 }
 
 impl Pace {
-    pub(super) fn admit(&mut self, resource: ResourceId, now: Moment) -> PaceDecision {
-        if now.since(self.since) >= WINDOW || self.lines.len() >= RESOURCES {
-            self.since = now;
-            self.lines.clear();
-        }
-        let lines = self.lines.entry(resource).or_default();
-        *lines = lines.saturating_add(1);
-        match *lines {
-            ..=LINES_A_SECOND => PaceDecision::Write,
-            n if n == LINES_A_SECOND + 1 => PaceDecision::Notice,
-            _ => PaceDecision::LeaveOut,
+    pub(super) fn admit(&self, resource: ResourceId, now: Moment) -> PaceDecision {
+        match self.0.decide(&resource, now) {
+            ThrottleDecision::Write { .. } | ThrottleDecision::Untracked => PaceDecision::Write,
+            ThrottleDecision::Suppress { left_out: 1 } => PaceDecision::Notice,
+            ThrottleDecision::Suppress { .. } => PaceDecision::LeaveOut,
         }
     }
 }
@@ -51,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_resource_above_its_pace_gets_one_notice_and_others_are_not_held_up() {
-        let mut pace = Pace::default();
+        let pace = Pace::default();
         let [loud, quiet] =
             ["are00000000000000001", "are00000000000000002"].map(|id| id.parse().unwrap());
         let now = Moment(5_000);

@@ -79,7 +79,7 @@ pub enum ReceivedFrame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The frame is from or for another incarnation.
-    #[error("receive frame: it is from {from:?} to {to:?}, another incarnation")]
+    #[error("receive frame: it is of another link, from incarnation {} to {}", from.0.0, to.0.0)]
     OtherIncarnation { from: Incarnation, to: Incarnation },
     /// A frame is missing. A new connection begins with it.
     #[error("receive frame: number {found} came where {expected} was expected")]

@@ -6,7 +6,7 @@
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The entry is of an unknown version, or empty.
-    #[error("decode entry: unknown version {found:?}")]
+    #[error("decode entry: {}", unknown_version(*found))]
     EntryVersion {
         /// The version byte; none in an empty entry.
         found: Option<u8>,
@@ -28,7 +28,7 @@ pub enum Error {
         commands: usize,
     },
     /// The snapshot is of an unknown version, or empty.
-    #[error("read snapshot: unknown version {found:?}")]
+    #[error("read snapshot: {}", unknown_version(*found))]
     SnapshotVersion {
         /// The version byte; none in an empty snapshot.
         found: Option<u8>,
@@ -62,4 +62,11 @@ impl From<Error> for std::io::Error {
     fn from(error: Error) -> Self {
         Self::other(error)
     }
+}
+
+fn unknown_version(found: Option<u8>) -> String {
+    found.map_or_else(
+        || "it is empty".to_owned(),
+        |version| format!("unknown version {version}"),
+    )
 }

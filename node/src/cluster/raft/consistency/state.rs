@@ -27,17 +27,14 @@ use super::{
     verdict::Verdict,
 };
 use crate::{
-    cluster::{
-        raft::{
-            entry_sums::{EntrySums, SumComparison},
-            group_view::GroupView,
-            machine::AppliedRun,
-            markers::{MARKER, Markers},
-            shared::SharedRaft,
-        },
-        transport::Repeats,
+    cluster::raft::{
+        entry_sums::{EntrySums, SumComparison},
+        group_view::GroupView,
+        machine::AppliedRun,
+        markers::{MARKER, Markers},
+        shared::SharedRaft,
     },
-    runtime::{causes::WithCauses, tasks::blocking},
+    runtime::{causes::WithCauses, logging::Throttle, tasks::blocking},
     storage::raft_log::Folder,
 };
 
@@ -71,7 +68,7 @@ pub(crate) struct Consistency {
     /// The checker is to propose a marker. Set at the start.
     pub(super) is_check_wanted: AtomicBool,
     digests: Mutex<OwnDigests>,
-    mismatches: Repeats,
+    mismatches: Throttle,
     directory: Arc<dyn Folder>,
     control: ControlSenders,
 }
@@ -99,7 +96,7 @@ impl Consistency {
             findings: watch::Sender::default(),
             is_check_wanted: AtomicBool::new(true),
             digests: Mutex::default(),
-            mismatches: Repeats::new(),
+            mismatches: Throttle::per_minute(),
             directory: Arc::clone(&directory),
             control,
         };

@@ -67,7 +67,7 @@ pub(super) async fn found(
         let (file, cluster) = (Arc::clone(file), random_cluster()?);
         // From here on this node is not empty any more, and finishes what it began also after a crash.
         let recorded = blocking(move || file.found(&cluster, record)).await;
-        recorded.map_err(|_| NodeFileError::Random)??;
+        recorded.map_err(NodeFileError::Task)??;
         founders = planned;
     }
     // The others learn it from this node.
@@ -76,9 +76,11 @@ pub(super) async fn found(
         .set_first_level(FeatureLevel::NEWEST)
         .await;
     let voters: BTreeMap<u64, MemberAddress> = founders.into_iter().collect();
-    tracing::info!(?voters, "founding the cluster");
+    let mut names: Vec<&str> = voters.values().map(|voter| voter.name.as_str()).collect();
+    names.sort_unstable();
+    tracing::info!(voters = names.join(", "), "bootstrapping the cluster");
     if let Err(error) = shared.raft.initialize(voters).await {
-        tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "cannot found the cluster");
+        tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "cluster bootstrap failed");
     }
     Ok(Vec::new())
 }

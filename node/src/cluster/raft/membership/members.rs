@@ -30,8 +30,8 @@ use crate::cluster::raft::{
     types::MemberAddress,
 };
 use crate::{
-    cluster::transport::{Endpoint, Repeats},
-    runtime::tasks::clock,
+    cluster::transport::Endpoint,
+    runtime::{logging::Throttle, tasks::clock},
 };
 
 /// Between two looks at the seeds before the cluster exists.
@@ -49,9 +49,9 @@ pub(crate) struct Members {
     pub(super) file: Arc<NodeFile>,
     pub(super) settings: Settings,
     /// Nodes that are not taken in.
-    pub(super) refused: Repeats,
+    pub(super) refused: Throttle,
     /// Members that do not answer.
-    pub(super) silent: Repeats,
+    pub(super) silent: Throttle,
     pub(super) own_place: OwnPlaceCheck,
 }
 
@@ -74,8 +74,8 @@ impl Members {
             membership,
             file,
             settings,
-            refused: Repeats::new(),
-            silent: Repeats::new(),
+            refused: Throttle::per_minute(),
+            silent: Throttle::per_minute(),
             own_place: OwnPlaceCheck::default(),
         }
     }
@@ -96,7 +96,7 @@ impl Members {
                 Ok(waiting) => waits.show(&self.membership, waiting),
                 Err(error) => tracing::error!(
                     error = %crate::runtime::causes::WithCauses(&error),
-                    "cannot found the cluster"
+                    "cluster bootstrap failed"
                 ),
             }
             tokio::time::sleep(FOUND_PERIOD).await;
@@ -190,18 +190,21 @@ impl Members {
             Some(MembershipChange::Voters(voters)) => {
                 if !self.majority_answers(&voters).await {
                     tracing::info!(
-                        ?voters,
-                        "the votes do not move: too few of these answer now"
+                        voters = self.shared.places.names(&voters),
+                        "voter change postponed: no quorum of the new voters is reachable"
                     );
                     return;
                 }
-                tracing::info!(?voters, "changing the voters");
+                tracing::info!(
+                    voters = self.shared.places.names(&voters),
+                    "changing the voters"
+                );
                 self.change(ChangeMembers::ReplaceAllVoters(ids(voters)))
                     .await;
             }
             Some(MembershipChange::Remove(nodes)) => {
                 tracing::info!(
-                    ?nodes,
+                    nodes = self.shared.places.names(&nodes),
                     "dropping members that left, that were silent for too long, or whose name has a new data folder"
                 );
                 self.change(ChangeMembers::RemoveNodes(ids(nodes))).await;

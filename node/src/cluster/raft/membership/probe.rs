@@ -12,9 +12,9 @@ use crate::cluster::raft::types::MemberAddress;
 use crate::{
     cluster::{
         raft::missing_node::MissingNode,
-        transport::{self, CONNECT_TIMEOUT, ConnectError, Endpoint, ForeignNode, Repeats},
+        transport::{self, CONNECT_TIMEOUT, ConnectError, Endpoint, ForeignNode},
     },
-    runtime::tasks::clock,
+    runtime::{logging::Throttle, tasks::clock},
 };
 
 /// Opening a connection, and half a second for the answer: a node that is up gives it in milliseconds.
@@ -28,9 +28,9 @@ const SAY_AFTER: Duration = Duration::from_secs(5);
 /// Between two rounds of lines for those that are still waited for.
 const SAY_EVERY: Duration = Duration::from_secs(10);
 /// Nodes that refused to talk, since they belong to another cluster.
-static FOREIGN: Repeats = Repeats::new();
+static FOREIGN: Throttle = Throttle::per_minute();
 /// Nodes that were started with an older copy of their data.
-static OLD_COPIES: Repeats = Repeats::new();
+static OLD_COPIES: Throttle = Throttle::per_minute();
 
 /// A node that was asked, and its answer or why there is none.
 pub(super) type ProbedNode = (Endpoint, Result<ProbeResponse, String>);
