@@ -312,7 +312,14 @@ impl Carriers for Shards {
 impl ShardSender for Shards {
     fn push_event(&self, shard: ShardId, event: ShardEvent) {
         match &event {
-            ShardEvent::AdoptTable(table) => self.inner.table.store(Some(table.clone())),
+            ShardEvent::AdoptTable(table) => {
+                // Each shard is sent the same table.
+                if let Some(before) = self.inner.table.swap(Some(table.clone()))
+                    && !Arc::ptr_eq(&before, table)
+                {
+                    self.inner.traffic.forget_deleted(&before, table);
+                }
+            }
             ShardEvent::Serve(_) => self.inner.serving.store(true, Ordering::SeqCst),
             ShardEvent::Fence | ShardEvent::Drain => {
                 self.inner.serving.store(false, Ordering::SeqCst)

@@ -30,6 +30,8 @@ mod read;
 mod refused_login_lines;
 mod scratch;
 mod space_traffic;
+#[cfg(test)]
+mod usage_test;
 
 pub use activity::ActivityTable;
 pub use activity_file::ActivityFile;

@@ -64,7 +64,7 @@ fn principal() -> Principal {
     }
 }
 
-fn spawn(requests: mpsc::Sender<(ShardId, ControlRequest)>) -> Shards {
+pub(super) fn spawn(requests: mpsc::Sender<(ShardId, ControlRequest)>) -> Shards {
     let window = LeaseEnd::default();
     window.set(Moment(u64::MAX));
     let options = Options {

@@ -11,7 +11,12 @@ use std::{
     time::Duration,
 };
 
-use mainstay_core::{ids::SpaceId, time::Moment};
+use mainstay_core::{
+    cluster::routing_table::RoutingTable,
+    ids::SpaceId,
+    state::catalog::{Catalog, RevokedAccess, Status},
+    time::{Moment, WallTime},
+};
 
 use super::placement::Placement;
 use crate::{
@@ -186,7 +191,41 @@ impl TrafficTable {
         }
     }
 
-    fn take_sample(&self, now: Moment) {
+    /// Drops the counts of the registries and brokers that were deleted between two routing tables. An import can give their
+    /// IDs to another tenant, whose usage begins at zero.
+    pub(super) fn forget_deleted(&self, before: &RoutingTable, after: &RoutingTable) {
+        let mut spaces = Vec::new();
+        for revoked in &after.revoked {
+            if let RevokedAccess::Space(space) = revoked {
+                spaces.push(*space);
+            }
+        }
+        // No table reports what was revoked while the node did not serve.
+        if before.incarnation != after.incarnation {
+            spaces.extend(self.traffic().into_keys());
+        }
+        for space in spaces {
+            if creation(&before.catalog, space) != creation(&after.catalog, space) {
+                self.forget(space);
+            }
+        }
+    }
+
+    /// Connections that are still open keep their counters, which nobody reads any more.
+    fn forget(&self, space: SpaceId) {
+        let mut samples = self.samples();
+        for sample in &mut samples.taken {
+            sample.spaces.remove(&space);
+        }
+        for part in &self.inner.parts {
+            let mut part = part.lock().unwrap_or_else(PoisonError::into_inner);
+            part.remove(&space);
+        }
+    }
+
+    pub(super) fn take_sample(&self, now: Moment) {
+        // Held from the start, so that `forget` cannot miss counts on their way into a sample.
+        let mut samples = self.samples();
         let mut spaces: HashMap<SpaceId, Counts> = HashMap::new();
         for part in &self.inner.parts {
             let mut part = part.lock().unwrap_or_else(PoisonError::into_inner);
@@ -203,7 +242,6 @@ impl TrafficTable {
                 is_used || (line_at != 0 && now < Moment(line_at) + LINE_INTERVAL)
             });
         }
-        let mut samples = self.samples();
         if samples.taken.len() == SAMPLES {
             samples.taken.pop_front();
         }
@@ -229,6 +267,14 @@ impl TrafficTable {
             }
         }
     }
+}
+
+/// Tells apart the resources that have had one ID. `None` if it is deleted.
+fn creation(catalog: &Catalog, space: SpaceId) -> Option<WallTime> {
+    let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
+    let resource = catalog.get(&id)?;
+    let made_at = catalog.made_at(&id).unwrap_or(resource.created_at);
+    (resource.status != Status::Deleting).then_some(made_at)
 }
 
 impl TrafficSource for TrafficTable {
