@@ -40,15 +40,18 @@ impl ProbeState {
         self.started.load(Ordering::Relaxed)
     }
 
-    /// For `/readyz`: serving, the lease far enough from its end, not draining.
+    /// For `/readyz`: the API and the local socket open, serving, the lease far enough from its end, not draining.
     pub fn is_ready(&self) -> bool {
-        self.control.is_ready() && !self.is_draining()
+        self.is_started() && self.control.is_ready() && !self.is_draining()
     }
 
     /// What `/readyz` says beside "not ready": some lines, each with its end.
     pub fn why_unready(&self) -> String {
         if self.is_draining() {
             return "this node sends its clients to other nodes, and takes no more\n".to_owned();
+        }
+        if !self.is_started() {
+            return "this node is starting: its API and local socket are not open yet\n".to_owned();
         }
         self.control.why_unready()
     }
