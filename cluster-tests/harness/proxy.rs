@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::owner;
+use super::{free_base, owner};
 
 /// Bytes of one read.
 const PIECE: usize = 64 * 1024;
@@ -83,8 +83,10 @@ impl Proxy {
             pids: Mutex::new(vec![0; nodes]),
         });
         let (mut addresses, mut tasks) = (Vec::new(), Vec::new());
-        for to in 0..nodes {
-            let listener = TcpListener::bind("127.0.0.1:0")
+        // Reserved, since nodes that moved still dial the addresses of their former proxy.
+        let ports = free_base(nodes.div_ceil(10) as u16)..;
+        for (to, port) in (0..nodes).zip(ports) {
+            let listener = TcpListener::bind(("127.0.0.1", port))
                 .await
                 .expect("a port can be had");
             addresses.push(listener.local_addr().expect("it is bound"));
