@@ -17,7 +17,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Client, Connecting, Faithful, Login, Mark, http_get};
+use super::{Client, Connecting, Login, Mark, Visitor, http_get};
 
 /// Between two looks of the load balancer at a node.
 const CHECK: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ const SUBSCRIBER: usize = 1_000_000;
 pub struct BalancedClients {
     shared: Arc<Shared>,
     publishers: Vec<JoinHandle<Steady>>,
-    subscriber: JoinHandle<Faithful>,
+    subscriber: JoinHandle<Visitor>,
     _checks: JoinSet<()>,
 }
 
@@ -132,14 +132,8 @@ impl BalancedClients {
             checks.spawn(check(Arc::clone(&shared), node));
         }
         let filters = [("steady/#", mainstay_core::protocol::codec::QoS::AtLeastOnce)];
-        let mut subscriber = Faithful::subscriber(SUBSCRIBER, login, &filters);
-        let mut stay = Duration::from_millis(200);
-        while !subscriber.is_subscribed() {
-            let soon = Instant::now() + stay;
-            subscriber.visit(&shared.nodes[0].mqtt, soon, true).await;
-            // A loaded machine may need longer for the SUBACK.
-            stay *= 2;
-        }
+        let subscriber =
+            Visitor::subscriber(SUBSCRIBER, login, &filters, &shared.nodes[0].mqtt).await;
         let publisher = |number| {
             let steady = Steady {
                 number,
@@ -248,15 +242,12 @@ async fn check(shared: Arc<Shared>, node: usize) {
     }
 }
 
-async fn listen(mut subscriber: Faithful, shared: Arc<Shared>) -> Faithful {
+async fn listen(mut subscriber: Visitor, shared: Arc<Shared>) -> Visitor {
     let mut is_over = shared.is_over.subscribe();
     while !shared.is_over() {
         if let Some(node) = shared.choose() {
-            let late = Instant::now() + Duration::from_secs(3_600);
-            tokio::select! {
-                _ = subscriber.visit(&node.mqtt, late, true) => {}
-                _ = is_over.wait_for(|is_over| *is_over) => {}
-            }
+            let over = async { drop(is_over.wait_for(|is_over| *is_over).await) };
+            subscriber.visit_until(&node.mqtt, over, false).await;
         }
         sleep(RETRY).await;
     }

@@ -1,34 +1,38 @@
-//! An MQTT 3.1.1 client that remembers when things came.
+//! The MQTT 3.1.1 client of the Rust tests: it reads in the background, and remembers when things came.
 //!
-//! It acknowledges every QoS 1 delivery at once, counts every byte that arrives (so that "nothing came" can be said of
+//! It acknowledges every delivery at once, counts every byte that arrives (so that "nothing came" can be said of
 //! the connection and not of packets alone), never reconnects by itself, and never sends what was not asked for.
+//! Packets are framed by [`Connection`], and the protocol state is in [`Session`].
 
 use std::{
-    collections::HashMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
-use bytes::{Buf, BytesMut};
 use mainstay_core::protocol::codec::{
-    MAX_PACKET, Packet, PacketId, PublishHead, QoS, SubackCode, decode, encode_disconnect,
-    encode_pingreq, encode_puback, encode_publish, encode_subscribe, encode_unsubscribe, frame,
+    PublishHead, QoS, SubackCode, encode_disconnect, encode_pingreq, encode_publish,
+    encode_subscribe, encode_unsubscribe,
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::AsyncWriteExt,
     net::tcp::{OwnedReadHalf, OwnedWriteHalf},
     sync::{Mutex as AsyncMutex, mpsc, oneshot, watch},
     task::JoinHandle,
     time::timeout,
 };
 
+use super::{
+    Connection,
+    session::{Answer, Session},
+};
+
 /// Deliveries that wait for the test; above it the client does not read on, as a slow client would.
 const INCOMING: usize = 65_536;
-/// A CONNACK that takes longer is none: longer than an election and `down_after` together.
+
 /// A PUBLISH that came.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
@@ -47,6 +51,7 @@ pub struct Received {
 #[derive(Debug)]
 pub struct Client {
     local: SocketAddr,
+    session_present: bool,
     shared: Arc<Shared>,
     incoming: AsyncMutex<mpsc::Receiver<Received>>,
     reader: JoinHandle<()>,
@@ -56,22 +61,11 @@ pub struct Client {
 #[derive(Debug)]
 struct Shared {
     writer: AsyncMutex<OwnedWriteHalf>,
-    waiting: Mutex<Waiting>,
+    session: Session,
+    violation: OnceLock<String>,
     bytes: AtomicU64,
     ended: watch::Sender<Option<Ended>>,
     reads: watch::Sender<bool>,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    next: PacketId,
-    answers: HashMap<PacketId, oneshot::Sender<Answer>>,
-}
-
-#[derive(Debug)]
-enum Answer {
-    Acknowledged(Instant),
-    Granted(Vec<SubackCode>, Instant),
 }
 
 #[derive(Clone, Debug)]
@@ -83,25 +77,24 @@ struct Ended {
 impl Client {
     pub(super) fn start(
         local: SocketAddr,
-        read: OwnedReadHalf,
-        write: OwnedWriteHalf,
-        buffer: BytesMut,
+        connection: Connection,
+        session: Session,
+        session_present: bool,
         keep_alive: u16,
     ) -> Self {
         let (sender, incoming) = mpsc::channel(INCOMING);
+        let (read, write) = connection.into_split();
         let shared = Arc::new(Shared {
             writer: AsyncMutex::new(write),
-            waiting: Mutex::new(Waiting {
-                next: PacketId::MIN,
-                answers: HashMap::new(),
-            }),
-            bytes: AtomicU64::new(buffer.len() as u64),
+            session,
+            violation: OnceLock::new(),
+            bytes: AtomicU64::new(read.buffered() as u64),
             ended: watch::Sender::new(None),
             reads: watch::Sender::new(true),
         });
         let reading = Arc::clone(&shared);
         let reader = tokio::spawn(async move {
-            let why = reading.read_all(read, buffer, &sender).await;
+            let why = reading.read_all(read, &sender).await;
             reading.end(why);
         });
         let pinging = Arc::clone(&shared);
@@ -117,6 +110,7 @@ impl Client {
         });
         Self {
             local,
+            session_present,
             shared,
             incoming: AsyncMutex::new(incoming),
             reader,
@@ -151,25 +145,29 @@ impl Client {
         payload: &[u8],
         retain: bool,
     ) -> Result<impl Future<Output = Result<Instant, String>> + Send + use<>, String> {
-        let (id, answer) = self.shared.expect_answer();
-        let head = PublishHead {
-            dup: false,
-            qos: QoS::AtLeastOnce,
-            retain,
-            topic: &[topic],
-            packet_id: Some(id),
-        };
-        let mut out = Vec::new();
-        encode_publish(&mut out, &head, payload).map_err(|error| error.to_string())?;
-        self.shared.write(&out).await?;
+        let (answer, written) = self.publish(topic, payload, QoS::AtLeastOnce, retain).await;
+        written?;
         let shared = Arc::clone(&self.shared);
         Ok(async move {
             match answer.await {
                 Ok(Answer::Acknowledged(at)) => Ok(at),
-                Ok(other) => Err(format!("expected PUBACK {id}, found {other:?}")),
+                Ok(other) => Err(format!("expected PUBACK, found {other:?}")),
                 Err(_) => Err(shared.why_ended()),
             }
         })
+    }
+
+    /// Sends a PUBLISH at QoS 1 or 2. Returns the receiver of its PUBACK or PUBREC even if the write fails, because the session
+    /// resends a message at QoS 2 on its next connection.
+    pub(super) async fn publish(
+        &self,
+        topic: &str,
+        payload: &[u8],
+        qos: QoS,
+        retain: bool,
+    ) -> (oneshot::Receiver<Answer>, Result<(), String>) {
+        let (out, answer) = self.shared.session.publish(topic, payload, qos, retain);
+        (answer, self.shared.write(&out).await)
     }
 
     /// Subscribes; gives the codes and when they came.
@@ -180,7 +178,7 @@ impl Client {
         &self,
         filters: &[(&str, QoS)],
     ) -> Result<(Vec<SubackCode>, Instant), String> {
-        let (id, answer) = self.shared.expect_answer();
+        let (id, answer) = self.shared.session.request();
         let mut out = Vec::new();
         encode_subscribe(&mut out, id, filters).map_err(|error| error.to_string())?;
         self.shared.write(&out).await?;
@@ -213,7 +211,7 @@ impl Client {
     /// # Errors
     /// If the connection ended before.
     pub async fn unsubscribe(&self, filters: &[&str]) -> Result<(), String> {
-        let (id, answer) = self.shared.expect_answer();
+        let (id, answer) = self.shared.session.request();
         let mut out = Vec::new();
         encode_unsubscribe(&mut out, id, filters).map_err(|error| error.to_string())?;
         self.shared.write(&out).await?;
@@ -233,6 +231,16 @@ impl Client {
     /// The client's own end of the connection.
     pub fn local_address(&self) -> SocketAddr {
         self.local
+    }
+
+    /// The flag of its CONNACK.
+    pub(super) fn session_present(&self) -> bool {
+        self.session_present
+    }
+
+    /// How the broker violated the protocol, if that ended the connection.
+    pub(super) fn violation(&self) -> Option<String> {
+        self.shared.violation.get().cloned()
     }
 
     /// Bytes that came so far.
@@ -269,12 +277,18 @@ impl Client {
 
     /// Ends the connection in order; gives what had come and was not taken yet. All of it may be acknowledged.
     pub async fn finish(mut self) -> Vec<Received> {
-        self.reader.abort();
-        let _aborted = (&mut self.reader).await;
+        let received = self.stop().await;
         let mut out = Vec::new();
         encode_disconnect(&mut out);
         let _ended_already = self.shared.write(&out).await;
-        let mut incoming = self.incoming.lock().await;
+        received
+    }
+
+    /// Stops reading for good, and returns the deliveries that were not taken yet. Call it once.
+    pub(super) async fn stop(&mut self) -> Vec<Received> {
+        self.reader.abort();
+        let _aborted = (&mut self.reader).await;
+        let incoming = self.incoming.get_mut();
         std::iter::from_fn(|| incoming.try_recv().ok()).collect()
     }
 
@@ -295,27 +309,7 @@ impl Drop for Client {
 }
 
 impl Shared {
-    fn expect_answer(&self) -> (PacketId, oneshot::Receiver<Answer>) {
-        let (sender, receiver) = oneshot::channel();
-        let mut waiting = self.waiting();
-        while waiting.answers.contains_key(&waiting.next) {
-            waiting.next = waiting.next.next();
-        }
-        let id = waiting.next;
-        waiting.next = id.next();
-        waiting.answers.insert(id, sender);
-        drop(waiting);
-        // Whoever asks after the end must not wait for ever.
-        if self.ended.borrow().is_some() {
-            self.waiting().answers.clear();
-        }
-        (id, receiver)
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
+    /// Fails after the end of the connection, so that nobody waits for the answer to a later request.
     async fn write(&self, bytes: &[u8]) -> Result<(), String> {
         if self.ended.borrow().is_some() {
             return Err(self.why_ended());
@@ -340,32 +334,30 @@ impl Shared {
             at: Instant::now(),
             why,
         }));
-        self.waiting().answers.clear();
+        self.session.connection_ended();
     }
 
     /// Reads until the end of the connection; says why it ended.
     async fn read_all(
         &self,
-        mut read: OwnedReadHalf,
-        mut buffer: BytesMut,
+        mut connection: Connection<OwnedReadHalf>,
         incoming: &mpsc::Sender<Received>,
     ) -> String {
-        let mut received = Vec::new();
         let mut out = Vec::new();
         let mut reads = self.reads.subscribe();
         loop {
             loop {
-                let used = match self.take_packet(&buffer, &mut received, &mut out) {
-                    Ok(0) => break,
-                    Ok(used) => used,
-                    Err(why) => return why,
+                // Reserved first, so that stopping this task cannot lose a message that the session has recorded.
+                let Ok(slot) = incoming.reserve().await else {
+                    return "the client was dropped".into();
                 };
-                buffer.advance(used);
-                // Before the next packet: what came before an answer is there when the answer is seen.
-                for message in received.drain(..) {
-                    if incoming.send(message).await.is_err() {
-                        return "the client was dropped".into();
-                    }
+                let handled = connection.take(|packet| self.session.handle(packet, &mut out));
+                match handled.and_then(Option::transpose) {
+                    Ok(None) => break,
+                    // Before the next packet: what came before an answer is there when the answer is seen.
+                    Ok(Some(Some(message))) => slot.send(message),
+                    Ok(Some(None)) => {}
+                    Err(why) => return self.violation.get_or_init(|| why).clone(),
                 }
             }
             if !out.is_empty() {
@@ -373,59 +365,13 @@ impl Shared {
                 let _ended = self.write(&out).await;
                 out.clear();
             }
-            buffer.reserve(4096);
             // Its sender lives as long as this.
             drop(reads.wait_for(|reads| *reads).await);
-            match read.read_buf(&mut buffer).await {
+            match connection.read().await {
                 Ok(0) => return "the broker closed the connection".into(),
                 Ok(count) => self.bytes.fetch_add(count as u64, Ordering::SeqCst),
                 Err(error) => return error.to_string(),
             };
         }
-    }
-
-    /// Handles the packet at the start of the buffer; gives its length, 0 while it is incomplete.
-    fn take_packet(
-        &self,
-        buffer: &[u8],
-        received: &mut Vec<Received>,
-        out: &mut Vec<u8>,
-    ) -> Result<usize, String> {
-        let Some(found) = frame(buffer, MAX_PACKET).map_err(|error| error.to_string())? else {
-            return Ok(0);
-        };
-        let at = Instant::now();
-        let (id, answer) =
-            match decode(found.first_byte, found.body).map_err(|error| error.to_string())? {
-                Packet::Publish(publish) => {
-                    if let Some(id) = publish.packet_id {
-                        encode_puback(out, id);
-                    }
-                    received.push(Received {
-                        topic: publish.topic.to_owned(),
-                        payload: publish.payload.to_owned(),
-                        qos: publish.qos,
-                        retain: publish.retain,
-                        dup: publish.dup,
-                        at,
-                    });
-                    return Ok(found.len);
-                }
-                Packet::Puback(id) | Packet::Unsuback(id) => (id, Answer::Acknowledged(at)),
-                Packet::Suback(suback) => (
-                    suback.packet_id,
-                    Answer::Granted(suback.codes().collect(), at),
-                ),
-                Packet::Pingresp => return Ok(found.len),
-                other => return Err(format!("a broker must not send {other:?}")),
-            };
-        let Some(waiting) = self.waiting().answers.remove(&id) else {
-            return Err(format!(
-                "an answer to {id}, which was not asked: {answer:?}"
-            ));
-        };
-        // A caller that no longer waits has what it wanted.
-        let _not_awaited = waiting.send(answer);
-        Ok(found.len)
     }
 }

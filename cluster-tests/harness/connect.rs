@@ -2,18 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
 use mainstay_core::protocol::codec::{
-    Connack, ConnackCode, Connect, MAX_PACKET, Packet, QoS, Will, decode, encode_connect, frame,
+    Connack, ConnackCode, Connect, Packet, QoS, Will, encode_connect,
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 
-use super::client::Client;
+use super::{Client, Connection, session::Session};
 
+/// Longer than an election and `down_after` together.
 const CONNACK_WITHIN: Duration = Duration::from_secs(15);
 
 /// User name and password.
@@ -30,6 +26,7 @@ pub struct Connecting {
     client_id: String,
     login: Login,
     is_kept: bool,
+    session: Option<Session>,
     keep_alive: u16,
     will: Option<(String, Vec<u8>, QoS, bool)>,
     receive_buffer: Option<u32>,
@@ -63,6 +60,7 @@ impl Connecting {
             client_id: client_id.to_owned(),
             login: login.clone(),
             is_kept: false,
+            session: None,
             keep_alive: 0,
             will: None,
             receive_buffer: None,
@@ -82,6 +80,13 @@ impl Connecting {
         self
     }
 
+    /// With a persistent session whose state on the client's side is kept too. Its previous client must have been stopped.
+    #[must_use]
+    pub(super) fn resume(mut self, session: &Session) -> Self {
+        self.session = Some(session.clone());
+        self.kept()
+    }
+
     /// With a receive buffer of its own size: what a client that does not read leaves to the broker.
     #[must_use]
     pub fn receive_buffer(mut self, bytes: u32) -> Self {
@@ -94,6 +99,33 @@ impl Connecting {
     pub fn keep_alive(mut self, seconds: u16) -> Self {
         self.keep_alive = seconds;
         self
+    }
+
+    /// The CONNECT, for a test that sends it on a [`Connection`] itself.
+    ///
+    /// # Panics
+    /// If a field is too long.
+    pub fn packet(&self) -> Vec<u8> {
+        let will = self
+            .will
+            .as_ref()
+            .map(|(topic, payload, qos, retain)| Will {
+                topic,
+                payload,
+                qos: *qos,
+                retain: *retain,
+            });
+        let connect = Connect {
+            clean_session: !self.is_kept,
+            keep_alive: self.keep_alive,
+            client_id: &self.client_id,
+            will,
+            username: Some(&self.login.username),
+            password: Some(self.login.password.as_bytes()),
+        };
+        let mut packet = Vec::new();
+        encode_connect(&mut packet, &connect).expect("it fits a packet");
+        packet
     }
 
     /// # Errors
@@ -150,55 +182,39 @@ impl Connecting {
             address: self.address.clone(),
             found,
         };
-        let stream = self.connect().await.map_err(io)?;
+        let mut stream = self.connect().await.map_err(io)?;
         stream.set_nodelay(true).map_err(io)?;
         let local = stream.local_addr().map_err(io)?;
-        let (mut read, mut write) = stream.into_split();
-        let mut out = Vec::new();
-        let will = self
-            .will
-            .as_ref()
-            .map(|(topic, payload, qos, retain)| Will {
-                topic,
-                payload,
-                qos: *qos,
-                retain: *retain,
+        stream.write_all(&self.packet()).await.map_err(io)?;
+        let mut connection = Connection::new(stream);
+        let Connack {
+            code,
+            session_present,
+        } = loop {
+            let connack = connection.take(|packet| match packet {
+                Packet::Connack(connack) => Ok(connack),
+                other => Err(format!("{other:?}")),
             });
-        let connect = Connect {
-            clean_session: !self.is_kept,
-            keep_alive: self.keep_alive,
-            client_id: &self.client_id,
-            will,
-            username: Some(&self.login.username),
-            password: Some(self.login.password.as_bytes()),
-        };
-        encode_connect(&mut out, &connect).map_err(|error| strange(error.to_string()))?;
-        write.write_all(&out).await.map_err(io)?;
-        let mut buffer = BytesMut::new();
-        loop {
-            let found = match frame(&buffer, MAX_PACKET) {
-                Ok(found) => found,
-                Err(error) => return Err(strange(error.to_string())),
-            };
-            if let Some(found) = found {
-                let length = found.len;
-                match decode(found.first_byte, found.body) {
-                    Ok(Packet::Connack(Connack {
-                        code: ConnackCode::Accepted,
-                        ..
-                    })) => {
-                        buffer.advance(length);
-                        return Ok(Client::start(local, read, write, buffer, self.keep_alive));
-                    }
-                    Ok(Packet::Connack(Connack { code, .. })) => {
-                        return Err(ConnectError::Refused { code });
-                    }
-                    other => return Err(strange(format!("{other:?}"))),
-                }
+            if let Some(connack) = connack.and_then(Option::transpose).map_err(strange)? {
+                break connack;
             }
-            if read.read_buf(&mut buffer).await.map_err(io)? == 0 {
+            if connection.read().await.map_err(io)? == 0 {
                 return Err(io(std::io::ErrorKind::UnexpectedEof.into()));
             }
+        };
+        if code != ConnackCode::Accepted {
+            return Err(ConnectError::Refused { code });
         }
+        let session = self.session.clone().unwrap_or_default();
+        session.connection_ended();
+        // The first read notices a failed write.
+        let _ended = connection.stream().write_all(&session.resend()).await;
+        Ok(Client::start(
+            local,
+            connection,
+            session,
+            session_present,
+            self.keep_alive,
+        ))
     }
 }

@@ -1,18 +1,18 @@
 //! Runs real `mainstay` processes and watches what they promise: clusters, clients, a cutting proxy, a ledger.
 //!
-//! Used by `cluster-tests/tests/*.rs` alone. It speaks to the broker only through its addresses (command line, sockets,
-//! MQTT, signals), so that it tests the binary as it is shipped. It never leaves a process behind: whatever it started
-//! ends when the value that owns it is dropped, also by a panic.
+//! Used by `cluster-tests/tests`; `node/tests/clients` uses its MQTT client and ports. It speaks to the broker only through
+//! its addresses (command line, sockets, MQTT, signals), so that it tests the binary as it is shipped. It never leaves a
+//! process behind: whatever it started ends when the value that owns it is dropped, also by a panic.
 
 mod balanced;
 mod binary;
 mod client;
 mod cluster;
 mod connect;
+mod connection;
 mod dev_file;
 mod durability;
 mod excess_clients;
-mod faithful;
 mod http;
 mod latency;
 mod ledger;
@@ -29,6 +29,7 @@ mod proxy;
 mod races;
 mod retained;
 mod served;
+mod session;
 mod single;
 mod slow_syncs;
 mod small_disk;
@@ -38,6 +39,7 @@ mod temporary;
 mod test_run;
 mod tools;
 mod traffic;
+mod visitor;
 mod wanderers;
 mod wills;
 
@@ -46,10 +48,10 @@ pub use binary::{debug_mainstay, first_released_mainstay, mainstay, released_mai
 pub use client::{Client, Received};
 pub use cluster::{DevCluster, Member, Status};
 pub use connect::{ConnectError, Connecting, Login};
+pub use connection::{Connection, STEP_TIMEOUT, publish_packet, subscribe_packet};
 pub use dev_file::DevFile;
 pub use durability::{Call, Trace};
 pub use excess_clients::ExcessClients;
-pub use faithful::{Faithful, Mark, Publishing};
 pub use http::{Answer, HTTP2_PREFACE, counters, get as http_get, metric};
 pub use latency::Latencies;
 pub use ledger::{Counts, Ledger, MessageId, PublisherId, SubscriberId, Violation};
@@ -72,5 +74,6 @@ pub use temporary::Temporary;
 pub use test_run::{long, run_test, until};
 pub use tools::{Tool, mosquitto_pub, mosquitto_sub};
 pub use traffic::{Account, Traffic};
+pub use visitor::{Mark, Publishing, Visitor};
 pub use wanderers::{Settled, Wanderers};
 pub use wills::Wills;

@@ -12,7 +12,7 @@ use std::{
 use mainstay_core::protocol::codec::QoS;
 use tokio::task::JoinHandle;
 
-use super::{Faithful, Login, Mark, Publishing};
+use super::{Login, Mark, Publishing, Visitor};
 
 /// Of each kind; half of them use QoS 1, half QoS 2.
 const CLIENTS: usize = 6;
@@ -28,8 +28,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 pub struct Wanderers {
     addresses: Vec<String>,
     over: Arc<AtomicBool>,
-    subscribers: Vec<JoinHandle<Faithful>>,
-    publishers: Vec<JoinHandle<Faithful>>,
+    subscribers: Vec<JoinHandle<Visitor>>,
+    publishers: Vec<JoinHandle<Visitor>>,
 }
 
 /// What came of them: nothing was missing, out of order, or twice at QoS 2.
@@ -63,14 +63,13 @@ impl Wanderers {
         let mut subscribers = Vec::new();
         for number in 0..CLIENTS {
             let filter = format!("{prefix}#");
-            let mut client = Faithful::subscriber(number, login, &[(&filter, qos(number))]);
-            while !client.is_subscribed() {
-                let soon = Instant::now() + Duration::from_millis(300);
-                client
-                    .visit(&addresses[number % addresses.len()], soon, true)
-                    .await;
-            }
-            subscribers.push(begin(client));
+            let (filters, address) = (
+                [(&*filter, qos(number))],
+                &addresses[number % addresses.len()],
+            );
+            subscribers.push(begin(
+                Visitor::subscriber(number, login, &filters, address).await,
+            ));
         }
         let publisher = |number| {
             let publishing = Publishing {
@@ -78,7 +77,7 @@ impl Wanderers {
                 qos: qos(number),
                 every: EVERY,
             };
-            begin(Faithful::publisher(
+            begin(Visitor::publisher(
                 FIRST_PUBLISHER + number,
                 login,
                 publishing,
@@ -149,10 +148,10 @@ impl Wanderers {
 
 /// Lets a client come and go until it is told to end.
 fn wander(
-    mut client: Faithful,
+    mut client: Visitor,
     addresses: Vec<String>,
     over: Arc<AtomicBool>,
-) -> JoinHandle<Faithful> {
+) -> JoinHandle<Visitor> {
     tokio::spawn(async move {
         let mut random = 0x9e37_79b9_7f4a_7c15_u64 ^ client.number() as u64;
         let mut draw = move |below: u64| {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use cluster_tests::harness::{
-    Connecting, Faithful, Mark, ServedCluster, debug_mainstay, metric, run_test, unexpected_lines,
+    Connecting, Mark, ServedCluster, Visitor, debug_mainstay, metric, run_test, unexpected_lines,
     until,
 };
 use mainstay_core::protocol::codec::QoS;
@@ -14,14 +14,14 @@ const WITHIN: Duration = Duration::from_secs(30);
 const WARNING: &str = "one of the two clocks is wrong";
 
 /// Lets a client with a kept session come, read for a moment and leave.
-async fn visit(client: &mut Faithful, address: &str) {
+async fn visit(client: &mut Visitor, address: &str) {
     let soon = Instant::now() + Duration::from_millis(300);
     client.visit(address, soon, true).await;
 }
 
 /// Waits until the cluster's clock has taken a step from now on, which is when sessions could end: another session that
 /// loses its connection asks for one.
-async fn step(cluster: &ServedCluster, node: usize, other: &mut Faithful) {
+async fn step(cluster: &ServedCluster, node: usize, other: &mut Visitor) {
     let admin = cluster.admin(node);
     let clock = || metric(&admin, "mainstay_cluster_clock_seconds");
     let before = clock().await.unwrap_or_default();
@@ -39,13 +39,10 @@ fn a_session_outlives_every_jump_of_the_leaders_time_of_day() {
         let leader = cluster.leader(0).await;
         let other = (leader + 1) % 3;
         let (address, login) = (cluster.mqtt(other), cluster.broker());
-        let mut away = Faithful::subscriber(0, &login, &[("s/#", QoS::AtLeastOnce)]);
-        let mut restless = Faithful::subscriber(1, &login, &[("r/#", QoS::AtLeastOnce)]);
-        for client in [&mut away, &mut restless] {
-            while !client.is_subscribed() {
-                visit(client, &address).await;
-            }
-        }
+        let subscriber = async |number, filter| {
+            Visitor::subscriber(number, &login, &[(filter, QoS::AtLeastOnce)], &address).await
+        };
+        let (mut away, mut restless) = (subscriber(0, "s/#").await, subscriber(1, "r/#").await);
         step(&cluster, other, &mut restless).await;
         for (round, wrong_by) in [MONTH, -MONTH, 0].into_iter().enumerate() {
             let publisher = Connecting::new(&address, &login, "publisher").open().await;

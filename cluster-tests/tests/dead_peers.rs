@@ -11,8 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::harness::{Connecting, Login, Process, SingleNode, Tool, long, run_test, until};
-use mainstay_core::protocol::codec::{Connect, PacketId, QoS, encode_connect, encode_subscribe};
+use cluster_tests::harness::{
+    Connecting, Login, Process, SingleNode, Tool, long, run_test, subscribe_packet, until,
+};
+use mainstay_core::protocol::codec::QoS;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// The two ends of the cable; a link-local network is nobody's.
@@ -88,17 +90,8 @@ impl Drop for Network {
 
 /// Logs in without a keep-alive, and takes messages of a topic.
 fn log_in(stream: &mut TcpStream, login: &Login, client_id: &str, topic: &str) {
-    let connect = Connect {
-        clean_session: true,
-        keep_alive: 0,
-        client_id,
-        will: None,
-        username: Some(&login.username),
-        password: Some(login.password.as_bytes()),
-    };
-    let mut out = Vec::new();
-    encode_connect(&mut out, &connect).expect("it is short");
-    encode_subscribe(&mut out, PacketId::MIN, &[(topic, QoS::AtMostOnce)]).expect("it is short");
+    let connect = Connecting::new(HOST, login, client_id).packet();
+    let out = [connect, subscribe_packet(topic, QoS::AtMostOnce)].concat();
     stream.write_all(&out).expect("it is connected");
     // CONNACK and SUBACK.
     stream.read_exact(&mut [0; 4 + 5]).expect("both come");

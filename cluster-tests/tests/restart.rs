@@ -7,7 +7,7 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    BalancedClients, Connecting, Faithful, Mark, ServedCluster, http_get, long, mainstay, metric,
+    BalancedClients, Connecting, Mark, ServedCluster, Visitor, http_get, long, mainstay, metric,
     run_test, unexpected_lines, until,
 };
 use mainstay_core::protocol::codec::QoS;
@@ -47,12 +47,8 @@ fn queues_that_memory_has_no_room_for_survive_a_kill_in_order() {
         let (address, login) = (cluster.mqtt(0), cluster.broker());
         let mut subscribers = Vec::new();
         for (number, filter) in ["s/#", "s/a", "s/b"].into_iter().enumerate() {
-            let mut client = Faithful::subscriber(number, &login, &[(filter, QoS::AtLeastOnce)]);
-            while !client.is_subscribed() {
-                let soon = Instant::now() + Duration::from_millis(200);
-                client.visit(&address, soon, true).await;
-            }
-            subscribers.push(client);
+            let filters = [(filter, QoS::AtLeastOnce)];
+            subscribers.push(Visitor::subscriber(number, &login, &filters, &address).await);
         }
         let publisher = Connecting::new(&address, &login, "publisher").open().await;
         let publisher = publisher.expect("the node serves");

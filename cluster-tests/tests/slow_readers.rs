@@ -1,17 +1,13 @@
 //! What one client may take of a node: a sleeper costs its publishers a second, once, and memory up to a bound; and who
 //! asks for more subscriptions than it may have is refused, and seen.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use cluster_tests::harness::{Client, Connecting, Login, ServedCluster, metric, run_test, until};
-use mainstay_core::protocol::codec::{
-    Connect, MAX_PACKET, Packet, PacketId, QoS, SubackCode, decode, encode_connect, encode_puback,
-    encode_subscribe, frame,
+use cluster_tests::harness::{
+    Client, Connecting, Connection, Login, ServedCluster, metric, run_test, subscribe_packet, until,
 };
+use mainstay_core::protocol::codec::{Packet, QoS, SubackCode};
+use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
 /// The least bound on unread messages that can be set, and few subscriptions.
 const LIMITS: &str = "[limits]\nunread_bytes = 67108864\nsession_subscriptions = 3\n";
@@ -22,73 +18,37 @@ const MOST_WAIT: Duration = Duration::from_secs(2);
 const CLOSED: &str =
     "mainstay_connections_closed_total{listener=\"plain\",reason=\"slow_consumer\"}";
 
-/// A client that reads only when it is told to.
-struct Sleeper {
-    stream: TcpStream,
-    buffer: Vec<u8>,
+/// Subscribes a client that reads only when it is told to.
+async fn new_sleeper(address: &str, login: &Login, client_id: &str, filter: &str) -> Connection {
+    let stream = TcpStream::connect(address).await;
+    let mut sleeper = Connection::new(stream.expect("the node listens"));
+    let connect = Connecting::new(address, login, client_id).packet();
+    let subscribe = subscribe_packet(filter, QoS::AtLeastOnce);
+    sleeper.send(&[connect, subscribe].concat()).await;
+    assert_eq!(sleeper.connack().await, 0);
+    sleeper.suback().await;
+    sleeper
 }
 
-impl Sleeper {
-    fn subscribe(address: &str, login: &Login, client_id: &str, filter: &str) -> Self {
-        let mut out = Vec::new();
-        let connect = Connect {
-            clean_session: true,
-            keep_alive: 0,
-            client_id,
-            will: None,
-            username: Some(&login.username),
-            password: Some(login.password.as_bytes()),
-        };
-        encode_connect(&mut out, &connect).expect("it fits a packet");
-        encode_subscribe(&mut out, PacketId::MIN, &[(filter, QoS::AtLeastOnce)])
-            .expect("it fits a packet");
-        let mut stream = TcpStream::connect(address).expect("the node listens");
-        stream.write_all(&out).expect("the node reads");
-        let buffer = Vec::new();
-        let mut sleeper = Self { stream, buffer };
-        // CONNACK and SUBACK.
-        (0..2).for_each(|_| _ = sleeper.read_one());
-        sleeper
-    }
+/// Reads and acknowledges one message.
+async fn take_one(sleeper: &mut Connection) {
+    let id = sleeper.next(|packet| match packet {
+        Packet::Publish(publish) => publish.packet_id,
+        _ => None,
+    });
+    let id = id.await.flatten().expect("a message at QoS 1");
+    sleeper.acknowledge(id).await;
+}
 
-    /// Reads a packet; the identifier of one that wants an answer.
-    fn read_one(&mut self) -> Option<PacketId> {
-        loop {
-            if let Some(found) = frame(&self.buffer, MAX_PACKET).expect("well formed") {
-                let packet = decode(found.first_byte, found.body).expect("well formed");
-                let id = match packet {
-                    Packet::Publish(publish) => publish.packet_id,
-                    _ => None,
-                };
-                let length = found.len;
-                self.buffer.drain(..length);
-                return id;
-            }
-            let mut some = [0; 4096];
-            let count = self.stream.read(&mut some).expect("the connection stands");
-            assert!(count > 0, "the node closed the connection");
-            self.buffer.extend_from_slice(&some[..count]);
-        }
-    }
-
-    /// Reads and acknowledges one message.
-    fn take_one(&mut self) {
-        let mut out = Vec::new();
-        encode_puback(&mut out, self.read_one().expect("a message at QoS 1"));
-        self.stream.write_all(&out).expect("the node reads");
-    }
-
-    /// Whether the node has closed the connection: what it sent before is read first.
-    fn is_closed(&mut self) -> bool {
-        let patience = Some(Duration::from_millis(500));
-        self.stream.set_read_timeout(patience).expect("not zero");
-        let mut some = vec![0; 1 << 20];
-        loop {
-            match self.stream.read(&mut some) {
-                Ok(0) => return true,
-                Ok(_) => {}
-                Err(error) => return error.kind() == std::io::ErrorKind::ConnectionReset,
-            }
+/// Whether the node has closed the connection: what it sent before is read first.
+async fn is_closed(sleeper: &mut Connection) -> bool {
+    let mut some = vec![0; 1 << 20];
+    loop {
+        match timeout(Duration::from_millis(500), sleeper.stream().read(&mut some)).await {
+            Ok(Ok(0)) => return true,
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return error.kind() == std::io::ErrorKind::ConnectionReset,
+            Err(_) => return false,
         }
     }
 }
@@ -135,9 +95,9 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
         });
         let (publisher, reader) = (publisher.await, reader.await);
         reader.subscribe_all(&["live/a"]).await;
-        let mut sleeper = Sleeper::subscribe(&address, &login, "sleeper", "live/#");
+        let mut sleeper = new_sleeper(&address, &login, "sleeper", "live/#").await;
         let first = publisher.publish1("live/a", b"x", false).await;
-        sleeper.take_one();
+        take_one(&mut sleeper).await;
         first.expect("it stands").await.expect("an answer comes");
 
         // Far more than sockets hold, and less than the session may.
@@ -150,9 +110,9 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
             message.expect("who reads misses nothing");
         }
         closed(&cluster, 1).await;
-        assert!(sleeper.is_closed(), "it had its time");
+        assert!(is_closed(&mut sleeper).await, "it had its time");
 
-        let mut back = Sleeper::subscribe(&address, &login, "sleeper", "live/#");
+        let mut back = new_sleeper(&address, &login, "sleeper", "live/#").await;
         let longest = publish(&publisher, "live/a", COUNT, 20_000).await;
         println!("it came back and slept on: {longest:?} at most");
         assert!(longest < MOST_WAIT, "{longest:?}");
@@ -160,16 +120,23 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
         assert!(unread > 10e6, "what waits for it is counted: {unread}");
 
         // Three more, whose queues together reach the bound long before any of them reaches its own.
-        let mut others =
-            ["b", "c", "d"].map(|name| Sleeper::subscribe(&address, &login, name, "live/b"));
+        let mut others = Vec::new();
+        for name in ["b", "c", "d"] {
+            others.push(new_sleeper(&address, &login, name, "live/b").await);
+        }
         while counted(&cluster, CLOSED).await < 2.0 {
             publish(&publisher, "live/b", WINDOW, 100_000).await;
             let unread = counted(&cluster, "mainstay_unread_bytes").await;
             assert!(unread < 80e6, "{unread} bytes are unread");
         }
-        assert!(back.is_closed(), "who stood still longest goes first");
+        assert!(
+            is_closed(&mut back).await,
+            "who stood still longest goes first"
+        );
         closed(&cluster, 5).await;
-        assert!(others.iter_mut().all(Sleeper::is_closed));
+        for other in &mut others {
+            assert!(is_closed(other).await);
+        }
         assert_eq!(counted(&cluster, "mainstay_unread_bytes").await, 0.0);
     });
 }

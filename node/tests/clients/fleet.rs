@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use cluster_tests::harness::publish_packet;
 use mainstay::{
     cluster::monitoring::ActivitySource,
     mqtt::{
@@ -25,8 +26,8 @@ use mainstay_core::{
 };
 
 use crate::{
-    client::{Client, Packet, WAYS, Way, publish_packet},
     node::{Node, wait_for},
+    transport::{WAYS, Way},
 };
 
 fn registry(node: &Node) -> Principal {
@@ -54,15 +55,17 @@ fn event(node: &Node, principal: Principal) -> EventKind {
     found.unwrap().what
 }
 
-#[test]
-fn a_devices_activity_is_kept_and_published_while_somebody_reads_it() {
+#[tokio::test]
+async fn a_devices_activity_is_kept_and_published_while_somebody_reads_it() {
     let node = Node::start(2);
-    let mut back_end = Client::connect_as(&node, Way::Plain, node.registry, "back");
+    let mut back_end = node.connect_as(Way::Plain, node.registry, "back").await;
     let topic = format!("$monitoring/{}/json", node.device);
-    back_end.subscribe(&topic, QoS::AtMostOnce);
-    let mut next = || String::from_utf8(back_end.message().unwrap()).unwrap();
-    let mut unit = Client::connect_as(&node, Way::Tls(&rustls::version::TLS13), node.device, "d");
-    let connected = next();
+    back_end.subscribe(&topic, QoS::AtMostOnce).await;
+    let mut next = async || String::from_utf8(back_end.message().await.unwrap()).unwrap();
+    let mut unit = node
+        .connect_as(Way::Tls(&rustls::version::TLS13), node.device, "d")
+        .await;
+    let connected = next().await;
     let ids = format!(
         "\"registry_id\":\"{}\",\"device_id\":\"{}\"}}",
         node.registry, node.device
@@ -74,14 +77,15 @@ fn a_devices_activity_is_kept_and_published_while_somebody_reads_it() {
     );
     assert!(!connected.contains("last_pub"), "{connected}");
     for _ in 0..20 {
-        unit.send(&publish_packet("$me/device/events", b"x", None));
+        unit.send(&publish_packet("$me/device/events", b"x", None))
+            .await;
     }
-    unit.ping();
-    let used = next();
+    unit.ping().await;
+    let used = next().await;
     assert!(used.contains("last_pub_activity_time"), "{used}");
     assert!(!used.contains("last_sub_activity_time"), "{used}");
-    unit.send(&[0xe0, 0]);
-    let gone = next();
+    unit.send(&[0xe0, 0]).await;
+    let gone = next().await;
     assert!(gone.contains("last_disconnect_time"), "{gone}");
     let kept = node.shards.activities().activity(&node.device).unwrap();
     let (last_auth, ip) = kept.last_auth.unwrap();
@@ -90,11 +94,11 @@ fn a_devices_activity_is_kept_and_published_while_somebody_reads_it() {
     assert_eq!(kept.last_sub, None);
 }
 
-#[test]
-fn the_connection_log_gets_the_lines_of_the_service() {
+#[tokio::test]
+async fn the_connection_log_gets_the_lines_of_the_service() {
     let node = Node::start(1);
-    let mut unit = Client::connect_as(&node, Way::Plain, node.device, "a unit");
-    let address = unit.socket().local_addr().unwrap();
+    let mut unit = node.connect_as(Way::Plain, node.device, "a unit").await;
+    let address = unit.stream().socket().local_addr().unwrap();
     let connected = event(&node, device(&node));
     let EventKind::Connected {
         credential: CredentialUsed::Password(_),
@@ -105,13 +109,13 @@ fn the_connection_log_gets_the_lines_of_the_service() {
         panic!("{connected:?}");
     };
     assert_eq!((from, client_id), (address, ClientIdText::new("a unit")));
-    unit.subscribe("$devices/+", QoS::AtMostOnce);
+    unit.subscribe("$devices/+", QoS::AtMostOnce).await;
     let filters = RefusedFilters::new(["$devices/+"]);
     assert_eq!(
         event(&node, device(&node)),
         EventKind::SubscribeFailed { filters }
     );
-    unit.send(&publish_packet("not/mine", b"x", None));
+    unit.send(&publish_packet("not/mine", b"x", None)).await;
     assert_eq!(
         event(&node, device(&node)),
         EventKind::Disconnected {
@@ -120,8 +124,8 @@ fn the_connection_log_gets_the_lines_of_the_service() {
             },
         }
     );
-    let mut unit = Client::connect_as(&node, Way::Plain, node.device, "a unit");
-    unit.send(&[0xe0, 0]);
+    let mut unit = node.connect_as(Way::Plain, node.device, "a unit").await;
+    unit.send(&[0xe0, 0]).await;
     event(&node, device(&node));
     assert_eq!(
         event(&node, device(&node)),
@@ -131,8 +135,8 @@ fn the_connection_log_gets_the_lines_of_the_service() {
     );
 }
 
-#[test]
-fn who_publishes_too_much_is_held_back_and_loses_nothing() {
+#[tokio::test]
+async fn who_publishes_too_much_is_held_back_and_loses_nothing() {
     let rates = QuotaRates {
         device: Rates {
             messages: 20,
@@ -142,22 +146,20 @@ fn who_publishes_too_much_is_held_back_and_loses_nothing() {
     };
     let node = Node::with(2, Bounds::default(), rates);
     for way in WAYS {
-        let mut back_end = Client::connect_as(&node, way, node.registry, "back");
-        back_end.subscribe("$devices/#", QoS::AtLeastOnce);
-        let mut unit = Client::connect_as(&node, way, node.device, "d");
+        let mut back_end = node.connect_as(way, node.registry, "back").await;
+        back_end.subscribe("$devices/#", QoS::AtLeastOnce).await;
+        let mut unit = node.connect_as(way, node.device, "d").await;
         let begin = clock::now();
         for id in 1..=40 {
-            unit.send(&publish_packet("$me/device/events", &[id as u8], Some(id)));
+            unit.send(&publish_packet("$me/device/events", &[id as u8], Some(id)))
+                .await;
         }
         for id in 1..=40 {
-            assert_eq!(back_end.message().unwrap(), [id]);
+            assert_eq!(back_end.message().await.unwrap(), [id]);
         }
         for id in 1..=40 {
-            let got = unit.next(|packet| match packet {
-                Packet::Puback(id) => id.value(),
-                other => panic!("{other:?}"),
-            });
-            assert_eq!(got, Some(id));
+            let got = unit.puback().await;
+            assert_eq!(got, id);
         }
         // A full bucket has 20, and 20 more fill in a second.
         assert!(
@@ -167,8 +169,8 @@ fn who_publishes_too_much_is_held_back_and_loses_nothing() {
     }
 }
 
-#[test]
-fn the_api_and_connections_publish_from_one_quota() {
+#[tokio::test]
+async fn the_api_and_connections_publish_from_one_quota() {
     let rates = QuotaRates {
         device: Rates {
             messages: 3,
@@ -178,21 +180,22 @@ fn the_api_and_connections_publish_from_one_quota() {
     };
     let node = Node::with(2, Bounds::default(), rates);
     let publisher = Publisher::new(node.shards.clone());
-    let publish = || {
-        let payload = "x".into();
-        node.block_on(publisher.publish(device(&node), "$me/device/events", payload, true))
-    };
     let begin = clock::now();
-    let results: Vec<_> = (0..20).map(|_| publish()).collect();
+    let mut results = Vec::new();
+    for _ in 0..20 {
+        let published = publisher.publish(device(&node), "$me/device/events", "x".into(), true);
+        results.push(published.await);
+    }
     let passed = results.iter().filter(|result| result.is_ok()).count() as u128;
     let filled = clock::now().since(begin).as_millis() * 3 / 1000;
     assert!((3..=3 + filled).contains(&passed), "{passed}");
     let refused = PublishError::Unpublished(ApiPublishError::OverQuota);
     assert!(results.contains(&Err(refused)));
-    let mut unit = Client::connect_as(&node, Way::Plain, node.device, "d");
+    let mut unit = node.connect_as(Way::Plain, node.device, "d").await;
     let begin = clock::now();
-    unit.send(&publish_packet("$me/device/events", b"x", Some(1)));
-    unit.next(|packet| assert!(matches!(packet, Packet::Puback(_))));
+    unit.send(&publish_packet("$me/device/events", b"x", Some(1)))
+        .await;
+    unit.puback().await;
     let waited = clock::now().since(begin);
     assert!(waited >= Duration::from_millis(100), "{waited:?}");
     // Once, although the API refused many.
@@ -208,20 +211,20 @@ fn the_api_and_connections_publish_from_one_quota() {
     assert_eq!(event(&node, device(&node)), EventKind::Throttled { scope });
 }
 
-#[test]
-fn a_revocation_closes_at_once_also_who_does_not_read() {
+#[tokio::test]
+async fn a_revocation_closes_at_once_also_who_does_not_read() {
     let node = Node::start(1);
     for way in WAYS {
-        let mut unit = Client::connect_as(&node, way, node.device, "d");
-        unit.subscribe("$me/device/commands", QoS::AtMostOnce);
-        let mut back_end = Client::connect_as(&node, Way::Plain, node.registry, "back");
+        let mut unit = node.connect_as(way, node.device, "d").await;
+        unit.subscribe("$me/device/commands", QoS::AtMostOnce).await;
+        let mut back_end = node.connect_as(Way::Plain, node.registry, "back").await;
         let commands = format!("$devices/{}/commands", node.device);
         // More than the sockets take.
         for id in 1..=100 {
-            back_end.send(&publish_packet(&commands, &[7; 200_000], Some(id)));
             back_end
-                .next(|packet| assert!(matches!(packet, Packet::Puback(_))))
-                .unwrap();
+                .send(&publish_packet(&commands, &[7; 200_000], Some(id)))
+                .await;
+            back_end.puback().await;
         }
         while node.events.lock().unwrap().try_recv().is_ok() {}
         let begin = clock::now();
@@ -239,31 +242,33 @@ fn a_revocation_closes_at_once_also_who_does_not_read() {
             clock::now().since(begin) < Duration::from_secs(4),
             "{way:?}"
         );
-        back_end.ping();
+        back_end.ping().await;
     }
 }
 
-#[test]
-fn a_message_without_a_connection_is_answered_as_a_puback_would_be() {
+#[tokio::test]
+async fn a_message_without_a_connection_is_answered_as_a_puback_would_be() {
     let node = Node::start(2);
     let publisher = Publisher::new(node.shards.clone());
-    let mut unit = Client::connect_as(&node, Way::Plain, node.device, "d");
-    unit.subscribe("$me/device/#", QoS::AtLeastOnce);
-    let publish = |principal, topic: String, confirmed| {
-        node.block_on(publisher.publish(principal, &topic, "x".into(), confirmed))
+    let mut unit = node.connect_as(Way::Plain, node.device, "d").await;
+    unit.subscribe("$me/device/#", QoS::AtLeastOnce).await;
+    let publish = async |principal, topic: String, confirmed| {
+        publisher
+            .publish(principal, &topic, "x".into(), confirmed)
+            .await
     };
     let commands = format!("$devices/{}/commands", node.device);
     let config = format!("$devices/{}/config", node.device);
     let events = format!("$devices/{}/events", node.device);
     for confirmed in [false, true] {
         assert_eq!(
-            publish(registry(&node), commands.clone(), confirmed),
+            publish(registry(&node), commands.clone(), confirmed).await,
             Ok(())
         );
-        assert_eq!(unit.message().unwrap(), b"x");
+        assert_eq!(unit.message().await.unwrap(), b"x");
     }
-    assert_eq!(publish(registry(&node), config, true), Ok(()));
-    assert_eq!(publish(device(&node), events.clone(), true), Ok(()));
+    assert_eq!(publish(registry(&node), config, true).await, Ok(()));
+    assert_eq!(publish(device(&node), events.clone(), true).await, Ok(()));
     let refused = |why| Err(PublishError::Unpublished(why));
     for (principal, topic, why) in [
         (registry(&node), events.clone(), ApiPublishError::Denied),
@@ -278,9 +283,9 @@ fn a_message_without_a_connection_is_answered_as_a_puback_would_be() {
             ApiPublishError::Denied,
         ),
     ] {
-        assert_eq!(publish(principal, topic, true), refused(why));
+        assert_eq!(publish(principal, topic, true).await, refused(why));
     }
     node.window.set(Moment(0));
-    let late = publish(device(&node), events, true);
+    let late = publish(device(&node), events, true).await;
     assert_eq!(late, refused(ApiPublishError::Unavailable));
 }

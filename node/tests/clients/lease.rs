@@ -1,69 +1,62 @@
 //! Nothing leaves without a lease (P9).
 
-use std::{collections::HashSet, io::ErrorKind, io::Read, time::Duration};
+use std::{collections::HashSet, io::ErrorKind, time::Duration};
 
+use cluster_tests::harness::{Connection, publish_packet};
 use mainstay_core::{
     cluster::shard_messages::ShardEvent, ids::ShardId, protocol::codec::QoS, time::Moment,
 };
+use tokio::time::timeout;
 
 use crate::{
-    client::{Client, WAYS, Way, connect_packet, publish_packet},
     node::{Node, PASSWORD, wait_for},
+    transport::{Transport, WAYS, Way},
 };
 
 /// Long enough for anything that wants to leave.
 const WHILE: Duration = Duration::from_millis(300);
 
-fn nothing_comes(client: &Client) {
-    let mut socket = client.socket();
-    socket.set_read_timeout(Some(WHILE)).unwrap();
-    match socket.read(&mut [0; 64]) {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-        other => panic!("{other:?}"),
-    }
-    socket
-        .set_read_timeout(Some(Duration::from_secs(20)))
-        .unwrap();
+async fn nothing_comes(client: &mut Connection<Transport>) {
+    let came = timeout(WHILE, client.stream().peek()).await;
+    assert!(came.is_err(), "{came:?}");
 }
 
-#[test]
-fn a_closed_lease_lets_nothing_out_and_a_renewed_one_everything() {
+#[tokio::test]
+async fn a_closed_lease_lets_nothing_out_and_a_renewed_one_everything() {
     let node = Node::start(2);
     for (number, way) in WAYS.into_iter().enumerate() {
-        let mut subscriber = Client::connect(&node, way, number, "s");
-        subscriber.subscribe("t", QoS::AtMostOnce);
-        let mut publisher = Client::connect(&node, Way::Plain, number, "p");
+        let mut subscriber = node.connect(way, number, "s").await;
+        subscriber.subscribe("t", QoS::AtMostOnce).await;
+        let mut publisher = node.connect(Way::Plain, number, "p").await;
         // The session tickets of TLS 1.3 are behind us when an answer has come.
-        subscriber.ping();
+        subscriber.ping().await;
         node.window.set(Moment(0));
-        publisher.send(&publish_packet("t", b"held", Some(1)));
-        publisher.send(&[0xc0, 0]);
-        nothing_comes(&subscriber);
-        nothing_comes(&publisher);
+        publisher.send(&publish_packet("t", b"held", Some(1))).await;
+        publisher.send(&[0xc0, 0]).await;
+        nothing_comes(&mut subscriber).await;
+        nothing_comes(&mut publisher).await;
         node.window.set(Moment(u64::MAX));
-        assert_eq!(subscriber.message().unwrap(), b"held", "{way:?}");
+        assert_eq!(subscriber.message().await.unwrap(), b"held", "{way:?}");
     }
 }
 
-#[test]
-fn a_fence_closes_all_clients_without_another_byte() {
+#[tokio::test]
+async fn a_fence_closes_all_clients_without_another_byte() {
     let node = Node::start(2);
-    let mut clients: Vec<_> = WAYS
-        .into_iter()
-        .enumerate()
-        .map(|(n, way)| Client::connect(&node, way, n, "c"))
-        .collect();
+    let mut clients = Vec::new();
+    for (number, way) in WAYS.into_iter().enumerate() {
+        clients.push(node.connect(way, number, "c").await);
+    }
     for client in &mut clients {
-        client.ping();
+        client.ping().await;
     }
     node.window.set(Moment(0));
     for client in &mut clients {
-        client.send(&[0xc0, 0]);
+        client.send(&[0xc0, 0]).await;
     }
     node.tell(&ShardEvent::Fence);
     for client in &mut clients {
-        let mut socket = client.socket();
-        match socket.read(&mut [0; 64]) {
+        match client.stream().peek().await {
             Ok(0) => {}
             Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
             other => panic!("not even an alert may come: {other:?}"),
@@ -74,25 +67,28 @@ fn a_fence_closes_all_clients_without_another_byte() {
     });
 }
 
-#[test]
-fn without_a_lease_a_connect_is_answered_with_3() {
+#[tokio::test]
+async fn without_a_lease_a_connect_is_answered_with_3() {
     let node = Node::start(1);
     node.window.set(Moment(0));
     for way in WAYS {
-        let mut client = Client::open(&node, way);
-        client.send(&connect_packet(node.brokers[0].as_str(), PASSWORD, "c"));
-        assert_eq!(client.connack(), 3, "{way:?}");
-        assert!(client.ended());
+        let mut client = node.open(way).await;
+        client
+            .send(&node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c"))
+            .await;
+        assert_eq!(client.connack().await, 3, "{way:?}");
+        assert!(client.ended().await);
     }
 }
 
-#[test]
-fn a_drain_lets_the_answers_out_and_takes_no_new_clients() {
+#[tokio::test]
+async fn a_drain_lets_the_answers_out_and_takes_no_new_clients() {
     let node = Node::start(1);
-    let mut client = Client::connect(&node, Way::Plain, 0, "c");
+    let mut client = node.connect(Way::Plain, 0, "c").await;
     node.tell(&ShardEvent::Drain);
-    assert!(client.ended());
-    let mut late = Client::open(&node, Way::Plain);
-    late.send(&connect_packet(node.brokers[0].as_str(), PASSWORD, "c"));
-    assert_eq!(late.connack(), 3);
+    assert!(client.ended().await);
+    let mut late = node.open(Way::Plain).await;
+    late.send(&node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c"))
+        .await;
+    assert_eq!(late.connack().await, 3);
 }

@@ -5,11 +5,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
-mod client;
 mod end;
 mod fleet;
 mod lease;
 mod login;
 mod messages;
 mod node;
+mod transport;
 mod websocket;

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use cluster_tests::harness::{Connecting, Connection, Login, free_base};
 use mainstay::{
     cluster::links::carrier::ShardSender,
     config::ProxyProtocol,
@@ -46,6 +47,8 @@ use mainstay_core::{
 };
 use tokio::sync::mpsc;
 
+use crate::transport::{self, Transport, Way, plain, tcp, upgrade};
+
 pub(crate) const PASSWORD: &str = "correct horse";
 
 /// The node; stops when it is dropped.
@@ -67,7 +70,8 @@ pub(crate) struct Node {
     pub(crate) certificate: rustls::pki_types::CertificateDer<'static>,
     pub(crate) emptied: Arc<Mutex<HashSet<ShardId>>>,
     tasks: Tasks,
-    runtime: tokio::runtime::Runtime,
+    /// Its own, so that a test may block. `None` once it is dropped.
+    runtime: Option<tokio::runtime::Runtime>,
 }
 
 impl Node {
@@ -128,9 +132,11 @@ impl Node {
             // A client that says so has a connection already.
             connected: ConnectedClients::new(|client| client.client_id.0.starts_with("again")),
         };
-        let open = |options: Options| {
-            let sockets = bind(&[SocketAddr::from(([127, 0, 0, 1], 0)).into()]).unwrap();
-            let address = sockets[0].local_addr().unwrap();
+        // Reserved, so that no other test takes the port of a closed gate.
+        let mut ports = free_base(1)..;
+        let mut open = |options: Options| {
+            let address = SocketAddr::from(([127, 0, 0, 1], ports.next().unwrap()));
+            let sockets = bind(&[address.into()]).unwrap();
             ClientListener::spawn(sockets, options, rooms.clone()).unwrap();
             address
         };
@@ -174,15 +180,65 @@ impl Node {
             certificate,
             emptied,
             tasks,
-            runtime,
+            runtime: Some(runtime),
         };
         wait_for("the node to serve", || node.shards.serving().is_some());
         node
     }
 
-    /// Waits for what a task comes to.
-    pub(crate) fn block_on<T>(&self, task: impl Future<Output = T>) -> T {
-        self.runtime.block_on(task)
+    /// A connection that has not sent its CONNECT.
+    pub(crate) async fn open(&self, way: Way) -> Connection<Transport> {
+        match way {
+            Way::Plain => plain(tcp(self.plain)),
+            Way::Tls(version) => transport::tls(self, tcp(self.tls), version).await,
+            Way::Ws => upgrade(plain(tcp(self.ws))).await,
+            Way::Wss(version) => upgrade(transport::tls(self, tcp(self.wss), version).await).await,
+        }
+    }
+
+    /// Logged in as a broker of the node.
+    pub(crate) async fn connect(
+        &self,
+        way: Way,
+        broker: usize,
+        client_id: &str,
+    ) -> Connection<Transport> {
+        self.connect_as(way, self.brokers[broker], client_id).await
+    }
+
+    /// Logged in as any resource of the node.
+    pub(crate) async fn connect_as(
+        &self,
+        way: Way,
+        username: ResourceId,
+        client_id: &str,
+    ) -> Connection<Transport> {
+        let mut client = self.open(way).await;
+        client
+            .send(&self.connect_packet(username.as_str(), PASSWORD, client_id))
+            .await;
+        assert_eq!(client.connack().await, 0);
+        client
+    }
+
+    pub(crate) fn connecting(&self, username: &str, password: &str, client_id: &str) -> Connecting {
+        let login = Login {
+            username: username.to_owned(),
+            password: password.to_owned(),
+        };
+        Connecting::new(&self.plain.to_string(), &login, client_id)
+    }
+
+    /// With a keep-alive of 60 s.
+    pub(crate) fn connect_packet(
+        &self,
+        username: &str,
+        password: &str,
+        client_id: &str,
+    ) -> Vec<u8> {
+        self.connecting(username, password, client_id)
+            .keep_alive(60)
+            .packet()
     }
 
     /// Gives all shards an event.
@@ -196,9 +252,10 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.tasks.stop().cancel();
-        let ended = self
-            .runtime
-            .block_on(self.tasks.ended(Duration::from_secs(10)));
+        let (runtime, tasks) = (self.runtime.take().unwrap(), self.tasks.clone());
+        // On the thread of the test's runtime, another one can neither block nor be dropped.
+        let ending = move || runtime.block_on(tasks.ended(Duration::from_secs(10)));
+        let ended = std::thread::spawn(ending).join().unwrap();
         assert!(ended || std::thread::panicking(), "everything ends");
         assert!(self.tasks.failure().is_none() || std::thread::panicking());
     }

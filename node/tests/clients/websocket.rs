@@ -1,8 +1,10 @@
 //! MQTT over WebSocket (chapter 6): what the other stories, which go every way, do not tell.
 
-use std::io::{ErrorKind, Read, Write};
+use std::{io::Write, time::Duration};
 
+use cluster_tests::harness::{Connection, STEP_TIMEOUT, publish_packet};
 use mainstay_core::{protocol::codec::QoS, time::Moment};
+use tokio::{io::AsyncReadExt, time::timeout};
 use tungstenite::{
     Message,
     protocol::frame::{
@@ -12,69 +14,56 @@ use tungstenite::{
 };
 
 use crate::{
-    client::{Client, WAYS, Way, connect_packet, publish_packet, tcp},
     node::{Node, PASSWORD},
+    transport::{Transport, WAYS, Way, plain, tcp, tls, upgrade},
 };
 
 const WEBSOCKETS: [Way; 2] = [Way::Ws, Way::Wss(&rustls::version::TLS12)];
 
-/// What the library's client reads next.
-fn read(client: &mut Client) -> Message {
-    let websocket = client.websocket.as_mut().unwrap();
-    websocket.read(&mut client.wire).unwrap()
-}
-
-fn write(client: &mut Client, message: Message) {
-    let websocket = client.websocket.as_mut().unwrap();
-    websocket.write(&mut client.wire, message).unwrap();
-    websocket.flush(&mut client.wire).unwrap();
-}
-
-fn close_frame(client: &mut Client) -> CloseFrame {
-    match read(client) {
+async fn close_frame(client: &mut Connection<Transport>) -> CloseFrame {
+    match client.stream().read_message().await {
         Message::Close(Some(frame)) => frame,
         other => panic!("{other:?}"),
     }
 }
 
-#[test]
-fn clients_of_all_doors_share_their_topics() {
+#[tokio::test]
+async fn clients_of_all_doors_share_their_topics() {
     let node = Node::start(2);
-    let mut clients: Vec<_> = WAYS
-        .into_iter()
-        .enumerate()
-        .map(|(number, way)| {
-            let mut client = Client::connect(&node, way, 0, &format!("c{number}"));
-            client.subscribe("shared/#", QoS::AtMostOnce);
-            client
-        })
-        .collect();
+    let mut clients = Vec::new();
+    for (number, way) in WAYS.into_iter().enumerate() {
+        let mut client = node.connect(way, 0, &format!("c{number}")).await;
+        client.subscribe("shared/#", QoS::AtMostOnce).await;
+        clients.push(client);
+    }
     for sender in 0..clients.len() {
         let payload = [sender as u8];
-        clients[sender].send(&publish_packet("shared/t", &payload, None));
+        clients[sender]
+            .send(&publish_packet("shared/t", &payload, None))
+            .await;
         for client in &mut clients {
-            assert_eq!(client.message().unwrap(), payload);
+            assert_eq!(client.message().await.unwrap(), payload);
         }
     }
 }
 
-#[test]
-fn mqtt_6_0_0_2_a_message_may_hold_many_packets_and_a_packet_take_many_messages() {
+#[tokio::test]
+async fn mqtt_6_0_0_2_a_message_may_hold_many_packets_and_a_packet_take_many_messages() {
     let node = Node::start(1);
     for (broker, way) in WEBSOCKETS.into_iter().enumerate() {
-        let mut subscriber = Client::connect(&node, Way::Plain, broker, "s");
-        subscriber.subscribe("t", QoS::AtMostOnce);
-        let mut client = Client::connect(&node, way, broker, "c");
+        let mut subscriber = node.connect(Way::Plain, broker, "s").await;
+        subscriber.subscribe("t", QoS::AtMostOnce).await;
+        let mut client = node.connect(way, broker, "c").await;
         // Clients in browsers put all that waits into one message: here 5 MB, far above the longest packet.
         let packet = publish_packet("t", &[7; 100_000], None);
-        client.send(&packet.repeat(50));
+        client.send(&packet.repeat(50)).await;
         for _ in 0..50 {
-            assert!(subscriber.message().unwrap() == [7; 100_000]);
+            assert!(subscriber.message().await.unwrap() == [7; 100_000]);
         }
         for piece in packet.chunks(30_011) {
-            client.send(piece);
+            client.send(piece).await;
         }
-        assert!(subscriber.message().unwrap() == [7; 100_000]);
+        assert!(subscriber.message().await.unwrap() == [7; 100_000]);
         // A message in fragments that end anywhere, and heads that arrive in pieces.
         let kinds = [Data::Binary, Data::Continue, Data::Continue];
         let pieces = [&packet[..1], &packet[1..70_000], &packet[70_000..]];
@@ -90,88 +79,104 @@ fn mqtt_6_0_0_2_a_message_may_hold_many_packets_and_a_packet_take_many_messages(
             frame.format(&mut bytes).unwrap();
         }
         let (first, rest) = bytes.split_at(20);
+        let mut frames = Connection::new(&mut client.stream().wire);
         for byte in first {
-            client.wire.write_all(&[*byte]).unwrap();
-            client.wire.flush().unwrap();
+            frames.send(&[*byte]).await;
         }
-        client.wire.write_all(rest).unwrap();
-        client.wire.flush().unwrap();
-        assert!(subscriber.message().unwrap() == [7; 100_000]);
-        client.ping();
+        frames.send(rest).await;
+        assert!(subscriber.message().await.unwrap() == [7; 100_000]);
+        client.ping().await;
     }
 }
 
-#[test]
-fn mqtt_6_0_0_1_a_text_frame_closes_the_connection_and_is_named() {
+#[tokio::test]
+async fn mqtt_6_0_0_1_a_text_frame_closes_the_connection_and_is_named() {
     let node = Node::start(1);
-    let connect = connect_packet(node.brokers[0].as_str(), PASSWORD, "c");
+    let connect = node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c");
     for way in WEBSOCKETS {
-        let mut connected = Client::connect(&node, way, 0, "c");
-        connected.ping();
-        let mut early = Client::open(&node, way);
-        early.send(&connect[..10]);
+        let mut connected = node.connect(way, 0, "c").await;
+        connected.ping().await;
+        let mut early = node.open(way).await;
+        early.send(&connect[..10]).await;
         for client in [&mut connected, &mut early] {
-            write(client, Message::text("not MQTT"));
-            let frame = close_frame(client);
+            client
+                .stream()
+                .write_message(Message::text("not MQTT"))
+                .await;
+            let frame = close_frame(client).await;
             assert_eq!(frame.code, CloseCode::Unsupported);
             assert!(frame.reason.contains("text frame"), "{frame}");
-            assert!(client.ended());
+            assert!(client.ended().await);
         }
     }
 }
 
-#[test]
-fn pings_and_closes_of_the_websocket_are_answered() {
+#[tokio::test]
+async fn pings_and_closes_of_the_websocket_are_answered() {
     let node = Node::start(1);
     for way in WEBSOCKETS {
         // Right behind the CONNECT they come before the shard has the connection.
-        let mut client = Client::open(&node, way);
-        client.send(&connect_packet(node.brokers[0].as_str(), PASSWORD, "c"));
-        write(&mut client, Message::Ping("first".into()));
-        let mut answers = [read(&mut client), read(&mut client)];
+        let mut client = node.open(way).await;
+        client
+            .send(&node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c"))
+            .await;
+        client
+            .stream()
+            .write_message(Message::Ping("first".into()))
+            .await;
+        let mut answers = [
+            client.stream().read_message().await,
+            client.stream().read_message().await,
+        ];
         answers.sort_by_key(Message::is_binary);
         assert_eq!(answers[0], Message::Pong("first".into()));
         assert_eq!(answers[1], Message::binary(&b"\x20\x02\0\0"[..]));
 
-        write(&mut client, Message::Ping("second".into()));
-        assert_eq!(read(&mut client), Message::Pong("second".into()));
-        write(&mut client, Message::Close(None));
-        assert_eq!(close_frame(&mut client).code, CloseCode::Normal);
-        assert!(client.ended());
+        client
+            .stream()
+            .write_message(Message::Ping("second".into()))
+            .await;
+        assert_eq!(
+            client.stream().read_message().await,
+            Message::Pong("second".into())
+        );
+        client.stream().write_message(Message::Close(None)).await;
+        assert_eq!(close_frame(&mut client).await.code, CloseCode::Normal);
+        assert!(client.ended().await);
 
-        let mut client = Client::connect(&node, way, 0, "c");
-        client.send(&[0xe0, 0]);
-        assert_eq!(close_frame(&mut client).code, CloseCode::Normal);
+        let mut client = node.connect(way, 0, "c").await;
+        client.send(&[0xe0, 0]).await;
+        assert_eq!(close_frame(&mut client).await.code, CloseCode::Normal);
     }
 }
 
-#[test]
-fn without_a_lease_not_even_a_pong_or_a_close_leaves() {
+#[tokio::test]
+async fn without_a_lease_not_even_a_pong_or_a_close_leaves() {
     let node = Node::start(1);
     for way in WEBSOCKETS {
-        let mut pinging = Client::connect(&node, way, 0, "p");
-        let mut closing = Client::connect(&node, way, 0, "c");
-        pinging.ping();
-        closing.ping();
+        let mut pinging = node.connect(way, 0, "p").await;
+        let mut closing = node.connect(way, 0, "c").await;
+        pinging.ping().await;
+        closing.ping().await;
         node.window.set(Moment(0));
-        write(&mut pinging, Message::Ping("held".into()));
-        write(&mut closing, Message::Close(None));
-        let mut socket = closing.socket();
-        assert_eq!(socket.read(&mut [0; 64]).unwrap_or(0), 0);
-        let mut socket = pinging.socket();
-        let long = socket.read_timeout().unwrap();
-        let short = std::time::Duration::from_millis(300);
-        socket.set_read_timeout(Some(short)).unwrap();
-        let error = socket.read(&mut [0; 64]).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::WouldBlock);
-        socket.set_read_timeout(long).unwrap();
+        pinging
+            .stream()
+            .write_message(Message::Ping("held".into()))
+            .await;
+        closing.stream().write_message(Message::Close(None)).await;
+        assert_eq!(closing.stream().peek().await.unwrap_or(0), 0);
+        let came = timeout(Duration::from_millis(300), pinging.stream().peek()).await;
+        assert!(came.is_err(), "{came:?}");
         node.window.set(Moment(u64::MAX));
-        assert_eq!(read(&mut pinging), Message::Pong("held".into()));
+        assert_eq!(
+            pinging.stream().read_message().await,
+            Message::Pong("held".into())
+        );
     }
 }
 
-#[test]
-fn requests_for_anything_else_are_told_what_is_expected() {
+#[tokio::test]
+async fn requests_for_anything_else_are_told_what_is_expected() {
     let node = Node::start(1);
     for (request, status) in [
         ("GET / HTTP/1.1\r\nHost: h\r\n\r\n", "404"),
@@ -179,12 +184,13 @@ fn requests_for_anything_else_are_told_what_is_expected() {
         ("POST /mqtt HTTP/1.1\r\nHost: h\r\n\r\n", "405"),
         ("\x10\x0c\0\x04MQTT\x04\x02\0\x3c\0\0", "400"),
     ] {
-        let mut plain = Client::plain(tcp(node.ws));
-        let mut secure = Client::tls(&node, tcp(node.wss), &rustls::version::TLS13);
-        for client in [&mut plain, &mut secure] {
-            client.send(request.as_bytes());
+        let mut clear = plain(tcp(node.ws));
+        let mut secure = tls(&node, tcp(node.wss), &rustls::version::TLS13).await;
+        for client in [&mut clear, &mut secure] {
+            client.send(request.as_bytes()).await;
             let mut answer = String::new();
-            client.wire.read_to_string(&mut answer).unwrap();
+            let read = client.stream().read_to_string(&mut answer);
+            timeout(STEP_TIMEOUT, read).await.unwrap().unwrap();
             let expected = "expected a WebSocket at /mqtt with the sub-protocol mqtt\n";
             let right = answer.starts_with(&format!("HTTP/1.1 {status} "));
             assert!(right && answer.ends_with(expected), "{answer}");
@@ -192,17 +198,19 @@ fn requests_for_anything_else_are_told_what_is_expected() {
     }
 }
 
-#[test]
-fn a_proxy_header_stands_before_all_layers() {
+#[tokio::test]
+async fn a_proxy_header_stands_before_all_layers() {
     let node = Node::start(1);
     let header = b"PROXY TCP4 203.0.113.9 127.0.0.1 40000 443\r\n";
-    let [mut plain, mut secure] = [node.ws, node.wss].map(tcp);
-    plain.write_all(header).unwrap();
+    let [mut clear, mut secure] = [node.ws, node.wss].map(tcp);
+    clear.write_all(header).unwrap();
     secure.write_all(header).unwrap();
-    let secure = Client::tls(&node, secure, &rustls::version::TLS13);
-    for client in [Client::plain(plain), secure] {
-        let mut client = client.upgrade();
-        client.send(&connect_packet(node.brokers[0].as_str(), PASSWORD, "c"));
-        assert_eq!(client.connack(), 0);
+    let secure = tls(&node, secure, &rustls::version::TLS13).await;
+    for client in [plain(clear), secure] {
+        let mut client = upgrade(client).await;
+        client
+            .send(&node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c"))
+            .await;
+        assert_eq!(client.connack().await, 0);
     }
 }
