@@ -1,10 +1,11 @@
-//! SUBACK is a barrier: what any node accepts after it reaches the subscriber.
+//! SUBACK and UNSUBACK are barriers: what any node accepts after them is delivered by the new subscriptions.
 //!
 //! Short: 500 races; long (`MAINSTAY_LONG=1`): 5,000.
 
 use std::time::Duration;
 
-use cluster_tests::harness::{DevCluster, Races, long, run_test};
+use cluster_tests::harness::{Connecting, DevCluster, Races, long, run_test};
+use mainstay_core::protocol::codec::QoS;
 use tokio::task::JoinSet;
 
 #[test]
@@ -43,5 +44,39 @@ fn a_publish_right_after_the_suback_is_never_missed() {
             "missed: {:?}",
             &all.missed[..all.missed.len().min(5)]
         );
+    });
+}
+
+#[test]
+fn a_lagging_node_does_not_publish_by_a_subscription_that_has_ended() {
+    /// Far below the lease, so the node keeps its clients.
+    const PAUSE: Duration = Duration::from_millis(200);
+    run_test(Duration::from_secs(90), async {
+        let cluster = DevCluster::start("unsuback", 3).await;
+        let (login, leader) = (cluster.file().broker.login(), cluster.leader().await);
+        let lagging = (leader + 1) % 3;
+        let within = Duration::from_secs(10);
+        let subscriber = Connecting::new(&cluster.mqtt(leader), &login, "sub").kept();
+        let subscriber = subscriber.open_within(within).await;
+        let publisher = Connecting::new(&cluster.mqtt(lagging), &login, "pub");
+        let publisher = publisher.open_within(within).await;
+        for round in 0..5 {
+            let (topic, wide) = (format!("{round}/a"), format!("{round}/#"));
+            let filters = [(&*topic, QoS::AtLeastOnce), (&*wide, QoS::AtMostOnce)];
+            subscriber.subscribe(&filters).await.expect("SUBACK");
+            cluster.stop_node(lagging);
+            let publish = async {
+                subscriber.unsubscribe(&[&topic]).await.expect("UNSUBACK");
+                let puback = publisher.publish1(&topic, b"after", false).await;
+                puback.expect("it is sent").await.expect("PUBACK");
+            };
+            let resume = async {
+                tokio::time::sleep(PAUSE).await;
+                cluster.wake_node(lagging);
+            };
+            tokio::join!(publish, resume);
+            let message = subscriber.next_within(within).await.expect("it arrives");
+            assert_eq!((message.topic, message.qos), (topic, QoS::AtMostOnce));
+        }
     });
 }

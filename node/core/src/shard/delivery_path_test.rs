@@ -171,7 +171,9 @@ impl World {
                     update: SessionUpdate::Unsubscribe(filters),
                     ..
                 } => self.append(Command::Unsubscribe(filters, id)),
-                ControlRequest::ReleaseFilters { .. } | ControlRequest::TableAdopted(_) => {}
+                ControlRequest::ReleaseFilters { .. }
+                | ControlRequest::TableAdopted(_)
+                | ControlRequest::WaitForAllNodes { .. } => {}
                 other => panic!("{other:?}"),
             }
         }

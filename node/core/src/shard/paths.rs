@@ -98,8 +98,12 @@ impl Shard {
 
     /// All nodes have applied the index that a connection waited for.
     pub(super) fn handle_barrier_reached(&mut self, now: Moment, id: RequestId) {
-        let Some(PendingRequest::Barrier(of)) = self.requests.take(id) else {
-            return;
+        let of = match self.requests.take(id) {
+            Some(PendingRequest::Barrier(of)) => of,
+            Some(PendingRequest::Unsubscribe(of, id)) => {
+                return self.acknowledge_unsubscribe(now, of, id);
+            }
+            _ => return,
         };
         let Some(connection) = self.connections.find(of) else {
             return;

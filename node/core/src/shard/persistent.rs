@@ -15,7 +15,10 @@ use crate::{
     },
     session::{Contents, PendingFilter, QueueDelivery},
     shard::{
-        Fetch, Shard, confirmations::Requester, connection::Phase, pending_requests::PendingRequest,
+        Fetch, Shard,
+        confirmations::Requester,
+        connection::{ConnectionRef, Phase},
+        pending_requests::PendingRequest,
     },
     state::{
         persistent_sessions::{self, Backlog},
@@ -86,7 +89,7 @@ impl Shard {
         })
     }
 
-    /// Ends subscriptions in the log; UNSUBACK follows its answer. `false`: the session is not persistent.
+    /// Ends subscriptions in the log; UNSUBACK waits for all nodes. `false`: the session is not persistent.
     pub(super) fn unsubscribe_in_log(
         &mut self,
         slot: u32,
@@ -126,7 +129,15 @@ impl Shard {
     /// Handles the log's answer to an UNSUBSCRIBE, PUBREL or DISCONNECT.
     pub(super) fn handle_session_updated(&mut self, now: Moment, id: RequestId, outcome: Outcome) {
         let (of, kind, id) = match self.requests.take(id) {
-            Some(PendingRequest::Unsubscribe(of, id)) => (of, Kind::Unsuback, id),
+            Some(PendingRequest::Unsubscribe(of, id)) => {
+                // A node that has not applied the change would still publish by the old subscriptions.
+                if let Outcome::Done(position) = outcome {
+                    let id = self.requests.add(PendingRequest::Unsubscribe(of, id));
+                    let index = position.index();
+                    return self.request(ControlRequest::WaitForAllNodes { id, index });
+                }
+                (of, Kind::Unsuback, id)
+            }
             Some(PendingRequest::ReleasePacketId(of, id)) => (of, Kind::Pubcomp, id),
             Some(PendingRequest::Disconnect(of)) if self.connections.find(of).is_some() => {
                 return self.close_without_output(of.slot);
@@ -147,6 +158,16 @@ impl Shard {
             Kind::Pubcomp => codec::encode_pubcomp(out, id),
             _ => codec::encode_unsuback(out, id),
         });
+    }
+
+    /// Acknowledges an UNSUBSCRIBE that all nodes have applied.
+    pub(super) fn acknowledge_unsubscribe(&mut self, now: Moment, of: ConnectionRef, id: PacketId) {
+        let connection = self.connections.find(of);
+        if connection.is_some_and(|connection| !connection.is_closing()) {
+            self.send_packet(now, of.slot, Kind::Unsuback, |out| {
+                codec::encode_unsuback(out, id)
+            });
+        }
     }
 
     /// Handles a change of a client's queue.

@@ -343,7 +343,7 @@ fn nothing_of_a_subscription_comes_before_its_suback() {
 }
 
 #[test]
-fn a_subscription_without_room_is_refused_and_an_unsubscription_waits_for_the_log() {
+fn a_subscription_without_room_is_refused_and_an_unsubscription_waits_for_all_nodes() {
     let mut rig = Rig::alone();
     let mut home = Home::open(&mut rig);
     rig.send(home.conn, &subscribe(5, &[("a", Q1), ("b", Q0)]));
@@ -357,6 +357,11 @@ fn a_subscription_without_room_is_refused_and_an_unsubscription_waits_for_the_lo
     rig.send(home.conn, &unsubscribe(6, &["a"]));
     assert_eq!(rig.read(home.conn), []);
     home.apply(&mut rig);
+    assert_eq!(rig.read(home.conn), []);
+    let [ControlRequest::WaitForAllNodes { id, .. }] = rig.requests()[..] else {
+        panic!("the UNSUBACK does not wait for the other nodes");
+    };
+    rig.event(ShardEvent::AllNodesReached { id });
     assert_eq!(rig.read(home.conn), [ReceivedPacket::Unsuback(6)]);
 }
 

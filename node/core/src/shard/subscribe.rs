@@ -374,7 +374,7 @@ impl Shard {
     }
 
     /// Handles an UNSUBSCRIBE, section 3.10: it is answered also where nothing matched [MQTT-3.10.4-5]; of a persistent
-    /// session once the log has it.
+    /// session once all nodes have applied it.
     pub(super) fn unsubscribe(
         &mut self,
         now: Moment,
