@@ -8,20 +8,20 @@ use std::{
 /// The status of `released/program` when git's history does not reach back to the released commit.
 const NO_HISTORY: i32 = 3;
 
-/// The debug build, whose time of day can be moved. Released builds have no such thing.
+/// The optimized binary whose wall clock a test can shift, which a released binary does not allow.
 ///
 /// # Panics
 /// If there is none, with what to do about it.
-pub fn debug_mainstay() -> PathBuf {
+pub fn shiftable_mainstay() -> PathBuf {
     let test = std::env::current_exe().expect("a running test has an executable");
     // target/<profile>/deps/<test>
     let target = test.ancestors().nth(3);
     let binary = target
         .expect("cargo puts tests into target/<profile>/deps")
-        .join("debug/mainstay");
+        .join("release/mainstay-shiftable");
     assert!(
         binary.is_file(),
-        "no debug build at {}: run `cargo build -p mainstay`",
+        "no binary at {}: run `cluster-tests/run build`",
         binary.display()
     );
     binary

@@ -44,7 +44,7 @@ mod wanderers;
 mod wills;
 
 pub use balanced::{BalancedAccount, BalancedClients};
-pub use binary::{debug_mainstay, first_released_mainstay, mainstay, released_mainstay};
+pub use binary::{first_released_mainstay, mainstay, released_mainstay, shiftable_mainstay};
 pub use client::{Client, Received};
 pub use cluster::{DevCluster, Member, Status};
 pub use connect::{ConnectError, Connecting, Login};

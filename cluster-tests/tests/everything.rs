@@ -14,8 +14,8 @@ use std::{
 
 use cluster_tests::harness::{
     Connecting, ExcessClients, Ledger, Load, Login, ServedCluster, Subscriber, Surroundings,
-    Temporary, Traffic, Watch, counters, debug_mainstay, http_get, long, mainstay, metric,
-    run_test, until,
+    Temporary, Traffic, Watch, counters, http_get, long, mainstay, metric, run_test,
+    shiftable_mainstay, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -147,8 +147,9 @@ async fn probe_always(admins: Vec<String>, looks: Arc<AtomicUsize>) {
                 assert_eq!(
                     status,
                     Some(200),
-                    "{admin}{path} after {:?}",
-                    start.elapsed()
+                    "{admin}{path} after {:?}: {}",
+                    start.elapsed(),
+                    answer.as_ref().map_or("", |answer| &answer.body)
                 );
                 if path == "/metrics" {
                     let metrics = answer.map(|answer| answer.body).unwrap_or_default();
@@ -193,9 +194,8 @@ fn everything_at_once_loses_nothing_and_keeps_no_publisher_waiting() {
             files: disturb.files.then_some(FILES),
             stopped_log: disturb.log,
         };
-        // Clocks can be moved in debug builds alone.
         let mainstay = if disturb.clocks {
-            debug_mainstay()
+            shiftable_mainstay()
         } else {
             mainstay()
         };

@@ -9,5 +9,7 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    #[cfg(debug_assertions)]
+    mainstay::runtime::tasks::clock_offset::enable();
     mainstay::commands::cli::main()
 }

@@ -34,9 +34,7 @@ pub fn wall() -> WallTime {
         .tv_sec
         .saturating_mul(1_000_000_000)
         .saturating_add(time.tv_nsec);
-    #[cfg(debug_assertions)]
-    let nanos = nanos.saturating_add(super::clock_offset::nanos(self::nanos()));
-    WallTime(nanos)
+    WallTime(nanos.saturating_add(super::clock_offset::nanos(self::nanos)))
 }
 
 /// The time of day as it is stored and shown: see [`WallTime::cut_to_millis`].

@@ -5,8 +5,7 @@
 
 mod blocking;
 pub mod clock;
-#[cfg(debug_assertions)]
-mod clock_offset;
+pub mod clock_offset;
 mod kind;
 mod spawn;
 
