@@ -209,5 +209,5 @@ def test_a_backup_comes_from_the_api_of_any_node(mainstay, fleet, tmp_path):
         nowhere = mainstay.run("backup", "create", str(folder))
     finally:
         mainstay.environment["MAINSTAY_ENDPOINT"] = endpoint
-    assert nowhere.returncode == 2 and "--data FOLDER" in nowhere.stderr, nowhere.stderr
+    assert nowhere.returncode == 2 and "--data DIR" in nowhere.stderr, nowhere.stderr
     assert [str(path) for path in folder.iterdir()] == [made["file"]], "what was refused leaves nothing"

@@ -60,7 +60,7 @@ fn count(log: &str, text: &str) -> usize {
 
 /// The last of three nodes says it everywhere: to the command line, to probes, in its metrics and once in its log.
 async fn says_that_the_quorum_is_lost(cluster: &ServedCluster, last: usize) {
-    let problem = "no quorum: 1 of 3 nodes answers";
+    let problem = "no quorum: 1 of 3 nodes reachable";
     until("the quorum is said to be lost", SOON, || async {
         let status = cluster.status(last).await?;
         (status.no_quorum?.problem == problem).then_some(())

@@ -156,7 +156,7 @@ fn next_step(status: &tonic::Status, address: &str) -> String {
         }
         _ => return String::new(),
     };
-    format!(" (answer of {address}); {why}: mainstay token create --role ROLE --data FOLDER")
+    format!(" (answer of {address}); {why}: mainstay token create --role ROLE --data DIR")
 }
 
 /// A code as the documents of gRPC write it.

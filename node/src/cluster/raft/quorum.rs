@@ -36,27 +36,27 @@ impl NoQuorum {
     /// What an operator can do.
     pub fn advice(&self) -> String {
         if self.is_removed {
-            return "this node was removed from the cluster: stop it, and start it with an empty data folder if it is to join again"
+            return "this node was removed from the cluster: stop it; to join again, start it with an empty data directory"
                 .to_owned();
         }
         let majority = self.voters / 2 + 1;
         if self.answering >= majority {
-            return "an election takes some seconds; if this lasts, the nodes do not reach each other: look for \
+            return "an election takes a few seconds; if this persists, the nodes cannot reach each other: look for \
                     \"no connection\" in the log of each"
                 .to_owned();
         }
         if self.voters - self.without_data < majority {
             return format!(
-                "{} of {} voting nodes have lost their data, so there can be no majority any more: if their former data folders \
-                 exist, start them with these; else stop this node and run `mainstay cluster recover --dry-run --data FOLDER \
+                "{} of {} voters have lost their data, so a quorum is impossible: if their former data directories exist, \
+                 start them with those; otherwise stop this node and run `mainstay cluster recover --dry-run --data DIR \
                  --config FILE`, which says what to do",
                 self.without_data, self.voters
             );
         }
         format!(
             "start the missing nodes, or repair the network between them and this one: clients are served again as soon \
-             as {majority} answer; if the others serve clients, only this node is cut off; if a majority is lost for good, \
-             stop this node and run `mainstay cluster recover --dry-run --data FOLDER --config FILE`, which says what to do"
+             as {majority} are reachable; if the others serve clients, only this node is isolated; if a majority is permanently lost, \
+             stop this node and run `mainstay cluster recover --dry-run --data DIR --config FILE`, which says what to do"
         )
     }
 }
@@ -67,16 +67,15 @@ impl fmt::Display for NoQuorum {
             voters, answering, ..
         } = self;
         if self.is_removed {
-            return f.write_str("this node is no member of the cluster any more");
+            return f.write_str("this node is no longer a member of the cluster");
         }
         let nodes = match (self.has_learners, voters) {
-            (true, 1) => "voting node",
-            (true, _) => "voting nodes",
+            (true, 1) => "voter",
+            (true, _) => "voters",
             (false, 1) => "node",
             (false, _) => "nodes",
         };
-        let answer = if *answering == 1 { "answers" } else { "answer" };
-        write!(f, "no quorum: {answering} of {voters} {nodes} {answer}")?;
+        write!(f, "no quorum: {answering} of {voters} {nodes} reachable")?;
         if *answering > voters / 2 {
             f.write_str(", but they have no leader")?;
         }
@@ -209,13 +208,13 @@ mod tests {
         let text = |found: NoQuorum| found.to_string();
         assert_eq!(
             text(no_quorum(3, 1, false)),
-            "no quorum: 1 of 3 nodes answers"
+            "no quorum: 1 of 3 nodes reachable"
         );
         let learner = no_quorum(3, 0, true);
-        assert_eq!(text(learner), "no quorum: 0 of 3 voting nodes answer");
-        assert!(learner.advice().contains("as 2 answer"));
+        assert_eq!(text(learner), "no quorum: 0 of 3 voters reachable");
+        assert!(learner.advice().contains("as 2 are reachable"));
         let split = no_quorum(3, 2, false);
-        assert!(text(split).ends_with("2 of 3 nodes answer, but they have no leader"));
+        assert!(text(split).ends_with("2 of 3 nodes reachable, but they have no leader"));
         assert!(split.advice().contains("no connection"));
         let mut lost = no_quorum(3, 1, false);
         lost.without_data = 1;
@@ -223,7 +222,7 @@ mod tests {
         lost.without_data = 2;
         assert!(
             lost.advice()
-                .starts_with("2 of 3 voting nodes have lost their data")
+                .starts_with("2 of 3 voters have lost their data")
         );
     }
 

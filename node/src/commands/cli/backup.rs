@@ -59,7 +59,7 @@ async fn of_api(flags: &api::Flags) -> Result<StateStream, Failure> {
     let address = settings.address(API_PORT).map_err(|error| match error {
         api::Error::Missing { .. } => api::Error::Missing {
             what: "a node",
-            how: "--data FOLDER for one that runs on this machine, else --endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile",
+            how: "--data DIR for one that runs on this machine, else --endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile",
         },
         other => other,
     })?;

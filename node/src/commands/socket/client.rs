@@ -78,7 +78,7 @@ pub enum Error {
 /// What to do where the node cannot say it: there it serves all, not only this command.
 fn next_step(status: &tonic::Status) -> &'static str {
     match status.code() {
-        tonic::Code::Unavailable => "; `mainstay cluster status --data FOLDER` says what is wrong",
+        tonic::Code::Unavailable => "; `mainstay cluster status --data DIR` says what is wrong",
         // The answer of a release without the method, which has no words.
         tonic::Code::Unimplemented if status.message().is_empty() => {
             "the node runs an earlier release, which does not know this command"
