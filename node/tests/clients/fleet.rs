@@ -180,6 +180,8 @@ async fn the_api_and_connections_publish_from_one_quota() {
     };
     let node = Node::with(2, Bounds::default(), rates);
     let publisher = Publisher::new(node.shards.clone());
+    // First, so that the quota does not refill during a slow login.
+    let mut unit = node.connect_as(Way::Plain, node.device, "d").await;
     let begin = clock::now();
     let mut results = Vec::new();
     for _ in 0..20 {
@@ -191,22 +193,21 @@ async fn the_api_and_connections_publish_from_one_quota() {
     assert!((3..=3 + filled).contains(&passed), "{passed}");
     let refused = PublishError::Unpublished(ApiPublishError::OverQuota);
     assert!(results.contains(&Err(refused)));
-    let mut unit = node.connect_as(Way::Plain, node.device, "d").await;
     let begin = clock::now();
     unit.send(&publish_packet("$me/device/events", b"x", Some(1)))
         .await;
     unit.puback().await;
     let waited = clock::now().since(begin);
     assert!(waited >= Duration::from_millis(100), "{waited:?}");
-    // Once, although the API refused many.
-    let limit = PublishLimit::Rate;
-    let refused = EventKind::PublishRefused { limit };
-    assert_eq!(event(&node, device(&node)), refused);
     let connected = event(&node, device(&node));
     assert!(
         matches!(connected, EventKind::Connected { .. }),
         "{connected:?}"
     );
+    // Once, although the API refused many.
+    let limit = PublishLimit::Rate;
+    let refused = EventKind::PublishRefused { limit };
+    assert_eq!(event(&node, device(&node)), refused);
     let scope = Scope::Device;
     assert_eq!(event(&node, device(&node)), EventKind::Throttled { scope });
 }

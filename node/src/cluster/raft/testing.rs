@@ -158,8 +158,8 @@ impl Nodes {
 async fn reserve(ca: &Ca, data: &Path, name: &str) -> ClusterListener {
     let credentials = ca.credentials(data, name);
     let cluster_id = NodeFile::open(data).unwrap().cluster_id().clone();
-    let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
-    let bound = ClusterListener::bind(any, &credentials, cluster_id).await;
+    let address = SocketAddr::from(([127, 0, 0, 1], cluster_tests::harness::free_base(1)));
+    let bound = ClusterListener::bind(address, &credentials, cluster_id).await;
     bound.unwrap()
 }
 
