@@ -1,11 +1,10 @@
-"""The files of deploy/ and the rules of .deny.toml, each judged by the tool that will read it.
+"""The files of deploy/, each judged by the tool that will read it.
 
 What a container engine would do (build the image, start compose.yaml) is not tried here; the parts that
 can be seen without one are: the binary is static, and compose.yaml agrees with the other files.
 """
 
 import ipaddress
-import json
 import os
 import pathlib
 import re
@@ -158,31 +157,3 @@ def test_the_binary_is_static():
     if not binary:
         pytest.skip("MAINSTAY_BIN is not set: no binary to look at")
     assert "INTERP" not in run("readelf", "--program-headers", binary, check=True).stdout
-
-
-def test_dependencies_are_licensed_and_allowed():
-    rules = tomllib.loads((ROOT / ".deny.toml").read_text())
-    metadata = run("cargo", "metadata", "--format-version=1", "--locked", "--filter-platform=x86_64-unknown-linux-gnu", cwd=ROOT)
-    if metadata.returncode:
-        pytest.skip(f"cargo metadata: {metadata.stderr.strip().splitlines()[-1]}")
-    excepted = {e["crate"]: e["allow"] for e in rules["licenses"]["exceptions"]}
-    banned = {d["crate"] for d in rules["bans"]["deny"]}
-    for package in json.loads(metadata.stdout)["packages"]:
-        name, expression = package["name"], package["license"] or ""
-        allowed = rules["licenses"]["allow"] + excepted.get(name, [])
-        assert satisfied(expression, allowed), f"{name}: {expression}"
-        assert name not in banned, name
-
-
-def satisfied(expression: str, allowed: list[str]) -> bool:
-    """Whether an SPDX expression can be met; "/" is its old spelling of OR, and "X+" means X or a later version."""
-    words = expression.replace("/", " OR ").replace(" WITH ", "+WITH+")
-    known = {licence.replace(" WITH ", "+WITH+") for licence in allowed}
-    truth = re.sub(r"[\w.+-]+", lambda w: {"OR": "or", "AND": "and"}.get(w[0], str(w[0].removesuffix("+") in known)), words)
-    return bool(truth.strip()) and eval(truth, {"__builtins__": {}})
-
-
-def test_a_licence_outside_the_list_is_seen():
-    assert satisfied("(MIT OR GPL-3.0-only) AND Zlib", ["MIT", "Zlib"])
-    assert satisfied("MPL-2.0+", ["MPL-2.0"]) and not satisfied("GPL-2.0+", ["MPL-2.0"])
-    assert not satisfied("MIT AND GPL-3.0-only", ["MIT"]) and not satisfied("", ["MIT"])

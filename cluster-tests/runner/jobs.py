@@ -1,0 +1,154 @@
+"""What `cluster-tests/run` runs."""
+
+import os
+from pathlib import Path
+
+from runner.schedule import Job, Load
+
+QUICK = "quick"
+BACKGROUND, LIGHT, TIMED, HEAVY, EXCLUSIVE = Load
+PYTEST = '"$PYTHON" -m pytest -q -rs -p no:cacheprovider'
+
+# The modules of cluster-tests/tests that are not LIGHT.
+PROCESS_LOADS = {
+    **dict.fromkeys(["fence", "slow_links", "kills", "dev", "balancer", "slow_readers", "process"], TIMED),
+    **dict.fromkeys(["disk", "consistency", "upgrade", "restart_at_once", "linearizable", "open_files"], HEAVY),
+    "everything": EXCLUSIVE,
+}
+# Those that need the binary of a release.
+UPGRADE_TESTS = ["consistency", "upgrade"]
+
+# Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice.
+BUILD_RELEASE = """
+cargo build $LOCKED --quiet --release --workspace --lib --bin sim --bin fleet
+cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C debug-assertions=on
+cp --remove-destination "$TARGET/release/mainstay" "$TARGET/release/mainstay-shiftable"
+cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C target-feature=+crt-static
+"""
+
+# Every debug build names the whole workspace, so that each dependency is compiled with one set of features, and once.
+BUILD_PROCESS_TESTS = """
+cargo test $LOCKED --quiet --workspace --test process --no-run --message-format json-render-diagnostics |
+  sed -n 's|.*"executable":"\\([^"]*/process-[^"]*\\)".*|\\1|p' | xargs -I FILE ln -f FILE "$TARGET/debug/deps/process-tests"
+"""
+
+# Status 3: the clone is shallow. The upgrade tests then skip themselves, in CI too.
+RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ] && echo 'SKIPPED: upgrade from {0}: no git history'; }}"
+
+CARGO_DENY = "cargo-deny $LOCKED --workspace {} --config .deny.toml"
+ADVISORIES = f"""
+if {CARGO_DENY.format("fetch")} db; then {CARGO_DENY.format("check")} --disable-fetch advisories
+else echo 'SKIPPED: advisories: the RustSec database is not reachable'; fi
+"""
+
+
+def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
+    """The variables that the commands and the tests use."""
+    return {
+        "PATH": f"{target}/tools/bin:{os.environ['PATH']}:/usr/sbin:/sbin",
+        "TARGET": str(target),
+        "TOOLS": f"{target}/tools",
+        "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "MAINSTAY_BIN": f"{target}/release/mainstay",
+        "LOCKED": "--locked" if is_ci else "",
+        # A build that is never repeated gains nothing from the incremental cache.
+        **({"CARGO_INCREMENTAL": "0"} if is_ci else {}),
+    }
+
+
+def all_jobs(is_long: bool) -> list[Job]:
+    """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
+    jobs = [*builds(is_long), *process_tests(), *suites(), *static_checks(), *(long_checks() if is_long else []), *quick()]
+    return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, LIGHT, EXCLUSIVE].index(job.load))
+
+
+def builds(is_long: bool) -> list[Job]:
+    def cargo(name: str, part: str, command: str, *needs: str) -> Job:
+        return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
+
+    releases = "\n".join(RELEASED_BINARY.format(version) for version in (["0.2.0", "0.1.0"] if is_long else ["0.2.0"]))
+    doc = "cargo doc $LOCKED --quiet --no-deps --document-private-items --workspace --exclude cluster-tests"
+    return [
+        *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", BACKGROUND) for tool in ["packages", "python"]),
+        cargo("build", "build", BUILD_RELEASE),
+        cargo("process-build", "process", BUILD_PROCESS_TESTS),
+        cargo("released-binary", "process", releases, "build", "packages"),
+        cargo("clients-build", "clients", "cd cluster-tests/clients && python3 -c 'import adapters; adapters.rumqttc()'"),
+        cargo("test-build", "test", "cargo test $LOCKED --quiet --workspace --no-run"),
+        cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
+        cargo("clippy", "clippy", "cargo clippy $LOCKED --quiet --workspace --all-targets --test process -- -D warnings"),
+        cargo("doc-links", "clippy", f"RUSTDOCFLAGS='-D rustdoc::broken_intra_doc_links' {doc} --exclude mainstay-proto"),
+    ]
+
+
+def static_checks() -> list[Job]:
+    return [
+        Job("fmt", "fmt", "cargo fmt --all --check", BACKGROUND),
+        Job("lint", "lint", '"$PYTHON" cluster-tests/runner/lint.py', BACKGROUND, ("packages", "python")),
+        Job("deny", "lint", CARGO_DENY.format("check") + " licenses bans sources", BACKGROUND, ("cargo-deny",)),
+        Job("runner", "lint", f"{PYTEST} cluster-tests/runner", LIGHT, ("python",)),
+    ]
+
+
+def process_tests() -> list[Job]:
+    jobs = []
+    modules = {path.stem for path in Path("cluster-tests/tests").glob("*.rs")} - {"main"}
+    for module in [*PROCESS_LOADS, *sorted(modules - PROCESS_LOADS.keys())]:
+        command = f'cd cluster-tests && "$TARGET/debug/deps/process-tests" {module}:: --test-threads=1 --nocapture'
+        needs = ("build", "process-build", "packages", *(["released-binary"] if module in UPGRADE_TESTS else []))
+        jobs.append(Job(f"process-{module}", "process", command, PROCESS_LOADS.get(module, LIGHT), needs))
+    return jobs
+
+
+def suites() -> list[Job]:
+    def suite(name: str, part: str, command: str, load: Load, *needs: str) -> Job:
+        return Job(name, part, command, load, ("build", "packages", "python", *needs))
+
+    server = "limits,json_rules,terraform,program,migration,sdk_programs,commands,sdk,once"
+    programs = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": HEAVY}
+    descriptors = '"$TARGET/debug/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
+    interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
+    return [
+        Job("test", "test", "cargo test $LOCKED --quiet --workspace --no-fail-fast", HEAVY, ("test-build", "packages"), True),
+        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT),
+        suite("api-server", "api", f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{server}}}.py", LIGHT),
+        *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load) for name, load in programs.items()),
+        Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
+        suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
+        suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build"),
+        *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
+        suite("released-interface", "released", interface, LIGHT),
+        Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
+        Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
+        Job("sim", "sim", '"$TARGET/release/sim" --seeds "${SIM_SEEDS:-500}"', BACKGROUND, ("build",)),
+    ]
+
+
+def released_data() -> dict[str, str]:
+    """A command for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
+    commands = {}
+    for manifest in sorted(Path("cluster-tests/released/data").glob("*.json")):
+        cases = [manifest.stem, *sorted(backup.name for backup in manifest.parent.glob(f"{manifest.stem}.backup*"))]
+        options = " ".join(f"--case {case}" for case in cases)
+        commands[manifest.stem] = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {options}'
+    return commands
+
+
+def long_checks() -> list[Job]:
+    plants = "cargo run $LOCKED --quiet --release -p cluster-tests --features plant --bin sim -- --plants"
+    return [
+        Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
+        # It replaces the binary that `sim` runs.
+        Job("sim-plants", "sim", plants, BACKGROUND, ("sim",), uses_cargo=True),
+    ]
+
+
+def quick() -> list[Job]:
+    """Needs no release build, which takes minutes after any change."""
+    unit = "cargo test $LOCKED --quiet --workspace --no-fail-fast -- --skip raft::"
+    mqtt = f'MAINSTAY_BIN="$TARGET/debug/mainstay" {PYTEST} cluster-tests/mqtt --way one'
+    return [
+        Job("quick-test", QUICK, unit, HEAVY, ("test-build", "fmt", "lint"), uses_cargo=True),
+        Job("quick-mqtt", QUICK, mqtt, LIGHT, ("test-build", "python")),
+    ]

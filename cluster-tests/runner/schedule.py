@@ -1,0 +1,156 @@
+"""Runs jobs concurrently, as far as their dependencies and the CPU allow."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+from pathlib import Path
+
+# The exit status of a job whose tool is not available, as in Automake.
+UNAVAILABLE = 77
+# The sum of the weights that run at once. It is sized for 2 cores; more would break the tests' time limits.
+CAPACITY = 5
+STOP_SECONDS = 10
+
+
+class Load(Enum):
+    """What a job asks of the machine."""
+
+    # Gets only the CPU time that tests leave.
+    BACKGROUND = auto()
+    # Mostly waits for timers.
+    LIGHT = auto()
+    # Mostly waits, but asserts a tight time limit, so it never runs beside a heavy job.
+    TIMED = auto()
+    # Keeps at least one core busy.
+    HEAVY = auto()
+    # Saturates the machine and asserts a time limit, so no other job runs, not even in the background.
+    EXCLUSIVE = auto()
+
+
+WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 1, Load.HEAVY: 3, Load.EXCLUSIVE: CAPACITY}
+
+
+class Outcome(Enum):
+    PASSED = "ok"
+    FAILED = "FAILED"
+    SKIPPED = "SKIPPED"
+
+
+@dataclass(frozen=True)
+class Job:
+    name: str
+    part: str
+    # For bash, in the root of the repository.
+    command: str
+    load: Load
+    needs: tuple[str, ...] = ()
+    # Such jobs run one at a time: Cargo uses all cores and locks its target directory.
+    uses_cargo: bool = False
+
+
+@dataclass(frozen=True)
+class Result:
+    job: Job
+    outcome: Outcome
+    log: Path
+    wall_seconds: float = 0.0
+    cpu_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class Running:
+    job: Job
+    process: subprocess.Popen[bytes]
+    log: Path
+    started: float
+
+
+class Scheduler:
+    def __init__(self, jobs: Iterable[Job], logs: Path, report: Callable[[Result], None]) -> None:
+        """Jobs start in the order given. A job ignores the needs that are not among `jobs`."""
+        self.waiting = {job.name: job for job in jobs}
+        self.running: dict[int, Running] = {}
+        self.results: dict[str, Result] = {}
+        self.logs = logs
+        self.report = report
+
+    def run(self) -> list[Result]:
+        try:
+            while self.waiting or self.running:
+                if job := self.next_job():
+                    self.start(job)
+                else:
+                    self.reap()
+        finally:
+            self.stop_all()
+        return list(self.results.values())
+
+    def next_job(self) -> Job | None:
+        running = [one.job for one in self.running.values()]
+        unfinished = self.waiting.keys() | {job.name for job in running}
+        ready = [job for job in self.waiting.values() if unfinished.isdisjoint(job.needs)]
+        return next((job for job in ready if can_overlap([*running, job])), None)
+
+    def start(self, job: Job) -> None:
+        del self.waiting[job.name]
+        log = self.logs / f"{job.name}.log"
+        for need in filter(None, map(self.results.get, job.needs)):
+            if need.outcome is not Outcome.PASSED:
+                log.write_text(f"it needs '{need.job.name}', which did not pass\n")
+                self.finish(Result(job, Outcome.SKIPPED, log))
+                return
+        with log.open("wb") as output:
+            process = subprocess.Popen(
+                ["bash", "-euo", "pipefail", "-c", job.command],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+                preexec_fn=yield_cpu if job.load is Load.BACKGROUND else None,
+            )
+        self.running[process.pid] = Running(job, process, log, time.monotonic())
+
+    def reap(self) -> None:
+        pid, status, usage = os.wait4(-1, 0)
+        done = self.running.pop(pid)
+        done.process.returncode = os.waitstatus_to_exitcode(status)
+        outcome = {0: Outcome.PASSED, UNAVAILABLE: Outcome.SKIPPED}.get(done.process.returncode, Outcome.FAILED)
+        wall = time.monotonic() - done.started
+        self.finish(Result(done.job, outcome, done.log, wall, usage.ru_utime + usage.ru_stime))
+
+    def finish(self, result: Result) -> None:
+        self.results[result.job.name] = result
+        self.report(result)
+
+    def stop_all(self) -> None:
+        """Interrupts the jobs first, so that they stop the nodes that they started."""
+        for pid in self.running:
+            os.killpg(pid, signal.SIGINT)
+        for pid, running in self.running.items():
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                running.process.wait(STOP_SECONDS)
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGKILL)
+
+
+def can_overlap(jobs: list[Job]) -> bool:
+    loads = [job.load for job in jobs]
+    return len(jobs) == 1 or (
+        Load.EXCLUSIVE not in loads
+        and not (Load.TIMED in loads and Load.HEAVY in loads)
+        and sum(WEIGHTS[load] for load in loads) <= CAPACITY
+        and sum(job.uses_cargo for job in jobs) <= 1
+    )
+
+
+def yield_cpu() -> None:
+    """Gives the calling process the lowest priority, also against other sessions where Linux groups by session."""
+    with contextlib.suppress(OSError):
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    with contextlib.suppress(OSError):
+        Path("/proc/self/autogroup").write_text("19")

@@ -1,0 +1,52 @@
+"""The scheduler and the verdict, with real processes."""
+
+import itertools
+
+import pytest
+
+from runner import jobs
+from runner.main import select, summarize
+from runner.schedule import UNAVAILABLE, Job, Load, Outcome, Scheduler, can_overlap
+
+
+def run(tmp_path, *selected):
+    return Scheduler(selected, tmp_path, lambda result: None).run()
+
+
+def job(name, command="true", load=Load.LIGHT, **more):
+    return Job(name, "part", command, load, **more)
+
+
+def test_a_failure_skips_what_needs_it_and_fails_the_run(tmp_path, capsys):
+    results = run(tmp_path, job("b", needs=("a",)), job("a", "echo why; false; true"), job("c"))
+    outcomes = {result.job.name: result.outcome for result in results}
+    assert outcomes == {"a": Outcome.FAILED, "b": Outcome.SKIPPED, "c": Outcome.PASSED}
+    assert summarize(results, 1, is_ci=False) == 1
+    assert "why\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("is_ci", [False, True])
+def test_a_missing_tool_is_reported_and_fails_only_in_ci(tmp_path, capsys, is_ci):
+    results = run(tmp_path, job("tool", f"echo no such tool; exit {UNAVAILABLE}"))
+    assert summarize(results, 1, is_ci) == is_ci
+    assert "SKIPPED: tool: no such tool" in capsys.readouterr().out
+
+
+def test_light_jobs_run_concurrently(tmp_path):
+    pipe = tmp_path / "pipe"
+    both = [job("r", f"timeout 20 cat {pipe}", needs=("f",)), job("w", f"timeout 20 tee {pipe}", needs=("f",))]
+    assert {result.outcome for result in run(tmp_path, job("f", f"mkfifo {pipe}"), *both)} == {Outcome.PASSED}
+
+
+def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
+    pairs = itertools.combinations_with_replacement(Load, 2)
+    apart = {(a, b) for a, b in pairs if not can_overlap([job("a", load=a), job("b", load=b)])}
+    assert apart == {(Load.TIMED, Load.HEAVY), (Load.HEAVY, Load.HEAVY), *((load, Load.EXCLUSIVE) for load in Load)}
+    assert not can_overlap([job("a", uses_cargo=True), job("b", uses_cargo=True)])
+
+
+def test_a_part_brings_its_needs_and_builds_only_a_missing_binary():
+    everything = jobs.all_jobs(is_long=True)
+    assert {need for one in everything for need in one.needs} <= {one.name for one in everything}
+    assert {one.name for one in select(everything, ["mqtt"], has_binary=True)} == {"mqtt", "packages", "python"}
+    assert "build" in {one.name for one in select(everything, ["mqtt"], has_binary=False)}

@@ -1,0 +1,31 @@
+//! Tests with real `mainstay` processes. They are one binary, so that the harness is compiled and linked once.
+
+mod backup;
+mod bad_input;
+mod balancer;
+mod barrier;
+mod clock;
+mod cluster_health;
+mod consistency;
+mod dead_peers;
+mod dev;
+mod disk;
+mod durability;
+mod everything;
+mod fence;
+mod founding;
+mod kills;
+mod linearizable;
+mod logins;
+mod lost_data;
+mod members;
+mod open_files;
+mod pause;
+mod process;
+mod restart;
+mod restart_at_once;
+mod sessions;
+mod slow_links;
+mod slow_readers;
+mod startup;
+mod upgrade;
