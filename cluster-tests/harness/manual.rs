@@ -1,4 +1,4 @@
-//! Runs the shell commands of `node/docs/operations.md` as they are written, on a test's data directory.
+//! Runs the shell commands of the manual as they are written, on a test's data directory.
 
 use std::{
     path::Path,
@@ -13,12 +13,14 @@ const DATA: &str = "/var/lib/mainstay";
 pub struct ManualCommands(String);
 
 impl ManualCommands {
-    /// The first block after `heading` that contains `words`.
+    /// The first block of `page` after `heading` that contains `words`.
     ///
     /// # Panics
     /// If there is none before the next heading.
-    pub fn find(heading: &str, words: &str) -> Self {
-        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/docs/operations.md");
+    pub fn find(page: &str, heading: &str, words: &str) -> Self {
+        let page = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../node/docs")
+            .join(page);
         let page = std::fs::read_to_string(page).expect("the manual is in the repository");
         let (_, rest) = page
             .split_once(&format!("# {heading}\n"))

@@ -482,10 +482,13 @@ fn the_documented_pipelines_fail_and_keep_the_last_backup_while_the_node_is_down
     run_test(Duration::from_secs(120), async {
         let (node, mut process) = single_node("backup-manual").await;
         let recipient = shell(&node, "age-keygen -o KEY; age-keygen -y KEY");
-        let encrypt = ManualCommands::find("Backups", "age -r").with("RECIPIENT", recipient.trim());
-        let decrypt = ManualCommands::find("Backups", "age -d");
-        let from_pod = ManualCommands::find("Backups", "kubectl exec")
-            .with("kubectl exec mainstay-0 -- /mainstay", "mainstay");
+        let find = |words| {
+            ManualCommands::find("backup-and-restore.md", "Stream or encrypt a backup", words)
+        };
+        let encrypt = find("age -r").with("RECIPIENT", recipient.trim());
+        let decrypt = find("age -d");
+        let from_pod =
+            find("kubectl exec").with("kubectl exec mainstay-0 -- /mainstay", "mainstay");
         let run =
             |commands: &ManualCommands| commands.run(&mainstay(), &node.data(), &node.file(""));
         done(&run(&encrypt));

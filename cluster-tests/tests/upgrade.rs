@@ -310,6 +310,7 @@ fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again(
     });
 }
 
+const PAGE: &str = "rolling-upgrade.md";
 const WAY_BACK: &str = "Roll back after finalization";
 
 async fn set_value(address: &str, login: &Login, value: &str) {
@@ -380,8 +381,8 @@ async fn is_rolled_back(cluster: &ServedCluster) {
 
 #[test]
 fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
-    let save = ManualCommands::find(WAY_BACK, "mkdir");
-    let put_back = ManualCommands::find(WAY_BACK, "node.toml");
+    let save = ManualCommands::find(PAGE, WAY_BACK, "mkdir");
+    let put_back = ManualCommands::find(PAGE, WAY_BACK, "node.toml");
     from_each_release(Duration::from_secs(300), &async |old, new| {
         let mut cluster = ServedCluster::start_program(&old.program, "copies", 3, "").await;
         set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
@@ -399,8 +400,8 @@ fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
 
 #[test]
 fn a_copy_of_the_data_directory_rolls_back_a_single_node() {
-    let save = ManualCommands::find(WAY_BACK, "mkdir");
-    let put_back = ManualCommands::find(WAY_BACK, "node.toml");
+    let save = ManualCommands::find(PAGE, WAY_BACK, "mkdir");
+    let put_back = ManualCommands::find(PAGE, WAY_BACK, "node.toml");
     from_each_release(Duration::from_secs(180), &async |old, new| {
         let node = SingleNode::new("copy", "");
         let (address, login) = (node.mqtt(), node.broker());
@@ -444,7 +445,7 @@ fn a_backup_of_the_earlier_release_rolls_back_a_finalized_cluster() {
     let directory = Temporary::new("backups");
     let backups = directory.path().to_string_lossy();
     let commands =
-        |heading, words| ManualCommands::find(heading, words).with("/var/backups", &backups);
+        |heading, words| ManualCommands::find(PAGE, heading, words).with("/var/backups", &backups);
     let save = commands(WAY_BACK, "backup create");
     let restore = commands(WAY_BACK, "backup restore");
     run_test(Duration::from_secs(300), async {

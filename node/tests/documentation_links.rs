@@ -1,4 +1,4 @@
-//! The pages of the documentation: links lead to headings that exist, and files and functions that are named are there.
+//! The manual: its links and citations resolve, the files and functions that it names exist, and it can be searched.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,12 +22,7 @@ fn links_lead_to_files_and_headings_that_exist() {
             } else {
                 page.parent().unwrap().join(file)
             };
-            let is_there = match heading {
-                "" => file.exists(),
-                _ => fs::read_to_string(&file)
-                    .is_ok_and(|text| headings(&text).contains(&heading.into())),
-            };
-            if !is_there {
+            if !resolves(&file, heading) {
                 broken.push(format!(
                     "{}: {link}",
                     page.strip_prefix(root).unwrap().display()
@@ -36,6 +31,88 @@ fn links_lead_to_files_and_headings_that_exist() {
         }
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+/// Error messages, chart notes, comments and the schema cite a page by its path or its name, with an optional anchor.
+#[test]
+fn pages_that_the_product_cites_exist() {
+    let root = root();
+    let mut broken = Vec::new();
+    let mut count = 0;
+    for file in ["node", "helm", "deploy", "proto"]
+        .map(|top| files(&root.join(top)))
+        .concat()
+    {
+        let is_page = file.extension().is_some_and(|end| end == "md");
+        if is_page || file.starts_with(root.join("node/tests")) {
+            continue;
+        }
+        // Some test data is binary.
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        for citation in citations(&text) {
+            let (page, heading) = citation.split_once('#').unwrap_or((citation, ""));
+            let bases = [
+                root,
+                &root.join("node"),
+                &root.join("node/docs"),
+                file.parent().unwrap(),
+            ];
+            if !bases.iter().any(|base| resolves(&base.join(page), heading)) {
+                broken.push(format!("{}: {citation}", file.display()));
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 0, "no citation was found");
+    assert!(
+        broken.is_empty(),
+        "broken citations:\n{}",
+        broken.join("\n")
+    );
+}
+
+#[test]
+fn the_index_lists_every_page_and_no_page_is_long() {
+    const MAX_WORDS: usize = 2_000;
+    const GENERATED: [&str; 4] = [
+        "chart-values.md",
+        "configuration.md",
+        "conformance.md",
+        "metrics.md",
+    ];
+    let manual = root().join("node/docs");
+    let index = links(&fs::read_to_string(manual.join("README.md")).unwrap());
+    for page in pages(root()) {
+        let name = page.file_name().unwrap().to_str().unwrap();
+        let is_listed = name == "README.md" || index.iter().any(|link| link == name);
+        assert!(is_listed, "node/docs/README.md does not list {name}");
+        let words = fs::read_to_string(&page)
+            .unwrap()
+            .split_whitespace()
+            .count();
+        assert!(
+            words <= MAX_WORDS || GENERATED.contains(&name),
+            "{} has {words} words: split it by topic",
+            page.display()
+        );
+    }
+}
+
+#[test]
+fn common_search_terms_lead_to_a_heading() {
+    const TERMS: &str = "rolling-upgrade roll-back failover high-availability backup disaster-recovery certificate-rotation \
+        rate-limit multi-tenancy backpressure slow-consumer duplicate-messages latency throughput sizing troubleshooting \
+        load-balancer websocket";
+    let pages = pages(root()).into_iter();
+    let anchors: Vec<String> = pages
+        .flat_map(|page| headings(&fs::read_to_string(page).unwrap()))
+        .collect();
+    for term in TERMS.split_whitespace() {
+        assert!(
+            anchors.iter().any(|anchor| anchor.contains(term)),
+            "no heading has {term}"
+        );
+    }
 }
 
 #[test]
@@ -66,16 +143,12 @@ fn files_that_are_named_exist() {
 fn what_is_looked_for_in_a_file_is_there() {
     let root = root();
     let mut missing = Vec::new();
-    for page in [
-        "architecture.md",
-        "code-map.md",
-        "contributing.md",
-        "faults.md",
-    ] {
-        let text = fs::read_to_string(root.join("node/docs").join(page)).unwrap();
+    for page in pages(root) {
+        let text = fs::read_to_string(&page).unwrap();
         // A line may end between a file and what is in it.
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let lacking = missing_names(root, &text);
+        let page = page.display();
         missing.extend(lacking.into_iter().map(|name| format!("{page}: {name}")));
     }
     assert!(missing.is_empty(), "not found:\n{}", missing.join("\n"));
@@ -123,9 +196,34 @@ fn pages(root: &Path) -> Vec<PathBuf> {
         "cluster-tests/README.md",
     ];
     let mut pages: Vec<PathBuf> = readmes.map(|page| root.join(page)).into();
-    let manual = fs::read_dir(root.join("node/docs")).unwrap();
-    pages.extend(manual.map(|page| page.unwrap().path()));
+    pages.extend(files(&root.join("node/docs")));
+    pages.retain(|page| page.extension().is_some_and(|end| end == "md"));
     pages
+}
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flat_map(|entry| files(&entry.unwrap().path()))
+            .collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+/// Whether the file exists and, unless `heading` is empty, has that anchor.
+fn resolves(file: &Path, heading: &str) -> bool {
+    match heading {
+        "" => file.exists(),
+        _ => fs::read_to_string(file).is_ok_and(|text| headings(&text).contains(&heading.into())),
+    }
+}
+
+/// The words that name a Markdown page of this repository.
+fn citations(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && !"./#_-".contains(c))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.ends_with(".md") || word.contains(".md#"))
+        .filter(|word| !word.starts_with(['/', '.']) || word.starts_with("../"))
 }
 
 /// The targets of `[text](target)` that are not of another site.
@@ -142,7 +240,9 @@ fn links(page: &str) -> Vec<String> {
 
 /// The anchors that Markdown pages have for their headings.
 fn headings(page: &str) -> Vec<String> {
-    let titles = page.lines().filter(|line| line.starts_with('#'));
+    // In a code block, `#` begins a comment.
+    let prose = page.split("```").step_by(2).flat_map(str::lines);
+    let titles = prose.filter(|line| line.starts_with('#'));
     let anchors = titles.map(|line| {
         let title = line.trim_start_matches('#').trim().to_lowercase();
         let kept = title
@@ -155,8 +255,10 @@ fn headings(page: &str) -> Vec<String> {
 
 #[test]
 fn a_heading_is_found_by_its_anchor() {
-    let page =
-        "# One\ntext [a](b.md#c), [site](https://example.com/)\n### `[listeners.*]` and *more*\n";
+    let page = "# One\ntext [a](b.md#c), [site](https://example.com/)\n### `[listeners.*]` and *more*\n```\n# no\n```\n";
     assert_eq!(headings(page), ["one", "listeners-and-more"]);
     assert_eq!(links(page), ["b.md#c"]);
+    let cited: Vec<&str> =
+        citations("see docs/a.md#b-c. Or `d.md`, not https://e/f.md or *.md").collect();
+    assert_eq!(cited, ["docs/a.md#b-c", "d.md"]);
 }

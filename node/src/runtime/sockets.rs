@@ -1,7 +1,7 @@
 //! Opens the listening sockets of all listeners by one rule, and sets the options of every accepted socket: when a peer that is
 //! gone without a word is noticed.
 //!
-//! `node/docs/operations.md` and `node/docs/mqtt.md` state the times that follow from these options.
+//! `node/docs/process.md` and `node/docs/mqtt.md` state the times that follow from these options.
 
 use std::{
     io,
@@ -24,7 +24,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
 /// A peer that acknowledges nothing of what was sent for so long is dead; so is one that takes nothing for so long. It
-/// counts for the questions too, so that the second one finds the peer dead: 75 s after its last word.
+/// counts for the questions too, so that the second one finds the peer dead: 75 s after its last packet.
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Listens on an address. `[::]` accepts IPv4 too, unless the address says otherwise, whatever the system's default is.
@@ -154,7 +154,7 @@ mod tests {
         let sending = USER_TIMEOUT.as_secs();
         for text in [
             include_str!("../../docs/mqtt.md"),
-            include_str!("../../docs/operations.md"),
+            include_str!("../../docs/process.md"),
         ] {
             assert!(text.contains(&format!("{idle} s after its last word")));
             assert!(text.contains(&format!("{sending} s after something was sent to it")));
