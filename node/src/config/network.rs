@@ -42,7 +42,7 @@ impl FromStr for Network {
         let bad = || BadNetwork {
             found: text.to_owned(),
         };
-        // Not `IpNet`'s parser: it takes `010.0.0.1` as decimal, which other tools read as octal.
+        // `IpNet`'s own parser refuses a bare address, and prefixes such as `/008` that earlier releases accept.
         let network = match text.split_once('/') {
             Some((address, prefix)) => {
                 let address = address.parse().map_err(|_| bad())?;
