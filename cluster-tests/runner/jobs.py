@@ -32,6 +32,12 @@ cargo test $LOCKED --quiet --workspace --test process --no-run --message-format 
   sed -n 's|.*"executable":"\\([^"]*/process-[^"]*\\)".*|\\1|p' | xargs -I FILE ln -f FILE "$TARGET/debug/deps/process-tests"
 """
 
+# `--all-targets` leaves out a target with `test = false`, and overrides `--test`.
+CLIPPY = """
+cargo clippy $LOCKED --quiet --workspace --all-targets -- -D warnings
+cargo clippy $LOCKED --quiet --workspace --test process -- -D warnings
+"""
+
 # Status 3: the clone is shallow. The upgrade tests then skip themselves, in CI too.
 RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ] && echo 'SKIPPED: upgrade from {0}: no git history'; }}"
 
@@ -77,7 +83,7 @@ def builds(is_long: bool) -> list[Job]:
         cargo("clients-build", "clients", "cd cluster-tests/clients && python3 -c 'import adapters; adapters.rumqttc()'"),
         cargo("test-build", "test", "cargo test $LOCKED --quiet --workspace --no-run"),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
-        cargo("clippy", "clippy", "cargo clippy $LOCKED --quiet --workspace --all-targets --test process -- -D warnings"),
+        cargo("clippy", "clippy", CLIPPY),
         cargo("doc-links", "clippy", f"RUSTDOCFLAGS='-D rustdoc::broken_intra_doc_links' {doc} --exclude mainstay-proto"),
     ]
 
