@@ -37,6 +37,8 @@ pub struct QueueDelivery {
     pub held_since: Option<Moment>,
     /// How many SUBSCRIBEs and UNSUBSCRIBEs were sent to the log, and how many of them it has applied.
     changes: u64,
+    /// UNSUBSCRIBEs that have no UNSUBACK yet.
+    pub(crate) unsubscribes: usize,
     answered: u64,
     /// Since when the messages that it publishes are skipped, because its own queue is full.
     pub passed_over_since: Option<Moment>,
@@ -106,6 +108,7 @@ impl QueueDelivery {
             session_present,
             held_since: None,
             changes: backlog.answered,
+            unsubscribes: 0,
             answered: backlog.answered,
             passed_over_since: None,
             is_full: backlog.is_full,

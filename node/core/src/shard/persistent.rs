@@ -17,7 +17,7 @@ use crate::{
     shard::{
         Fetch, Shard,
         confirmations::Requester,
-        connection::{ConnectionRef, Phase},
+        connection::{ConnectionRef, Phase, ReadPause},
         pending_requests::PendingRequest,
     },
     state::{
@@ -98,7 +98,10 @@ impl Shard {
     ) -> bool {
         let request = PendingRequest::Unsubscribe(self.connections.reference(slot), id);
         self.update_session(slot, SessionUpdate::Unsubscribe(filters), request)
-            .map(QueueDelivery::count_change)
+            .map(|persistent| {
+                persistent.count_change();
+                persistent.unsubscribes += 1;
+            })
             .is_some()
     }
 
@@ -128,17 +131,18 @@ impl Shard {
 
     /// Handles the log's answer to an UNSUBSCRIBE, PUBREL or DISCONNECT.
     pub(super) fn handle_session_updated(&mut self, now: Moment, id: RequestId, outcome: Outcome) {
-        let (of, kind, id) = match self.requests.take(id) {
-            Some(PendingRequest::Unsubscribe(of, id)) => {
+        let (of, id) = match self.requests.take(id) {
+            Some(PendingRequest::Unsubscribe(of, id)) => match outcome {
                 // A node that has not applied the change would still publish by the old subscriptions.
-                if let Outcome::Done(position) = outcome {
+                Outcome::Done(position) => {
                     let id = self.requests.add(PendingRequest::Unsubscribe(of, id));
                     let index = position.index();
                     return self.request(ControlRequest::WaitForAllNodes { id, index });
                 }
-                (of, Kind::Unsuback, id)
-            }
-            Some(PendingRequest::ReleasePacketId(of, id)) => (of, Kind::Pubcomp, id),
+                Outcome::Unchanged => return self.acknowledge_unsubscribe(now, of, id),
+                Outcome::Refused(_) => (of, id),
+            },
+            Some(PendingRequest::ReleasePacketId(of, id)) => (of, id),
             Some(PendingRequest::Disconnect(of)) if self.connections.find(of).is_some() => {
                 return self.close_without_output(of.slot);
             }
@@ -151,23 +155,25 @@ impl Shard {
         if let Outcome::Refused(refusal) = outcome {
             return self.close_refused(now, of.slot, refusal);
         }
-        if kind == Kind::Pubcomp {
-            connection.unanswered.release(id);
-        }
-        self.send_packet(now, of.slot, kind, |out| match kind {
-            Kind::Pubcomp => codec::encode_pubcomp(out, id),
-            _ => codec::encode_unsuback(out, id),
+        connection.unanswered.release(id);
+        self.send_packet(now, of.slot, Kind::Pubcomp, |out| {
+            codec::encode_pubcomp(out, id)
         });
     }
 
     /// Acknowledges an UNSUBSCRIBE that all nodes have applied.
     pub(super) fn acknowledge_unsubscribe(&mut self, now: Moment, of: ConnectionRef, id: PacketId) {
         let connection = self.connections.find(of);
-        if connection.is_some_and(|connection| !connection.is_closing()) {
-            self.send_packet(now, of.slot, Kind::Unsuback, |out| {
-                codec::encode_unsuback(out, id)
-            });
+        let Some(connection) = connection.filter(|connection| !connection.is_closing()) else {
+            return;
+        };
+        if let Some(persistent) = &mut connection.persistent {
+            persistent.unsubscribes -= 1;
         }
+        self.send_packet(now, of.slot, Kind::Unsuback, |out| {
+            codec::encode_unsuback(out, id)
+        });
+        self.resume(now, of.slot, ReadPause::Subscribe);
     }
 
     /// Handles a change of a client's queue.

@@ -366,6 +366,26 @@ fn a_subscription_without_room_is_refused_and_an_unsubscription_waits_for_all_no
 }
 
 #[test]
+fn a_client_with_many_pending_unsubscribes_is_not_read() {
+    let mut rig = Rig::alone();
+    let mut home = Home::open(&mut rig);
+    for id in 1..=16 {
+        rig.send(home.conn, &unsubscribe(id, &["a"]));
+    }
+    home.apply(&mut rig);
+    let requests = rig.requests();
+    assert_eq!(rig.feed(home.conn, &unsubscribe(17, &["a"])), 0);
+    assert!(!rig.shard.wants_input(home.conn.slot));
+    let Some(ControlRequest::WaitForAllNodes { id, .. }) = requests.first() else {
+        panic!("{requests:?}")
+    };
+    rig.event(ShardEvent::AllNodesReached { id: *id });
+    assert_eq!(rig.resumed(), [home.conn.slot]);
+    rig.send(home.conn, &unsubscribe(17, &["a"]));
+    assert_eq!(rig.requests().len(), 1);
+}
+
+#[test]
 fn a_client_whose_subscriptions_are_not_restored_is_refused_without_its_will() {
     for is_drained in [false, true] {
         let mut rig = Rig::alone();

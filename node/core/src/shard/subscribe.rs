@@ -26,8 +26,8 @@ use crate::{
     time::Moment,
 };
 
-/// How many SUBSCRIBEs of one client may wait for control; a client with so many is not read. With the bound on packets
-/// this bounds the memory of their filters.
+/// How many SUBSCRIBEs, or UNSUBSCRIBEs, of one client may wait for control; a client with so many is not read. With the bound
+/// on packets this bounds the memory of their filters.
 const SUBSCRIBES_IN_FLIGHT: usize = 16;
 
 /// Why a filter is answered 0x80.
@@ -381,6 +381,14 @@ impl Shard {
         slot: u32,
         packet: &Unsubscribe<'_>,
     ) -> PacketOutcome {
+        let persistent = self
+            .connections
+            .get(slot)
+            .and_then(|connection| connection.persistent.as_ref());
+        if persistent.is_some_and(|persistent| persistent.unsubscribes >= SUBSCRIBES_IN_FLIGHT) {
+            self.pause(now, slot, ReadPause::Subscribe);
+            return PacketOutcome::Stop;
+        }
         // A filter that is too long was never granted.
         let malformed = packet
             .filters()

@@ -35,8 +35,8 @@ use crate::{
     time::{Moment, Timing},
 };
 
-/// How many may wait for reports: one of each connection that a node can hold.
-const MAX_REPORT_WAITERS: usize = 128 * 1024;
+/// How many may wait for reports: one publish and 16 UNSUBSCRIBEs of each connection that a node can hold.
+const MAX_REPORT_WAITERS: usize = (1 + 16) * 128 * 1024;
 /// Between two reports while no routes change. A report for each applied entry would be most of what the links carry.
 const REPORT_PAUSE: Duration = Duration::from_millis(5);
 

@@ -70,7 +70,7 @@ pub(super) enum ReadPause {
     Path,
     /// As `Path`, and the log has not even answered the earlier publishes.
     LogAnswer,
-    /// A PUBLISH follows a SUBSCRIBE that is not answered; or as many SUBSCRIBEs wait as may.
+    /// A PUBLISH follows a SUBSCRIBE that is not answered; or as many SUBSCRIBEs or UNSUBSCRIBEs wait as may.
     Subscribe,
     /// Its device or space has published as much as it may.
     Rate,
