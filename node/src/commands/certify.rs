@@ -25,13 +25,21 @@ pub struct NewCertificates {
     pub warnings: Vec<String>,
 }
 
+/// [`certify_with`] the default type of key.
+///
+/// # Errors
+/// As there.
+pub fn certify(folder: &Path, names: &[String]) -> Result<NewCertificates, Error> {
+    certify_with(folder, names, None)
+}
+
 /// Makes a CA and a certificate for names in a folder, for this machine too. What is there already is kept. Without
 /// `key_type`, new keys are ECDSA and an existing key may be of any type.
 ///
 /// # Errors
 /// If a file cannot be read or written, a name for a new certificate is not ASCII, or the certificate that is there lacks
 /// one of the names or has another type of key.
-pub fn certify(
+pub fn certify_with(
     folder: &Path,
     names: &[String],
     key_type: Option<KeyType>,
@@ -157,7 +165,7 @@ mod tests {
         let folder = folder.path().join("server");
         let certify = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-            let certified = certify(&folder, &names, None).map_err(|error| error.to_string())?;
+            let certified = certify(&folder, &names).map_err(|error| error.to_string())?;
             assert_eq!(certified.warnings, [""; 0]);
             Ok::<_, String>(certified.is_new)
         };
@@ -202,7 +210,7 @@ mod tests {
     #[test]
     fn an_existing_key_of_another_type_is_reported_and_kept() {
         let folder = tempfile::TempDir::new().unwrap();
-        let certify = |key_type| certify(folder.path(), &["n0".to_owned()], key_type);
+        let certify = |key_type| certify_with(folder.path(), &["n0".to_owned()], key_type);
         let type_of = |file| KeyType::of_file(&folder.path().join(file)).unwrap();
         let (ecdsa, rsa) = (Some(KeyType::Ecdsa), Some(KeyType::Rsa));
         assert!(certify(None).unwrap().is_new);
@@ -234,7 +242,7 @@ mod tests {
             let folder = tempfile::TempDir::new().unwrap();
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
             for is_new in [true, false] {
-                let certified = certify(folder.path(), &names, None).unwrap();
+                let certified = certify(folder.path(), &names).unwrap();
                 assert_eq!(certified.is_new, is_new, "{names:?}");
                 let warnings = certified.warnings;
                 assert_eq!(warnings.len(), warned.len(), "{warnings:?}");
@@ -252,7 +260,7 @@ mod tests {
         let authority = Authority::make(folder.path()).unwrap();
         let issued = authority.issue(&names, &[]).unwrap();
         issued.write(folder.path(), "tls").unwrap();
-        let certified = certify(folder.path(), &names, None).unwrap();
+        let certified = certify(folder.path(), &names).unwrap();
         assert!(!certified.is_new);
         let [warning] = &certified.warnings[..] else {
             panic!("{certified:?}")
@@ -261,8 +269,7 @@ mod tests {
         assert!(warning.contains("delete"), "{warning}");
 
         fs::remove_file(folder.path().join("ca.key")).unwrap();
-        let certified =
-            certify(folder.path(), &["n1".to_owned(), "насос".to_owned()], None).unwrap();
+        let certified = certify(folder.path(), &["n1".to_owned(), "насос".to_owned()]).unwrap();
         let [unusable, blank] = &certified.warnings[..] else {
             panic!("{certified:?}")
         };
@@ -273,7 +280,7 @@ mod tests {
     #[test]
     fn a_name_that_no_certificate_can_have_is_refused_before_anything_is_written() {
         let folder = tempfile::TempDir::new().unwrap();
-        let refused = certify(folder.path(), &["насос".to_owned()], None).unwrap_err();
+        let refused = certify(folder.path(), &["насос".to_owned()]).unwrap_err();
         assert!(refused.to_string().starts_with("\"насос\" has letters"));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }

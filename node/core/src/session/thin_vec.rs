@@ -34,8 +34,8 @@ impl<T> ThinVec<T> {
     }
 
     /// Takes all elements out.
-    pub fn take(&mut self) -> thin_vec::ThinVec<T> {
-        std::mem::take(&mut self.0)
+    pub fn take(&mut self) -> Vec<T> {
+        std::mem::take(&mut self.0).into()
     }
 }
 

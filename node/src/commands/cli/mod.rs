@@ -36,7 +36,7 @@ use mainstay_proto::{
 use crate::{
     commands::{
         authority::{self, KeyType},
-        certify::certify,
+        certify::certify_with,
         cli::args::{Arguments, ClusterCommand, Command, ConfigCommand, NodeCommand},
         dev,
         serve::{self, Signals},
@@ -312,7 +312,7 @@ fn make_certificates(
     // Only nodes see the peer certificate.
     for (part, key_type) in [("server", key_type), ("peer", None)] {
         let folder = out.join(part);
-        let certified = match certify(&folder, names, key_type) {
+        let certified = match certify_with(&folder, names, key_type) {
             Ok(certified) => certified,
             Err(
                 error @ (authority::Error::Names { .. }
