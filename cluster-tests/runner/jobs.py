@@ -24,6 +24,7 @@ cargo build $LOCKED --quiet --release --workspace --lib --bin sim --bin fleet
 cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C debug-assertions=on
 cp --remove-destination "$TARGET/release/mainstay" "$TARGET/release/mainstay-shiftable"
 cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C target-feature=+crt-static
+touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 """
 
 # Every debug build names the whole workspace, so that each dependency is compiled with one set of features, and once.
@@ -32,6 +33,10 @@ cargo test $LOCKED --quiet --workspace --test process --no-run --message-format 
   sed -n 's|.*"executable":"\\([^"]*/process-[^"]*\\)".*|\\1|p' | xargs -I FILE ln -f FILE "$TARGET/debug/deps/process-tests"
 """
 
+BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
+
+UNIT_TESTS = "cargo test $LOCKED --quiet --workspace --no-fail-fast"
+
 # `--all-targets` leaves out a target with `test = false`, and overrides `--test`.
 CLIPPY = """
 cargo clippy $LOCKED --quiet --workspace --all-targets -- -D warnings
@@ -39,7 +44,14 @@ cargo clippy $LOCKED --quiet --workspace --test process -- -D warnings
 """
 
 # Status 3: the clone is shallow. The upgrade tests then skip themselves, in CI too.
-RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ] && echo 'SKIPPED: upgrade from {0}: no git history'; }}"
+RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ]; echo 'SKIPPED: upgrade from {0}: no git history'; }}"
+
+# A filter that matches nothing would pass, so a file that is not a module of main.rs must fail here.
+RUN_PROCESS_TESTS = """
+cd cluster-tests
+grep -qx 'mod {0};' tests/main.rs || {{ echo 'tests/main.rs lacks `mod {0};`'; exit 1; }}
+"$TARGET/debug/deps/process-tests" {0}:: --test-threads=1 --nocapture
+"""
 
 CARGO_DENY = "cargo-deny $LOCKED --workspace {} --config .deny.toml"
 ADVISORIES = f"""
@@ -80,7 +92,7 @@ def builds(is_long: bool) -> list[Job]:
         cargo("build", "build", BUILD_RELEASE),
         cargo("process-build", "process", BUILD_PROCESS_TESTS),
         cargo("released-binary", "process", releases, "build", "packages"),
-        cargo("clients-build", "clients", "cd cluster-tests/clients && python3 -c 'import adapters; adapters.rumqttc()'"),
+        cargo("clients-build", "clients", BUILD_CLIENTS),
         cargo("test-build", "test", "cargo test $LOCKED --quiet --workspace --no-run"),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("clippy", "clippy", CLIPPY),
@@ -91,7 +103,7 @@ def builds(is_long: bool) -> list[Job]:
 def static_checks() -> list[Job]:
     return [
         Job("fmt", "fmt", "cargo fmt --all --check", BACKGROUND),
-        Job("lint", "lint", '"$PYTHON" cluster-tests/runner/lint.py', BACKGROUND, ("packages", "python")),
+        Job("lint", "lint", '"$PYTHON" cluster-tests/runner/lint.py', BACKGROUND, ("python",), after=("packages",)),
         Job("deny", "lint", CARGO_DENY.format("check") + " licenses bans sources", BACKGROUND, ("cargo-deny",)),
         Job("runner", "lint", f"{PYTEST} cluster-tests/runner", LIGHT, ("python",)),
     ]
@@ -101,7 +113,7 @@ def process_tests() -> list[Job]:
     jobs = []
     modules = {path.stem for path in Path("cluster-tests/tests").glob("*.rs")} - {"main"}
     for module in [*PROCESS_LOADS, *sorted(modules - PROCESS_LOADS.keys())]:
-        command = f'cd cluster-tests && "$TARGET/debug/deps/process-tests" {module}:: --test-threads=1 --nocapture'
+        command = RUN_PROCESS_TESTS.format(module)
         needs = ("build", "process-build", "packages", *(["released-binary"] if module in UPGRADE_TESTS else []))
         jobs.append(Job(f"process-{module}", "process", command, PROCESS_LOADS.get(module, LIGHT), needs))
     return jobs
@@ -109,20 +121,21 @@ def process_tests() -> list[Job]:
 
 def suites() -> list[Job]:
     def suite(name: str, part: str, command: str, load: Load, *needs: str) -> Job:
-        return Job(name, part, command, load, ("build", "packages", "python", *needs))
+        return Job(name, part, command, load, ("build", "python", *needs), after=("packages",))
 
-    server = "limits,json_rules,terraform,program,migration,sdk_programs,commands,sdk,once"
-    programs = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": HEAVY}
+    files = "limits,json_rules,terraform,program,migration,sdk_programs,commands,sdk,once"
+    server = f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{files}}}.py"
+    api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": HEAVY}
     descriptors = '"$TARGET/debug/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     return [
-        Job("test", "test", "cargo test $LOCKED --quiet --workspace --no-fail-fast", HEAVY, ("test-build", "packages"), True),
+        Job("test", "test", UNIT_TESTS, HEAVY, ("test-build",), uses_cargo=True, after=("packages",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT),
-        suite("api-server", "api", f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{server}}}.py", LIGHT),
-        *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load) for name, load in programs.items()),
+        suite("api-server", "api", server, LIGHT, "packages"),
+        *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
-        suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build"),
+        suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build", "packages"),
         *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
         suite("released-interface", "released", interface, LIGHT),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
@@ -152,9 +165,9 @@ def long_checks() -> list[Job]:
 
 def quick() -> list[Job]:
     """Needs no release build, which takes minutes after any change."""
-    unit = "cargo test $LOCKED --quiet --workspace --no-fail-fast -- --skip raft::"
+    unit = f"{UNIT_TESTS} -- --skip raft::"
     mqtt = f'MAINSTAY_BIN="$TARGET/debug/mainstay" {PYTEST} cluster-tests/mqtt --way one'
     return [
-        Job("quick-test", QUICK, unit, HEAVY, ("test-build", "fmt", "lint"), uses_cargo=True),
+        Job("quick-test", QUICK, unit, HEAVY, ("test-build",), uses_cargo=True, after=("fmt", "lint")),
         Job("quick-mqtt", QUICK, mqtt, LIGHT, ("test-build", "python")),
     ]

@@ -21,14 +21,15 @@ def main() -> int:
     target = Path(os.environ.get("CARGO_TARGET_DIR") or "target").resolve()
     is_ci = bool(os.environ.get("CI"))
     everything = jobs.all_jobs(is_long=os.environ.get("MAINSTAY_LONG", "0") != "0")
-    selected = select(everything, parse_arguments(everything), (target / "release/mainstay").exists())
+    selected = select(everything, parse_arguments(everything), is_built(target / "release"))
     os.environ.update(jobs.environment(root, target, is_ci))
     logs = target / "test-logs"
     logs.mkdir(parents=True, exist_ok=True)
     print(f"{len(selected)} jobs; their output goes to {logs}", flush=True)
 
     # As an exception, so that the running jobs are stopped.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
     started = time.monotonic()
     try:
         results = Scheduler(selected, logs, lambda result: print_progress(result, started)).run()
@@ -52,6 +53,12 @@ def parse_arguments(everything: list[Job]) -> list[str]:
     return names or [part for part in parts if part != jobs.QUICK]
 
 
+def is_built(release: Path) -> bool:
+    """Whether the broker is still the one that the job `build` linked; `cargo run --release` replaces it."""
+    broker, stamp = release / "mainstay", release / "built"
+    return broker.exists() and stamp.exists() and broker.stat().st_mtime_ns == stamp.stat().st_mtime_ns
+
+
 def select(everything: list[Job], names: list[str], has_binary: bool) -> list[Job]:
     """The named jobs with all that they need. The binaries of an earlier run will do unless `build` is named."""
     by_name = {job.name: job for job in everything}
@@ -60,7 +67,7 @@ def select(everything: list[Job], names: list[str], has_binary: bool) -> list[Jo
     while pending:
         job = pending.pop()
         wanted.add(job.name)
-        pending += [by_name[need] for need in job.needs if need != "build" or not has_binary]
+        pending += [by_name[need] for need in job.needs + job.after if need != "build" or not has_binary]
     return [job for job in everything if job.name in wanted]
 
 

@@ -48,9 +48,12 @@ class Job:
     # For bash, in the root of the repository.
     command: str
     load: Load
+    # The job is skipped unless these pass.
     needs: tuple[str, ...] = ()
     # Such jobs run one at a time: Cargo uses all cores and locks its target directory.
     uses_cargo: bool = False
+    # These run first, and may fail: they install tools that only some of the job's tests need.
+    after: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -93,7 +96,7 @@ class Scheduler:
     def next_job(self) -> Job | None:
         running = [one.job for one in self.running.values()]
         unfinished = self.waiting.keys() | {job.name for job in running}
-        ready = [job for job in self.waiting.values() if unfinished.isdisjoint(job.needs)]
+        ready = [job for job in self.waiting.values() if unfinished.isdisjoint(job.needs + job.after)]
         return next((job for job in ready if can_overlap([*running, job])), None)
 
     def start(self, job: Job) -> None:
@@ -117,7 +120,10 @@ class Scheduler:
 
     def reap(self) -> None:
         pid, status, usage = os.wait4(-1, 0)
-        done = self.running.pop(pid)
+        done = self.running.pop(pid, None)
+        if done is None:
+            # As PID 1 of a container, the runner inherits orphans.
+            return
         done.process.returncode = os.waitstatus_to_exitcode(status)
         outcome = {0: Outcome.PASSED, UNAVAILABLE: Outcome.SKIPPED}.get(done.process.returncode, Outcome.FAILED)
         wall = time.monotonic() - done.started

@@ -18,7 +18,7 @@ def job(name, command="true", load=Load.LIGHT, **more):
 
 
 def test_a_failure_skips_what_needs_it_and_fails_the_run(tmp_path, capsys):
-    results = run(tmp_path, job("b", needs=("a",)), job("a", "echo why; false; true"), job("c"))
+    results = run(tmp_path, job("b", needs=("a",)), job("a", "echo why; false; true"), job("c", after=("a",)))
     outcomes = {result.job.name: result.outcome for result in results}
     assert outcomes == {"a": Outcome.FAILED, "b": Outcome.SKIPPED, "c": Outcome.PASSED}
     assert summarize(results, 1, is_ci=False) == 1
@@ -47,6 +47,6 @@ def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
 
 def test_a_part_brings_its_needs_and_builds_only_a_missing_binary():
     everything = jobs.all_jobs(is_long=True)
-    assert {need for one in everything for need in one.needs} <= {one.name for one in everything}
+    assert {need for one in everything for need in one.needs + one.after} <= {one.name for one in everything}
     assert {one.name for one in select(everything, ["mqtt"], has_binary=True)} == {"mqtt", "packages", "python"}
     assert "build" in {one.name for one in select(everything, ["mqtt"], has_binary=False)}
