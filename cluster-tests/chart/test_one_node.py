@@ -148,7 +148,7 @@ def test_the_service_manager_is_told_and_a_start_waits_for_the_former_process(pa
     server.told("READY=1")
 
     server.node = server.start()
-    server.told(f"STATUS=waits until process {former.pid} leaves the data folder")
+    server.told(f"STATUS=waits until process {former.pid} leaves the data directory")
     former.send_signal(signal.SIGTERM)
     server.told("STOPPING=1")
     assert former.wait(60) == 0

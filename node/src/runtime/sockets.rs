@@ -156,7 +156,7 @@ mod tests {
             include_str!("../../docs/mqtt.md"),
             include_str!("../../docs/process.md"),
         ] {
-            assert!(text.contains(&format!("{idle} s after its last word")));
+            assert!(text.contains(&format!("{idle} s after its last packet")));
             assert!(text.contains(&format!("{sending} s after something was sent to it")));
         }
     }

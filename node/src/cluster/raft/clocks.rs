@@ -54,12 +54,12 @@ impl Clocks {
             Some(ClockNotice::Differ) => tracing::warn!(
                 leader,
                 seconds,
-                "this node's time of day is {order} the leader's; one of the two clocks is wrong"
+                "this node's wall clock is {order} the leader's; one of the two clocks is wrong"
             ),
             Some(ClockNotice::Agree) => {
                 tracing::info!(
                     leader,
-                    "this node's time of day agrees with the leader's again"
+                    "this node's wall clock agrees with the leader's again"
                 );
             }
             None => {}

@@ -288,6 +288,6 @@ fn complain(error: &(dyn std::error::Error + 'static), last: &mut LastCheck) {
         .is_none_or(|at| at.elapsed() >= COMPLAIN_PAUSE)
     {
         last.complaint = Some(Instant::now());
-        tracing::error!(error, "the disk of the data folder cannot be looked at");
+        tracing::error!(error, "the disk of the data directory cannot be looked at");
     }
 }

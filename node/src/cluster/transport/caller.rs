@@ -167,11 +167,11 @@ impl CallingNode {
                         node = name,
                         cluster = %theirs,
                         left_out,
-                        "call refused: the node has data of the former cluster, which was recovered as this one, and may serve clients beside it: stop it, and start it with an empty data folder"
+                        "call refused: the node has data of the former cluster, which was recovered as this one, and may serve clients beside it: stop it, and start it with an empty data directory"
                     );
                 }
                 return Err(Status::failed_precondition(format!(
-                    "{answer}{RECOVERED}{theirs} was recovered as {ours}; empty the data folder of the node that calls"
+                    "{answer}{RECOVERED}{theirs} was recovered as {ours}; empty the data directory of the node that calls"
                 )));
             }
             if let Some(left_out) = REFUSED.take(name) {
@@ -179,7 +179,7 @@ impl CallingNode {
                     node = name,
                     cluster = %theirs,
                     left_out,
-                    "call refused: it is of another cluster; if the node is to join this one, start it with an empty data folder"
+                    "call refused: it is of another cluster; if the node is to join this one, start it with an empty data directory"
                 );
             }
             return Err(Status::failed_precondition(answer));

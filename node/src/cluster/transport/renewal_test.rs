@@ -104,11 +104,11 @@ async fn who_is_not_reached_is_told_with_the_reason() {
     let ended = ended.load("node-3").unwrap();
     let why = told(&ended, "node-1", &there.address).await;
     assert!(why.contains("this node's certificate has expired"), "{why}");
-    assert!(why.contains("this node's time of day is 20"), "{why}");
+    assert!(why.contains("this node's wall clock is 20"), "{why}");
     let late = serve(any(), &ended).await;
     let why = told(&own, "node-3", &late.address).await;
     assert!(why.contains("certificate expired"), "{why}");
-    assert!(why.contains("this node's time of day is 20"), "{why}");
+    assert!(why.contains("this node's wall clock is 20"), "{why}");
 
     let (other, stranger) = (TempDir::new().unwrap(), Ca::new());
     let stranger = stranger.credentials(other.path(), "node-0");

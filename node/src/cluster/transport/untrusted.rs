@@ -82,5 +82,5 @@ fn time_of_day() -> String {
     const SECOND: i64 = 1_000_000_000;
     let now = clock::wall().0;
     let now = rfc3339::text(now - now.rem_euclid(SECOND));
-    format!("this node's time of day is {now}")
+    format!("this node's wall clock is {now}")
 }

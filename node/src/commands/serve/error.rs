@@ -20,14 +20,14 @@ pub enum Error {
     #[error("configuration key {}", .0.join("\nconfiguration key "))]
     Files(Vec<String>),
     /// A file of the data folder cannot be used.
-    #[error("data folder: {}", path.display())]
+    #[error("data directory: {}", path.display())]
     Data {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     /// Another process uses the data folder.
-    #[error("data folder {} is used by {holder}", path.display())]
+    #[error("data directory {} is used by {holder}", path.display())]
     InUse { path: PathBuf, holder: String },
     /// The runtimes, threads or signals cannot be had.
     #[error("starting {what}")]

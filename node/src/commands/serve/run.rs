@@ -40,8 +40,8 @@ pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Err
     let data = prepare_data(&config.node.data)?;
     let manager = ServiceManager::from_environment();
     let _lock = DataLock::acquire(&data, lock::PATIENCE, |holder| {
-        tracing::warn!(data = %data.display(), "waiting until {holder} leaves the data folder");
-        manager.status(&format!("waits until {holder} leaves the data folder"));
+        tracing::warn!(data = %data.display(), "waiting until {holder} leaves the data directory");
+        manager.status(&format!("waits until {holder} leaves the data directory"));
     })?;
     manager.status("reads its data");
     let folder = |name| data.join(name);

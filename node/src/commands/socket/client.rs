@@ -38,7 +38,7 @@ const ANSWER_BYTES: usize = 64 * 1024 * 1024;
 pub enum Error {
     /// The folder has no socket, nor nodes that have one.
     #[error(
-        "{} is neither the data folder of a running node nor a dev folder with one; --data is what node.data says in the \
+        "{} is neither the data directory of a running node nor a dev folder with one; --data is what node.data says in the \
          configuration of a node that runs on this machine",
         path.display()
     )]
@@ -49,7 +49,7 @@ pub enum Error {
     #[error("{} belongs to another user; run this command as root or as the user of the node", path.display())]
     Forbidden { path: PathBuf },
     /// The socket's path is longer than a Unix socket's can be.
-    #[error("{}: the path of a Unix socket must be shorter than 108 bytes; use a shorter data folder", path.display())]
+    #[error("{}: the path of a Unix socket must be shorter than 108 bytes; use a shorter data directory", path.display())]
     PathTooLong { path: PathBuf },
     /// Nobody listens at the socket: its node was killed.
     #[error("the node of {} does not run; start it", path.display())]

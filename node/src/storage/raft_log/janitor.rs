@@ -193,7 +193,7 @@ impl Janitor {
                 if !is_waiting {
                     is_waiting = true;
                     let what = if failure.is_full() {
-                        "the disk is full: the log waits for room"
+                        "the disk is full: the log waits for free space"
                     } else {
                         "too many files are open: the log waits until it can open one"
                     };

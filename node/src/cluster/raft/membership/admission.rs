@@ -113,7 +113,7 @@ impl Members {
             && let Some(left_out) = self.refused.take(&place.name)
         {
             let (node, address) = (&place.name, &place.address);
-            tracing::warn!(node, address, reason, left_out, "a node is not taken in");
+            tracing::warn!(node, address, reason, left_out, "a node is not admitted");
         }
         verdict == Verdict::TakeIn && self.wants_to_join(answer)
     }
@@ -169,7 +169,7 @@ fn verdict_on_node(
     match state.departure(NodeId(answer.node_id)) {
         Some(Departure::Removed) => {
             return Verdict::Refuse(
-                "it was removed from the cluster; with an empty data folder it can join as a new node"
+                "it was removed from the cluster; with an empty data directory it can join as a new node"
                     .to_owned(),
             );
         }

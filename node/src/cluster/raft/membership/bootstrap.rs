@@ -108,7 +108,7 @@ fn plan(
             Ok(answer) => {
                 let why = match answer.caller() {
                     CallerStanding::Unknown => "and this node is not in its cluster.seeds",
-                    _ => "whose leader has not taken this node in",
+                    _ => "whose leader has not admitted this node",
                 };
                 let refused = format!("it belongs to cluster {}, {why}", answer.cluster_id);
                 too_old(&answer).map_or(refused, |old| old.to_string())
@@ -133,7 +133,7 @@ fn plan(
             name: peer.name.clone(),
             address: peer.addr.clone(),
         };
-        let reason = "it has the first name, and founds the cluster".to_owned();
+        let reason = "it has the first name, and bootstraps the cluster".to_owned();
         return Err(vec![MissingNode {
             node,
             reason,

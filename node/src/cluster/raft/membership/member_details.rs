@@ -120,7 +120,7 @@ impl MembershipState {
             Some(Ok(answer)) if answer.node_id == member.node.0 => {
                 return self.releases.hear(&member.name, &answer);
             }
-            Some(Ok(_)) => "it has another data folder now".to_owned(),
+            Some(Ok(_)) => "it has another data directory now".to_owned(),
             Some(Err(reason)) => reason,
             // Its name is that of this node, which has lost its disk.
             None => "this node has taken its name".to_owned(),

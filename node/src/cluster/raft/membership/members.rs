@@ -205,7 +205,7 @@ impl Members {
             Some(MembershipChange::Remove(nodes)) => {
                 tracing::info!(
                     nodes = self.shared.places.names(&nodes),
-                    "dropping members that left, that were silent for too long, or whose name has a new data folder"
+                    "dropping members that left, that were silent for too long, or whose name has a new data directory"
                 );
                 self.change(ChangeMembers::RemoveNodes(ids(nodes))).await;
             }

@@ -138,7 +138,7 @@ impl MembershipState {
                     node,
                     address,
                     left_out,
-                    "a node has an older copy of its data folder, without entries that it had stored: start it with an empty one"
+                    "a node has an older copy of its data directory, without entries that it had stored: start it with an empty one"
                 );
             }
             return;
@@ -200,8 +200,8 @@ fn reason(node: &Endpoint, status: &Status, is_recovered: bool) -> String {
     transport::metrics::count_answer(reason);
     if is_of_other_cluster(status) {
         let reason = transport::said_of_recovery(reason).unwrap_or(match is_recovered {
-            true => "it belongs to another cluster, maybe to the one that was recovered as this one: stop it, and start it with an empty data folder",
-            false => "it belongs to another cluster; if this node is to join that one, start it with an empty data folder",
+            true => "it belongs to another cluster, maybe to the one that was recovered as this one: stop it, and start it with an empty data directory",
+            false => "it belongs to another cluster; if this node is to join that one, start it with an empty data directory",
         });
         if let Some(left_out) = FOREIGN.take(&node.name) {
             let (node, address) = (&node.name, &node.address);

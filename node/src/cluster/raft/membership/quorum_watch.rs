@@ -222,7 +222,7 @@ impl<'a> QuorumWatch<'a> {
         if is_alone && !self.has_warned_of_seeds && self.shared.status().members.len() > 1 {
             self.has_warned_of_seeds = true;
             tracing::warn!(
-                "cluster.seeds names only this node: if it lost its disk, it would found a second cluster. Add another member"
+                "cluster.seeds names only this node: if it lost its disk, it would bootstrap a second cluster. Add another member"
             );
         }
     }
@@ -261,16 +261,16 @@ fn objection(answer: &ProbeResponse, members: &[KnownMember]) -> Option<&'static
     }
     if members.iter().all(|one| one.id != answer.node_id) {
         return Some(
-            "it has another data folder than before, and is taken in as soon as there is a quorum",
+            "it has another data directory than before, and is admitted as soon as there is a quorum",
         );
     }
     match answer.caller() {
         CallerStanding::Unspecified | CallerStanding::Member => None,
         CallerStanding::Seed => Some(
-            "for it this node is no member, or has another data folder; the leader has not taken this one in yet",
+            "it does not list this node as a member, or lists it with another data directory; the leader has not admitted this one yet",
         ),
         CallerStanding::Removed => Some(
-            "this node was removed from the cluster: with an empty data folder it can join as a new one",
+            "this node was removed from the cluster: with an empty data directory it can join as a new one",
         ),
         CallerStanding::Unknown => {
             Some("it does not know this node, which is not in its cluster.seeds")

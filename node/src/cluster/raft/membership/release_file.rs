@@ -76,7 +76,7 @@ impl ReleaseFile {
         if let Some(content) = known {
             if content.feature_level > FeatureLevel::NEWEST.0 {
                 return Err(TooOld {
-                    what: "the data folder",
+                    what: "the data directory",
                     level: content.feature_level,
                     version: content.version,
                 });
@@ -138,7 +138,7 @@ impl ReleaseFile {
         };
         let text = toml::to_string(&content).map_err(io::Error::other);
         if let Err(error) = text.and_then(|text| self.folder.replace(NAME, text.as_bytes())) {
-            tracing::warn!(file = self.folder.path(NAME), %error, "the release of the data folder cannot be written");
+            tracing::warn!(file = self.folder.path(NAME), %error, "the release of the data directory cannot be written");
         }
     }
 }
@@ -189,7 +189,7 @@ mod tests {
         fs::write(folder.path().join(NAME), text).unwrap();
         let error = ReleaseFile::open(on_disk(&folder), false).unwrap_err();
         let words = format!(
-            "the data folder uses feature level 900, which version 9.1.0 and later know; this is version {VERSION}"
+            "the data directory uses feature level 900, which version 9.1.0 and later know; this is version {VERSION}"
         );
         assert!(error.to_string().starts_with(&words), "{error}");
         let kept = fs::read_to_string(folder.path().join(NAME)).unwrap();

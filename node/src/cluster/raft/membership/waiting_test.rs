@@ -107,7 +107,7 @@ async fn an_empty_node_waits_for_its_cluster_and_says_for_whom() {
     assert_eq!(wiped.file.cluster_id().get(), None);
     eventually("the second knows that the first is another one", || {
         let answering = second.handle.no_quorum().map(|found| found.answering);
-        answering == Some(1) && waits_for(&second, "another data folder") == ["node-0"]
+        answering == Some(1) && waits_for(&second, "another data directory") == ["node-0"]
     })
     .await;
 

@@ -136,7 +136,7 @@ fn presence_of(answer: &ProbeResponse, cluster: &ClusterId) -> Presence {
             Presence::Runs("it runs, as a member of this cluster".to_owned())
         }
         theirs => Presence::Unclear(format!(
-            "it runs, as a member of cluster {theirs}; if that was recovered, this node joins it with an empty data folder"
+            "it runs, as a member of cluster {theirs}; if that was recovered, this node joins it with an empty data directory"
         )),
     }
 }

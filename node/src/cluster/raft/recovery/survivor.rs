@@ -68,13 +68,13 @@ pub enum RecoveryError {
     #[error("the log begins with entry {first}, and the newest snapshot ends before it")]
     Hole { first: u64 },
     #[error(
-        "nothing was changed, since {} is on another disk than the data folder, and has to be moved within it; \
-         put its files into a folder of the data folder's own disk",
+        "nothing was changed, since {} is on another disk than the data directory, and has to be moved within it; \
+         put its files into a directory on the data directory's own disk",
         path.display()
     )]
     OtherDisk { path: PathBuf },
     #[error(
-        "nothing was changed, since the former data cannot be moved aside within the data folder; \
+        "nothing was changed, since the former data cannot be moved aside within the data directory; \
          a mount point has to become a folder first"
     )]
     Stuck(#[source] RestoreError),
