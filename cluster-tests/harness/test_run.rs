@@ -49,10 +49,14 @@ where
 {
     let start = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(value) = condition().await {
             return (value, start.elapsed());
         }
         assert!(start.elapsed() < most, "not within {most:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        // A condition that starts a process would otherwise keep a core busy.
+        let pause =
+            (asked.elapsed() * 4).clamp(Duration::from_millis(10), Duration::from_millis(100));
+        tokio::time::sleep(pause).await;
     }
 }

@@ -28,14 +28,12 @@ touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 """
 
 # Every debug build names the whole workspace, so that each dependency is compiled with one set of features, and once.
-BUILD_PROCESS_TESTS = """
-cargo test $LOCKED --quiet --workspace --test process --no-run --message-format json-render-diagnostics |
-  sed -n 's|.*"executable":"\\([^"]*/process-[^"]*\\)".*|\\1|p' | xargs -I FILE ln -f FILE "$TARGET/debug/deps/process-tests"
-"""
+BUILD_TESTS = "cargo test $LOCKED --quiet --workspace --no-run --message-format json-render-diagnostics"
+UNIT_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/unit-tests.json" --quiet'
+PROCESS_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/process-tests.json" --test-threads=1 --nocapture'
+RAFT_SIMULATION = "cluster::raft::simulation::"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
-
-UNIT_TESTS = "cargo test $LOCKED --quiet --workspace --no-fail-fast"
 
 # `--all-targets` leaves out a target with `test = false`, and overrides `--test`.
 CLIPPY = """
@@ -45,13 +43,6 @@ cargo clippy $LOCKED --quiet --workspace --test process -- -D warnings
 
 # Status 3: the clone is shallow. The upgrade tests then skip themselves, in CI too.
 RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ]; echo 'SKIPPED: upgrade from {0}: no git history'; }}"
-
-# A filter that matches nothing would pass, so a file that is not a module of main.rs must fail here.
-RUN_PROCESS_TESTS = """
-cd cluster-tests
-grep -qx 'mod {0};' tests/main.rs || {{ echo 'tests/main.rs lacks `mod {0};`'; exit 1; }}
-"$TARGET/debug/deps/process-tests" {0}:: --test-threads=1 --nocapture
-"""
 
 CARGO_DENY = "cargo-deny $LOCKED --workspace {} --config .deny.toml"
 ADVISORIES = f"""
@@ -70,8 +61,10 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
         "PYTHONDONTWRITEBYTECODE": "1",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
-        # A build that is never repeated gains nothing from the incremental cache.
-        **({"CARGO_INCREMENTAL": "0"} if is_ci else {}),
+        # Huge pages save rustc about a tenth of its CPU time. The broker's allocator reads another variable.
+        "MALLOC_CONF": "thp:always,metadata_thp:always",
+        # A build that is never repeated or debugged needs no incremental cache and no line tables.
+        **({"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"} if is_ci else {}),
     }
 
 
@@ -90,13 +83,14 @@ def builds(is_long: bool) -> list[Job]:
     return [
         *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", BACKGROUND) for tool in ["packages", "python"]),
         cargo("build", "build", BUILD_RELEASE),
-        cargo("process-build", "process", BUILD_PROCESS_TESTS),
+        cargo("process-build", "process", f'{BUILD_TESTS} --test process >"$TARGET/process-tests.json"'),
         cargo("released-binary", "process", releases, "build", "packages"),
         cargo("clients-build", "clients", BUILD_CLIENTS),
-        cargo("test-build", "test", "cargo test $LOCKED --quiet --workspace --no-run"),
+        cargo("test-build", "test", f'{BUILD_TESTS} >"$TARGET/unit-tests.json"'),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("clippy", "clippy", CLIPPY),
         cargo("doc-links", "clippy", f"RUSTDOCFLAGS='-D rustdoc::broken_intra_doc_links' {doc} --exclude mainstay-proto"),
+        cargo("test-doc", "test", "cargo test $LOCKED --quiet --workspace --doc", "test-build"),
     ]
 
 
@@ -113,7 +107,7 @@ def process_tests() -> list[Job]:
     jobs = []
     modules = {path.stem for path in Path("cluster-tests/tests").glob("*.rs")} - {"main"}
     for module in [*PROCESS_LOADS, *sorted(modules - PROCESS_LOADS.keys())]:
-        command = RUN_PROCESS_TESTS.format(module)
+        command = f"{PROCESS_TESTS} {module}::"
         needs = ("build", "process-build", "packages", *(["released-binary"] if module in UPGRADE_TESTS else []))
         jobs.append(Job(f"process-{module}", "process", command, PROCESS_LOADS.get(module, LIGHT), needs))
     return jobs
@@ -129,7 +123,8 @@ def suites() -> list[Job]:
     descriptors = '"$TARGET/debug/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     return [
-        Job("test", "test", UNIT_TESTS, HEAVY, ("test-build",), uses_cargo=True, after=("packages",)),
+        Job("test", "test", f"{UNIT_TESTS} --skip {RAFT_SIMULATION}", HEAVY, ("test-build",), after=("packages",)),
+        Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT),
         suite("api-server", "api", server, LIGHT, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
@@ -165,9 +160,9 @@ def long_checks() -> list[Job]:
 
 def quick() -> list[Job]:
     """Needs no release build, which takes minutes after any change."""
-    unit = f"{UNIT_TESTS} -- --skip raft::"
+    unit = f"{UNIT_TESTS} --skip cluster::raft::"
     mqtt = f'MAINSTAY_BIN="$TARGET/debug/mainstay" {PYTEST} cluster-tests/mqtt --way one'
     return [
-        Job("quick-test", QUICK, unit, HEAVY, ("test-build",), uses_cargo=True, after=("fmt", "lint")),
+        Job("quick-test", QUICK, unit, HEAVY, ("test-build",), after=("fmt", "lint")),
         Job("quick-mqtt", QUICK, mqtt, LIGHT, ("test-build", "python")),
     ]

@@ -1,10 +1,11 @@
 """The scheduler and the verdict, with real processes."""
 
 import itertools
+import json
 
 import pytest
 
-from runner import jobs
+from runner import cargo_tests, jobs
 from runner.main import select, summarize
 from runner.schedule import UNAVAILABLE, Job, Load, Outcome, Scheduler, can_overlap
 
@@ -50,3 +51,12 @@ def test_a_part_brings_its_needs_and_builds_only_a_missing_binary():
     assert {need for one in everything for need in one.needs + one.after} <= {one.name for one in everything}
     assert {one.name for one in select(everything, ["mqtt"], has_binary=True)} == {"mqtt", "packages", "python"}
     assert "build" in {one.name for one in select(everything, ["mqtt"], has_binary=False)}
+
+
+def test_a_failing_test_binary_fails_and_so_does_a_filter_without_a_match(tmp_path):
+    binary, messages = tmp_path / "tests", tmp_path / "messages"
+    binary.write_text('#!/bin/sh\ncase "$*" in "none --list") ;; *--list) echo "a: test" ;; bad) exit 1 ;; esac\n')
+    binary.chmod(0o755)
+    artifact = {"executable": str(binary), "profile": {"test": True}, "manifest_path": str(binary), "target": {"src_path": "a"}}
+    messages.write_text(json.dumps(artifact))
+    assert [cargo_tests.main(str(messages), name) for name in ("good", "bad", "none")] == [0, 1, 1]
