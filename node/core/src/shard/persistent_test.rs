@@ -374,6 +374,7 @@ fn a_client_with_many_pending_unsubscribes_is_not_read() {
     }
     home.apply(&mut rig);
     let requests = rig.requests();
+    rig.resumed();
     assert_eq!(rig.feed(home.conn, &unsubscribe(17, &["a"])), 0);
     assert!(!rig.shard.wants_input(home.conn.slot));
     let Some(ControlRequest::WaitForAllNodes { id, .. }) = requests.first() else {
