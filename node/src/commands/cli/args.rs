@@ -260,7 +260,7 @@ pub(super) struct Dev {
     /// Directory for the cluster's files and data (default: a temporary directory, deleted on exit).
     #[arg(long)]
     data: Option<PathBuf>,
-    /// First port; node I uses P + 10 x I for MQTT, +1 MQTT/TLS, +2 API, +3 admin, +4 peers, +5 WS, +6 WSS.
+    /// First port; node I uses P + 10 x I for MQTT, +1 MQTT/TLS, +2 API, +3 metrics, +4 peers, +5 WS, +6 WSS.
     #[arg(long, value_name = "P")]
     port_base: Option<u16>,
     /// Restart only node I of the cluster in --data, in the foreground.

@@ -196,7 +196,7 @@ impl Drainer {
             stage.send_replace(Stage::Unready);
             tracing::info!(
                 connections = gate.connections(),
-                "not ready: the node drains"
+                "not ready: the node is draining"
             );
             let sending = async {
                 if !is_known {
@@ -239,10 +239,7 @@ impl Drainer {
                 close_at_rate(shards, clients, || self.rate(has_others, connections)).await;
             }
             if stage.send_replace(Stage::Closed) == Stage::Closing {
-                tracing::info!(
-                    connections,
-                    "all clients were closed, or get their last answers"
-                );
+                tracing::info!(connections, "all connections are closed or closing");
             }
             sleep(LOOK_AGAIN).await;
         }

@@ -82,7 +82,7 @@ impl Members {
         }
         if !taken_in.is_empty() {
             let nodes: Vec<String> = taken_in.values().map(ToString::to_string).collect();
-            tracing::info!(nodes = nodes.join(", "), "taking nodes in");
+            tracing::info!(nodes = nodes.join(", "), "admitting nodes");
             self.change(ChangeMembers::AddNodes(taken_in)).await;
         }
     }

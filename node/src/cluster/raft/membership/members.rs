@@ -174,7 +174,7 @@ impl Members {
         if !corrections.is_empty() {
             let members: Vec<String> = corrections.values().map(ToString::to_string).collect();
             let members = members.join(", ");
-            tracing::info!(members, "correcting where members are reached");
+            tracing::info!(members, "updating member addresses");
             self.change(ChangeMembers::SetNodes(corrections)).await;
             return;
         }
