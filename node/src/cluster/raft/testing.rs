@@ -126,8 +126,9 @@ impl Nodes {
         settings.seeds = self.seeds.clone();
         (self.tune)(&mut settings);
         let tasks = Tasks::new(runtime.clone());
-        let contents =
-            queued_messages::open(&tasks, &settings.folder.join("contents"), 1 << 20).unwrap();
+        // A new directory for each start: sled removes the previous one when its writer thread exits, which may be later.
+        let directory = tempfile::tempdir_in(self.folder.path()).unwrap().keep();
+        let contents = queued_messages::open(&tasks, &directory, 1 << 20).unwrap();
         let (starter, feeds) = feeds();
         let (seen_in, seen) = watch::channel(AppliedState::default());
         let control = tokio::spawn(control(feeds, seen_in));
