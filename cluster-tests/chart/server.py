@@ -181,17 +181,13 @@ class Server:
         os.chown(state, *map(int, self.user().split(":")))
         # Only systemd may raise the hard limit.
         files = min(int(settings["LimitNOFILE"]), resource.getrlimit(resource.RLIMIT_NOFILE)[1])
-
-        def prepare():
-            os.umask(int(settings["UMask"], 8))
-            resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
-
         environment = pathlib.Path(self.path(settings["EnvironmentFile"].removeprefix("-")))
         lines = environment.read_text().splitlines() if environment.exists() else []
         variables = {"NOTIFY_SOCKET": "/run/notify", "PATH": os.environ["PATH"]} | dict(line.split("=", 1) for line in lines)
-        command = self.inside(*settings["ExecStart"].split(), user=self.user())
+        # Not by preexec_fn: that runs gRPC's fork handlers in the child, which can crash it.
+        command = ["prlimit", f"--nofile={files}", *self.inside(*settings["ExecStart"].split(), user=self.user())]
         with open(self.folder / "log", "ab") as log:
-            return subprocess.Popen(command, env=variables, stdout=log, stderr=log, preexec_fn=prepare)
+            return subprocess.Popen(command, env=variables, stdout=log, stderr=log, umask=int(settings["UMask"], 8))
 
     def container(self, words):
         """Runs the image with the files and variables that it gets; all else that it may write to belongs to others."""

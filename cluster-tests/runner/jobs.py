@@ -59,8 +59,6 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
         "TOOLS": f"{target}/tools",
         "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
         "PYTHONDONTWRITEBYTECODE": "1",
-        # Tests fork only to exec. gRPC's fork handler restarts its poller in the child, which fails on the closed descriptors.
-        "GRPC_ENABLE_FORK_SUPPORT": "0",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
         # Huge pages save rustc about a tenth of its CPU time. The broker's allocator reads another variable.
