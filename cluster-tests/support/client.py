@@ -1,4 +1,4 @@
-"""The MQTT 3.1.1 client of the tests, in three layers. Every wait has a deadline.
+"""The MQTT 3.1.1 and 3.1 client of the tests, in three layers. Every wait has a deadline. `client5.py` adds MQTT 5.
 
 - `Wire` splits a byte stream into packets.
 - `Client` sends only what it is told to, and fails on any packet that it was not told to expect.
@@ -89,10 +89,13 @@ class Wire:
         self.buffer += data or b""
         return data is not None
 
+    def take_packet(self) -> Packet | None:
+        return packets.take(self.buffer)
+
     def read(self, seconds: float) -> Packet | None:
         """The next packet, or None after the timeout."""
         end = time.monotonic() + seconds
-        while not (found := packets.take(self.buffer)):
+        while not (found := self.take_packet()):
             if not self.fill(end) and time.monotonic() >= end:
                 return None
         return found
@@ -108,6 +111,8 @@ class Wire:
 
 class Client(Wire):
     """A connection to `host:port` that has sent nothing yet. `inbox` has the messages received and not taken, in order."""
+
+    from_server = FROM_SERVER
 
     def __init__(self, address: str, login: Login | None = None, context: ssl.SSLContext | None = None,
                  seconds: float = WAIT) -> None:
@@ -130,17 +135,20 @@ class Client(Wire):
         if not found:
             raise Timeout(f"no packet within {self.seconds} s")
         first = found[0]
-        assert first in FROM_SERVER or first & 0xF0 == PUBLISH, f"a server does not send {first:#04x}"
+        assert first in self.from_server or first & 0xF0 == PUBLISH, f"a server does not send {first:#04x}"
         return found
+
+    def read_message(self, first: int, body: bytes) -> Message:
+        return Message.read(first, body)
 
     def expect(self, kind: int) -> bytes:
         """The body of the next packet that is not a PUBLISH."""
         while True:
             first, body = self.next()
             if first & 0xF0 != PUBLISH:
-                assert first == kind, f"expected {kind:#04x}, received {first:#04x} {body.hex()}"
+                assert first == kind, f"expected {kind:#04x}, received {first:#04x} {body!r}"
                 return body
-            self.inbox.append(Message.read(first, body))
+            self.inbox.append(self.read_message(first, body))
 
     def expect_id(self, kind: int, packet_id: int) -> bytes:
         """What follows the packet ID in the expected packet."""
@@ -208,8 +216,8 @@ class Client(Wire):
         if self.inbox:
             return self.inbox.pop(0)
         first, body = self.next()
-        assert first & 0xF0 == PUBLISH, f"expected a message, received {first:#04x} {body.hex()}"
-        return Message.read(first, body)
+        assert first & 0xF0 == PUBLISH, f"expected a message, received {first:#04x} {body!r}"
+        return self.read_message(first, body)
 
     def answer(self, message: Message) -> None:
         """The subscriber's side of the handshake of the message's QoS."""
