@@ -124,6 +124,7 @@ impl Client {
     /// If the connection has ended.
     pub async fn publish0(&self, topic: &str, payload: &[u8], retain: bool) -> Result<(), String> {
         let head = PublishHead {
+            properties: None,
             dup: false,
             qos: QoS::AtMostOnce,
             retain,

@@ -110,12 +110,16 @@ impl Connecting {
             .will
             .as_ref()
             .map(|(topic, payload, qos, retain)| Will {
+                properties: Default::default(),
                 topic,
                 payload,
                 qos: *qos,
                 retain: *retain,
             });
         let connect = Connect {
+            version: Default::default(),
+            is_bridge: false,
+            properties: Default::default(),
             clean_session: !self.is_kept,
             keep_alive: self.keep_alive,
             client_id: &self.client_id,

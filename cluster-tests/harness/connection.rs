@@ -167,6 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 /// A PUBLISH at QoS 1 with this packet ID, or at QoS 0 without one.
 pub fn publish_packet(topic: &str, payload: &[u8], id: Option<u16>) -> Vec<u8> {
     let head = PublishHead {
+        properties: None,
         dup: false,
         qos: id.map_or(QoS::AtMostOnce, |_| QoS::AtLeastOnce),
         retain: false,

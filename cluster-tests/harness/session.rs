@@ -59,6 +59,7 @@ impl Session {
         let mut state = self.state();
         let (id, answer) = state.request();
         let head = PublishHead {
+            properties: None,
             dup: false,
             qos,
             retain,

@@ -24,6 +24,12 @@ pub const PROPOSER_BYTES: usize = 64 * 1024 * 1024;
 pub const CLOCK_STEP: Duration = Duration::from_secs(60);
 /// Bytes of a client identifier.
 pub const CLIENT_ID_BYTES: usize = 1024;
+/// Bytes of the properties that a message forwards.
+pub const PROPERTY_BYTES: usize = 64 * 1024;
+
+/// Topic aliases of one connection, in each direction.
+pub const TOPIC_ALIASES: u16 = 64;
+
 /// Payloads up to this size are copied into each receiver's buffer; larger ones are shared.
 pub const COPY_BYTES: usize = 4 * 1024;
 /// Frames of a link that are sent and not acknowledged.
@@ -61,6 +67,9 @@ pub const LIMIT_BATCH: usize = 1024;
 pub const LIMIT_DROPS: usize = 16 * 1024;
 /// The longest step of the cluster's clock; apply ignores a longer one.
 pub const CLOCK_STEP_MOST: Duration = Duration::from_secs(120);
+/// Session and will deadlines of MQTT 5 are rounded up to this, so that many share one step of the cluster clock.
+pub const DEADLINE_RESOLUTION: Duration = Duration::from_millis(250);
+
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
 /// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/lifecycle.rs`.
 pub const TOPIC_BYTES: usize = 1024;
@@ -83,8 +92,14 @@ pub const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
 /// `config::model`; for these fields the defaults below are used by tests only. The others always have the values of [`Limits::default`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a message's payload; a longer one closes the connection. At most 268,435,455.
+    /// Bytes of a message's payload; a longer one is refused. At most 268,435,455.
     pub max_payload: usize,
+    /// A higher limit for payloads in brokers, from feature level 7 on.
+    pub broker_max_payload: Option<usize>,
+    /// The send window of registry and broker logins. It exceeds [`Self::send_window`] only from feature level 7 on.
+    pub backend_send_window: Option<u16>,
+    /// Seconds; an MQTT 5 client that asks for more, or for none, gets this as its Server Keep Alive.
+    pub max_keep_alive: Option<u16>,
     /// Subscriptions of one session; a further filter is answered with 0x80. Those that a session already has stay.
     pub max_subscriptions: usize,
     /// Bytes that wait on one node for clients that do not read, and whose publishers no longer wait for them. Above
@@ -105,7 +120,7 @@ pub struct Limits {
     /// Unanswered messages of one publisher. With so many, its socket is not read.
     pub max_inbound_inflight: u16,
     /// Messages sent to one subscriber at QoS 1 or 2 and not acknowledged; more wait in its queue. Those of persistent sessions
-    /// are bounded by `state::persistent_sessions::WINDOW`.
+    /// are limited by the window of their queue.
     pub send_window: u16,
     /// The soft bound of a session's queue: above it, the answers to its publishers are held back, but not for longer
     /// than [`IDLE_READER_DELAY`] if the client reads nothing. Messages in the write buffer count by their bytes only, since
@@ -129,6 +144,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_payload: 256 * 1024,
+            broker_max_payload: None,
+            backend_send_window: None,
+            max_keep_alive: None,
             max_subscriptions: 1_000,
             unread_bytes: 256 * 1024 * 1024,
             session_expiry: Duration::from_secs(7 * 24 * 3600),

@@ -99,6 +99,13 @@ impl Sub<Duration> for Moment {
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
+    /// The next multiple of `resolution`, or this time if it is one.
+    #[must_use]
+    pub fn round_up(self, resolution: Duration) -> Self {
+        let millis = u64::try_from(resolution.as_millis()).unwrap_or(u64::MAX);
+        Self(self.0.checked_next_multiple_of(millis).unwrap_or(self.0))
+    }
+
     /// The time that was counted since `earlier`; zero if that is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
@@ -111,6 +118,21 @@ impl Add<Duration> for ClusterTime {
     fn add(self, span: Duration) -> Self {
         let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(millis))
+    }
+}
+
+/// A node's estimate of the cluster clock between its steps, which can be a minute apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockEstimate {
+    pub time: ClusterTime,
+    /// When the estimate was `time`.
+    pub at: Moment,
+}
+
+impl ClockEstimate {
+    #[inline]
+    pub fn read(self, now: Moment) -> ClusterTime {
+        ClusterTime(self.time.0.saturating_add(now.0.saturating_sub(self.at.0)))
     }
 }
 

@@ -110,6 +110,7 @@ impl Node {
                 reports: mpsc::channel(1).0,
                 events: sink,
                 quotas,
+                server_reference: None,
             },
         )
         .unwrap();
@@ -223,6 +224,7 @@ impl Node {
 
     pub(crate) fn connecting(&self, username: &str, password: &str, client_id: &str) -> Connecting {
         let login = Login {
+            options: Default::default(),
             username: username.to_owned(),
             password: password.to_owned(),
         };
@@ -308,6 +310,7 @@ struct Control {
 impl Control {
     fn new(shards: Shards, catalog: Catalog, emptied: Arc<Mutex<HashSet<ShardId>>>) -> Self {
         let table = RoutingTable {
+            level: mainstay_core::state::replica::FeatureLevel::NEWEST,
             index: Index(1),
             as_of: LogPosition::default(),
             me: NodeSlot(0),

@@ -179,7 +179,7 @@ async fn without_a_lease_not_even_a_pong_or_a_close_leaves() {
 async fn requests_for_anything_else_are_told_what_is_expected() {
     let node = Node::start(1);
     for (request, status) in [
-        ("GET / HTTP/1.1\r\nHost: h\r\n\r\n", "404"),
+        ("GET /other HTTP/1.1\r\nHost: h\r\n\r\n", "404"),
         ("GET /mqtt HTTP/1.1\r\nHost: h\r\n\r\n", "426"),
         ("POST /mqtt HTTP/1.1\r\nHost: h\r\n\r\n", "405"),
         ("\x10\x0c\0\x04MQTT\x04\x02\0\x3c\0\0", "400"),

@@ -57,8 +57,9 @@ pub fn publish<'t>(
     let permit = match principal.space {
         // There is no device or registry in the space of a broker; if there were, it would have no rights.
         SpaceId::Broker(_) => {
-            let plain = principal.actor == Actor::Broker && !topic.starts_with('$');
-            plain.then_some(Permit {
+            let is_allowed = principal.actor == Actor::Broker
+                && (!topic.starts_with('$') || is_bridge_state(topic));
+            is_allowed.then_some(Permit {
                 topic,
                 retention: Retention::IfRetain,
             })
@@ -70,6 +71,15 @@ pub fn publish<'t>(
         }
     }?;
     (permit.topic.len() <= TOPIC_BYTES).then_some(permit)
+}
+
+/// Where a Mosquitto bridge reports whether it is connected, followed by `CLIENT_ID/state`.
+pub(super) const BRIDGE_STATES: &str = "$SYS/broker/connection/";
+
+fn is_bridge_state(topic: &str) -> bool {
+    topic
+        .strip_prefix(BRIDGE_STATES)
+        .is_some_and(|rest| rest.ends_with("/state"))
 }
 
 /// The permit that was given last, so that a burst of messages on one topic is decided once.

@@ -1,7 +1,7 @@
 //! The right to subscribe: which canonical filters a client may read of the filter that it asked for.
 
 use crate::{
-    access::intersect::intersect,
+    access::{intersect::intersect, publish::BRIDGE_STATES},
     ids::{Actor, Principal, ResourceId, SpaceId},
     protocol::topic::TopicFilter,
     state::catalog::{COMMANDS, CONFIG, Catalog, EVENTS, STATE, TopicForm},
@@ -40,7 +40,9 @@ pub fn subscribe(
 ) -> Result<GrantedFilters, DeniedFilter> {
     let asked = filter.as_str();
     let registry = match principal.space {
-        SpaceId::Broker(_) if asked.starts_with('$') => return Err(DeniedFilter),
+        SpaceId::Broker(_) if asked.starts_with('$') && !asked.starts_with(BRIDGE_STATES) => {
+            return Err(DeniedFilter);
+        }
         SpaceId::Broker(_) => {
             return Ok(GrantedFilters {
                 canonical: vec![filter.clone()],

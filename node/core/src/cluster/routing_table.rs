@@ -8,7 +8,10 @@ use imbl::OrdMap;
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeId, NodeSet, NodeSlot, ShardSet, SpaceId},
     protocol::topic::{TopicFilter, Trie},
-    state::catalog::{Catalog, RevokedAccess},
+    state::{
+        catalog::{Catalog, RevokedAccess},
+        replica::FeatureLevel,
+    },
 };
 
 /// Who gets the messages of a filter.
@@ -104,6 +107,7 @@ pub struct RoutingTable {
     pub index: Index,
     /// The log has changed no routes from this position up to `index`. Nodes that route alike have the same value.
     pub as_of: LogPosition,
+    pub level: FeatureLevel,
     pub me: NodeSlot,
     /// This node's running incarnation.
     pub incarnation: Incarnation,

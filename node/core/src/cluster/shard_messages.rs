@@ -14,9 +14,10 @@ use crate::{
     },
     state::{
         persistent_sessions::{Backlog, PersistentSubscription},
-        replica::{Claim, Delivery, LoggedPublish, Outcome, SessionUpdate},
+        replica::{Claim, Delivery, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate},
         retained::RetainedMatches,
     },
+    time::ClockEstimate,
 };
 
 /// Names a request of one shard. The answer has the same.
@@ -40,6 +41,8 @@ pub enum ControlRequest {
         publishes_will: bool,
         /// Of a persistent session: below this position of its queue messages were sent.
         sent: u64,
+        /// Of an MQTT 5 connection.
+        terms: Option<ReleaseTerms>,
     },
     /// The shard subscribes to filters. Answered by `Subscribed`, `SubscribeFailed` or `NoRoomForRetained`. Control
     /// counts the subscriptions of each filter, so each of them needs a `ReleaseFilters`, even if the answer was a
@@ -94,6 +97,8 @@ pub struct ResumedSession {
     /// The shard has to ask for these again: control does not route to this connection yet.
     pub subscriptions: Vec<PersistentSubscription>,
     pub backlog: Backlog,
+    /// Seconds for which the session outlasts this connection.
+    pub expiry_secs: u32,
 }
 
 /// What control tells a shard.
@@ -101,6 +106,8 @@ pub struct ResumedSession {
 pub enum ShardEvent {
     /// A newer routing table. The shard adopts it and answers with `TableAdopted`.
     AdoptTable(Arc<RoutingTable>),
+    /// The estimate of the cluster clock has changed. Sent from feature level 7 on.
+    Clock(ClockEstimate),
     /// The node serves in this incarnation: the shard may get connections.
     Serve(Incarnation),
     /// The incarnation or the lease has ended: the shard closes all clients without another byte and answers with
@@ -113,7 +120,7 @@ pub enum ShardEvent {
     Claimed {
         conn: ConnId,
         epoch: Epoch,
-        /// `None` with clean session 1.
+        /// `None` unless the session is persistent.
         session: Option<Box<ResumedSession>>,
     },
     /// The connection does not get its session, and is closed for this reason.

@@ -1,7 +1,9 @@
-//! MQTT 3.1.1: packets, topic names and filters. Nothing here may know registries, brokers or clients.
+//! MQTT 3.1, 3.1.1 and 5: packets, message bodies, topic names and filters. Nothing here may know registries, brokers or clients.
 
 pub mod reason;
 
 pub mod topic;
 
 pub mod codec;
+
+pub mod body;

@@ -109,6 +109,10 @@ pub enum DropReason {
     Quota,
     /// The queue of a persistent session was full: one of its oldest messages, or the new one.
     QueueFull,
+    /// Its Message Expiry Interval passed before it was sent [MQTT-3.3.2-5].
+    Expired,
+    /// The packet would exceed the receiver's Maximum Packet Size [MQTT-3.1.2-25].
+    TooLarge,
 }
 
 impl DropReason {
@@ -120,5 +124,7 @@ impl DropReason {
         SessionEnded => "session_ended",
         Quota => "quota",
         QueueFull => "queue_full",
+            Expired => "expired",
+            TooLarge => "too_large",
     }
 }

@@ -4,22 +4,30 @@
 //! `state/persistent_sessions`; [`QueueDelivery`] knows how much of it was sent. Nothing here may know other sessions
 //! or where messages come from.
 
+mod connect_options;
+mod control_packet;
 mod fetched_contents;
 mod out_buf;
 mod outbound;
+mod packet_writer;
 mod pool;
 mod queue_delivery;
 mod received_ids;
 mod retained_cursor;
+mod sent_window;
 mod session_bug;
 mod subscription;
 mod thin_vec;
+mod topic_aliases;
 mod unacked;
 mod unanswered_publishes;
 
+pub use connect_options::ConnectOptions;
+pub use control_packet::{Acceptance, ControlPacket};
 pub use fetched_contents::{Contents, MissingContents};
 pub use out_buf::OutBuf;
-pub use outbound::{DeliveredCounts, EncodedPublish, Outbound};
+pub use outbound::{DeliveredCounts, Outbound, SendOutcome};
+pub use packet_writer::{EncodedPublish, Negotiated, OutgoingPublish, PacketWriter, SkippedCounts};
 pub use pool::Pool;
 pub use queue_delivery::{QueueDelivery, SentCounts};
 pub use received_ids::ReceivedIds;
@@ -27,5 +35,6 @@ pub use retained_cursor::{Cursor, FilterAliases};
 pub use session_bug::SessionBug;
 pub use subscription::{PendingFilter, RoutedFilter, Subscription, UnansweredSubscribe};
 pub use thin_vec::ThinVec;
+pub use topic_aliases::TopicAliases;
 pub use unacked::{AwaitedAck, UnackedMessages};
-pub use unanswered_publishes::{PublishWait, Reply, UnansweredPublishes};
+pub use unanswered_publishes::{PublishRefusal, PublishWait, Reply, UnansweredPublishes};

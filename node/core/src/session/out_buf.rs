@@ -26,8 +26,9 @@ pub struct OutBuf {
     )]
     rest: Option<Box<VecDeque<Chunk>>>,
     /// Bytes of the front chunk that were written.
-    sent: usize,
-    len: usize,
+    sent: u32,
+    /// A client is closed at [`crate::limits::Limits::hard_bytes`], far below what this can count.
+    len: u32,
 }
 
 #[derive(Debug)]
@@ -48,7 +49,7 @@ impl Chunk {
 impl OutBuf {
     /// How many bytes are to be written.
     pub fn len(&self) -> usize {
-        self.len
+        self.len as usize
     }
 
     /// Whether nothing is to be written.
@@ -68,7 +69,7 @@ impl OutBuf {
             .enumerate()
             .filter_map(|(at, chunk)| {
                 let chunk = if at == 0 {
-                    chunk.get(self.sent..)?
+                    chunk.get(self.sent as usize..)?
                 } else {
                     chunk
                 };
@@ -78,32 +79,33 @@ impl OutBuf {
 
     /// Takes off the first `written` bytes, which the socket took.
     pub fn consume(&mut self, written: usize) {
-        let written = written.min(self.len);
-        self.len -= written;
-        self.sent += written;
+        let written = written.min(self.len());
+        self.len -= written as u32;
+        let mut sent = self.sent as usize + written;
         loop {
             if self.first.is_empty() {
                 let front = self.rest.as_ref().and_then(|rest| rest.front());
                 let Some(front) = front.map(|chunk| chunk.as_slice().len()) else {
                     break;
                 };
-                if self.sent < front {
+                if sent < front {
                     break;
                 }
-                self.sent -= front;
+                sent -= front;
                 self.rest.as_mut().and_then(|rest| rest.pop_front());
             } else {
-                if self.sent < self.first.len() {
+                if sent < self.first.len() {
                     break;
                 }
-                self.sent -= self.first.len();
+                sent -= self.first.len();
                 self.first.clear();
             }
         }
-        if self.sent >= COMPACT_BYTES && self.sent < self.first.len() {
-            self.first.drain(..self.sent);
-            self.sent = 0;
+        if sent >= COMPACT_BYTES && sent < self.first.len() {
+            self.first.drain(..sent);
+            sent = 0;
         }
+        self.sent = sent as u32;
     }
 
     /// Appends what `write` appends to the buffer that it is given.
@@ -112,13 +114,13 @@ impl OutBuf {
         let buffer = self.tail(pool);
         let before = buffer.len();
         write(buffer);
-        self.len += buffer.len() - before;
+        self.len += (buffer.len() - before) as u32;
     }
 
     /// Appends shared bytes.
     pub(crate) fn append_shared(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
-            self.len += bytes.len();
+            self.len += bytes.len() as u32;
             self.rest
                 .get_or_insert_default()
                 .push_back(Chunk::Shared(bytes));

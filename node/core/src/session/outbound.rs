@@ -9,29 +9,20 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::{
-    limits::{COPY_BYTES, Limits},
-    protocol::codec::{self, PublishHead, QoS},
-    session::{Cursor, OutBuf, Pool, UnackedMessages, retained_cursor::NextMatch},
+    limits::Limits,
+    protocol::{body::Expiry, codec::QoS},
+    session::{
+        ConnectOptions, Cursor, EncodedPublish, OutgoingPublish, PacketWriter, Pool, SkippedCounts,
+        UnackedMessages, retained_cursor::NextMatch,
+    },
     state::catalog::Catalog,
+    time::ClusterTime,
 };
 
 /// Waiting messages are moved into the write buffer while it has less than this many bytes.
 pub(super) const PUMP_BYTES: usize = 64 * 1024;
 /// An empty queue keeps its memory if it has room for at most this many packets.
 const KEEP: usize = 64;
-
-/// A PUBLISH, encoded once for all receivers of one QoS and name.
-#[derive(Clone, Copy, Debug)]
-pub struct EncodedPublish<'a> {
-    /// The QoS that its head says.
-    pub qos: QoS,
-    /// The packet, or all before a shared payload.
-    pub head: &'a [u8],
-    /// Where its packet identifier goes; at QoS 0 it has none.
-    pub id_at: usize,
-    /// A payload above [`COPY_BYTES`], which follows the head.
-    pub payload: Option<&'a Bytes>,
-}
 
 #[derive(Debug)]
 enum WaitingPacket {
@@ -40,6 +31,7 @@ enum WaitingPacket {
         head: Bytes,
         id_at: u32,
         payload: Bytes,
+        expiry: Option<Expiry>,
     },
     Retained(Box<Cursor>),
 }
@@ -54,36 +46,53 @@ struct Queue {
     is_scanning: bool,
 }
 
-/// PUBLISHes that went into the write buffer, by QoS.
+/// What a pump did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DeliveredCounts(pub [u64; 3]);
+pub struct DeliveredCounts {
+    /// PUBLISHes that went into the write buffer, by QoS.
+    pub published: [u64; 3],
+    pub skipped: SkippedCounts,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendOutcome {
+    Written,
+    Waiting,
+    /// It exceeds the client's Maximum Packet Size.
+    TooLarge,
+}
 
 /// How many retained messages one pump compares with filters. It takes some tens of microseconds. The next pump goes on
 /// from there, so that no client can occupy the shard.
 const SCAN_BUDGET: usize = 1_000;
 
 /// All that is sent to one client, except the queue of a persistent session.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Outbound {
-    out: OutBuf,
+    pub writer: PacketWriter,
     /// `None` for most clients, since they read faster than messages come.
     queue: Option<Box<Queue>>,
     unacked: UnackedMessages,
 }
 
 impl Outbound {
-    pub fn out(&mut self) -> &mut OutBuf {
-        &mut self.out
+    /// `window`: how many messages the client may leave unacknowledged.
+    pub fn new(options: ConnectOptions, window: u16) -> Self {
+        Self {
+            writer: PacketWriter::new(options),
+            queue: None,
+            unacked: UnackedMessages::new(window),
+        }
     }
 
     /// Whether nothing is to be written now.
     pub fn is_flushed(&self) -> bool {
-        self.out.is_empty()
+        self.writer.is_empty()
     }
 
     /// Whether nothing is to be written, nor waits.
     pub fn is_idle(&self) -> bool {
-        self.out.is_empty() && self.waiting() == 0
+        self.writer.is_empty() && self.waiting() == 0
     }
 
     /// Whether the client has acknowledged all that was sent to it.
@@ -127,24 +136,19 @@ impl Outbound {
         self.unacked.len() + waiting.filter(is_asked).count()
     }
 
-    /// Adds a packet that is not a PUBLISH. It may overtake waiting messages.
-    #[inline]
-    pub fn answer(&mut self, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) {
-        self.out.append(pool, write);
-    }
-
-    /// Adds a message. Returns whether it went into the write buffer; else it waits. `shared_head` is a copy of the
-    /// head that all receivers share for which the message waits.
+    /// Adds a message. `shared_head` is a copy of the head that all receivers share for which the message waits.
     #[inline]
     pub fn send(
         &mut self,
         packet: &EncodedPublish<'_>,
         shared_head: &mut Option<Bytes>,
-        window: u16,
         pool: &mut Pool,
-    ) -> bool {
-        if self.waiting() == 0 && self.write(packet, window, pool) {
-            return true;
+    ) -> SendOutcome {
+        if !self.writer.fits(packet) {
+            return SendOutcome::TooLarge;
+        }
+        if self.waiting() == 0 && self.write(packet, None, pool) {
+            return SendOutcome::Written;
         }
         let head = shared_head
             .get_or_insert_with(|| Bytes::copy_from_slice(packet.head))
@@ -157,8 +161,9 @@ impl Outbound {
             head,
             id_at: packet.id_at as u32,
             payload,
+            expiry: packet.expiry,
         });
-        false
+        SendOutcome::Waiting
     }
 
     /// Adds the retained messages for a subscription.
@@ -187,47 +192,40 @@ impl Outbound {
     pub fn pump(
         &mut self,
         catalog: Option<&Catalog>,
-        limits: &Limits,
+        time: ClusterTime,
         pool: &mut Pool,
     ) -> DeliveredCounts {
-        let mut delivered = DeliveredCounts::default();
+        let mut counts = DeliveredCounts::default();
         let Some(queue) = &mut self.queue else {
-            return delivered;
+            return counts;
         };
         queue.is_scanning = false;
         let mut budget = SCAN_BUDGET;
-        while self.out.len() < PUMP_BYTES {
-            let qos = match self.queue().waiting.pop_front() {
-                None => break,
-                Some(WaitingPacket::Packet {
-                    qos,
-                    head,
-                    id_at,
-                    payload,
-                }) => self.pump_packet(qos, head, id_at, payload, limits, pool),
-                Some(WaitingPacket::Retained(cursor)) => {
-                    match self.pump_retained(cursor, catalog, budget, limits, pool) {
-                        PumpOutcome::Exhausted(left) => {
-                            budget = left;
-                            continue;
-                        }
-                        PumpOutcome::Later => {
-                            self.queue().is_scanning = true;
-                            None
-                        }
-                        PumpOutcome::Wrote(qos) => Some(qos),
-                        PumpOutcome::Full => None,
-                    }
-                }
+        while self.writer.len() < PUMP_BYTES {
+            let Some(waiting) = self.queue().waiting.pop_front() else {
+                break;
             };
-            match qos {
-                Some(qos) => delivered.0[usize::from(qos.bits())] += 1,
-                None => break,
+            let outcome = match waiting {
+                WaitingPacket::Retained(cursor) => {
+                    self.pump_retained(cursor, catalog, &mut budget, time, pool)
+                }
+                packet => self.pump_packet(packet, time, pool),
+            };
+            match outcome {
+                PumpOutcome::Wrote(qos) => counts.published[usize::from(qos.bits())] += 1,
+                PumpOutcome::Expired => counts.skipped.expired += 1,
+                PumpOutcome::TooLarge => counts.skipped.too_large += 1,
+                PumpOutcome::Exhausted => {}
+                PumpOutcome::Later => {
+                    self.queue().is_scanning = true;
+                    break;
+                }
+                PumpOutcome::Full => break,
             }
         }
         self.queue
             .take_if(|queue| queue.waiting.is_empty() && queue.waiting.capacity() > KEEP);
-        delivered
+        counts
     }
 
     /// Drops the waiting messages, and returns how many they were.
@@ -251,7 +249,7 @@ impl Outbound {
     fn load(&self) -> (usize, usize) {
         let queue = self.queue.as_ref();
         let (waiting, bytes) = queue.map_or((0, 0), |queue| (queue.waiting.len(), queue.bytes));
-        (waiting, bytes + self.out.len())
+        (waiting, bytes + self.writer.len())
     }
 
     fn queue(&mut self) -> &mut Queue {
@@ -262,119 +260,124 @@ impl Outbound {
         self.queue().waiting.push_front(waiting);
     }
 
+    #[inline]
     fn pump_packet(
         &mut self,
-        qos: QoS,
-        head: Bytes,
-        id_at: u32,
-        payload: Bytes,
-        limits: &Limits,
+        waiting: WaitingPacket,
+        time: ClusterTime,
         pool: &mut Pool,
-    ) -> Option<QoS> {
-        let packet = EncodedPublish {
-            qos,
-            head: &head,
-            id_at: id_at as usize,
-            payload: (!payload.is_empty()).then_some(&payload),
-        };
-        if self.write(&packet, limits.send_window, pool) {
-            self.queue().bytes -= head.len() + payload.len();
-            return Some(qos);
-        }
-        self.put_back(WaitingPacket::Packet {
+    ) -> PumpOutcome {
+        let WaitingPacket::Packet {
             qos,
             head,
             id_at,
             payload,
+            expiry,
+        } = &waiting
+        else {
+            return PumpOutcome::Exhausted;
+        };
+        let packet = EncodedPublish {
+            qos: *qos,
+            head,
+            id_at: *id_at as usize,
+            payload: (!payload.is_empty()).then_some(payload),
+            expiry: *expiry,
+        };
+        let aged = expiry.and_then(|expiry| {
+            Some(expiry.seconds_left(time)).filter(|left| *left != expiry.seconds)
         });
-        None
+        let outcome = if expiry.is_some_and(|expiry| expiry.is_over(time)) {
+            PumpOutcome::Expired
+        } else if self.write(&packet, aged, pool) {
+            PumpOutcome::Wrote(*qos)
+        } else {
+            self.put_back(waiting);
+            return PumpOutcome::Full;
+        };
+        self.queue().bytes -= head.len() + payload.len();
+        outcome
     }
 
     fn pump_retained(
         &mut self,
         mut cursor: Box<Cursor>,
         catalog: Option<&Catalog>,
-        budget: usize,
-        limits: &Limits,
+        budget: &mut usize,
+        time: ClusterTime,
         pool: &mut Pool,
     ) -> PumpOutcome {
-        if budget == 0 {
+        if *budget == 0 {
             self.put_back(WaitingPacket::Retained(cursor));
             return PumpOutcome::Later;
         }
         // Whatever comes next may need an identifier, and what was looked at does not come back.
-        if cursor.qos != QoS::AtMostOnce && !self.unacked.has_room(limits.send_window) {
+        if cursor.qos != QoS::AtMostOnce && !self.unacked.has_room() {
             self.put_back(WaitingPacket::Retained(cursor));
             return PumpOutcome::Full;
         }
-        let (topic, value, named) = match cursor.next(catalog, budget) {
+        let (topic, value, named) = match cursor.next(catalog, *budget) {
             NextMatch::Found(topic, value, named) => (topic, value, named),
             NextMatch::Later => {
                 self.put_back(WaitingPacket::Retained(cursor));
                 return PumpOutcome::Later;
             }
-            NextMatch::End(left) => return PumpOutcome::Exhausted(left),
+            NextMatch::End(left) => {
+                *budget = left;
+                return PumpOutcome::Exhausted;
+            }
         };
         let qos = value.qos.min(cursor.qos);
-        let packet_id = match qos {
-            QoS::AtMostOnce => None,
-            _ => self.unacked.take(qos, limits.send_window),
-        };
-        let name = match &named {
-            Some(named) => named.name(topic.as_str()),
-            None => cursor.form.name(topic.as_str()),
-        };
-        let head = PublishHead {
-            dup: false,
+        let message = OutgoingPublish {
+            topic: match &named {
+                Some(named) => named.name(topic.as_str()),
+                None => cursor.form.name(topic.as_str()),
+            },
+            body: value.body.at(time),
             qos,
             retain: true,
-            topic: &name,
-            packet_id,
+            dup: false,
+            subscription_ids: cursor.subscription_id.as_slice(),
         };
-        let copied = value.payload.len() <= COPY_BYTES;
-        self.out.append(pool, |buffer| {
-            // Topics and payloads are bounded far below what the format can express.
-            let _ = if copied {
-                codec::encode_publish(buffer, &head, &value.payload)
-            } else {
-                codec::encode_publish_head(buffer, &head, value.payload.len())
-            };
-        });
-        if !copied {
-            self.out.append_shared(value.payload.clone());
-        }
+        let take_id = || (qos != QoS::AtMostOnce).then(|| self.unacked.take(qos))?;
+        let outcome = if value.body.is_expired(time) {
+            PumpOutcome::Expired
+        } else if self
+            .writer
+            .write_message(pool, &message, &value.body.payload, take_id)
+        {
+            PumpOutcome::Wrote(qos)
+        } else {
+            PumpOutcome::TooLarge
+        };
+        // A skipped message does not fill the buffer, so the budget must end the pump.
+        *budget -= usize::from(!matches!(outcome, PumpOutcome::Wrote(_)));
         self.put_back(WaitingPacket::Retained(cursor));
-        PumpOutcome::Wrote(qos)
+        outcome
     }
 
+    /// Returns `false` if the send window is full.
     #[inline]
-    fn write(&mut self, packet: &EncodedPublish<'_>, window: u16, pool: &mut Pool) -> bool {
+    fn write(&mut self, packet: &EncodedPublish<'_>, expiry: Option<u32>, pool: &mut Pool) -> bool {
         let id = match packet.qos {
             QoS::AtMostOnce => None,
-            qos => match self.unacked.take(qos, window) {
+            qos => match self.unacked.take(qos) {
                 None => return false,
                 id => id,
             },
         };
-        self.out.append(pool, |buffer| {
-            let start = buffer.len();
-            buffer.extend_from_slice(packet.head);
-            if let (Some(id), Some(copy)) = (id, buffer.get_mut(start..)) {
-                codec::patch_packet_id(copy, packet.id_at, id);
-            }
-        });
-        if let Some(payload) = packet.payload {
-            self.out.append_shared(payload.clone());
-        }
+        self.writer.write_encoded(pool, packet, id, expiry);
         true
     }
 }
 
 enum PumpOutcome {
-    /// With this much of the budget left.
-    Exhausted(usize),
+    Wrote(QoS),
+    Expired,
+    TooLarge,
+    /// A cursor has no more messages.
+    Exhausted,
     /// The budget is spent.
     Later,
-    Wrote(QoS),
     Full,
 }

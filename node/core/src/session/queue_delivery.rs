@@ -4,15 +4,15 @@
 //! send window must move only when the log has an acknowledgement: so the next connection of the session, maybe on
 //! another node, leaves out no message and repeats none at QoS 2.
 
-use std::collections::VecDeque;
-
 use crate::{
     ids::LogPosition,
-    limits::COPY_BYTES,
-    protocol::codec::{self, PacketId, PublishHead, QoS},
+    protocol::codec::{PacketId, QoS, ReasonCode},
     session::{
-        Contents, MissingContents, OutBuf, Pool, SessionBug, Subscription,
-        fetched_contents::FetchedContents, outbound::PUMP_BYTES,
+        Contents, ControlPacket, MissingContents, OutgoingPublish, PacketWriter, Pool, SessionBug,
+        SkippedCounts, Subscription,
+        fetched_contents::FetchedContents,
+        outbound::PUMP_BYTES,
+        sent_window::{DeliveryStep, SentWindow},
     },
     state::{
         catalog::TopicForm,
@@ -20,12 +20,12 @@ use crate::{
         persistent_sessions::{Backlog, Content, QueueEntry, SessionFilters},
         replica::SessionUpdate,
     },
-    time::Moment,
+    time::{ClusterTime, Moment},
 };
 
 /// How much of the queue one connection has sent, and what was acknowledged.
 ///
-/// - `sent` are positions in order, all below `next`, at most [`crate::state::persistent_sessions::WINDOW`] of them.
+/// - `sent` are positions in order, all below `next`, within the window of the queue.
 /// - A position leaves `sent` only when the log has consumed it.
 #[derive(Debug)]
 pub struct QueueDelivery {
@@ -37,8 +37,12 @@ pub struct QueueDelivery {
     pub held_since: Option<Moment>,
     /// How many SUBSCRIBEs and UNSUBSCRIBEs were sent to the log, and how many of them it has applied.
     changes: u64,
-    /// UNSUBSCRIBEs that have no UNSUBACK yet.
-    pub(crate) unsubscribes: usize,
+    /// UNSUBSCRIBEs that have no UNSUBACK yet, and what it will say.
+    pub(crate) unsubscribes: Vec<(PacketId, Vec<ReasonCode>)>,
+    /// Whether a subscription of this connection has had a Subscription Identifier.
+    pub(crate) has_subscription_ids: bool,
+    /// How many messages the client may leave unacknowledged.
+    window: u16,
     answered: u64,
     /// Since when the messages that it publishes are skipped, because its own queue is full.
     pub passed_over_since: Option<Moment>,
@@ -52,7 +56,7 @@ pub struct QueueDelivery {
     sent_before: u64,
     /// Below this position, the messages were queued before this connection came.
     queued_before: u64,
-    sent: VecDeque<Sent>,
+    sent: SentWindow,
     /// Below this position the client has acknowledged everything, and the log was asked to remove it.
     consume_requested: u64,
     /// Below this position the log has removed everything.
@@ -71,23 +75,6 @@ pub struct QueueDelivery {
     planted: InjectedBug<SessionBug>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sent {
-    position: u64,
-    awaits: DeliveryStep,
-}
-
-/// What has to happen next with a message that was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DeliveryStep {
-    Puback,
-    Pubrec,
-    /// The client has it; PUBREL leaves when the log knows that [MQTT-4.3.3-1].
-    Log,
-    Pubcomp,
-    Nothing,
-}
-
 /// What [`QueueDelivery::pump`] has written: messages by QoS, and PUBRELs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SentCounts {
@@ -95,6 +82,7 @@ pub struct SentCounts {
     pub released: u64,
     /// PUBRELs for messages that an earlier connection had sent.
     pub taken_up: u64,
+    pub skipped: SkippedCounts,
 }
 
 impl QueueDelivery {
@@ -102,13 +90,16 @@ impl QueueDelivery {
     pub fn new(
         mut backlog: Backlog,
         session_present: bool,
+        window: u16,
         planted: InjectedBug<SessionBug>,
     ) -> Self {
         Self {
             session_present,
             held_since: None,
             changes: backlog.answered,
-            unsubscribes: 0,
+            unsubscribes: Vec::new(),
+            has_subscription_ids: false,
+            window,
             answered: backlog.answered,
             passed_over_since: None,
             is_full: backlog.is_full,
@@ -116,7 +107,7 @@ impl QueueDelivery {
             next: backlog.first,
             sent_before: backlog.sent,
             queued_before: backlog.next,
-            sent: VecDeque::new(),
+            sent: SentWindow::default(),
             consume_requested: backlog.first,
             consumed: backlog.first,
             received: Vec::new(),
@@ -136,8 +127,7 @@ impl QueueDelivery {
 
     /// How many messages the client has not acknowledged.
     pub fn unacked(&self) -> usize {
-        let is_open = |sent: &&Sent| sent.awaits != DeliveryStep::Nothing;
-        self.sent.iter().filter(is_open).count()
+        self.sent.unacked()
     }
 
     /// Whether the queue has no room for more.
@@ -171,16 +161,7 @@ impl QueueDelivery {
         self.consumed = backlog.first;
         self.seen = backlog.next;
         self.consume_requested = self.consume_requested.max(backlog.first);
-        while self
-            .sent
-            .front()
-            .is_some_and(|sent| sent.position < backlog.first)
-        {
-            self.sent.pop_front();
-        }
-        if self.sent.is_empty() && self.sent.capacity() > 16 {
-            self.sent = VecDeque::new();
-        }
+        self.sent.remove_below(backlog.first);
         self.next = self.next.max(backlog.first);
         self.backlog = Some(backlog);
         has_let_fill
@@ -209,13 +190,14 @@ impl QueueDelivery {
         is_changing: bool,
         as_of: LogPosition,
         (form, name): (TopicForm, &str),
+        is_own: bool,
     ) -> Option<QoS> {
         match &self.filters {
             Some(filters)
                 if (is_changing || !filters.is_same_since(as_of))
                     && !self.planted.has(SessionBug::WayByTables) =>
             {
-                filters.qos_at(as_of, form, name)
+                filters.qos_at(as_of, form, name, is_own)
             }
             _ => Some(best),
         }
@@ -240,11 +222,17 @@ impl QueueDelivery {
             // A repeated PUBREC. The PUBREL leaves when the log knows of the first one.
             None => {
                 return self
-                    .position(id)
-                    .is_some_and(|at| self.sent[at].awaits == DeliveryStep::Log);
+                    .find(id)
+                    .is_some_and(|at| self.sent.get(at).1 == DeliveryStep::Log);
             }
         }
         true
+    }
+
+    /// The client has refused a message at QoS 2, which ends its delivery [MQTT-4.4.0-2]; whether one waited for a PUBREC.
+    pub fn handle_refusal(&mut self, id: PacketId) -> bool {
+        self.step(id, DeliveryStep::Pubrec, DeliveryStep::Nothing)
+            .is_some()
     }
 
     /// The client is done with a message of QoS 2; whether one waited for that.
@@ -267,12 +255,9 @@ impl QueueDelivery {
         if !self.received.is_empty() {
             return Some(SessionUpdate::Receive(std::mem::take(&mut self.received)));
         }
-        let open = self
-            .sent
-            .iter()
-            .find(|sent| sent.awaits != DeliveryStep::Nothing);
+        let open = self.sent.first_unacked();
         let open = open.filter(|_| !self.planted.has(SessionBug::ConsumedPastUnacked));
-        let below = open.map_or(self.next, |sent| sent.position);
+        let below = open.unwrap_or(self.next);
         if below <= self.consume_requested || self.sent.is_empty() {
             return None;
         }
@@ -283,14 +268,18 @@ impl QueueDelivery {
     /// The positions that the client has acknowledged although one before them is unacknowledged. The connection ends,
     /// and the log has to be told.
     pub fn acked_behind_unacked(&self) -> Vec<u64> {
-        let is_done = |sent: &&Sent| sent.awaits == DeliveryStep::Nothing;
-        let behind = self.sent.iter().skip_while(is_done);
-        behind.filter(is_done).map(|sent| sent.position).collect()
+        self.sent.acked_behind_unacked()
     }
 
     /// Writes as many messages as the send window and the buffer allow. `live` are the subscriptions that have their
     /// SUBACK.
-    pub fn pump(&mut self, out: &mut OutBuf, pool: &mut Pool, live: &[Subscription]) -> SentCounts {
+    pub fn pump(
+        &mut self,
+        writer: &mut PacketWriter,
+        pool: &mut Pool,
+        live: &[Subscription],
+        time: ClusterTime,
+    ) -> SentCounts {
         let mut pumped = SentCounts::default();
         let Some(mut backlog) = self.backlog.take() else {
             return pumped;
@@ -300,20 +289,15 @@ impl QueueDelivery {
         }
         let (planted, sent_before) = (self.planted, self.sent_before);
         let id_of = |position| identifier(planted, sent_before, position);
-        for sent in &mut self.sent {
-            let is_known = || {
-                backlog
-                    .get(sent.position)
-                    .is_none_or(|entry| entry.is_received)
-            };
-            if sent.awaits == DeliveryStep::Log && is_known() {
-                sent.awaits = DeliveryStep::Pubcomp;
-                let id = id_of(sent.position);
-                out.append(pool, |buffer| codec::encode_pubrel(buffer, id));
+        self.sent.release(|position| {
+            let is_known = backlog.get(position).is_none_or(|entry| entry.is_received);
+            if is_known {
+                writer.write(pool, &ControlPacket::Pubrel(id_of(position)));
                 pumped.released += 1;
             }
-        }
-        while out.len() < PUMP_BYTES {
+            is_known
+        });
+        while writer.len() < PUMP_BYTES {
             let Some((position, entry)) = backlog.at_or_after(self.next) else {
                 break;
             };
@@ -322,14 +306,16 @@ impl QueueDelivery {
                 break;
             }
             let awaits = if entry.is_received {
-                let id = id_of(position);
-                out.append(pool, |buffer| codec::encode_pubrel(buffer, id));
+                writer.write(pool, &ControlPacket::Pubrel(id_of(position)));
                 pumped.released += 1;
                 pumped.taken_up += 1;
                 DeliveryStep::Pubcomp
             } else if is_over(self.queued_before, position, &entry) {
                 DeliveryStep::Nothing
             } else {
+                if entry.qos != QoS::AtMostOnce && self.sent.unacked() >= usize::from(self.window) {
+                    break;
+                }
                 let content = entry.message.content();
                 let Some(content) = content.or_else(|| self.fetched.take(position)) else {
                     self.fetched.miss();
@@ -338,31 +324,63 @@ impl QueueDelivery {
                     }
                     break;
                 };
-                write(
-                    out,
-                    pool,
-                    id_of(position),
-                    (&entry, content),
-                    position < sent_before,
-                );
-                pumped.published[usize::from(entry.qos.bits())] += 1;
-                match entry.qos {
-                    QoS::AtMostOnce => DeliveryStep::Nothing,
-                    QoS::AtLeastOnce => DeliveryStep::Puback,
-                    QoS::ExactlyOnce => DeliveryStep::Pubrec,
+                let dup = position < sent_before;
+                // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
+                if !dup
+                    && content.body.is_expired(time)
+                    && !planted.has(SessionBug::ExpiredDelivered)
+                {
+                    pumped.skipped.expired += 1;
+                    DeliveryStep::Nothing
+                } else {
+                    let subscription_ids = self.subscription_ids(live, &entry, &content);
+                    let message = OutgoingPublish {
+                        topic: entry.form.name(content.topic.as_str()),
+                        body: content.body.at(time),
+                        qos: entry.qos,
+                        retain: entry.retain,
+                        dup,
+                        subscription_ids: &subscription_ids,
+                    };
+                    let id = || (entry.qos != QoS::AtMostOnce).then(|| id_of(position));
+                    if writer.write_message(pool, &message, &content.body.payload, id) {
+                        pumped.published[usize::from(entry.qos.bits())] += 1;
+                        DeliveryStep::first(entry.qos)
+                    } else {
+                        pumped.skipped.too_large += 1;
+                        DeliveryStep::Nothing
+                    }
                 }
             };
-            self.sent.push_back(Sent { position, awaits });
+            self.sent.push(position, awaits);
             self.next = position + 1;
         }
-        let is_waiting = |sent: &Sent| sent.awaits == DeliveryStep::Log;
         // Without more to send, the old state of the queue is dropped: it would keep messages in memory that others
         // have acknowledged. A newer one comes when the send window moves.
         let has_more = backlog.at_or_after(self.next).is_some();
-        if has_more || self.sent.iter().any(is_waiting) {
+        if has_more || self.sent.awaits_log() {
             self.backlog = Some(backlog);
         }
         pumped
+    }
+
+    /// The identifiers of the present subscriptions that match a message. Queues do not store them, so that equal ones
+    /// stay shared.
+    fn subscription_ids(
+        &self,
+        live: &[Subscription],
+        entry: &QueueEntry,
+        content: &Content,
+    ) -> Vec<u32> {
+        if !self.has_subscription_ids {
+            return Vec::new();
+        }
+        let matching = live.iter().filter(|one| {
+            one.options.id.is_some() && one.takes(entry.form, content.topic.as_str())
+        });
+        matching
+            .filter_map(|one| Some(one.options.id?.get()))
+            .collect()
     }
 
     /// The messages whose contents are to be read back, if the last pump missed one.
@@ -389,17 +407,19 @@ impl QueueDelivery {
         self.fetched.handle(contents);
     }
 
-    fn position(&self, id: PacketId) -> Option<usize> {
-        let is_it = |sent: &Sent| identifier(self.planted, self.sent_before, sent.position) == id;
-        self.sent.iter().position(is_it)
+    /// The index in `sent` of the message with an identifier.
+    fn find(&self, id: PacketId) -> Option<usize> {
+        self.sent.find(id, |position| {
+            identifier(self.planted, self.sent_before, position)
+        })
     }
 
     fn step(&mut self, id: PacketId, from: DeliveryStep, to: DeliveryStep) -> Option<u64> {
-        let at = self.position(id)?;
-        let sent = &mut self.sent[at];
-        (sent.awaits == from).then(|| {
-            sent.awaits = to;
-            sent.position
+        let at = self.find(id)?;
+        let (position, awaits) = self.sent.get(at);
+        (awaits == from).then(|| {
+            self.sent.set(at, to);
+            position
         })
     }
 }
@@ -425,32 +445,4 @@ fn identifier(planted: InjectedBug<SessionBug>, sent_before: u64, position: u64)
         return Backlog::packet_id(position.saturating_sub(sent_before));
     }
     Backlog::packet_id(position)
-}
-
-fn write(
-    out: &mut OutBuf,
-    pool: &mut Pool,
-    id: PacketId,
-    (entry, content): (&QueueEntry, Content),
-    dup: bool,
-) {
-    let head = PublishHead {
-        dup,
-        qos: entry.qos,
-        retain: entry.retain,
-        topic: &entry.form.name(content.topic.as_str()),
-        packet_id: Some(id),
-    };
-    let copied = content.payload.len() <= COPY_BYTES;
-    out.append(pool, |buffer| {
-        // Topics and payloads are bounded far below what the format can express.
-        let _ = if copied {
-            codec::encode_publish(buffer, &head, &content.payload)
-        } else {
-            codec::encode_publish_head(buffer, &head, content.payload.len())
-        };
-    });
-    if !copied {
-        out.append_shared(content.payload);
-    }
 }

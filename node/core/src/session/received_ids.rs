@@ -11,7 +11,8 @@ const WORDS: usize = 4;
 ///
 /// Their number needs no bound but that of the format: all 65,535 take 10 KiB. Other brokers count, and close a client
 /// above some tens or hundreds. To stop reading it would not help, because the PUBREL that frees an identifier comes the
-/// same way. That breaks clients which publish without a window of their own, and saves nothing here.
+/// same way. That breaks clients which publish without a window of their own, and saves nothing here. Only MQTT 5 clients are
+/// held to a number, because they were told it.
 #[derive(Debug, Default)]
 pub struct ReceivedIds(ThinVec<Page>);
 
@@ -28,6 +29,11 @@ impl ReceivedIds {
         let (upper, word, bit) = place(id);
         let mut pages = self.0.iter();
         pages.any(|page| page.upper == upper && page.bits[word] & bit != 0)
+    }
+
+    pub fn count(&self) -> usize {
+        let words = self.0.iter().flat_map(|page| page.bits);
+        words.map(|word| word.count_ones() as usize).sum()
     }
 
     pub fn insert(&mut self, id: PacketId) {

@@ -22,6 +22,8 @@ use crate::{
 pub struct Cursor {
     /// The subscription's number in its session.
     pub subscription: u32,
+    /// Its Subscription Identifier.
+    pub subscription_id: Option<u32>,
     pub principal: Principal,
     pub view: RetainedMatches,
     /// The last that was looked at.

@@ -14,4 +14,6 @@ pub enum SessionBug {
     PassedWhileFetched,
     /// Queue or links: the client's shard decides by its own tables, not by what the publisher's node knew.
     WayByTables,
+    /// A queued message is sent although it has expired.
+    ExpiredDelivered,
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     protocol::{
-        codec::{PacketId, QoS, SubackCode},
+        codec::{PacketId, QoS, SubackCode, SubscriptionOptions},
         topic::{Handle, TopicFilter},
     },
     state::catalog::TopicForm,
@@ -25,6 +25,7 @@ pub struct Subscription {
     pub form: TopicForm,
     /// Counts the subscriptions of the session; names its retained messages in the queue.
     pub number: u32,
+    pub options: SubscriptionOptions,
     pub routes: Vec<RoutedFilter>,
     /// The place of the filter as it was asked in the shard's table of filters over aliases, if it covers those.
     pub aliases: Option<Handle>,
@@ -49,6 +50,7 @@ pub struct PendingFilter {
     /// How it names topics.
     pub form: TopicForm,
     pub qos: QoS,
+    pub options: SubscriptionOptions,
     /// What it may read.
     pub canonical: Vec<TopicFilter>,
     /// What it may read through aliases; empty if it does not cover those.
@@ -78,6 +80,8 @@ pub struct UnansweredSubscribe {
     pub packet_id: Option<PacketId>,
     /// The answers, as they stand.
     pub codes: Vec<SubackCode>,
+    /// Why the first refused filter was refused.
+    pub reason_string: &'static str,
     /// The filters that wait.
     pub asks: Vec<PendingFilter>,
 }

@@ -34,27 +34,28 @@ struct Sent {
 pub struct UnackedMessages {
     sent: VecDeque<Sent>,
     next: PacketId,
+    /// How many may be in use.
+    window: u16,
     /// Whether the client has acknowledged anything yet.
     has_any: bool,
 }
 
-impl Default for UnackedMessages {
-    fn default() -> Self {
+impl UnackedMessages {
+    pub fn new(window: u16) -> Self {
         Self {
             sent: VecDeque::new(),
             next: PacketId::MIN,
+            window,
             has_any: false,
         }
     }
-}
 
-impl UnackedMessages {
     /// Of a client that has acknowledged something.
     #[cfg(test)]
-    pub fn acknowledged() -> Self {
+    pub fn acknowledged(window: u16) -> Self {
         Self {
             has_any: true,
-            ..Self::default()
+            ..Self::new(window)
         }
     }
 
@@ -76,8 +77,8 @@ impl UnackedMessages {
     /// Whether another message may be sent. Identifiers are given out in a circle, so the next one to be met again is
     /// the oldest in use; until that is free, nothing more is sent.
     #[inline]
-    pub fn has_room(&self, window: u16) -> bool {
-        self.sent.len() < usize::from(window)
+    pub fn has_room(&self) -> bool {
+        self.sent.len() < usize::from(self.window)
             && self
                 .sent
                 .front()
@@ -86,8 +87,8 @@ impl UnackedMessages {
 
     /// An unused identifier for a message at QoS 1 or 2, if there is room.
     #[inline]
-    pub fn take(&mut self, qos: QoS, window: u16) -> Option<PacketId> {
-        if !self.has_room(window) {
+    pub fn take(&mut self, qos: QoS) -> Option<PacketId> {
+        if !self.has_room() {
             return None;
         }
         let id = self.next;
@@ -110,7 +111,12 @@ impl UnackedMessages {
         true
     }
 
-    /// The last acknowledgement of a message came, a PUBACK or a PUBCOMP; whether one waited for it.
+    /// Whether a message has this identifier.
+    pub fn contains(&self, id: PacketId) -> bool {
+        self.sent.iter().any(|sent| sent.id == id)
+    }
+
+    /// The last acknowledgement of a message came, a PUBACK, a PUBCOMP or a PUBREC that refuses it; whether one waited for it.
     pub fn handle_last(&mut self, id: PacketId, awaits: AwaitedAck) -> bool {
         let Some(at) = self.position(id, awaits) else {
             return false;
@@ -136,10 +142,10 @@ mod tests {
 
     #[test]
     fn an_identifier_is_free_after_its_last_acknowledgement_and_no_other() {
-        let mut unacked = UnackedMessages::default();
-        let one = unacked.take(QoS::AtLeastOnce, 2).expect("there is room");
-        let two = unacked.take(QoS::ExactlyOnce, 2).expect("there is room");
-        assert_eq!(unacked.take(QoS::AtLeastOnce, 2), None);
+        let mut unacked = UnackedMessages::new(2);
+        let one = unacked.take(QoS::AtLeastOnce).expect("there is room");
+        let two = unacked.take(QoS::ExactlyOnce).expect("there is room");
+        assert_eq!(unacked.take(QoS::AtLeastOnce), None);
         assert!(!unacked.handle_pubrec(one) && !unacked.handle_last(one, AwaitedAck::Pubcomp));
         assert!(!unacked.handle_last(two, AwaitedAck::Puback));
         assert!(

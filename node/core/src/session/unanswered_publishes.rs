@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    protocol::codec::{PacketId, Publish, QoS},
+    protocol::codec::{Kind, PacketId, QoS, Reason, ReasonCode},
     session::ReceivedIds,
 };
 
@@ -32,17 +32,51 @@ pub enum Reply {
     Puback(PacketId),
     /// QoS 2; as often as the message came.
     Pubrec(PacketId, u8),
+    /// A PUBACK or PUBREC of MQTT 5 with a failure code.
+    Refused(Kind, PacketId, PublishRefusal),
 }
 
 impl Reply {
     /// The answer to a publish.
     #[inline]
-    pub fn to(publish: &Publish<'_>) -> Self {
-        match (publish.packet_id, publish.qos) {
+    pub fn to(qos: QoS, packet_id: Option<PacketId>) -> Self {
+        match (packet_id, qos) {
             (None, _) => Self::None,
             (Some(id), QoS::ExactlyOnce) => Self::Pubrec(id, 1),
             (Some(id), _) => Self::Puback(id),
         }
+    }
+
+    /// The same answer with a failure code.
+    #[must_use]
+    pub fn refused(self, why: PublishRefusal) -> Self {
+        match self {
+            Self::Puback(id) => Self::Refused(Kind::Puback, id, why),
+            Self::Pubrec(id, _) => Self::Refused(Kind::Pubrec, id, why),
+            Self::None | Self::Refused(..) => self,
+        }
+    }
+}
+
+/// Why a message is refused for good: sending it again would not help.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PublishRefusal {
+    NotAuthorized,
+    TopicTooLong,
+    PayloadTooLarge,
+    PropertiesTooLarge,
+    RetainedFull,
+}
+
+impl PublishRefusal {
+    pub fn reason(self) -> Reason<'static> {
+        match self {
+Self::NotAuthorized => ReasonCode::NOT_AUTHORIZED.because("no permission to publish to this topic"),
+Self::TopicTooLong => ReasonCode::TOPIC_NAME_INVALID.because("the topic exceeds 1024 bytes"),
+Self::PayloadTooLarge => ReasonCode::QUOTA_EXCEEDED.because("the payload exceeds the limit (limits.max_payload_bytes)"),
+Self::PropertiesTooLarge => ReasonCode::QUOTA_EXCEEDED.because("the properties exceed 65536 bytes"),
+Self::RetainedFull => ReasonCode::QUOTA_EXCEEDED.because("retained message limit reached (limits.space_retained_topics, limits.space_retained_bytes)"),
+}
     }
 }
 
@@ -82,6 +116,22 @@ impl UnansweredPublishes {
     /// Whether a publish at QoS 2 came before and is not released: it is answered again, and goes nowhere.
     pub fn is_repeated(&self, id: PacketId) -> bool {
         self.received.contains(id)
+    }
+
+    /// How many publishes at QoS 2 are not released.
+    pub fn unreleased(&self) -> usize {
+        self.received.count()
+    }
+
+    /// Turns the answer to the publish of this number into a refusal, which also frees its identifier [MQTT-4.3.3-9].
+    pub fn refuse(&mut self, number: u32, why: PublishRefusal) {
+        let at = number.wrapping_sub(self.first) as usize;
+        if let Some(entry) = self.waiting.get_mut(at) {
+            if let Reply::Pubrec(id, _) = entry.reply {
+                self.received.remove(id);
+            }
+            entry.reply = entry.reply.refused(why);
+        }
     }
 
     /// Answers a repeated publish together with the first one, if that has no answer yet; whether it has none. Behind

@@ -198,7 +198,9 @@ fn an_alias_that_begins_a_plain_name_hides_it() {
     rig.event(ShardEvent::Deliver(Arc::new(Delivery {
         space: device().space,
         topic: TopicName::new(&own("state/x")).unwrap(),
-        payload: "y".into(),
+        body: bytes::Bytes::from("y").into(),
+        is_retained: false,
+        publisher: None,
         qos: Q0,
         at: LogPosition::default(),
     })));
@@ -259,7 +261,7 @@ fn stored_values_come_by_alias_in_bounded_steps() {
     let mut values = SpaceRetained::default();
     let mut store = |topic: &str| {
         let value = RetainedMessage {
-            payload: "v".into(),
+            body: bytes::Bytes::from("v").into(),
             qos: Q1,
         };
         values.set(&TopicName::new(topic).unwrap(), value);
@@ -294,7 +296,8 @@ fn a_will_by_an_alias_is_resolved_when_its_client_connects() {
     let mut login = rig.login(device(), "d");
     login.will = Some(LoginWill {
         topic: "my/state/last".to_owned(),
-        payload: "gone".into(),
+        body: bytes::Bytes::from("gone").into(),
+        delay_secs: 0,
         qos: Q1,
         retain: false,
     });

@@ -75,7 +75,11 @@ impl Shard {
         };
         let topic = submission.topic.as_str();
         let name = TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?;
-        if submission.payload.len() > self.settings.limits.max_payload {
+        if submission.payload.len()
+            > self
+                .settings
+                .max_payload(&submission.principal.space, self.cluster.has_mqtt5())
+        {
             return Err(ApiPublishError::TooLarge);
         }
         let principal = submission.principal;
@@ -123,7 +127,7 @@ impl Shard {
             space: submission.principal.space,
             publisher: Publisher::Api(submission.principal),
             topic: TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?,
-            payload: submission.payload.clone(),
+            body: submission.payload.clone().into(),
             qos,
             path: DeliveryPath::Retain,
             packet_id: None,
@@ -151,7 +155,7 @@ impl Shard {
             message: Message {
                 space,
                 topic,
-                payload: &submission.payload,
+                body: submission.payload.as_ref().into(),
                 qos: qos(submission),
                 token: None,
                 as_of: self.cluster.as_of(),

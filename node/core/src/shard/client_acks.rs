@@ -3,14 +3,14 @@
 //! [`super::publisher_acks`], its PUBCOMP is here.
 
 use crate::{
-    protocol::codec::{self, Kind, PacketId},
-    session::AwaitedAck,
+    protocol::codec::{Kind, NegativeAck, PacketId, ReasonCode},
+    session::{AwaitedAck, ControlPacket},
     shard::Shard,
     time::Moment,
 };
 
 impl Shard {
-    /// Handles the last acknowledgement of a message, a PUBACK or a PUBCOMP: its identifier is free.
+    /// Handles the last acknowledgement of a message, a PUBACK, a PUBCOMP or a PUBREC that refuses it: its identifier is free.
     pub(super) fn handle_last_ack(
         &mut self,
         now: Moment,
@@ -24,6 +24,7 @@ impl Shard {
         let is_known = match &mut connection.persistent {
             None => connection.outbound.unacked().handle_last(id, awaits),
             Some(persistent) if awaits == AwaitedAck::Puback => persistent.handle_puback(id),
+            Some(persistent) if awaits == AwaitedAck::Pubrec => persistent.handle_refusal(id),
             Some(persistent) => persistent.handle_pubcomp(id),
         };
         if is_known {
@@ -31,6 +32,17 @@ impl Shard {
             connection.handle_acknowledged(now);
             self.fill_output(now, slot);
         }
+    }
+
+    /// A failure code ends the delivery of a message as a success would [MQTT-4.4.0-2].
+    pub(super) fn handle_negative_ack(&mut self, now: Moment, slot: u32, ack: &NegativeAck<'_>) {
+        let awaits = match ack.kind {
+            Kind::Puback => AwaitedAck::Puback,
+            Kind::Pubrec => AwaitedAck::Pubrec,
+            Kind::Pubcomp => AwaitedAck::Pubcomp,
+            _ => return self.handle_pubrel(now, slot, ack.packet_id),
+        };
+        self.handle_last_ack(now, slot, ack.packet_id, awaits);
     }
 
     /// Handles a PUBREC: always answered by PUBREL [MQTT-4.3.3-1], in the order in which they come [MQTT-4.6.0-4].
@@ -46,10 +58,12 @@ impl Shard {
             }
         } else if connection.outbound.unacked().handle_pubrec(id) {
             connection.last_progress = now;
+        } else if connection.outbound.writer.is_mqtt5()
+            && !connection.outbound.unacked().contains(id)
+        {
+            return self.send_packet(now, slot, &not_found(Kind::Pubrel, id));
         }
-        self.send_packet(now, slot, Kind::Pubrel, |out| {
-            codec::encode_pubrel(out, id);
-        });
+        self.send_packet(now, slot, &ControlPacket::Pubrel(id));
     }
 
     /// Handles a PUBREL: always answered by PUBCOMP [MQTT-4.3.3-2], also where the identifier is not known, as after a
@@ -58,11 +72,24 @@ impl Shard {
         if self.release_in_log(slot, id) {
             return;
         }
-        if let Some(connection) = self.connections.get_mut(slot) {
-            connection.unanswered.release(id);
+        let Some(connection) = self.connections.get_mut(slot) else {
+            return;
+        };
+        if connection.outbound.writer.is_mqtt5() && !connection.unanswered.is_repeated(id) {
+            return self.send_packet(now, slot, &not_found(Kind::Pubcomp, id));
         }
-        self.send_packet(now, slot, Kind::Pubcomp, |out| {
-            codec::encode_pubcomp(out, id);
-        });
+        connection.unanswered.release(id);
+        self.send_packet(now, slot, &ControlPacket::Pubcomp(id));
     }
+}
+
+/// Persistent sessions never get this: after a reconnect an unknown identifier is normal for them.
+fn not_found(kind: Kind, packet_id: PacketId) -> ControlPacket<'static> {
+    let reason =
+        ReasonCode::PACKET_ID_NOT_FOUND.because("no message at QoS 2 has this packet identifier");
+    ControlPacket::NegativeAck(NegativeAck {
+        kind,
+        packet_id,
+        reason,
+    })
 }

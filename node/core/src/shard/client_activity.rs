@@ -4,6 +4,7 @@
 
 use crate::{
     ids::{Actor, Principal},
+    session::PublishRefusal,
     shard::{
         ProtocolViolation, Scope, Shard,
         connection::{Connection, UnreportedActivity},
@@ -52,6 +53,20 @@ pub enum ClientActivity {
         slot: u32,
         /// As the client wrote it.
         topic: String,
+    },
+    /// An MQTT 5 client's message was refused with a reason code; the connection stays.
+    PublishRefused {
+        slot: u32,
+        /// As the client wrote it.
+        topic: String,
+        why: PublishRefusal,
+    },
+    /// The will of a CONNECT was dropped; the client is accepted without it.
+    WillDropped {
+        slot: u32,
+        /// As the client wrote it.
+        topic: String,
+        why: PublishRefusal,
     },
     /// A client broke a rule; the connection ends.
     RuleBroken {

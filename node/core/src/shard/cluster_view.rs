@@ -12,8 +12,8 @@ use crate::{
         routing_table::{Peer, RoutingTable},
     },
     ids::{Incarnation, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
-    state::catalog::Catalog,
-    time::Moment,
+    state::{catalog::Catalog, replica::FeatureLevel},
+    time::{ClockEstimate, Moment},
 };
 
 /// The other shards of this node, and the other nodes, that a message goes to.
@@ -57,6 +57,7 @@ pub(super) struct ClusterView {
     pub(super) table: Option<Arc<RoutingTable>>,
     /// The other shards of this node.
     pub(super) siblings: ShardSet,
+    pub(super) clock: ClockEstimate,
     lease: lease::LeaseEnd,
     service: Service,
     /// Nodes whose links are above [`crate::limits::LINK_QUEUE_BYTES`].
@@ -74,6 +75,7 @@ impl ClusterView {
         Self {
             table: None,
             siblings: ShardSet(all).without(id),
+            clock: ClockEstimate::default(),
             lease,
             service: Service::Stopped,
             congested: NodeSet::default(),
@@ -91,6 +93,14 @@ impl ClusterView {
     pub(super) fn is_serving(&self, now: Moment) -> bool {
         // A node that was paused may be told to serve when the lease that it got with that has run out.
         self.service == Service::Serving && self.may_send(now)
+    }
+
+    /// Whether all nodes can read what [`FeatureLevel::MQTT5`] adds.
+    #[inline]
+    pub(super) fn has_mqtt5(&self) -> bool {
+        self.table
+            .as_ref()
+            .is_some_and(|table| table.level >= FeatureLevel::MQTT5)
     }
 
     pub(super) fn is_draining(&self) -> bool {

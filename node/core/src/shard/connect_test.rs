@@ -123,6 +123,9 @@ fn mqtt_3_1_0_2_a_second_connect_closes() {
         will: None,
         username: None,
         password: None,
+        is_bridge: false,
+        properties: Default::default(),
+        version: Default::default(),
     };
     codec::encode_connect(&mut bytes, &connect).unwrap();
     rig.feed(conn, &bytes);
@@ -342,7 +345,8 @@ fn mqtt_3_1_2_24_a_long_keep_alive_is_kept_as_asked_and_0_turns_it_off() {
 fn mqtt_3_1_2_8_a_will_has_its_owners_rights() {
     let will = |topic: &str| LoginWill {
         topic: topic.to_owned(),
-        payload: Bytes::from_static(b"gone"),
+        body: Bytes::from_static(b"gone").into(),
+        delay_secs: 0,
         qos: QoS::ExactlyOnce,
         retain: false,
     };

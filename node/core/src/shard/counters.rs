@@ -5,6 +5,7 @@ use crate::{
         codec::Kind,
         reason::{CloseReason, DropReason},
     },
+    session::SkippedCounts,
     shard::Scope,
 };
 
@@ -78,6 +79,14 @@ impl Counters {
         self.packets_out[Kind::Publish as usize] += messages;
         if qos > 0 {
             self.inflight_out += messages;
+        }
+    }
+
+    #[inline]
+    pub(super) fn skipped(&mut self, skipped: SkippedCounts) {
+        if skipped != SkippedCounts::default() {
+            self.dropped(DropReason::Expired, skipped.expired);
+            self.dropped(DropReason::TooLarge, skipped.too_large);
         }
     }
 

@@ -119,7 +119,7 @@ impl Shard {
             if connection.phase == Phase::Leaving {
                 connection.phase = Phase::Closing(CloseReason::ClientDisconnect);
             }
-            connection.outbound.out().clear(&mut self.buffers);
+            connection.outbound.writer.discard(&mut self.buffers);
             self.outbox.mark_dirty(slot, connection);
         }
     }

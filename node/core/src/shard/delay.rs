@@ -11,7 +11,10 @@ use crate::{
     cluster::link::Message,
     limits::COPY_BYTES,
     protocol::{codec::QoS, reason::DropReason},
-    shard::{Shard, connection::DelayedMessage},
+    shard::{
+        Shard,
+        connection::{DelayedMessage, MessageSource},
+    },
     time::Moment,
 };
 
@@ -20,8 +23,9 @@ impl Shard {
     #[cold]
     pub(super) fn delay_message(
         &mut self,
+        now: Moment,
         slot: u32,
-        message: &Message<'_>,
+        (message, source): (&Message<'_>, MessageSource),
         alias: &str,
         payload: Option<&Bytes>,
     ) -> bool {
@@ -36,12 +40,13 @@ impl Shard {
             self.counters.dropped(DropReason::Qos0Slow, 1);
             return false;
         }
-        waiting.bytes += message.payload.len();
+        waiting.bytes += message.body.bytes();
         waiting.messages.push_back(DelayedMessage {
             space: message.space,
             topic: message.topic.to_owned(),
             alias: alias.to_owned(),
-            payload: payload.map_or_else(|| Bytes::copy_from_slice(message.payload), Bytes::clone),
+            body: message.body.to_body(self.cluster.clock.read(now), payload),
+            source,
             qos: message.qos,
             as_of: message.as_of,
         });
@@ -72,31 +77,42 @@ impl Shard {
                 return;
             };
             let (space, reader) = (connection.space, connection.key.principal.actor);
-            let message = first.message();
+            let time = self.cluster.clock.read(now);
+            let message = first.message(time);
             if connection.must_delay(&message, self.cluster.known()) {
                 waiting.messages.push_front(first);
                 connection.delayed_messages = Some(waiting);
                 self.schedule.delayed_messages.push(slot);
                 break;
             }
-            waiting.bytes -= first.payload.len();
+            waiting.bytes -= first.body.bytes();
+            if first.body.is_expired(time) {
+                self.counters.dropped(DropReason::Expired, 1);
+                continue;
+            }
             if first.alias.is_empty() {
                 self.subscriptions.match_topic(
                     &mut self.connections,
                     self.cluster.catalog(),
                     space,
                     &message,
+                    first.source.publisher,
                 );
             } else {
                 let alias = &first.alias;
-                self.subscriptions
-                    .match_alias(&mut self.connections, space, alias, reader);
+                self.subscriptions.match_alias(
+                    &mut self.connections,
+                    space,
+                    alias,
+                    reader,
+                    first.source.publisher,
+                );
             }
             if !self.subscriptions.receivers.contains(&slot) {
                 continue;
             }
-            let payload = Some(&first.payload).filter(|payload| payload.len() > COPY_BYTES);
-            self.deliver_to_session(now, slot, &message, &first.alias, payload);
+            let payload = Some(&first.body.payload).filter(|payload| payload.len() > COPY_BYTES);
+            self.deliver_to_session(now, slot, (&message, first.source), &first.alias, payload);
             self.encoder.clear();
         }
         self.fill_output(now, slot);

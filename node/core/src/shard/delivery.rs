@@ -9,9 +9,9 @@ use bytes::Bytes;
 use crate::{
     cluster::link::Message,
     limits::COPY_BYTES,
-    protocol::{codec::QoS, reason::DropReason},
-    session::EncodedPublish,
-    shard::Shard,
+    protocol::{body::Expiry, codec::QoS, reason::DropReason},
+    session::{EncodedPublish, OutgoingPublish, SendOutcome},
+    shard::{Shard, connection::MessageSource},
     state::{
         catalog::{DeviceTopic, TopicForm},
         replica::Delivery,
@@ -25,6 +25,7 @@ pub(super) struct LocalDelivery {
     pub(super) now: Moment,
     /// The payload, once it is in shared memory.
     pub(super) payload: Option<Bytes>,
+    pub(super) source: MessageSource,
     /// Whether somebody waits until the sessions have taken the message.
     pub(super) is_confirmed: bool,
     /// Whether the message that was delivered before had the same topic.
@@ -48,8 +49,13 @@ impl Shard {
             return self.deliver_to_receivers(delivery, message, "");
         }
         let catalog = self.cluster.catalog();
-        self.subscriptions
-            .match_topic(&mut self.connections, catalog, space, message);
+        self.subscriptions.match_topic(
+            &mut self.connections,
+            catalog,
+            space,
+            message,
+            delivery.source.publisher,
+        );
         self.deliver_to_receivers(delivery, message, "");
         if self.subscriptions.has_aliases(space) {
             self.deliver_by_aliases(space, message, delivery);
@@ -72,8 +78,13 @@ impl Shard {
         for parts in topic.names(&table.catalog) {
             name.clear();
             parts.iter().for_each(|part| name.push_str(part));
-            self.subscriptions
-                .match_alias(&mut self.connections, space, &name, topic.reader());
+            self.subscriptions.match_alias(
+                &mut self.connections,
+                space,
+                &name,
+                topic.reader(),
+                delivery.source.publisher,
+            );
             self.deliver_to_receivers(delivery, message, &name);
         }
         self.encoder.alias_name = name;
@@ -92,13 +103,19 @@ impl Shard {
         }
         let receivers = std::mem::take(&mut self.subscriptions.receivers);
         delivery.sessions += receivers.len();
-        let is_large = message.payload.len() > COPY_BYTES;
+        let is_large = message.body.payload.len() > COPY_BYTES;
         if is_large && delivery.payload.is_none() {
-            delivery.payload = Some(Bytes::copy_from_slice(message.payload));
+            delivery.payload = Some(Bytes::copy_from_slice(message.body.payload));
         }
         let payload = delivery.payload.as_ref().filter(|_| is_large);
         for slot in &receivers {
-            let is_slow = self.deliver_to_session(delivery.now, *slot, message, alias, payload);
+            let is_slow = self.deliver_to_session(
+                delivery.now,
+                *slot,
+                (message, delivery.source),
+                alias,
+                payload,
+            );
             if is_slow && delivery.is_confirmed {
                 self.hold_confirmation(delivery.now, *slot, &mut delivery.held);
             }
@@ -113,17 +130,25 @@ impl Shard {
         let Some(space) = self.subscriptions.space_number(&delivery.space) else {
             return;
         };
+        let time = self.cluster.clock.read(now);
+        if delivery.body.is_expired(time) {
+            return self.counters.dropped(DropReason::Expired, 1);
+        }
         let message = Message {
             space: delivery.space,
             topic: delivery.topic.as_str(),
-            payload: &delivery.payload,
+            body: delivery.body.at(time),
             qos: delivery.qos,
             token: None,
             as_of: delivery.at,
         };
         let mut here = LocalDelivery {
             now,
-            payload: Some(delivery.payload.clone()),
+            payload: Some(delivery.body.payload.clone()),
+            source: MessageSource {
+                publisher: delivery.publisher,
+                is_retained: delivery.is_retained,
+            },
             ..LocalDelivery::default()
         };
         self.deliver(space, &message, &mut here);
@@ -139,7 +164,7 @@ impl Shard {
         &mut self,
         now: Moment,
         slot: u32,
-        message: &Message<'_>,
+        (message, source): (&Message<'_>, MessageSource),
         alias: &str,
         payload: Option<&Bytes>,
     ) -> bool {
@@ -149,13 +174,15 @@ impl Shard {
         let mut is_changing = false;
         if connection.persistent.is_some() {
             if connection.must_delay(message, self.cluster.known()) {
-                return self.delay_message(slot, message, alias, payload);
+                return self.delay_message(now, slot, (message, source), alias, payload);
             }
             is_changing = connection.is_changing();
         }
         let limits = &self.settings.limits;
         let outbound = &mut connection.outbound;
         let was_idle = outbound.is_idle();
+        let is_mqtt5 = outbound.writer.is_mqtt5();
+        let matched = self.subscriptions.options_of(slot);
         let mut needs_ack = false;
         for form in TopicForm::ALL {
             let best = connection.best_qos_plus_one[form as usize].checked_sub(1);
@@ -171,8 +198,14 @@ impl Shard {
                 } else {
                     message.topic
                 };
-                let took =
-                    persistent.qos_when_published(best, is_changing, message.as_of, (form, name));
+                let is_own = source.publisher == Some(connection.epoch);
+                let took = persistent.qos_when_published(
+                    best,
+                    is_changing,
+                    message.as_of,
+                    (form, name),
+                    is_own,
+                );
                 if took != Some(QoS::AtMostOnce) {
                     // It comes from the session's queue.
                     continue;
@@ -185,18 +218,37 @@ impl Shard {
                 self.counters.dropped(DropReason::Qos0Slow, 1);
                 continue;
             }
-            let packet = self
-                .encoder
-                .encode(message, alias, form, qos, payload.is_none());
+            let outgoing = |retain| OutgoingPublish {
+                topic: match form {
+                    TopicForm::Alias => ["", alias],
+                    _ => form.name(message.topic),
+                },
+                body: message.body,
+                qos,
+                retain,
+                dup: false,
+                subscription_ids: &[],
+            };
+            let packet = if matched.is_empty() {
+                self.encoder
+                    .shared((form, qos, is_mqtt5), || outgoing(false))
+            } else {
+                let matched = matched.iter().filter(|matched| matched.form == form);
+                self.encoder
+                    .with_options(matched, is_mqtt5, &outgoing(source.is_retained))
+            };
+            let expiry = message.body.expiry;
             let encoded = EncodedPublish {
                 qos,
                 head: &packet.head,
                 id_at: packet.id_at,
                 payload,
+                expiry: expiry.map(|seconds| Expiry::new(self.cluster.clock.read(now), seconds)),
             };
-            let shared_head = &mut packet.shared_head;
-            if outbound.send(&encoded, shared_head, limits.send_window, &mut self.buffers) {
-                self.counters.delivered(qos as usize, 1);
+            match outbound.send(&encoded, &mut packet.shared_head, &mut self.buffers) {
+                SendOutcome::Written => self.counters.delivered(qos as usize, 1),
+                SendOutcome::Waiting => {}
+                SendOutcome::TooLarge => self.counters.dropped(DropReason::TooLarge, 1),
             }
         }
         if !outbound.is_flushed() {

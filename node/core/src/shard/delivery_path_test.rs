@@ -202,7 +202,9 @@ impl World {
                 Command::Live(message) => self.rig.event(ShardEvent::Deliver(Arc::new(Delivery {
                     space: broker().space,
                     topic: TopicName::new("a").unwrap(),
-                    payload: Bytes::from(message.to_string()),
+                    body: Bytes::from(message.to_string()).into(),
+                    is_retained: false,
+                    publisher: None,
                     qos: Q1,
                     at: Self::place(at),
                 }))),
@@ -262,7 +264,7 @@ impl World {
         batch.push(&Message {
             space: broker().space,
             topic: "a",
-            payload: payload.as_bytes(),
+            body: payload.as_bytes().into(),
             qos: Q1,
             token: None,
             as_of,

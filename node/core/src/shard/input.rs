@@ -2,21 +2,17 @@
 //! and resumes the reading of a client.
 
 use crate::{
-    limits::TOPIC_BYTES,
     protocol::{
-        codec::{self, Kind, Packet},
+        codec::{self, Disconnect5, Kind, Packet, PropertyId, ReasonCode},
         reason::CloseReason,
     },
-    session::AwaitedAck,
+    session::{AwaitedAck, ControlPacket},
     shard::{
         ClientActivity, ProtocolViolation, Shard,
         connection::{Phase, ReadPause},
     },
     time::Moment,
 };
-
-/// Fixed header, length of the topic and packet identifier of a PUBLISH, in bytes.
-const PUBLISH_OVERHEAD: usize = 5 + 2 + 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PacketOutcome {
@@ -38,13 +34,24 @@ impl Shard {
     /// Handles the complete packets at the start of `bytes`; how many bytes those were. It stops early when reading
     /// pauses or the connection closes. The driver gives the rest again, with what comes after it.
     pub fn handle_input(&mut self, now: Moment, slot: u32, bytes: &[u8]) -> usize {
-        let max = PUBLISH_OVERHEAD + TOPIC_BYTES + self.settings.limits.max_payload;
+        let Some(connection) = self.connections.get(slot) else {
+            return 0;
+        };
+        let writer = &connection.outbound.writer;
+        let version = writer
+            .options()
+            .map(|options| options.version)
+            .unwrap_or_default();
+        let space = &connection.key.principal.space;
+        let max = self
+            .settings
+            .max_packet(space, self.cluster.has_mqtt5(), writer.is_mqtt5());
         self.last_publish.forget();
         let mut used = 0;
         while self.wants_input(slot) {
             let outcome = match codec::frame(bytes.get(used..).unwrap_or_default(), max) {
                 Ok(None) => break,
-                Ok(Some(frame)) => match codec::decode(frame.first_byte, frame.body) {
+                Ok(Some(frame)) => match frame.decode(version) {
                     Ok(packet) => {
                         let outcome = self.handle_packet(now, slot, &packet);
                         if outcome != PacketOutcome::Stop {
@@ -85,14 +92,39 @@ impl Shard {
             Packet::Pubrec(id) => self.handle_pubrec(now, slot, *id),
             Packet::Pubrel(id) => self.handle_pubrel(now, slot, *id),
             Packet::Pubcomp(id) => self.handle_last_ack(now, slot, *id, AwaitedAck::Pubcomp),
-            Packet::Pingreq => self.send_packet(now, slot, Kind::Pingresp, codec::encode_pingresp),
+            Packet::Pingreq => self.send_packet(now, slot, &ControlPacket::Pingresp),
+            Packet::NegativeAck(ack) => self.handle_negative_ack(now, slot, ack),
+            Packet::Disconnect5(disconnect) => return self.disconnect(now, slot, disconnect),
             Packet::Disconnect => return PacketOutcome::Close(CloseReason::ClientDisconnect),
             Packet::Connect(_) => return self.refuse(slot, ProtocolViolation::SecondConnect),
-            Packet::Connack(_) => return self.refuse_direction(slot, Kind::Connack),
+            Packet::Connack(_) | Packet::Connack5(_) => {
+                return self.refuse_direction(slot, Kind::Connack);
+            }
             Packet::Suback(_) => return self.refuse_direction(slot, Kind::Suback),
             Packet::Unsuback(_) => return self.refuse_direction(slot, Kind::Unsuback),
             Packet::Pingresp => return self.refuse_direction(slot, Kind::Pingresp),
         }
+        PacketOutcome::Done
+    }
+
+    /// Handles a DISCONNECT of MQTT 5. Only the normal one discards the will [MQTT-3.14.4-3].
+    fn disconnect(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        disconnect: &Disconnect5<'_>,
+    ) -> PacketOutcome {
+        let seconds = disconnect.properties.number(PropertyId::SessionExpiry);
+        let connection = self.connections.get_mut(slot);
+        if let Some(mqtt5) = connection.and_then(|connection| connection.outbound.writer.mqtt5()) {
+            if mqtt5.session_expiry == 0 && seconds.is_some_and(|seconds| seconds > 0) {
+                return self.refuse(slot, ProtocolViolation::LateSessionExpiry);
+            }
+            mqtt5.last_session_expiry = seconds;
+        }
+        self.discard_output(slot);
+        let publishes_will = disconnect.reason.code != ReasonCode::SUCCESS;
+        self.release(now, slot, CloseReason::ClientDisconnect, publishes_will);
         PacketOutcome::Done
     }
 
@@ -103,6 +135,10 @@ impl Shard {
     /// Closes a connection for a broken rule [MQTT-4.8.0-1], and reports which.
     #[cold]
     pub(super) fn refuse(&mut self, slot: u32, breach: ProtocolViolation) -> PacketOutcome {
+        let connection = self.connections.get_mut(slot);
+        if let Some(mqtt5) = connection.and_then(|connection| connection.outbound.writer.mqtt5()) {
+            mqtt5.close_reason = Some(Box::new((breach.reason_code(), breach.to_string())));
+        }
         self.outbox
             .notes
             .push(ClientActivity::RuleBroken { slot, breach });
@@ -136,21 +172,15 @@ impl Shard {
         }
     }
 
-    /// Appends a packet that is no PUBLISH.
+    /// Appends a packet that is no PUBLISH. It may overtake waiting messages.
     #[inline]
-    pub(super) fn send_packet(
-        &mut self,
-        now: Moment,
-        slot: u32,
-        kind: Kind,
-        write: impl FnOnce(&mut Vec<u8>),
-    ) {
+    pub(super) fn send_packet(&mut self, now: Moment, slot: u32, packet: &ControlPacket<'_>) {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
         let idle = connection.outbound.is_idle();
-        connection.outbound.answer(&mut self.buffers, write);
-        self.counters.packet_out(kind);
+        connection.outbound.writer.write(&mut self.buffers, packet);
+        self.counters.packet_out(packet.kind());
         self.outbox.mark_dirty(slot, connection);
         self.handle_new_output(now, slot, idle);
     }

@@ -1,102 +1,24 @@
-//! Takes a connection over, claims its session, and ends it.
+//! Ends connections, and releases their sessions.
 //!
-//! Who owns a session is decided by the log: a connection claims it there, and releases it when it ends. Whatever ends
-//! a connection goes through [`Shard::end_connection`].
-
-use std::{sync::Arc, time::Duration};
-
-use bytes::Bytes;
+//! Who owns a session is decided by the log: a connection claims it there ([`super::login`]), and releases it when it ends.
+//! Whatever ends a connection goes through [`Shard::end_connection`].
 
 use crate::{
-    cluster::shard_messages::{ControlRequest, RequestId, ResumedSession},
-    ids::{ClientId, ConnId, Epoch, Principal, SessionKey},
-    protocol::{
-        codec::{self, Connack, ConnackCode, Kind, QoS},
-        reason::{CloseReason, DropReason},
-        topic::TopicName,
-    },
+    cluster::shard_messages::{ControlRequest, RequestId},
+    ids::{ConnId, Epoch},
+    protocol::reason::{CloseReason, DropReason},
     session::PublishWait,
     shard::{
-        ClientActivity, Quota, Shard,
-        connection::{ANY_SILENCE, Connection, ConnectionQuota, Phase, ReadPause},
+        Quota, Shard,
+        close_reasons::connect_refusal,
+        connection::{ConnectionQuota, Phase, ReadPause},
         pending_requests::PendingRequest,
     },
-    state::{
-        catalog::Credential,
-        replica::{Claim, SessionUpdate, StoredWill},
-    },
+    state::replica::{ReleaseTerms, SessionUpdate},
     time::Moment,
 };
 
-/// A client whose CONNECT was read and whose credential is valid.
-#[derive(Clone, Debug)]
-pub struct Login {
-    pub principal: Principal,
-    pub credential: Credential,
-    /// Unique, if the client gave none.
-    pub client_id: ClientId,
-    /// Zero for none.
-    pub keep_alive: Duration,
-    pub will: Option<LoginWill>,
-    /// Whether the session begins and ends with the connection [MQTT-3.1.2-6].
-    pub is_clean: bool,
-}
-
-/// The will of a CONNECT, whose rights are not checked yet.
-#[derive(Clone, Debug)]
-pub struct LoginWill {
-    /// The topic as the client wrote it; a checked topic name.
-    pub topic: String,
-    pub payload: Bytes,
-    pub qos: QoS,
-    pub retain: bool,
-}
-
 impl Shard {
-    /// Takes over a connection. Its CONNACK follows once the log has given it its session.
-    ///
-    /// # Errors
-    /// The shard does not serve: the client gets CONNACK 3.
-    pub fn handle_login(&mut self, now: Moment, login: Login) -> Result<ConnId, CloseReason> {
-        if self.cluster.is_draining() {
-            return Err(CloseReason::Drain);
-        }
-        if !self.cluster.is_serving(now) {
-            return Err(CloseReason::NoQuorum);
-        }
-        let will = login
-            .will
-            .and_then(|will| self.check_will(&login.principal, &will));
-        let key = SessionKey {
-            principal: login.principal,
-            client_id: login.client_id,
-        };
-        let space = self.subscriptions.add_connection(key.principal.space);
-        // Zero turns it off (section 3.1.2.10); TCP's own keep-alive then finds a dead client.
-        let max_silence_ms = match login.keep_alive {
-            Duration::ZERO => ANY_SILENCE,
-            asked => u32::try_from(asked.as_millis() * 3 / 2).unwrap_or(ANY_SILENCE),
-        };
-        let credential = self.settings.hash_credential(&login.credential);
-        let connection = Connection::new(key.clone(), credential, space, max_silence_ms, now);
-        if self.connections.is_empty() {
-            self.schedule.last_tick = now;
-        }
-        let of = self.connections.insert(connection);
-        let conn = of.in_shard(self.settings.id);
-        self.counters.connections += 1;
-        self.counters.packet_in((Kind::Connect as u8) << 4);
-        let claim = Claim {
-            key,
-            conn,
-            credential: login.credential,
-            will,
-            limits: (!login.is_clean).then(|| self.settings.session_limits()),
-        };
-        self.request(ControlRequest::Claim { claim });
-        Ok(conn)
-    }
-
     /// To be called right after [`Self::handle_login`].
     pub fn set_quota(&mut self, slot: u32, quota: Option<Quota>) {
         if let Some(connection) = self.connections.get_mut(slot) {
@@ -145,93 +67,9 @@ impl Shard {
         self.close(now, slot, CloseReason::IoError);
         self.close_slow_consumers(now);
         if let Some(mut connection) = self.connections.remove(slot) {
-            connection.outbound.out().clear(&mut self.buffers);
+            connection.outbound.writer.discard(&mut self.buffers);
             self.subscriptions.remove_connection(connection.space);
             self.report_if_empty();
-        }
-    }
-
-    /// The will, if its owner may publish it and it is not too large.
-    fn check_will(&mut self, principal: &Principal, will: &LoginWill) -> Option<Arc<StoredWill>> {
-        let catalog = self.cluster.catalog()?;
-        let permit = self.last_publish.permit(principal, &will.topic, catalog);
-        let permitted = permit.filter(|_| will.payload.len() <= self.settings.limits.max_payload);
-        let resolved = permitted.and_then(|permit| {
-            Some(Arc::new(StoredWill {
-                topic: TopicName::new(permit.topic()).ok()?,
-                payload: will.payload.clone(),
-                qos: will.qos,
-                is_retained: permit.is_retained(will.retain),
-            }))
-        });
-        if resolved.is_none() {
-            self.counters.denied_publish += 1;
-        }
-        resolved
-    }
-
-    pub(super) fn handle_claimed(
-        &mut self,
-        now: Moment,
-        conn: ConnId,
-        epoch: Epoch,
-        session: Option<Box<ResumedSession>>,
-    ) {
-        if let Some((key, publishes_will)) = self.requests.take_abandoned_claim(conn) {
-            self.request(ControlRequest::Release {
-                id: None,
-                key,
-                epoch,
-                publishes_will,
-                sent: 0,
-            });
-            return;
-        }
-        let Some(connection) = self.connections.find(conn.into()) else {
-            return;
-        };
-        if connection.phase != Phase::Claiming {
-            return;
-        }
-        connection.epoch = epoch;
-        match session {
-            Some(resumed) => self.restore_session(now, conn, *resumed),
-            None => self.start_serving_client(now, conn.slot, false),
-        }
-    }
-
-    /// Accepts a client that has its session; `session_present`: the session was there before [MQTT-3.2.2-2].
-    pub(super) fn start_serving_client(&mut self, now: Moment, slot: u32, session_present: bool) {
-        let Some(connection) = self.connections.get_mut(slot) else {
-            return;
-        };
-        connection.phase = Phase::Live;
-        connection.last_input = now;
-        self.outbox.notes.push(ClientActivity::Connected { slot });
-        self.send_connack(now, slot, ConnackCode::Accepted, session_present);
-        self.outbox.resume.push(slot);
-        self.arm_timer(now, slot);
-    }
-
-    pub(super) fn handle_claim_failed(&mut self, now: Moment, conn: ConnId, why: CloseReason) {
-        if self.requests.take_abandoned_claim(conn).is_some() {
-            return;
-        }
-        let waits = self
-            .connections
-            .find(conn.into())
-            .is_some_and(|connection| connection.phase == Phase::Claiming);
-        if waits {
-            let code = match why {
-                CloseReason::AuthRevoked => ConnackCode::BadUsernameOrPassword,
-                _ => ConnackCode::ServerUnavailable,
-            };
-            self.send_connack(now, conn.slot, code, false);
-            if why == CloseReason::Quota {
-                let note = ClientActivity::SessionRefused { slot: conn.slot };
-                self.outbox.notes.push(note);
-            }
-            self.end_connection(now, conn.slot, why);
         }
     }
 
@@ -265,16 +103,26 @@ impl Shard {
         self.end_connection(now, slot, why);
     }
 
-    /// Closes a connection: releases its session, and drops what was to be written.
+    /// Closes a connection and releases its session. What was to be written is dropped, unless an MQTT 5 client may still
+    /// read it and the DISCONNECT behind it.
     pub(super) fn close(&mut self, now: Moment, slot: u32, why: CloseReason) {
-        if self
+        let Some(connection) = self
             .connections
             .get(slot)
-            .is_none_or(Connection::is_closing)
-        {
+            .filter(|connection| !connection.is_closing())
+        else {
             return;
+        };
+        let may_read = !matches!(
+            why,
+            CloseReason::ClientDisconnect
+                | CloseReason::IoError
+                | CloseReason::AuthRevoked
+                | CloseReason::SlowConsumer
+        );
+        if !(may_read && connection.outbound.writer.is_mqtt5()) {
+            self.discard_output(slot);
         }
-        self.discard_output(slot);
         self.release_and_end(now, slot, why);
     }
 
@@ -285,16 +133,30 @@ impl Shard {
 
     /// Refuses a CONNECT that has claimed its session already. A client that was never accepted has no will.
     pub(super) fn refuse_claimed(&mut self, now: Moment, slot: u32, why: CloseReason) {
-        self.send_connack(now, slot, ConnackCode::ServerUnavailable, false);
+        self.send_packet(now, slot, &connect_refusal(why));
         self.release(now, slot, why, false);
     }
 
-    fn release(&mut self, now: Moment, slot: u32, why: CloseReason, publishes_will: bool) {
+    pub(super) fn release(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        why: CloseReason,
+        publishes_will: bool,
+    ) {
         let of = self.connections.reference(slot);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
         let (key, epoch) = (connection.key.clone(), connection.epoch);
+        let terms = connection
+            .outbound
+            .writer
+            .mqtt5()
+            .map(|mqtt5| ReleaseTerms {
+                at: self.cluster.clock.read(now),
+                expiry_secs: mqtt5.last_session_expiry,
+            });
         let mut sent = 0;
         if let Some(persistent) = &mut connection.persistent {
             sent = persistent.sent_below();
@@ -321,6 +183,7 @@ impl Shard {
             epoch,
             publishes_will,
             sent,
+            terms,
         });
         self.end_connection(now, slot, why);
         if id.is_some()
@@ -336,6 +199,7 @@ impl Shard {
     /// of what it waited for itself.
     pub(super) fn end_connection(&mut self, now: Moment, slot: u32, why: CloseReason) {
         self.report_last_activity(slot);
+        self.send_disconnect(now, slot, why);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -381,25 +245,9 @@ impl Shard {
         self.arm_timer(now, slot);
     }
 
-    pub(super) fn send_connack(
-        &mut self,
-        now: Moment,
-        slot: u32,
-        code: ConnackCode,
-        session_present: bool,
-    ) {
-        let connack = Connack {
-            session_present,
-            code,
-        };
-        self.send_packet(now, slot, Kind::Connack, |buffer| {
-            codec::encode_connack(buffer, connack)
-        });
-    }
-
-    fn discard_output(&mut self, slot: u32) {
+    pub(super) fn discard_output(&mut self, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
-            connection.outbound.out().clear(&mut self.buffers);
+            connection.outbound.writer.discard(&mut self.buffers);
         }
     }
 }

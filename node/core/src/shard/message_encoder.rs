@@ -1,22 +1,22 @@
-//! One message as PUBLISH packets: encoded once for each name and QoS that somebody asked for, and copied to all of
-//! them.
+//! One message as PUBLISH packets: encoded once for each protocol version, name and QoS that somebody asked for, and copied
+//! to all of them.
 //!
 //! Empty between two messages; its memory stays.
 
 use bytes::Bytes;
 
 use crate::{
-    cluster::link::Message,
-    protocol::codec::{self, PublishHead, QoS},
+    protocol::codec::QoS, session::OutgoingPublish, shard::subscription_index::MatchedOptions,
     state::catalog::TopicForm,
 };
 
 const LEVELS: usize = 3;
+const VERSIONS: usize = 2;
 
-/// A message as it is sent to all receivers of one form and QoS.
+/// A message as it is sent to some receivers.
 #[derive(Debug, Default)]
 pub(super) struct EncodedMessage {
-    /// The packet, without the payload if that is large. Empty until somebody wants it.
+    /// The packet, without the payload if that is large.
     pub(super) head: Vec<u8>,
     /// Where the packet identifier is to be written.
     pub(super) id_at: usize,
@@ -26,33 +26,9 @@ pub(super) struct EncodedMessage {
 
 impl EncodedMessage {
     #[inline]
-    fn encode(
-        &mut self,
-        message: &Message<'_>,
-        alias: &str,
-        form: TopicForm,
-        qos: QoS,
-        has_payload: bool,
-    ) {
-        let topic = match form {
-            TopicForm::Alias => ["", alias],
-            _ => form.name(message.topic),
-        };
-        let head = PublishHead {
-            dup: false,
-            qos,
-            retain: false,
-            topic: &topic,
-            packet_id: None,
-        };
-        // Lengths were bounded when the message came in, far below what the format can express.
-        self.id_at = if has_payload {
-            codec::encode_publish(&mut self.head, &head, message.payload)
-        } else {
-            codec::encode_publish_head(&mut self.head, &head, message.payload.len())
-        }
-        .unwrap_or_default()
-        .unwrap_or_default();
+    fn clear(&mut self) {
+        self.head.clear();
+        self.shared_head = None;
     }
 }
 
@@ -60,35 +36,60 @@ impl EncodedMessage {
 pub(super) struct MessageEncoder {
     /// What an alias makes of the topic.
     pub(super) alias_name: String,
-    /// By form and QoS.
-    packets: [EncodedMessage; LEVELS * TopicForm::ALL.len()],
+    /// By form, QoS and version.
+    packets: [EncodedMessage; TopicForm::ALL.len() * LEVELS * VERSIONS],
+    /// A bit for each of `packets` that is encoded.
+    encoded: u32,
+    /// For a receiver whose subscription options change the packet.
+    own: EncodedMessage,
+    subscription_ids: Vec<u32>,
 }
 
 impl MessageEncoder {
-    /// `alias`: the name of [`TopicForm::Alias`]. `has_payload`: whether the payload is in the packet.
+    /// The packet for all receivers without such options. `message` is called only for the first.
     #[inline]
-    pub(super) fn encode(
+    pub(super) fn shared<'a>(
         &mut self,
-        message: &Message<'_>,
-        alias: &str,
-        form: TopicForm,
-        qos: QoS,
-        has_payload: bool,
+        (form, qos, is_mqtt5): (TopicForm, QoS, bool),
+        message: impl FnOnce() -> OutgoingPublish<'a>,
     ) -> &mut EncodedMessage {
-        let encoded = &mut self.packets[LEVELS * form as usize + qos as usize];
-        if encoded.head.is_empty() {
-            encoded.encode(message, alias, form, qos, has_payload);
+        let at = (form as usize * LEVELS + qos as usize) * VERSIONS + usize::from(is_mqtt5);
+        let packet = &mut self.packets[at];
+        if self.encoded & (1 << at) == 0 {
+            self.encoded |= 1 << at;
+            packet.id_at = message().encode(is_mqtt5, None, &mut packet.head);
         }
-        encoded
+        packet
+    }
+
+    /// The packet for one receiver with these matching subscriptions. `message` has the RETAIN flag as it was published.
+    pub(super) fn with_options<'a>(
+        &mut self,
+        matched: impl Iterator<Item = &'a MatchedOptions>,
+        is_mqtt5: bool,
+        message: &OutgoingPublish<'_>,
+    ) -> &mut EncodedMessage {
+        let mut keeps_retain = false;
+        self.subscription_ids.clear();
+        for MatchedOptions { options, .. } in matched {
+            keeps_retain |= options.retain_as_published;
+            self.subscription_ids.extend(options.id.map(u32::from));
+        }
+        let message = OutgoingPublish {
+            retain: message.retain && keeps_retain,
+            subscription_ids: &self.subscription_ids,
+            ..*message
+        };
+        self.own.clear();
+        self.own.id_at = message.encode(is_mqtt5, None, &mut self.own.head);
+        &mut self.own
     }
 
     #[inline]
     pub(super) fn clear(&mut self) {
-        for encoded in &mut self.packets {
-            if !encoded.head.is_empty() {
-                encoded.head.clear();
-                encoded.shared_head = None;
-            }
+        while self.encoded != 0 {
+            self.packets[self.encoded.trailing_zeros() as usize].clear();
+            self.encoded &= self.encoded - 1;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Fetch, persistent_test::*, test_rig::*};
 use crate::{
     protocol::{codec::QoS, reason::CloseReason},
-    session::{OutBuf, Pool, QueueDelivery, SessionBug},
+    session::{PacketWriter, Pool, QueueDelivery, SessionBug},
     state::{
         injected_bug::InjectedBug,
         persistent_sessions::{Content, ContentStore, Message, WINDOW},
@@ -116,9 +116,9 @@ fn a_message_that_is_brought_back_before_it_is_asked_for_is_asked_for_all_the_sa
     let home = with_away(&mut rig, &["a", "b"], &[0]);
     let backlog = home.queues.backlog(home.number).unwrap();
     let message = Arc::clone(&backlog.get(0).unwrap().message);
-    let mut session = QueueDelivery::new(backlog, false, InjectedBug::default());
-    let (mut out, mut pool) = (OutBuf::default(), Pool::default());
-    session.pump(&mut out, &mut pool, &[]);
+    let mut session = QueueDelivery::new(backlog, false, u16::MAX, InjectedBug::default());
+    let (mut out, mut pool) = (PacketWriter::default(), Pool::default());
+    session.pump(&mut out, &mut pool, &[], Default::default());
     message.bring_back().unwrap();
     let wanted = session.poll_fetch().expect("the missed one is wanted");
     assert_eq!(wanted[0].0, 0);

@@ -11,6 +11,7 @@
 mod api_publish;
 mod client_acks;
 mod client_activity;
+mod close_reasons;
 mod cluster_view;
 mod confirmations;
 mod connection;
@@ -21,6 +22,7 @@ mod delivery;
 mod incoming_batch;
 mod input;
 mod lifecycle;
+mod login;
 mod message_encoder;
 mod monitoring_message;
 mod node_suspension;
@@ -108,15 +110,18 @@ use crate::{
 
 pub use api_publish::{ApiPublishError, Submission};
 pub use client_activity::ClientActivity;
+pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;
 pub use counters::{Counters, KINDS};
-pub use lifecycle::{Login, LoginWill};
+pub use login::{Login, LoginWill};
 pub use outbox::{Fetch, Outbox, OutgoingBatch};
 pub use protocol_violation::ProtocolViolation;
 pub use publish_quota::{Buckets, Quota, Rates, Scope};
 pub use unread_output::NodeUnreadBytes;
 
-pub use crate::session::{Contents, MissingContents, OutBuf};
+pub use crate::session::{
+    ConnectOptions, Contents, ControlPacket, MissingContents, OutBuf, PublishRefusal,
+};
 
 use cluster_view::ClusterView;
 use confirmations::Confirmations;
@@ -192,6 +197,11 @@ impl Shard {
         self.unread = ShardUnreadBytes::new(self.settings.id, unread);
     }
 
+    /// The address that a drain sends MQTT 5 clients to, as their Server Reference.
+    pub fn set_server_reference(&mut self, address: Option<std::sync::Arc<str>>) {
+        self.settings.server_reference = address;
+    }
+
     /// Switches a bug on, for tests that have to find it.
     #[cfg(any(test, feature = "plant"))]
     pub fn plant(&mut self, plant: crate::session::SessionBug) {
@@ -236,6 +246,7 @@ impl Shard {
     pub fn handle_event(&mut self, now: Moment, event: ShardEvent) {
         match event {
             ShardEvent::AdoptTable(table) => self.adopt(now, &table),
+            ShardEvent::Clock(estimate) => self.cluster.clock = estimate,
             ShardEvent::Serve(_) => self.cluster.serve(),
             ShardEvent::Fence => self.fence(now),
             ShardEvent::Drain => self.drain(now),

@@ -38,7 +38,7 @@ impl Shard {
         let message = Message {
             space,
             topic: &topic,
-            payload: payload.as_bytes(),
+            body: payload.as_bytes().into(),
             qos: QoS::AtMostOnce,
             token: None,
             as_of: self.cluster.as_of(),

@@ -7,18 +7,21 @@ impl Shard {
     pub fn output(&mut self, slot: u32) -> Option<&mut OutBuf> {
         let connection = self.connections.get_mut(slot)?;
         connection.dirty = false;
-        Some(connection.outbound.out())
+        Some(connection.outbound.writer.output())
     }
 
     /// Handles that the socket took so many bytes of the write buffer, and fills it again.
     pub fn handle_flushed(&mut self, now: Moment, slot: u32, bytes: usize) {
+        if let Some(connection) = self.connections.get_mut(slot) {
+            connection.outbound.writer.handle_flushed();
+        }
         self.fill_output(now, slot);
         if let Some(connection) = self.connections.get_mut(slot) {
             // A client that acknowledges nothing makes no progress by taking answers to its pings.
             if bytes > 0 && !connection.outbound.waits_for_acks() {
                 connection.last_progress = now;
             }
-            connection.outbound.out().release(&mut self.buffers);
+            connection.outbound.writer.release(&mut self.buffers);
         }
         self.close_slow_consumers(now);
     }
@@ -32,13 +35,15 @@ impl Shard {
             return;
         }
         let catalog = self.cluster.catalog();
-        let delivered = connection
-            .outbound
-            .pump(catalog, &self.settings.limits, &mut self.buffers);
+        let delivered =
+            connection
+                .outbound
+                .pump(catalog, self.cluster.clock.read(now), &mut self.buffers);
+        self.counters.skipped(delivered.skipped);
         if connection.outbound.is_scanning() && !self.schedule.reading_retained.contains(&slot) {
             self.schedule.reading_retained.push(slot);
         }
-        for (qos, messages) in delivered.0.into_iter().enumerate() {
+        for (qos, messages) in delivered.published.into_iter().enumerate() {
             if messages > 0 {
                 self.counters.delivered(qos, messages);
                 self.outbox.mark_dirty(slot, connection);

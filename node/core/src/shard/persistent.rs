@@ -1,4 +1,4 @@
-//! Clients with a persistent session (clean session 0).
+//! Clients with a persistent session: clean session 0, or a Session Expiry Interval.
 //!
 //! The session and its queue are part of the replicated state ([`crate::state::persistent_sessions`]). Messages at QoS
 //! 1 and 2 come from that queue, in the order of the log; those at QoS 0 come by links, as for every client. This file restores a
@@ -9,11 +9,11 @@ use crate::{
     cluster::shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ResumedSession},
     ids::ConnId,
     protocol::{
-        codec::{self, Kind, PacketId, SubackCode},
+        codec::{Kind, PacketId, ReasonCode, SubackCode},
         reason::CloseReason,
         topic::TopicFilter,
     },
-    session::{Contents, PendingFilter, QueueDelivery},
+    session::{Contents, ControlPacket, PendingFilter, QueueDelivery},
     shard::{
         Fetch, Shard,
         confirmations::Requester,
@@ -34,9 +34,18 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(conn.slot) else {
             return;
         };
+        let window = self
+            .settings
+            .backend_window(&connection.key.principal, self.cluster.has_mqtt5());
+        let mut window = window.unwrap_or(u16::MAX);
+        if let Some(mqtt5) = connection.outbound.writer.mqtt5() {
+            mqtt5.session_expiry = resumed.expiry_secs;
+            window = window.min(mqtt5.options.receive_maximum);
+        }
         connection.persistent = Some(Box::new(QueueDelivery::new(
             resumed.backlog,
             resumed.session_present,
+            window,
             self.settings.injected_bug,
         )));
         connection.phase = Phase::Restoring;
@@ -45,6 +54,7 @@ impl Shard {
             asked: kept.asked,
             form: kept.form,
             qos: kept.qos,
+            options: kept.options,
             canonical: kept.canonical,
             aliased: kept.aliased,
             at,
@@ -53,7 +63,7 @@ impl Shard {
         });
         let asks: Vec<_> = asks.collect();
         let codes = vec![SubackCode::Failure; asks.len()];
-        self.request_filters(now, conn.slot, None, codes, asks);
+        self.request_filters(now, conn.slot, None, (codes, ""), asks);
     }
 
     /// The restored subscriptions are live: the client is told, and gets what waited for it.
@@ -80,6 +90,7 @@ impl Shard {
                 asked: ask.asked.clone(),
                 form: ask.form,
                 qos: ask.qos,
+                options: ask.options,
                 canonical: ask.canonical.clone(),
                 aliased: ask.aliased.clone(),
             });
@@ -89,20 +100,21 @@ impl Shard {
         })
     }
 
-    /// Ends subscriptions in the log; UNSUBACK waits for all nodes. `false`: the session is not persistent.
+    /// Ends subscriptions of a persistent session in the log; the UNSUBACK with these codes waits for all nodes.
     pub(super) fn unsubscribe_in_log(
         &mut self,
         slot: u32,
         id: PacketId,
         filters: Vec<TopicFilter>,
-    ) -> bool {
+        codes: Vec<ReasonCode>,
+    ) {
         let request = PendingRequest::Unsubscribe(self.connections.reference(slot), id);
-        self.update_session(slot, SessionUpdate::Unsubscribe(filters), request)
-            .map(|persistent| {
-                persistent.count_change();
-                persistent.unsubscribes += 1;
-            })
-            .is_some()
+        if let Some(persistent) =
+            self.update_session(slot, SessionUpdate::Unsubscribe(filters), request)
+        {
+            persistent.count_change();
+            persistent.unsubscribes.push((id, codes));
+        }
     }
 
     /// Releases an identifier in the log; PUBCOMP follows its answer. `false`: the session is not persistent.
@@ -156,9 +168,7 @@ impl Shard {
             return self.close_refused(now, of.slot, refusal);
         }
         connection.unanswered.release(id);
-        self.send_packet(now, of.slot, Kind::Pubcomp, |out| {
-            codec::encode_pubcomp(out, id)
-        });
+        self.send_packet(now, of.slot, &ControlPacket::Pubcomp(id));
     }
 
     /// Acknowledges an UNSUBSCRIBE that all nodes have applied.
@@ -167,12 +177,16 @@ impl Shard {
         let Some(connection) = connection.filter(|connection| !connection.is_closing()) else {
             return;
         };
-        if let Some(persistent) = &mut connection.persistent {
-            persistent.unsubscribes -= 1;
-        }
-        self.send_packet(now, of.slot, Kind::Unsuback, |out| {
-            codec::encode_unsuback(out, id)
-        });
+        let waiting = connection
+            .persistent
+            .as_mut()
+            .map(|persistent| &mut persistent.unsubscribes);
+        let Some((_, codes)) =
+            waiting.and_then(|waiting| waiting.extract_if(.., |(of, _)| *of == id).next())
+        else {
+            return;
+        };
+        self.send_packet(now, of.slot, &ControlPacket::Unsuback(id, &codes));
         self.resume(now, of.slot, ReadPause::Subscribe);
     }
 
@@ -234,7 +248,12 @@ impl Shard {
         }
         let idle = connection.outbound.is_idle();
         let live = &connection.subscriptions;
-        let pumped = persistent.pump(connection.outbound.out(), &mut self.buffers, live);
+        let (writer, time) = (
+            &mut connection.outbound.writer,
+            self.cluster.clock.read(now),
+        );
+        let pumped = persistent.pump(writer, &mut self.buffers, live, time);
+        self.counters.skipped(pumped.skipped);
         let wanted = persistent.poll_fetch();
         for (qos, messages) in pumped.published.into_iter().enumerate() {
             self.counters.delivered(qos, messages);

@@ -56,9 +56,10 @@ impl Home {
             .handle_login(rig.now, login)
             .expect("the shard serves");
         let limits = match rig.requests().pop() {
-            Some(ControlRequest::Claim { claim }) => {
-                claim.limits.expect("it asks for a persistent session")
-            }
+            Some(ControlRequest::Claim { claim }) => match claim.session {
+                crate::state::replica::SessionRequest::Persistent(limits) => limits,
+                other => panic!("no persistent session: {other:?}"),
+            },
             other => panic!("no claim: {other:?}"),
         };
         assert!(u64::from(limits.messages) > WINDOW);
@@ -83,6 +84,7 @@ impl Home {
             session_present,
             subscriptions: session.subscriptions.to_vec(),
             backlog: self.queues.backlog(self.number).unwrap(),
+            expiry_secs: 60,
         };
         rig.event(ShardEvent::Claimed {
             conn: self.conn,
@@ -117,7 +119,7 @@ impl Home {
     pub(super) fn push(&mut self, payload: &str, qos: QoS) {
         let message = self.queues.message(Content {
             topic: TopicName::new("t").unwrap(),
-            payload: Bytes::copy_from_slice(payload.as_bytes()),
+            body: Bytes::copy_from_slice(payload.as_bytes()).into(),
         });
         let entry = QueueEntry {
             message,
@@ -398,6 +400,7 @@ fn a_client_whose_subscriptions_are_not_restored_is_refused_without_its_will() {
             form: TopicForm::Canonical,
             qos: Q1,
             aliased: Vec::new(),
+            options: Default::default(),
         };
         let (number, at) = (home.number, LogPosition(7));
         home.queues

@@ -276,14 +276,16 @@ impl World {
             let LoggedPublish {
                 space,
                 topic,
-                payload,
+                body,
                 qos,
                 ..
             } = store;
             self.rig.event(ShardEvent::Deliver(Arc::new(Delivery {
                 space,
                 topic,
-                payload,
+                body,
+                is_retained: false,
+                publisher: None,
                 qos,
                 at: LogPosition::default(),
             })));

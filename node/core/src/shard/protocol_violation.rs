@@ -1,7 +1,8 @@
 //! What a client did that ends its connection: the words and the rule, for the line in the log.
 
+use crate::limits::{PROPERTY_BYTES, TOPIC_ALIASES};
 use crate::protocol::{
-    codec::{self, Kind},
+    codec::{self, Kind, ReasonCode},
     reason::CloseReason,
     topic,
 };
@@ -29,6 +30,18 @@ pub enum ProtocolViolation {
     /// A packet that only a server sends.
     #[error("{0} from a client")]
     Direction(Kind),
+    #[error("properties of {len} bytes above the limit of {PROPERTY_BYTES}")]
+    Properties { len: usize },
+    #[error("topic alias {0} is not between 1 and {TOPIC_ALIASES}")]
+    TopicAliasRange(u16),
+    #[error("topic alias {0} has no topic")]
+    TopicAliasUnknown(u16),
+    #[error("a Subscription Identifier in a PUBLISH from a client")]
+    SubscriptionId,
+    #[error("more than {0} messages at QoS 2 without PUBREL")]
+    ReceiveMaximum(u16),
+    #[error("a Session Expiry Interval in DISCONNECT after 0 in CONNECT")]
+    LateSessionExpiry,
 }
 
 impl ProtocolViolation {
@@ -37,9 +50,30 @@ impl ProtocolViolation {
         match self {
             Self::Packet(error) => error.rule(),
             Self::Topic(error) => error.rule(),
-            Self::Payload { .. } => "the broker's own bound",
+            Self::Payload { .. } | Self::Properties { .. } => "the broker's own bound",
             Self::SecondConnect => "MQTT-3.1.0-2",
             Self::Direction(_) => "table 2.1",
+            Self::TopicAliasRange(_) | Self::TopicAliasUnknown(_) => "MQTT 5, section 3.3.2.3.4",
+            Self::SubscriptionId => "MQTT 5, section 3.3.4",
+            Self::ReceiveMaximum(_) => "MQTT 5, section 4.9",
+            Self::LateSessionExpiry => "MQTT 5, section 3.14.2.2.2",
+        }
+    }
+
+    /// What an MQTT 5 client is told.
+    pub fn reason_code(&self) -> ReasonCode {
+        match self {
+            Self::Packet(error) => error.reason_code(),
+            Self::Topic(topic::Error::TooLong { .. }) => ReasonCode::TOPIC_NAME_INVALID,
+            Self::Topic(_) => ReasonCode::MALFORMED_PACKET,
+            Self::Payload { .. } | Self::Properties { .. } => ReasonCode::QUOTA_EXCEEDED,
+            Self::TopicAliasRange(_) => ReasonCode::TOPIC_ALIAS_INVALID,
+            Self::ReceiveMaximum(_) => ReasonCode::RECEIVE_MAXIMUM_EXCEEDED,
+            Self::SecondConnect
+            | Self::Direction(_)
+            | Self::TopicAliasUnknown(_)
+            | Self::SubscriptionId
+            | Self::LateSessionExpiry => ReasonCode::PROTOCOL_ERROR,
         }
     }
 
@@ -47,6 +81,7 @@ impl ProtocolViolation {
     pub fn reason(&self) -> CloseReason {
         match self {
             Self::Payload { .. }
+            | Self::Properties { .. }
             | Self::Packet(codec::Error::PacketTooLarge { .. })
             | Self::Topic(topic::Error::TooLong { .. }) => CloseReason::TooLarge,
             _ => CloseReason::ProtocolError,

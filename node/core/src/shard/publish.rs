@@ -4,7 +4,7 @@
 //! [`super::send_to_receivers`] sends it by the links, and through the log too if a persistent session takes it. [`super::confirmations`] then decides when its PUBACK or
 //! PUBREC may leave; by the log alone, [`Shard::handle_publish_result`] does. [`super::publisher_acks`] writes them.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
 use crate::{
     access::{LastPermit, Permit, Retention},
@@ -13,13 +13,14 @@ use crate::{
         shard_messages::{ControlRequest, RequestId},
     },
     ids::Principal,
-    limits::TOPIC_BYTES,
+    limits::{PROPERTY_BYTES, TOPIC_ALIASES, TOPIC_BYTES},
     protocol::{
-        codec::{self, Kind, PacketId, Publish, QoS},
+        body::BodyRef,
+        codec::{PacketId, PropertyId, Publish, QoS},
         reason::{CloseReason, DropReason},
         topic::{self, TopicName},
     },
-    session::{PublishWait, Reply},
+    session::{ControlPacket, PublishRefusal, PublishWait, Reply},
     shard::{
         ClientActivity, ProtocolViolation, Shard, cluster_view::RemoteReceivers,
         confirmations::Requester, connection::ReadPause, input::PacketOutcome, paths::PublishPath,
@@ -32,12 +33,41 @@ use crate::{
     time::Moment,
 };
 
+/// A PUBLISH whose topic alias is resolved.
+struct IncomingPublish<'a> {
+    topic: &'a str,
+    body: BodyRef<'a>,
+    qos: QoS,
+    retain: bool,
+    packet_id: Option<PacketId>,
+}
+
+impl<'a> IncomingPublish<'a> {
+    #[inline]
+    fn new(packet: &Publish<'_>, topic: &'a str, body: BodyRef<'a>) -> Self {
+        Self {
+            topic,
+            body,
+            qos: packet.qos,
+            retain: packet.retain,
+            packet_id: packet.packet_id,
+        }
+    }
+
+    #[inline]
+    fn reply(&self) -> Reply {
+        Reply::to(self.qos, self.packet_id)
+    }
+}
+
 /// The last message, so that rights and receivers of a burst on one topic are looked up once.
 #[derive(Debug, Default)]
 pub(super) struct LastPublish {
     permit: LastPermit,
     /// None once the topic is another.
     route: Option<LastRoute>,
+    /// Memory for properties of which some were removed.
+    properties: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +103,69 @@ impl Shard {
         &mut self,
         now: Moment,
         slot: u32,
-        publish: &Publish<'_>,
+        packet: &Publish<'_>,
+    ) -> PacketOutcome {
+        if packet.properties.has_any(BodyRef::NOT_FORWARDED) {
+            return self.publish_resolved(now, slot, packet);
+        }
+        let body = BodyRef {
+            payload: packet.payload,
+            properties: packet.properties.as_bytes(),
+            expiry: None,
+        };
+        self.publish_message(now, slot, &IncomingPublish::new(packet, packet.topic, body))
+    }
+
+    /// Handles a PUBLISH with properties that are meant for the broker.
+    #[inline(never)]
+    fn publish_resolved(&mut self, now: Moment, slot: u32, packet: &Publish<'_>) -> PacketOutcome {
+        if packet.properties.has_any(PropertyId::SubscriptionId.bit()) {
+            return self.refuse(slot, ProtocolViolation::SubscriptionId);
+        }
+        let aliased = match self.resolve_alias(slot, packet) {
+            Ok(topic) => topic,
+            Err(breach) => return self.refuse(slot, breach),
+        };
+        let topic = aliased.as_deref().unwrap_or(packet.topic);
+        let mut scratch = std::mem::take(&mut self.last_publish.properties);
+        let body = BodyRef::new(packet.payload, packet.properties, &mut scratch);
+        let outcome = self.publish_message(now, slot, &IncomingPublish::new(packet, topic, body));
+        self.last_publish.properties = scratch;
+        outcome
+    }
+
+    /// Returns the topic of a packet that has only an alias, and remembers that of one with both.
+    fn resolve_alias(
+        &mut self,
+        slot: u32,
+        packet: &Publish<'_>,
+    ) -> Result<Option<Arc<str>>, ProtocolViolation> {
+        let alias = packet.properties.number(PropertyId::TopicAlias);
+        let connection = self.connections.get_mut(slot);
+        let mqtt5 = connection.and_then(|connection| connection.outbound.writer.mqtt5());
+        let (Some(alias), Some(mqtt5)) = (alias.and_then(|alias| u16::try_from(alias).ok()), mqtt5)
+        else {
+            return Ok(None);
+        };
+        if !(1..=TOPIC_ALIASES).contains(&alias) {
+            return Err(ProtocolViolation::TopicAliasRange(alias));
+        }
+        if packet.topic.is_empty() {
+            let topic = mqtt5.incoming_aliases.get(alias).cloned();
+            return topic
+                .map(Some)
+                .ok_or(ProtocolViolation::TopicAliasUnknown(alias));
+        }
+        let topic = Some(packet.topic).filter(|topic| topic.len() <= TOPIC_BYTES);
+        mqtt5.incoming_aliases.set(alias, topic);
+        Ok(None)
+    }
+
+    fn publish_message(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: &IncomingPublish<'_>,
     ) -> PacketOutcome {
         if let Err(outcome) = self.check_publish(now, slot, publish) {
             return outcome;
@@ -86,7 +178,7 @@ impl Shard {
         let is_persistent = connection.persistent.is_some();
         let mut last = std::mem::take(&mut self.last_publish.permit);
         let outcome = match last.publish(&connection.key.principal, publish.topic, catalog) {
-            None => self.deny_publish(slot, publish),
+            None => self.deny_publish(now, slot, publish),
             Some((permit, is_same)) => {
                 if !is_same {
                     self.last_publish.route = None;
@@ -103,7 +195,7 @@ impl Shard {
         };
         self.last_publish.permit = last;
         if outcome == PacketOutcome::Done {
-            self.note_publish(now, slot, publish.payload.len());
+            self.note_publish(now, slot, publish.body.bytes());
         }
         outcome
     }
@@ -117,20 +209,34 @@ impl Shard {
         &mut self,
         now: Moment,
         slot: u32,
-        publish: &Publish<'_>,
+        publish: &IncomingPublish<'_>,
     ) -> Result<(), PacketOutcome> {
-        let max_payload = self.settings.limits.max_payload;
-        if publish.payload.len() > max_payload || publish.topic.len() > TOPIC_BYTES {
-            return Err(self.refuse_large(slot, publish));
-        }
         let Some(connection) = self.connections.get_mut(slot) else {
             return Err(PacketOutcome::Close(CloseReason::Fence));
         };
+        let max = self
+            .settings
+            .max_payload(&connection.key.principal.space, self.cluster.has_mqtt5());
+        let body = &publish.body;
+        if body.payload.len() > max
+            || publish.topic.len() > TOPIC_BYTES
+            || body.properties.len() > PROPERTY_BYTES
+        {
+            return Err(self.refuse_large(now, slot, publish, max));
+        }
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
-            && connection.unanswered.is_repeated(id)
         {
-            return Err(self.answer_repeated(now, slot, id));
+            if connection.unanswered.is_repeated(id) {
+                return Err(self.answer_repeated(now, slot, id));
+            }
+            // At QoS 1 the client is not read at this limit. Here that would keep its PUBRELs out too.
+            let max = self.settings.limits.max_inbound_inflight;
+            if connection.outbound.writer.is_mqtt5()
+                && connection.unanswered.unreleased() >= max.into()
+            {
+                return Err(self.refuse(slot, ProtocolViolation::ReceiveMaximum(max)));
+            }
         }
         if Self::is_passed_over(connection) {
             self.drop_unread_publish(publish.qos);
@@ -143,7 +249,7 @@ impl Shard {
         }
         let silence = connection.max_silence_ms;
         if let Some(quota) = &mut connection.quota
-            && let Err((until, scope)) = quota.check(now, publish.payload.len(), silence)
+            && let Err((until, scope)) = quota.check(now, body.bytes(), silence)
         {
             if quota.is_to_be_noted(now) {
                 let note = ClientActivity::Throttled { slot, scope };
@@ -158,8 +264,16 @@ impl Shard {
     }
 
     #[cold]
-    fn deny_publish(&mut self, slot: u32, publish: &Publish<'_>) -> PacketOutcome {
+    fn deny_publish(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: &IncomingPublish<'_>,
+    ) -> PacketOutcome {
         self.counters.denied_publish += 1;
+        if self.refuse_by_code(now, slot, publish, PublishRefusal::NotAuthorized) {
+            return PacketOutcome::Done;
+        }
         let topic = publish.topic.to_owned();
         self.outbox
             .notes
@@ -172,23 +286,67 @@ impl Shard {
     fn answer_repeated(&mut self, now: Moment, slot: u32, id: PacketId) -> PacketOutcome {
         let connection = self.connections.get_mut(slot);
         if !connection.is_some_and(|connection| connection.unanswered.repeat(id)) {
-            self.send_packet(now, slot, Kind::Pubrec, |out| {
-                codec::encode_pubrec(out, id);
-            });
+            self.send_packet(now, slot, &ControlPacket::Pubrec(id));
         }
         PacketOutcome::Done
     }
 
     #[cold]
-    fn refuse_large(&mut self, slot: u32, publish: &Publish<'_>) -> PacketOutcome {
-        let (len, max) = (publish.payload.len(), self.settings.limits.max_payload);
-        let breach = if len > max {
-            ProtocolViolation::Payload { len, max }
-        } else {
-            let len = publish.topic.len();
-            ProtocolViolation::Topic(topic::Error::TooLong { len })
+    fn refuse_large(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: &IncomingPublish<'_>,
+        max: usize,
+    ) -> PacketOutcome {
+        let (why, breach) = match (publish.body.payload.len(), publish.topic.len()) {
+            (len, _) if len > max => (
+                PublishRefusal::PayloadTooLarge,
+                ProtocolViolation::Payload { len, max },
+            ),
+            (_, len) if len > TOPIC_BYTES => (
+                PublishRefusal::TopicTooLong,
+                ProtocolViolation::Topic(topic::Error::TooLong { len }),
+            ),
+            _ => (
+                PublishRefusal::PropertiesTooLarge,
+                ProtocolViolation::Properties {
+                    len: publish.body.properties.len(),
+                },
+            ),
         };
+        if self.refuse_by_code(now, slot, publish, why) {
+            return PacketOutcome::Done;
+        }
         self.refuse(slot, breach)
+    }
+
+    /// Refuses a message in its PUBACK or PUBREC. Returns `false` at QoS 0 and before MQTT 5, where only closing the
+    /// connection tells the client.
+    fn refuse_by_code(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: &IncomingPublish<'_>,
+        why: PublishRefusal,
+    ) -> bool {
+        let connection = self.connections.get(slot);
+        if publish.qos == QoS::AtMostOnce
+            || !connection.is_some_and(|connection| connection.outbound.writer.is_mqtt5())
+        {
+            return false;
+        }
+        let topic = publish.topic.to_owned();
+        self.outbox
+            .notes
+            .push(ClientActivity::PublishRefused { slot, topic, why });
+        self.answer_in_order(
+            now,
+            slot,
+            publish.reply().refused(why),
+            PublishWait::EarlierAnswers,
+        );
+        true
     }
 
     #[inline]
@@ -210,7 +368,7 @@ impl Shard {
         now: Moment,
         slot: u32,
         permit: &Permit<'_>,
-        publish: &Publish<'_>,
+        publish: &IncomingPublish<'_>,
     ) -> PacketOutcome {
         let Some(connection) = self.connections.get(slot) else {
             return PacketOutcome::Stop;
@@ -239,7 +397,7 @@ impl Shard {
             message: Message {
                 space,
                 topic,
-                payload: publish.payload,
+                body: publish.body,
                 qos: publish.qos,
                 token: None,
                 as_of: self.cluster.as_of(),
@@ -260,7 +418,7 @@ impl Shard {
         });
         if publish.qos != QoS::AtMostOnce {
             let state = waiting.map_or(PublishWait::EarlierAnswers, PublishWait::Receivers);
-            self.answer_in_order(now, slot, publish, state);
+            self.answer_in_order(now, slot, publish.reply(), state);
         }
         PacketOutcome::Done
     }
@@ -270,7 +428,7 @@ impl Shard {
         now: Moment,
         slot: u32,
         permit: &Permit<'_>,
-        publish: &Publish<'_>,
+        publish: &IncomingPublish<'_>,
         path: DeliveryPath,
     ) -> PacketOutcome {
         let changes_path = permit.retention() == Retention::IfRetain;
@@ -298,7 +456,7 @@ impl Shard {
             space: connection.key.principal.space,
             publisher: Publisher::Session(connection.epoch),
             topic,
-            payload: Bytes::copy_from_slice(publish.payload),
+            body: publish.body.to_body(self.cluster.clock.read(now), None),
             qos: publish.qos,
             path,
             packet_id: publish
@@ -308,23 +466,17 @@ impl Shard {
         let id = self.requests.add(PendingRequest::Publish(of, number));
         self.request(ControlRequest::Publish { id, message });
         self.counters.received[usize::from(publish.qos.bits())] += 1;
-        self.answer_in_order(now, slot, publish, PublishWait::Log(id.0));
+        self.answer_in_order(now, slot, publish.reply(), PublishWait::Log(id.0));
         PacketOutcome::Done
     }
 
     /// Puts a message behind those whose PUBACK or PUBREC is due before. Stops reading a client that has as many
     /// unanswered messages as it may.
-    fn answer_in_order(
-        &mut self,
-        now: Moment,
-        slot: u32,
-        publish: &Publish<'_>,
-        state: PublishWait,
-    ) {
+    fn answer_in_order(&mut self, now: Moment, slot: u32, reply: Reply, state: PublishWait) {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
-        connection.unanswered.push(Reply::to(publish), state);
+        connection.unanswered.push(reply, state);
         self.counters.inflight_in += 1;
         if state == PublishWait::EarlierAnswers {
             self.acknowledge(now, slot);
@@ -357,6 +509,14 @@ impl Shard {
                 if connection.unanswered.needs_no_answer(number) =>
             {
                 self.counters.dropped(DropReason::Quota, 1);
+                let note = ClientActivity::RetainedFull { slot: of.slot };
+                self.outbox.notes.push(note);
+                None
+            }
+            Outcome::Refused(Refusal::RetainedFull) if connection.outbound.writer.is_mqtt5() => {
+                connection
+                    .unanswered
+                    .refuse(number, PublishRefusal::RetainedFull);
                 let note = ClientActivity::RetainedFull { slot: of.slot };
                 self.outbox.notes.push(note);
                 None

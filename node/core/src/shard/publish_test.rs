@@ -205,7 +205,9 @@ fn mqtt_3_3_1_10_an_empty_payload_is_a_message_like_any_other() {
     rig.event(ShardEvent::Deliver(Arc::new(Delivery {
         space: store.space,
         topic: store.topic,
-        payload: store.payload,
+        body: store.body.payload.into(),
+        is_retained: false,
+        publisher: None,
         qos: store.qos,
         at: LogPosition::default(),
     })));
@@ -358,7 +360,9 @@ fn a_permanent_topic_goes_by_the_log_and_is_answered_when_stored() {
     let delivery = |qos| Delivery {
         space: device().space,
         topic: TopicName::new(&topic).unwrap(),
-        payload: Bytes::from_static(b"on"),
+        body: Bytes::from_static(b"on").into(),
+        is_retained: false,
+        publisher: None,
         qos,
         at: LogPosition::default(),
     };

@@ -3,8 +3,8 @@
 
 use crate::{
     cluster::link::ConfirmationToken,
-    protocol::codec::{self, Kind},
-    session::Reply,
+    protocol::codec::{Kind, NegativeAck},
+    session::{ControlPacket, Reply},
     shard::{Origin, Shard, confirmations::Requester, connection::ReadPause},
     time::Moment,
 };
@@ -63,16 +63,25 @@ impl Shard {
         let mut written = 0;
         while let Some(reply) = connection.unanswered.pop() {
             self.counters.inflight_in -= 1;
-            let outbound = &mut connection.outbound;
+            let writer = &mut connection.outbound.writer;
             match reply {
                 Reply::None => continue,
+                Reply::Refused(kind, packet_id, why) => {
+                    let ack = NegativeAck {
+                        kind,
+                        packet_id,
+                        reason: why.reason(),
+                    };
+                    writer.write(&mut self.buffers, &ControlPacket::NegativeAck(ack));
+                    self.counters.packet_out(kind);
+                }
                 Reply::Puback(id) => {
-                    outbound.answer(&mut self.buffers, |out| codec::encode_puback(out, id));
+                    writer.write(&mut self.buffers, &ControlPacket::Puback(id));
                     self.counters.packet_out(Kind::Puback);
                 }
                 Reply::Pubrec(id, times) => {
                     for _ in 0..times {
-                        outbound.answer(&mut self.buffers, |out| codec::encode_pubrec(out, id));
+                        writer.write(&mut self.buffers, &ControlPacket::Pubrec(id));
                         self.counters.packet_out(Kind::Pubrec);
                     }
                 }

@@ -193,7 +193,7 @@ fn values_of(registry: &str, scenario: &Scenario) -> SpaceRetained {
         let is_permanent = topic.contains("/state") || topic.contains("/config");
         if is_own && is_permanent && !topic.starts_with("$mon") {
             let value = RetainedMessage {
-                payload: "v".into(),
+                body: bytes::Bytes::from("v").into(),
                 qos: QoS::AtLeastOnce,
             };
             values.set(&TopicName::new(topic).unwrap(), value);
@@ -285,7 +285,9 @@ fn publish_checked(
                 rig.event(ShardEvent::Deliver(Arc::new(Delivery {
                     space: store.space,
                     topic: store.topic,
-                    payload: store.payload,
+                    body: store.body.payload.into(),
+                    is_retained: false,
+                    publisher: None,
                     qos: store.qos,
                     at: LogPosition::default(),
                 })));

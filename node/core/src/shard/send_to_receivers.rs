@@ -14,8 +14,8 @@ use crate::{
         topic::{self, TopicName},
     },
     shard::{
-        Shard, cluster_view::RemoteReceivers, confirmations::Requester, delivery::LocalDelivery,
-        pending_requests::PendingRequest,
+        Shard, cluster_view::RemoteReceivers, confirmations::Requester, connection::MessageSource,
+        delivery::LocalDelivery, pending_requests::PendingRequest,
     },
     state::replica::{DeliveryPath, LoggedPublish, Publisher},
     time::Moment,
@@ -63,6 +63,13 @@ impl Shard {
         let mut here = LocalDelivery {
             now,
             payload: publish.payload.cloned(),
+            source: MessageSource {
+                publisher: match publish.publisher {
+                    Publisher::Session(epoch) => Some(epoch),
+                    Publisher::Api(_) => None,
+                },
+                is_retained: false,
+            },
             is_confirmed,
             same_topic: publish.same_topic,
             ..LocalDelivery::default()
@@ -83,7 +90,7 @@ impl Shard {
             .confirmations
             .expect(here.held, publish.requester, receivers);
         if let Some(topic) = queued_topic {
-            self.send_to_queues(key, topic, publish);
+            self.send_to_queues(now, key, topic, publish);
         }
         let token = Some(ConfirmationToken::new(self.settings.id, key));
         let message = Message { token, ..*message };
@@ -92,14 +99,22 @@ impl Shard {
     }
 
     /// Puts a message into the log for persistent sessions.
-    fn send_to_queues(&mut self, key: u64, topic: TopicName, publish: &LinkPublish<'_>) {
+    fn send_to_queues(
+        &mut self,
+        now: Moment,
+        key: u64,
+        topic: TopicName,
+        publish: &LinkPublish<'_>,
+    ) {
         let message = &publish.message;
-        let shared = publish.payload.cloned();
+
         let message = LoggedPublish {
             space: message.space,
             publisher: publish.publisher,
             topic,
-            payload: shared.unwrap_or_else(|| Bytes::copy_from_slice(message.payload)),
+            body: message
+                .body
+                .to_body(self.cluster.clock.read(now), publish.payload),
             qos: message.qos,
             path: DeliveryPath::Links(message.as_of),
             packet_id: None,

@@ -1,14 +1,19 @@
 //! What a shard is given when it is made. Every function of the shard may read it; nothing changes it afterwards.
 
-use std::hash::BuildHasher;
+use std::{hash::BuildHasher, sync::Arc};
 
 use crate::{
-    ids::ShardId,
-    limits::Limits,
+    ids::{Actor, Principal, ShardId, SpaceId},
+    limits::{Limits, PROPERTY_BYTES, TOPIC_BYTES},
     protocol::topic::HashKey,
     session::SessionBug,
     state::{catalog::Credential, injected_bug::InjectedBug, persistent_sessions::SessionLimits},
 };
+
+/// Fixed header, length of the topic and packet identifier of a PUBLISH, in bytes.
+const PUBLISH_OVERHEAD: usize = 5 + 2 + 2;
+/// What MQTT 5 can add to that: the properties and their length.
+const PROPERTY_OVERHEAD: usize = 4 + PROPERTY_BYTES;
 
 #[derive(Debug)]
 pub(super) struct ShardSettings {
@@ -16,6 +21,8 @@ pub(super) struct ShardSettings {
     pub(super) limits: Limits,
     /// Random, so that clients cannot choose topics that collide.
     pub(super) hash: HashKey,
+    /// Where a drain sends MQTT 5 clients.
+    pub(super) server_reference: Option<Arc<str>>,
     pub(super) injected_bug: InjectedBug<SessionBug>,
 }
 
@@ -25,6 +32,7 @@ impl ShardSettings {
             id,
             limits,
             hash,
+            server_reference: None,
             injected_bug: InjectedBug::default(),
         }
     }
@@ -32,6 +40,32 @@ impl ShardSettings {
     /// The bounds that a claim brings for a persistent session.
     pub(super) fn session_limits(&self) -> SessionLimits {
         SessionLimits::of(&self.limits)
+    }
+
+    /// `is_finalized`, here and below: the cluster has reached feature level 7.
+    #[inline]
+    pub(super) fn max_payload(&self, space: &SpaceId, is_finalized: bool) -> usize {
+        match (space, self.limits.broker_max_payload) {
+            (SpaceId::Broker(_), Some(max)) if is_finalized => max,
+            _ => self.limits.max_payload,
+        }
+    }
+
+    /// The largest packet that is read.
+    #[inline]
+    pub(super) fn max_packet(&self, space: &SpaceId, is_finalized: bool, is_mqtt5: bool) -> usize {
+        let properties = if is_mqtt5 { PROPERTY_OVERHEAD } else { 0 };
+        PUBLISH_OVERHEAD + TOPIC_BYTES + properties + self.max_payload(space, is_finalized)
+    }
+
+    /// The send window of a client that does not have the default one.
+    pub(super) fn backend_window(&self, principal: &Principal, is_finalized: bool) -> Option<u16> {
+        let window = self.limits.backend_send_window?;
+        match principal.actor {
+            Actor::Device(_) => None,
+            _ if is_finalized => Some(window),
+            _ => Some(window.min(self.limits.send_window)),
+        }
     }
 
     /// A hash by which a connection remembers its credential.

@@ -11,11 +11,16 @@ use crate::{
     access,
     cluster::shard_messages::{ControlRequest, RequestId},
     protocol::{
-        codec::{self, Kind, PacketId, QoS, SubackCode, Subscribe, Unsubscribe},
+        codec::{
+            PacketId, QoS, Reason, ReasonCode, SubackCode, Subscribe, SubscriptionOptions,
+            Unsubscribe,
+        },
         reason::CloseReason,
         topic::{self, TopicFilter},
     },
-    session::{Cursor, FilterAliases, PendingFilter, Subscription, UnansweredSubscribe},
+    session::{
+        ControlPacket, Cursor, FilterAliases, PendingFilter, Subscription, UnansweredSubscribe,
+    },
     shard::{
         ClientActivity, ProtocolViolation, Shard,
         connection::{ConnectionRef, Phase, ReadPause},
@@ -30,13 +35,38 @@ use crate::{
 /// on packets this bounds the memory of their filters.
 const SUBSCRIBES_IN_FLIGHT: usize = 16;
 
-/// Why a filter is answered 0x80.
+/// Why a filter is refused.
+#[derive(Clone, Copy)]
 enum Ungranted {
     NoRight,
+    Shared,
+    TooLong,
     /// The client has as many subscriptions as it may.
     TooMany,
+    /// The queue of a persistent session cannot take the retained messages.
+    NoRoom,
     /// The connection has ended, or the shard has no table.
     Gone,
+}
+
+impl Ungranted {
+    fn reason(self) -> Reason<'static> {
+        match self {
+            Self::NoRight => {
+                ReasonCode::NOT_AUTHORIZED.because("no permission to subscribe to this filter")
+            }
+            Self::Shared => ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED
+                .because("shared subscriptions are not supported"),
+            Self::TooLong => {
+                ReasonCode::TOPIC_FILTER_INVALID.because("the filter exceeds 1024 bytes")
+            }
+            Self::TooMany => ReasonCode::QUOTA_EXCEEDED
+                .because("subscription limit reached (limits.session_subscriptions)"),
+            Self::NoRoom => ReasonCode::QUOTA_EXCEEDED
+                .because("the retained messages do not fit into the session's queue"),
+            Self::Gone => ReasonCode::UNSPECIFIED_ERROR.because("the node is not serving"),
+        }
+    }
 }
 
 impl Shard {
@@ -62,26 +92,34 @@ impl Shard {
         }
         let (mut codes, mut asks) = (Vec::with_capacity(packet.count()), Vec::new());
         let (mut denied, mut beyond) = (Vec::new(), Vec::new());
-        for (at, (text, qos)) in packet.filters().enumerate() {
-            let asked = match TopicFilter::new(text) {
-                Ok(filter) => filter,
-                Err(topic::Error::TooLong { .. }) => {
-                    codes.push(SubackCode::Failure);
-                    continue;
-                }
+        let options = connection.outbound.writer.options();
+        let is_bridge = options.is_some_and(|options| options.is_bridge);
+        let mut reason_string = "";
+        for (at, (text, qos, mut options)) in packet.entries().enumerate() {
+            options.no_local |= is_bridge;
+            options.retain_as_published |= is_bridge;
+            let granted = match TopicFilter::new(text) {
+                Ok(asked) => self.grant(slot, &asks, asked, (qos, options), at),
+                Err(topic::Error::TooLong { .. }) => Err(Ungranted::TooLong),
                 Err(error) => return self.refuse(slot, ProtocolViolation::Topic(error)),
             };
-            match self.grant(slot, &asks, asked, qos, at) {
+            let why = match granted {
                 Ok(ask) => {
                     codes.push(SubackCode::Granted(qos));
                     asks.push(ask);
                     continue;
                 }
-                Err(Ungranted::NoRight) => denied.push(text.to_owned()),
-                Err(Ungranted::TooMany) => beyond.push(text.to_owned()),
-                Err(Ungranted::Gone) => {}
+                Err(why) => why,
+            };
+            match why {
+                Ungranted::NoRight | Ungranted::Shared => denied.push(text.to_owned()),
+                Ungranted::TooMany => beyond.push(text.to_owned()),
+                Ungranted::TooLong | Ungranted::NoRoom | Ungranted::Gone => {}
             }
-            codes.push(SubackCode::Failure);
+            codes.push(SubackCode::Refused(why.reason().code));
+            if reason_string.is_empty() {
+                reason_string = why.reason().text;
+            }
         }
         if !denied.is_empty() {
             self.counters.denied_subscribe += denied.len() as u64;
@@ -98,7 +136,13 @@ impl Shard {
                 .push(ClientActivity::TooManySubscriptions { slot, filters });
         }
         self.note_activity(now, slot, false);
-        self.request_filters(now, slot, Some(packet.packet_id), codes, asks);
+        self.request_filters(
+            now,
+            slot,
+            Some(packet.packet_id),
+            (codes, reason_string),
+            asks,
+        );
         PacketOutcome::Done
     }
 
@@ -108,14 +152,19 @@ impl Shard {
         slot: u32,
         asks: &[PendingFilter],
         asked: TopicFilter,
-        qos: QoS,
+        (qos, options): (QoS, SubscriptionOptions),
         at: usize,
     ) -> Result<PendingFilter, Ungranted> {
         let connection = self.connections.get(slot).ok_or(Ungranted::Gone)?;
         let catalog = self.cluster.catalog().ok_or(Ungranted::Gone)?;
         let principal = &connection.key.principal;
         let Ok(granted) = access::subscribe(principal, &asked, catalog) else {
-            return Err(Ungranted::NoRight);
+            let is_shared = asked.as_str().starts_with("$share/");
+            return Err(if is_shared {
+                Ungranted::Shared
+            } else {
+                Ungranted::NoRight
+            });
         };
         let limits = &self.settings.limits;
         let mut live = connection.subscriptions.iter();
@@ -131,6 +180,7 @@ impl Shard {
             asked,
             form: granted.form,
             qos,
+            options,
             canonical: granted.canonical,
             aliased: granted.aliased,
             at,
@@ -146,7 +196,7 @@ impl Shard {
         now: Moment,
         slot: u32,
         packet_id: Option<PacketId>,
-        codes: Vec<SubackCode>,
+        (codes, reason_string): (Vec<SubackCode>, &'static str),
         asks: Vec<PendingFilter>,
     ) {
         let filters: Vec<TopicFilter> = asks
@@ -165,6 +215,7 @@ impl Shard {
             request: id.0,
             packet_id,
             codes,
+            reason_string,
             asks,
         };
         let Some(connection) = self.connections.get_mut(slot) else {
@@ -215,7 +266,9 @@ impl Shard {
         let live = asks.filter(|ask| !ask.ended);
         let filters = live.flat_map(|ask| ask.interest().cloned().collect::<Vec<_>>());
         self.release_filters(of.slot, filters.collect());
-        refused.codes.fill(SubackCode::Failure);
+        let reason = Ungranted::NoRoom.reason();
+        refused.codes.fill(SubackCode::Refused(reason.code));
+        refused.reason_string = reason.text;
         self.finish_subscribe(now, of.slot, refused, Vec::new());
         self.resume(now, of.slot, ReadPause::Subscribe);
         self.finish_drain(now, of.slot);
@@ -267,18 +320,22 @@ impl Shard {
             }
             let at = ask.at;
             match self.install_subscription(slot, &ask, &mut cursors, &mut released) {
-                Some(subscription) => self.add_cursors(slot, subscription, ask, own, &mut cursors),
-                None => codes[at] = SubackCode::Failure,
+                Some((subscription, true)) => {
+                    self.add_cursors(slot, subscription, ask, own, &mut cursors)
+                }
+                Some((_, false)) => {}
+                None => codes[at] = SubackCode::Refused(Ungranted::TooMany.reason().code),
             }
         }
         self.release_filters(slot, released);
         let Some(packet_id) = subscribing.packet_id else {
             return self.finish_restoring(now, slot);
         };
-        self.send_packet(now, slot, Kind::Suback, |buffer| {
-            // There are as many codes as filters in a packet that was read.
-            let _ = codec::encode_suback(buffer, packet_id, &codes);
-        });
+        self.send_packet(
+            now,
+            slot,
+            &ControlPacket::Suback(packet_id, &codes, subscribing.reason_string),
+        );
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -308,6 +365,7 @@ impl Shard {
         };
         let cursor = |view, form, through| Cursor {
             subscription,
+            subscription_id: ask.options.id.map(u32::from),
             principal: connection.key.principal,
             view,
             after: None,
@@ -329,8 +387,9 @@ impl Shard {
         }
     }
 
-    /// Enters a subscription in place of one of the same filter [MQTT-3.8.4-3]; its number, or none if there is no
-    /// room. Adds the filters that are no longer needed to `released`, and removes the cursors of a subscription that
+    /// Enters a subscription in place of one of the same filter [MQTT-3.8.4-3]. Returns its number and whether it gets
+    /// the retained messages, or none if there is no room.
+    /// Adds the filters that are no longer needed to `released`, and removes the cursors of a subscription that
     /// was replaced in its own packet.
     fn install_subscription(
         &mut self,
@@ -338,31 +397,44 @@ impl Shard {
         ask: &PendingFilter,
         cursors: &mut Vec<Cursor>,
         released: &mut Vec<TopicFilter>,
-    ) -> Option<u32> {
+    ) -> Option<(u32, bool)> {
         let connection = self.connections.get_mut(slot)?;
         let space = connection.space;
         let Some((routes, aliases)) = self.subscriptions.add(space, slot, ask) else {
             released.extend(ask.interest().cloned());
             return None;
         };
-        let number = connection.next_number;
-        connection.next_number = number.wrapping_add(1);
+        if let Some(persistent) = &mut connection.persistent {
+            persistent.has_subscription_ids |= ask.options.id.is_some();
+        }
+        let at = connection
+            .subscriptions
+            .iter()
+            .position(|old| old.asked == ask.asked);
+        let gets_retained = ask.options.retain_handling.sends(at.is_none());
+        let number = match at {
+            // What the replaced one was still to get goes on.
+            Some(at) if !gets_retained => connection.subscriptions[at].number,
+            _ => {
+                connection.next_number = connection.next_number.wrapping_add(1);
+                connection.next_number
+            }
+        };
         let installed = Subscription {
             asked: ask.asked.clone(),
             form: ask.form,
             number,
+            options: ask.options,
             routes,
             aliases,
         };
-        let at = connection
-            .subscriptions
-            .iter()
-            .position(|old| old.asked == installed.asked);
         match at {
             Some(at) => {
                 let old = std::mem::replace(&mut connection.subscriptions[at], installed);
-                connection.outbound.stop_retained(old.number);
-                cursors.retain(|cursor| cursor.subscription != old.number);
+                if gets_retained {
+                    connection.outbound.stop_retained(old.number);
+                    cursors.retain(|cursor| cursor.subscription != old.number);
+                }
                 released.extend(self.subscriptions.remove(space, old));
             }
             None => {
@@ -370,7 +442,7 @@ impl Shard {
                 self.counters.subscriptions += 1;
             }
         }
-        Some(number)
+        Some((number, gets_retained))
     }
 
     /// Handles an UNSUBSCRIBE, section 3.10: it is answered also where nothing matched [MQTT-3.10.4-5]; of a persistent
@@ -385,7 +457,10 @@ impl Shard {
             .connections
             .get(slot)
             .and_then(|connection| connection.persistent.as_ref());
-        if persistent.is_some_and(|persistent| persistent.unsubscribes >= SUBSCRIBES_IN_FLIGHT) {
+        let is_persistent = persistent.is_some();
+        if persistent
+            .is_some_and(|persistent| persistent.unsubscribes.len() >= SUBSCRIBES_IN_FLIGHT)
+        {
             self.pause(now, slot, ReadPause::Subscribe);
             return PacketOutcome::Stop;
         }
@@ -399,46 +474,52 @@ impl Shard {
         }
         self.note_activity(now, slot, false);
         let mut released = Vec::new();
-        for text in packet.filters() {
-            self.unsubscribe_one(slot, text, &mut released);
-        }
+        let codes =
+            packet.filters().map(
+                |text| match self.unsubscribe_one(slot, text, &mut released) {
+                    true => ReasonCode::SUCCESS,
+                    false => ReasonCode::NO_SUBSCRIPTION_EXISTED,
+                },
+            );
+        let codes: Vec<ReasonCode> = codes.collect();
         self.release_filters(slot, released);
         let id = packet.packet_id;
-        let filters = packet
-            .filters()
-            .filter_map(|text| TopicFilter::new(text).ok());
-        if self.unsubscribe_in_log(slot, id, filters.collect()) {
-            return PacketOutcome::Done;
+        if is_persistent {
+            let filters = packet
+                .filters()
+                .filter_map(|text| TopicFilter::new(text).ok());
+            self.unsubscribe_in_log(slot, id, filters.collect(), codes);
+        } else {
+            self.send_packet(now, slot, &ControlPacket::Unsuback(id, &codes));
         }
-        self.send_packet(now, slot, Kind::Unsuback, |buffer| {
-            codec::encode_unsuback(buffer, id)
-        });
         PacketOutcome::Done
     }
 
-    fn unsubscribe_one(&mut self, slot: u32, text: &str, released: &mut Vec<TopicFilter>) {
+    /// Returns whether there was such a subscription.
+    fn unsubscribe_one(&mut self, slot: u32, text: &str, released: &mut Vec<TopicFilter>) -> bool {
         let Some(connection) = self.connections.get_mut(slot) else {
-            return;
+            return false;
         };
+        let mut was_pending = false;
         let asks = connection
             .subscribing
             .iter_mut()
             .flat_map(|waiting| &mut waiting.asks);
         for ask in asks.filter(|ask| !ask.ended && ask.asked.as_str() == text) {
-            ask.ended = true;
+            (ask.ended, was_pending) = (true, true);
             released.extend(ask.interest().cloned());
         }
         let at = connection
             .subscriptions
             .iter()
             .position(|old| old.asked.as_str() == text);
-        let Some(at) = at else { return };
-        let Some(old) = connection.subscriptions.remove(at) else {
-            return;
+        let Some(old) = at.and_then(|at| connection.subscriptions.remove(at)) else {
+            return was_pending;
         };
         connection.outbound.stop_retained(old.number);
         self.counters.subscriptions -= 1;
         released.extend(self.subscriptions.remove(connection.space, old));
+        true
     }
 
     /// Ends all subscriptions of a connection, also those that wait for control.

@@ -10,13 +10,13 @@ use std::collections::HashMap;
 
 use crate::{
     cluster::link::Message,
-    ids::{Actor, SpaceId},
+    ids::{Actor, Epoch, SpaceId},
     protocol::{
-        codec::QoS,
+        codec::{QoS, SubscriptionOptions},
         topic::{FilterTable, Handle, HashKey, TopicFilter},
     },
     session::{PendingFilter, RoutedFilter, Subscription},
-    shard::connection::Connections,
+    shard::connection::{Connection, Connections},
     state::catalog::{self, Catalog, TopicForm},
 };
 
@@ -25,6 +25,44 @@ struct Subscriber {
     slot: u32,
     qos: QoS,
     form: TopicForm,
+    options: SubscriptionOptions,
+}
+
+/// A matching subscription whose options change the packet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MatchedOptions {
+    slot: u32,
+    pub(super) form: TopicForm,
+    pub(super) options: SubscriptionOptions,
+}
+
+impl Subscriber {
+    /// Notes a match, unless No Local excludes it; whether it is the first one of its session.
+    #[inline]
+    fn add_match(
+        &self,
+        connection: &mut Connection,
+        (version, publisher): (u64, Option<Epoch>),
+        matched: &mut Vec<MatchedOptions>,
+    ) -> bool {
+        let Self {
+            slot,
+            form,
+            options,
+            ..
+        } = *self;
+        if options.no_local && publisher == Some(connection.epoch) {
+            return false;
+        }
+        if options.changes_packets() {
+            matched.push(MatchedOptions {
+                slot,
+                form,
+                options,
+            });
+        }
+        connection.add_match(version, form, self.qos)
+    }
 }
 
 #[derive(Debug)]
@@ -36,6 +74,8 @@ pub(super) struct SubscriptionIndex {
     version: u64,
     /// The sessions that the last match found.
     pub(super) receivers: Vec<u32>,
+    /// Of the last match, ordered by slot; empty unless subscribers use such options.
+    options: Vec<MatchedOptions>,
     /// The version of the last match by topic.
     topic_version: u64,
 }
@@ -73,6 +113,7 @@ impl SubscriptionIndex {
             numbers: HashMap::with_hasher(hash),
             version: 0,
             receivers: Vec::new(),
+            options: Vec::new(),
             topic_version: 0,
         }
     }
@@ -136,6 +177,7 @@ impl SubscriptionIndex {
             slot,
             qos: ask.qos,
             form,
+            options: ask.options,
         };
         let mut routes = Vec::with_capacity(ask.interest().count());
         for filter in &ask.canonical {
@@ -214,8 +256,10 @@ impl SubscriptionIndex {
         catalog: Option<&Catalog>,
         number: u32,
         message: &Message<'_>,
+        publisher: Option<Epoch>,
     ) {
         self.receivers.clear();
+        self.options.clear();
         self.version += 1;
         self.topic_version = self.version;
         let (version, receivers) = (self.version, &mut self.receivers);
@@ -228,12 +272,13 @@ impl SubscriptionIndex {
                 let Some(connection) = connections.get_mut(subscriber.slot) else {
                     continue;
                 };
-                if connection.add_match(version, subscriber.form, subscriber.qos) {
+                if subscriber.add_match(connection, (version, publisher), &mut self.options) {
                     receivers.push(subscriber.slot);
                 }
                 is_any_plain |= subscriber.form == TopicForm::Plain;
             }
         });
+        self.options.sort_unstable_by_key(|matched| matched.slot);
         // Where an alias begins the name without `$`, that name is not the topic's: nobody gets it under that name.
         let is_taken =
             |catalog| catalog::is_plain_name_taken(&message.space, message.topic, catalog);
@@ -254,8 +299,10 @@ impl SubscriptionIndex {
         number: u32,
         name: &str,
         reader: Actor,
+        publisher: Option<Epoch>,
     ) {
         self.receivers.clear();
+        self.options.clear();
         self.version += 1;
         let (version, receivers) = (self.version, &mut self.receivers);
         let Some(Some(space)) = self.spaces.get(number as usize) else {
@@ -268,11 +315,25 @@ impl SubscriptionIndex {
             for subscriber in subscribers {
                 if let Some(connection) = connections.get_mut(subscriber.slot)
                     && connection.key.principal.actor == reader
-                    && connection.add_match(version, subscriber.form, subscriber.qos)
+                    && subscriber.add_match(connection, (version, publisher), &mut self.options)
                 {
                     receivers.push(subscriber.slot);
                 }
             }
         });
+        self.options.sort_unstable_by_key(|matched| matched.slot);
+    }
+
+    /// The subscriptions of a session in the last match whose options change the packet.
+    #[inline]
+    pub(super) fn options_of(&self, slot: u32) -> &[MatchedOptions] {
+        if self.options.is_empty() {
+            return &[];
+        }
+        let rest = &self.options[self.options.partition_point(|matched| matched.slot < slot)..];
+        &rest[..rest
+            .iter()
+            .take_while(|matched| matched.slot == slot)
+            .count()]
     }
 }

@@ -109,6 +109,7 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         routes,
         catalog: catalog(),
         revoked: Vec::new(),
+        level: crate::state::replica::FeatureLevel::NEWEST,
     })
 }
 
@@ -120,7 +121,7 @@ pub(super) fn view(text: &str, values: &[(&str, &str, QoS)]) -> RetainedMatches 
     let mut all = SpaceRetained::default();
     for (topic, payload, qos) in values {
         let value = RetainedMessage {
-            payload: Bytes::copy_from_slice(payload.as_bytes()),
+            body: Bytes::copy_from_slice(payload.as_bytes()).into(),
             qos: *qos,
         };
         all.set(
@@ -149,6 +150,7 @@ pub(super) fn publish_at(qos: QoS, topic: &str, payload: &[u8], id: u16, retain:
         retain,
         topic: &[topic],
         packet_id: PacketId::new(id),
+        properties: None,
     };
     codec::encode_publish(&mut bytes, &head, payload).expect("it fits a packet");
     bytes
@@ -282,6 +284,7 @@ impl Rig {
             keep_alive: Duration::from_secs(60),
             will: None,
             is_clean: true,
+            options: Default::default(),
         }
     }
 
@@ -326,7 +329,7 @@ impl Rig {
         let conn = self.newcomer(principal, text, qos);
         let connection = self.shard.connections.get_mut(conn.slot);
         let unacked = connection.expect("it is there").outbound.unacked();
-        *unacked = UnackedMessages::acknowledged();
+        *unacked = UnackedMessages::acknowledged(self.shard.settings.limits.send_window);
         conn
     }
 
@@ -430,7 +433,7 @@ pub(super) struct Sent {
 fn open(outgoing: &mut OutgoingBatch) -> (Vec<Sent>, Vec<ConfirmationToken>) {
     let messages = outgoing.batch.iter().map(|message| {
         let message = message.expect("well formed");
-        let (topic, payload) = (message.topic.to_owned(), message.payload.to_vec());
+        let (topic, payload) = (message.topic.to_owned(), message.body.payload.to_vec());
         Sent {
             topic,
             payload,
@@ -449,7 +452,7 @@ pub(super) fn batch(space: SpaceId, messages: &[(&str, &str, QoS, Option<u64>)])
         batch.push(&Message {
             space,
             topic,
-            payload: payload.as_bytes(),
+            body: payload.as_bytes().into(),
             qos: *qos,
             token,
             as_of: LogPosition::default(),

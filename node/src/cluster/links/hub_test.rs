@@ -147,7 +147,7 @@ impl Side {
         batch.push(&Message {
             space: SpaceId::Broker(ResourceId::from_random([1; 17])),
             topic: "numbers",
-            payload: &number.to_le_bytes(),
+            body: number.to_le_bytes().as_slice().into(),
             qos: QoS::AtLeastOnce,
             token: Some(ConfirmationToken::new(ShardId(1), u64::from(number))),
             as_of: LogPosition::default(),

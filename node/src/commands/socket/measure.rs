@@ -103,7 +103,7 @@ fn empty(bytes: usize) -> Result<Command, Status> {
         // The place of no command: no connection has this epoch.
         publisher: Publisher::Session(Epoch(LogPosition::new(Index(0), 0))),
         topic: TopicName::new("-").map_err(|error| internal(error.to_string()))?,
-        payload: Bytes::from(vec![0; bytes - 1]),
+        body: Bytes::from(vec![0; bytes - 1]).into(),
         qos: QoS::AtLeastOnce,
         path: DeliveryPath::Links(LogPosition::new(Index(0), 0)),
         packet_id: None,

@@ -3,20 +3,22 @@
 //! A plain sequence with a deadline for each part. Every way out but the last is a [`Reject`], or a probe that
 //! connects and closes, which is neither logged nor counted.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use mainstay_core::{
+    cluster::routing_table::RoutingTable,
     ids::{ClientId, Principal, SessionKey},
-    protocol::codec::{Connack, Connect, encode_connack},
-    shard::Login,
+    protocol::codec::{Connect, Version},
+    shard::{ConnectOptions, Login},
+    state::{catalog::Catalog, replica::FeatureLevel},
     time::Moment,
 };
 use ring::rand::SecureRandom;
 use tokio::{io::AsyncReadExt, net::TcpStream, sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
-    ClientListener,
-    bounds::{LOGIN_TIMEOUT, PROXY_TIMEOUT},
+    ClientListener, ListenerContext,
+    bounds::{LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT},
     connect::{self, ReceivedConnect},
     half_open::Place,
     pipe::{self, Pipe},
@@ -72,18 +74,6 @@ impl RefusedConnection {
         cause: String::new(),
         answer: Vec::new(),
     };
-
-    /// What the client is told.
-    fn answer(mut self) -> Vec<u8> {
-        if let Some(code) = self.why.and_then(Reject::connack) {
-            let connack = Connack {
-                session_present: false,
-                code,
-            };
-            encode_connack(&mut self.answer, connack);
-        }
-        self.answer
-    }
 }
 
 /// What the CONNECT came to.
@@ -136,7 +126,15 @@ pub(super) async fn admit(
             let client_id = client_id.as_ref().map(|ClientId(id)| &**id);
             refusal_report::report(kind, client, client_id, why, &refused.cause);
             // Without an answer the end says enough, but a WebSocket has one of its own.
-            let answer = refused.answer();
+            let mut answer = refused.answer;
+            if answer.is_empty() {
+                answer = connect::refusal(
+                    pipe.bytes(),
+                    why,
+                    &refused.cause,
+                    listener.context.gate.bounds.mqtt5,
+                );
+            }
             if !answer.is_empty() || pipe.is_websocket() {
                 pipe.refuse(&answer).await;
             }
@@ -175,7 +173,9 @@ async fn open(
     client: &mut SocketAddr,
     proxied_tls: &mut Option<ProxiedTls>,
 ) -> Result<(Vec<u8>, Option<tls::TlsConnection>), RefusedConnection> {
-    sockets::set_options(stream)
+    // Each step before the login has a deadline, so no dead peer has to be detected yet.
+    stream
+        .set_nodelay(true)
         .map_err(|error| RefusedConnection::new(Reject::IoError, error.to_string()))?;
     let mut first = Vec::new();
     let trusted = listener
@@ -391,7 +391,21 @@ async fn check(
     *client_id = Some(id.clone());
     let will =
         connect::will(connect).map_err(|why| RefusedConnection::new(why, "will topic too long"))?;
-    let login = authenticate(listener, connect, client, certificate, report);
+    let table = serving_table(&listener.context, connect).await?;
+    connect::check_version(connect, listener.context.gate.bounds.mqtt5, table.level).map_err(
+        |(why, cause)| {
+            report(LoginFailure::Unsupported(cause));
+            RefusedConnection::new(why, cause)
+        },
+    )?;
+    let login = authenticate(
+        listener,
+        &table.catalog,
+        connect,
+        client,
+        certificate,
+        report,
+    );
     let (principal, credential) = login.await?;
     let keep_alive = connect::keep_alive(connect);
     Ok(Login {
@@ -401,26 +415,48 @@ async fn check(
         keep_alive,
         will,
         is_clean: connect.clean_session,
+        options: ConnectOptions::of(connect),
     })
+}
+
+/// The routing table against which a client is checked.
+async fn serving_table(
+    context: &ListenerContext,
+    connect: &Connect<'_>,
+) -> Result<Arc<RoutingTable>, RefusedConnection> {
+    let unavailable = |cause| RefusedConnection::new(Reject::NoQuorum, cause);
+    let serving = async || {
+        let table = context.shards.serving_soon().await;
+        table.ok_or_else(|| unavailable("the node does not serve now"))
+    };
+    let table = serving().await?;
+    let is_mqtt5 = connect.version == Version::V5 && context.gate.bounds.mqtt5;
+    if table.level >= FeatureLevel::MQTT5 || !(is_mqtt5 || connect.is_bridge) {
+        return Ok(table);
+    }
+    let mut is_rising = context.gate.is_level_rising.subscribe();
+    let risen = is_rising.wait_for(|is_rising| !is_rising);
+    if timeout(LEVEL_TIMEOUT, risen).await.is_err() {
+        return Err(unavailable("the feature level is still rising"));
+    }
+    serving().await
 }
 
 async fn authenticate(
     listener: &ClientListener,
+    catalog: &Catalog,
     connect: &Connect<'_>,
     client: SocketAddr,
     certificate: Option<&ClientCertificate>,
     report: impl Fn(LoginFailure),
 ) -> Result<(Principal, mainstay_core::state::catalog::Credential), RefusedConnection> {
-    let not_serving = || RefusedConnection::new(Reject::NoQuorum, "the node does not serve now");
-    let table = listener.context.shards.serving_soon().await;
-    let table = table.ok_or_else(not_serving)?;
     let attempt = Attempt {
         address: client.ip(),
         username: connect.username,
         password: connect.password,
         certificate,
     };
-    let check = listener.context.auth.check(&table.catalog, attempt);
+    let check = listener.context.auth.check(catalog, attempt);
     check.await.map_err(|denied| {
         refusal_report::failure(&denied).map(report);
         let why = match denied {
@@ -442,7 +478,15 @@ fn hand_over(
 ) {
     // A connection with a file for a refusal does not come this far.
     let (ConnectionFile::Serve(file) | ConnectionFile::Refuse(file)) = newcomer.file;
-    let parts = match pipe.into_parts(accepted.used) {
+    let mut keep_alive = accepted.login.keep_alive;
+    if keep_alive.is_zero() && accepted.login.options.is_mqtt5() {
+        keep_alive = listener.context.gate.bounds.max_keep_alive;
+    }
+    let parts = pipe.into_parts(accepted.used).and_then(|parts| {
+        sockets::set_client_timeouts(&parts.stream, keep_alive)?;
+        Ok(parts)
+    });
+    let parts = match parts {
         Ok(parts) => parts,
         Err(error) => {
             let cause = error.to_string();

@@ -17,6 +17,8 @@ pub(super) const FIRST_BYTES: usize = 4 * 1024;
 pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 /// From the whole CONNECT to the hand-over: waiting for the hash included.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of it for which a client waits for a rising feature level.
+pub(super) const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a refused client may take to read why.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -36,6 +38,10 @@ pub struct Bounds {
     pub max_held_bytes: usize,
     /// From the accept to the whole CONNECT, PROXY header, handshake and the request of a WebSocket included.
     pub connect_timeout: Duration,
+    /// Whether MQTT 5 clients are accepted.
+    pub mqtt5: bool,
+    /// The keep-alive that an MQTT 5 client without one is given; zero for none.
+    pub max_keep_alive: Duration,
 }
 
 impl Bounds {
@@ -51,6 +57,8 @@ impl Bounds {
             max_connect_bytes: login.max_connect_bytes,
             max_held_bytes: login.max_held_bytes,
             connect_timeout: Duration::from_millis(login.connect_timeout_ms),
+            mqtt5: login.mqtt5,
+            max_keep_alive: Duration::from_secs(limits.max_keep_alive_seconds.into()),
         }
     }
 }
@@ -70,6 +78,7 @@ pub struct Gate {
     pub(super) files: Files,
     pub(super) held_kib: Arc<Semaphore>,
     pub(super) is_open: Arc<watch::Sender<bool>>,
+    pub(super) is_level_rising: Arc<watch::Sender<bool>>,
     pub bounds: Bounds,
 }
 
@@ -82,6 +91,7 @@ impl Gate {
             files,
             held_kib: semaphore(bounds.max_held_bytes / 1024),
             is_open: Arc::new(watch::Sender::new(true)),
+            is_level_rising: Arc::default(),
             bounds,
         }
     }
@@ -94,6 +104,11 @@ impl Gate {
     /// Accepts clients again after a drain that was taken back.
     pub fn open(&self) {
         self.is_open.send_replace(true);
+    }
+
+    /// While the feature level is about to rise, clients that need it wait instead of being refused.
+    pub fn set_level_rising(&self, is_rising: bool) {
+        self.is_level_rising.send_replace(is_rising);
     }
 
     /// Connections from their CONNECT on.

@@ -5,8 +5,11 @@ use std::{sync::Arc, time::Duration};
 use mainstay_core::{
     ids::ClientId,
     limits::{CLIENT_ID_BYTES, TOPIC_BYTES},
-    protocol::codec::{Connect, Error, Frame, Packet, decode, frame},
-    shard::LoginWill,
+    protocol::codec::{
+        ConnackCode, Connect, Error, Frame, Packet, PropertyId, Version, decode, frame,
+    },
+    shard::{ConnectOptions, ControlPacket, LoginWill},
+    state::replica::FeatureLevel,
 };
 
 use crate::mqtt::listener::reject::Reject;
@@ -82,8 +85,79 @@ fn announced(bytes: &[u8]) -> Option<usize> {
     None
 }
 
+/// The CONNACK for a refused client whose first packet begins with `bytes`; empty where its version has none. Without
+/// `speaks_mqtt5`, every MQTT 5 client gets the code on which clients fall back to 3.1.1.
+pub(super) fn refusal(bytes: &[u8], why: Reject, cause: &str, speaks_mqtt5: bool) -> Vec<u8> {
+    let header = bytes
+        .iter()
+        .skip(1)
+        .take(4)
+        .position(|byte| byte & 0x80 == 0);
+    let body = header
+        .filter(|_| bytes.first() == Some(&CONNECT_BYTE))
+        .and_then(|last| bytes.get(last + 2..));
+    let is_mqtt5 = body.and_then(Connect::version_of) == Some(Version::V5);
+    let mut out = Vec::new();
+    match why.reason(cause).filter(|_| is_mqtt5) {
+        Some(mut reason) if speaks_mqtt5 => {
+            let mut client = ConnectOptions {
+                version: Version::V5,
+                ..ConnectOptions::default()
+            };
+            let whole = frame(bytes, usize::MAX).ok().flatten();
+            match whole.map(|frame| decode(frame.first_byte, frame.body)) {
+                Some(Ok(Packet::Connect(connect))) => client = ConnectOptions::of(&connect),
+                Some(Err(error)) if why == Reject::ProtocolError => {
+                    reason.code = error.reason_code()
+                }
+                _ => {}
+            }
+            ControlPacket::Refused(ConnackCode::ServerUnavailable, reason)
+                .encode(Some(&client), &mut out);
+        }
+        reason => {
+            let why = reason.map_or(why, |_| Reject::UnsupportedVersion);
+            if let Some(code) = why.connack() {
+                ControlPacket::Refused(code, Default::default()).encode(None, &mut out);
+            }
+        }
+    }
+    out
+}
+
+/// Refuses what the node or the cluster does not speak.
+pub(super) fn check_version(
+    connect: &Connect<'_>,
+    speaks_mqtt5: bool,
+    level: FeatureLevel,
+) -> Result<(), (Reject, &'static str)> {
+    let is_mqtt5 = connect.version == Version::V5;
+    if is_mqtt5 && !speaks_mqtt5 {
+        return Err((
+            Reject::UnsupportedVersion,
+            "MQTT 5 is turned off (login.mqtt5)",
+        ));
+    }
+    if (is_mqtt5 || connect.is_bridge) && level < FeatureLevel::MQTT5 {
+        return Err((
+            Reject::UnsupportedVersion,
+            "MQTT 5 and the bridge protocol need feature level 7: finalize the upgrade",
+        ));
+    }
+    if connect
+        .properties
+        .has_any(PropertyId::AuthenticationMethod.bit())
+    {
+        return Err((
+            Reject::AuthenticationMethod,
+            "enhanced authentication is not supported",
+        ));
+    }
+    Ok(())
+}
+
 /// The client ID that the session gets. An empty one is made up of `random` if the session is clean
-/// [MQTT-3.1.3-6], else refused [MQTT-3.1.3-8].
+/// [MQTT-3.1.3-6], else refused [MQTT-3.1.3-8]. MQTT 5 tells the client its ID, so any session may have one; 3.1 has none.
 pub(super) fn client_id(connect: &Connect<'_>, random: [u8; 16]) -> Result<ClientId, Reject> {
     if connect.client_id.len() > CLIENT_ID_BYTES {
         return Err(Reject::BadClientId);
@@ -91,7 +165,9 @@ pub(super) fn client_id(connect: &Connect<'_>, random: [u8; 16]) -> Result<Clien
     if !connect.client_id.is_empty() {
         return Ok(ClientId(Arc::from(connect.client_id)));
     }
-    if !connect.clean_session {
+    if connect.version == Version::V3_1
+        || (connect.version == Version::V3_1_1 && !connect.clean_session)
+    {
         return Err(Reject::BadClientId);
     }
     Ok(ClientId(
@@ -112,10 +188,5 @@ pub(super) fn will(connect: &Connect<'_>) -> Result<Option<LoginWill>, Reject> {
     if will.topic.len() > TOPIC_BYTES {
         return Err(Reject::TooLarge);
     }
-    Ok(Some(LoginWill {
-        topic: will.topic.to_owned(),
-        payload: will.payload.to_vec().into(),
-        qos: will.qos,
-        retain: will.retain,
-    }))
+    Ok(Some(will.into()))
 }

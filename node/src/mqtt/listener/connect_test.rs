@@ -13,6 +13,9 @@ fn find(bytes: &[u8]) -> Result<ReceivedConnect<'_>, (Reject, String)> {
 
 fn connect(client_id: &str, clean_session: bool) -> Connect<'_> {
     Connect {
+        version: Default::default(),
+        is_bridge: false,
+        properties: Default::default(),
         clean_session,
         keep_alive: 60,
         client_id,

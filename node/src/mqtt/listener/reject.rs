@@ -1,6 +1,6 @@
 //! The reasons for which a connection is not let in: labels of a metric, and what the client is told.
 
-use mainstay_core::protocol::codec::ConnackCode;
+use mainstay_core::protocol::codec::{ConnackCode, Reason, ReasonCode};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reject {
@@ -18,7 +18,7 @@ pub(super) enum Reject {
     ProtocolError,
     /// The CONNECT is above its bound.
     TooLarge,
-    /// Another version of MQTT [MQTT-3.1.2-2].
+    /// A version of MQTT that is unknown or turned off [MQTT-3.1.2-2].
     UnsupportedVersion,
     /// The client ID is empty with clean session 0 [MQTT-3.1.3-8], or too long.
     BadClientId,
@@ -35,6 +35,8 @@ pub(super) enum Reject {
     Busy,
     /// The node does not serve now.
     NoQuorum,
+    /// The client asks for the enhanced authentication of MQTT 5.
+    AuthenticationMethod,
 }
 
 impl Reject {
@@ -56,9 +58,37 @@ impl Reject {
         OpenFiles => "open_files",
         Busy => "busy",
         NoQuorum => "no_quorum",
+        AuthenticationMethod => "authentication_method",
     }
 
-    /// The answer, where the standard has one.
+    /// What an MQTT 5 client is told; `None` where it gets what earlier versions get. `cause` is used only where it cannot tell
+    /// one credential from another.
+    pub(super) fn reason(self, cause: &str) -> Option<Reason<'_>> {
+        Some(match self {
+            Self::TooLarge => ReasonCode::PACKET_TOO_LARGE.because(cause),
+            Self::BadClientId => {
+                ReasonCode::CLIENT_ID_INVALID.because("the client identifier exceeds 1024 bytes")
+            }
+            Self::BadCredential | Self::RateLimited => ReasonCode::BAD_USERNAME_OR_PASSWORD
+                .because("unknown user name, wrong password or unknown certificate"),
+            Self::Disabled => ReasonCode::NOT_AUTHORIZED.because("the registry is disabled"),
+            Self::Quota => ReasonCode::QUOTA_EXCEEDED.because("connection limit reached"),
+            Self::Busy | Self::OpenFiles => {
+                ReasonCode::SERVER_BUSY.because("the node is overloaded")
+            }
+            Self::NoQuorum => ReasonCode::SERVER_UNAVAILABLE.because("the node is not serving"),
+            Self::AuthenticationMethod => ReasonCode::BAD_AUTHENTICATION_METHOD.because(cause),
+            Self::ProtocolError => ReasonCode::MALFORMED_PACKET.because(cause),
+            Self::UnsupportedVersion
+            | Self::TlsError
+            | Self::ProxyError
+            | Self::ConnectTimeout
+            | Self::HalfOpen
+            | Self::IoError => return None,
+        })
+    }
+
+    /// The answer before MQTT 5, where the standard has one.
     pub(super) fn connack(self) -> Option<ConnackCode> {
         match self {
             Self::UnsupportedVersion => Some(ConnackCode::UnacceptableProtocolVersion),
@@ -75,7 +105,8 @@ impl Reject {
             | Self::ConnectTimeout
             | Self::HalfOpen
             | Self::IoError
-            | Self::ProtocolError => None,
+            | Self::ProtocolError
+            | Self::AuthenticationMethod => None,
         }
     }
 }

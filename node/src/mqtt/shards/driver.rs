@@ -13,9 +13,9 @@ use std::{
 
 use mainstay_core::{
     cluster::shard_messages::ControlRequest,
-    ids::{NodeSet, ShardId},
-    protocol::codec::{Connack, ConnackCode, encode_connack},
-    shard::{Fetch, Shard, Submission},
+    ids::{NodeSet, ResourceId, ShardId},
+    protocol::reason::CloseReason,
+    shard::{ConnectOptions, Fetch, Shard, Submission, connect_refusal},
     time::Moment,
 };
 use mio::{Events, Interest, Poll, net::TcpStream};
@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover,
+    client_events::REFUSED_PUBLISH_LINES,
     conn::{ClientInfo, Conn, State, write_bytes},
     fetch::Fetcher,
     layers::Layers,
@@ -35,7 +36,10 @@ use super::{
 use crate::{
     cluster::links::carrier::{self, Links},
     mqtt::shards::scratch::Scratch,
-    runtime::{logging, tasks::clock},
+    runtime::{
+        logging::{self, Throttle},
+        tasks::clock,
+    },
 };
 
 /// The waker's token; slots are below it.
@@ -91,6 +95,8 @@ pub(super) struct Driver {
     /// Where the search for clients to close goes on.
     pub(super) next_to_close: usize,
     pub(super) log: ConnectionLogSink,
+    /// Limits the log lines of refused messages, by resource and reason.
+    pub(super) refused_publishes: Throttle<(ResourceId, u8)>,
     pub(super) activities: ActivityTable,
     quotas: Arc<Quotas>,
     traffic: TrafficTable,
@@ -130,6 +136,7 @@ impl Driver {
             conns: Vec::new(),
             next_to_close: 0,
             log: parts.events,
+            refused_publishes: Throttle::new(REFUSED_PUBLISH_LINES),
             activities: parts.activities,
             quotas: parts.quotas,
             traffic: parts.traffic,
@@ -296,7 +303,7 @@ impl Driver {
         let mut stream = TcpStream::from_std(handover.stream);
         let client_id = handover.login.client_id.clone();
         let credential = Box::new(handover.login.credential);
-        let principal = handover.login.principal;
+        let (principal, options) = (handover.login.principal, handover.login.options);
         let quota = self.quotas.of(&principal);
         let traffic = self
             .traffic
@@ -307,7 +314,7 @@ impl Driver {
             Ok(id) => id,
             Err(why) => {
                 tracing::debug!(%client, client_id = &*client_id.0, why = why.label(), "login refused");
-                refuse(&mut stream, layers);
+                refuse(&mut stream, layers, &options, why);
                 return;
             }
         };
@@ -362,16 +369,14 @@ impl Driver {
     }
 }
 
-fn refuse(stream: &mut TcpStream, layers: Option<Box<Layers>>) {
+fn refuse(
+    stream: &mut TcpStream,
+    layers: Option<Box<Layers>>,
+    client: &ConnectOptions,
+    why: CloseReason,
+) {
     let mut bytes = Vec::new();
-    let code = ConnackCode::ServerUnavailable;
-    encode_connack(
-        &mut bytes,
-        Connack {
-            session_present: false,
-            code,
-        },
-    );
+    connect_refusal(why).encode(Some(client), &mut bytes);
     if let Some(mut layers) = layers {
         bytes = layers.send_end(&bytes);
     }

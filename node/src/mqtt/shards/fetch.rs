@@ -85,7 +85,7 @@ mod tests {
         fn read(&self, _: u32) -> Option<Content> {
             Some(Content {
                 topic: TopicName::new("a").ok()?,
-                payload: Bytes::from(vec![0; self.0]),
+                body: Bytes::from(vec![0; self.0]).into(),
             })
         }
 
@@ -105,14 +105,14 @@ mod tests {
     fn a_large_payload_is_shared_by_those_who_ask_soon_and_memory_is_bounded() {
         let mut recent = RecentContents::default();
         let first = message(0, 200_000);
-        let [one, two] = [(); 2].map(|()| recent.read(&first).unwrap().payload);
+        let [one, two] = [(); 2].map(|()| recent.read(&first).unwrap().body.payload);
         assert_eq!(one.as_ptr(), two.as_ptr());
         for number in 1..100 {
             recent.read(&message(number, 200_000)).unwrap();
             assert!(recent.bytes <= RECENT_BYTES);
         }
         assert!(recent.contents.len() > 30);
-        let late = recent.read(&first).unwrap().payload;
+        let late = recent.read(&first).unwrap().body.payload;
         assert_ne!(late.as_ptr(), one.as_ptr());
     }
 }

@@ -158,7 +158,7 @@ fn size(item: &Item) -> usize {
     match item {
         Item::Batch(_, batch) => batch.as_bytes().len(),
         Item::Taken(_, tokens) => tokens.len() * size_of::<ConfirmationToken>(),
-        Item::Event(ShardEvent::Deliver(delivery)) => delivery.payload.len(),
+        Item::Event(ShardEvent::Deliver(delivery)) => delivery.body.bytes(),
         Item::Fetched(_, contents) => contents.iter().map(|(_, content)| content.bytes()).sum(),
         Item::Submit(submitted) => submitted.0.payload.len(),
         Item::Login(_) | Item::Event(_) | Item::Close(_) | Item::Stop => 0,

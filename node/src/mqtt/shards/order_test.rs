@@ -76,6 +76,7 @@ pub(super) fn spawn(requests: mpsc::Sender<(ShardId, ControlRequest)>) -> Shards
         reports: mpsc::channel(64).0,
         events: ConnectionLogSink::default(),
         quotas: QuotaRates::default(),
+        server_reference: None,
     };
     Shards::spawn(&Tasks::new(tokio::runtime::Handle::current()), options).unwrap()
 }
@@ -91,6 +92,7 @@ fn log_in(shards: &Shards) -> TcpStream {
         tls: None,
         websocket: None,
         login: Login {
+            options: Default::default(),
             principal: principal(),
             credential: Credential::Password(ResourceId::from_random([2; 17])),
             client_id: ClientId("subscriber".into()),
@@ -154,7 +156,7 @@ impl Far {
         batch.push(&Message {
             space: principal().space,
             topic,
-            payload,
+            body: payload.into(),
             qos: QoS::AtMostOnce,
             token: None,
             as_of: LogPosition::default(),
@@ -191,7 +193,9 @@ fn send(shards: &Shards, mut far: Far) {
         ShardEvent::Deliver(Arc::new(Delivery {
             space: principal().space,
             topic: TopicName::new("log").unwrap(),
-            payload: number.to_le_bytes().to_vec().into(),
+            body: bytes::Bytes::copy_from_slice(&number.to_le_bytes()).into(),
+            is_retained: false,
+            publisher: None,
             qos: QoS::AtMostOnce,
             at: LogPosition::default(),
         }))
@@ -247,6 +251,7 @@ async fn a_link_never_overtakes_the_log() {
         incarnation: life(2),
     };
     let table = RoutingTable {
+        level: mainstay_core::state::replica::FeatureLevel::NEWEST,
         index: Index(1),
         as_of: LogPosition::default(),
         me: NodeSlot(0),

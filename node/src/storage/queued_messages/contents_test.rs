@@ -56,8 +56,8 @@ fn payload(number: u64, bytes: usize) -> Bytes {
 
 fn message(number: u64, bytes: usize) -> Arc<Message> {
     let topic = TopicName::new(&format!("devices/{number}")).unwrap();
-    let payload = payload(number, bytes);
-    Arc::new(Message::new(number, Content { topic, payload }))
+    let body = payload(number, bytes).into();
+    Arc::new(Message::new(number, Content { topic, body }))
 }
 
 fn add(cache: &mut ContentCache, messages: &[Arc<Message>]) {
@@ -94,7 +94,7 @@ fn the_oldest_leave_memory_and_are_read_back_as_they_were() {
     for (n, message) in (0..).zip(&messages) {
         let content = message.read().unwrap();
         assert_eq!(content.topic.as_str(), format!("devices/{n}"));
-        assert_eq!(content.payload, payload(n, size(n)));
+        assert_eq!(content.body.payload, payload(n, size(n)));
     }
     assert!(disk.chunks() > 0);
     drop(messages);
@@ -112,7 +112,7 @@ fn a_chunk_stays_until_its_last_message_is_consumed() {
     drop(messages);
     until("one chunk is left", || disk.chunks() == 1);
     until("the writer lets go", || kept.is_left_over());
-    assert_eq!(kept.read().unwrap().payload, payload(2_000, 100));
+    assert_eq!(kept.read().unwrap().body.payload, payload(2_000, 100));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn what_is_left_over_is_moved_together() {
     });
     for message in &messages {
         let content = message.read().unwrap();
-        assert_eq!(content.payload, payload(message.number(), 100));
+        assert_eq!(content.body.payload, payload(message.number(), 100));
     }
     assert!(messages.iter().all(|message| !message.is_left_over()));
 }

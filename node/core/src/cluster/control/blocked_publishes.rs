@@ -260,5 +260,5 @@ fn room(state: &Replica, session: SessionNumber) -> u32 {
 
 /// About how much memory a message takes here.
 fn bytes(message: &LoggedPublish) -> usize {
-    size_of::<LoggedPublish>() + message.topic.as_str().len() + message.payload.len()
+    size_of::<LoggedPublish>() + message.topic.as_str().len() + message.body.bytes()
 }

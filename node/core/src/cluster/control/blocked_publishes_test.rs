@@ -45,7 +45,7 @@ impl Scenario {
         let mut scenario = Self {
             world,
             subscriber: Claim {
-                limits: Some(TERMS),
+                session: Some(TERMS).into(),
                 ..claim.clone()
             },
             publisher: Epoch::default(),
@@ -60,6 +60,7 @@ impl Scenario {
             form: TopicForm::Canonical,
             qos: QoS::AtLeastOnce,
             aliased: Vec::new(),
+            options: Default::default(),
         };
         scenario.update(epoch, SessionUpdate::Subscribe(vec![subscription]));
         scenario.leave(epoch);
@@ -119,6 +120,7 @@ impl Scenario {
             epoch,
             publishes_will: false,
             sent: 0,
+            terms: None,
         };
         self.world.request(0, 1, release);
     }
@@ -135,7 +137,7 @@ impl Scenario {
             space: self.subscriber.key.principal.space,
             publisher: by,
             topic: TopicName::new(topic).unwrap(),
-            payload: payload.clone(),
+            body: payload.clone().into(),
             qos: QoS::AtLeastOnce,
             path: DeliveryPath::Links(LogPosition(u64::MAX)),
             packet_id: None,
@@ -219,7 +221,7 @@ fn a_publisher_goes_on_when_the_session_ends_or_the_space_holds_no_more() {
     let mut scenario = Scenario::begin();
     let waiting = scenario.fill();
     let clean = Claim {
-        limits: None,
+        session: None.into(),
         ..scenario.subscriber.clone()
     };
     scenario.claim(clean);
@@ -259,6 +261,7 @@ fn what_a_publisher_that_went_away_had_waiting_is_gone_with_it() {
         epoch,
         publishes_will,
         sent,
+        terms: None,
     };
     scenario.world.request(0, 1, release);
     let epoch = scenario.claim(scenario.subscriber.clone());
@@ -277,7 +280,7 @@ fn what_comes_of_a_session_that_was_lost_is_refused_and_does_not_wait() {
     scenario.fill();
     let mut taker = scenario.subscriber.clone();
     taker.key.client_id.0 = "p".into();
-    (taker.limits, taker.conn.slot) = (None, 7);
+    (taker.session, taker.conn.slot) = (None.into(), 7);
     scenario.claim(taker);
     // Its connection has not heard of that yet, and never gives up what it has lost.
     let message = scenario.publish("x/1");
@@ -349,7 +352,7 @@ impl Scenario {
             space: self.subscriber.key.principal.space,
             publisher: by,
             topic: TopicName::new("kept").unwrap(),
-            payload: Bytes::from_static(payload),
+            body: Bytes::from_static(payload).into(),
             qos: QoS::AtLeastOnce,
             path: DeliveryPath::Retain,
             packet_id: None,
@@ -422,7 +425,7 @@ fn on_full_disks_old_sessions_go_on_and_new_ones_are_refused() {
     let events = &scenario.world.nodes[0].events;
     let refused = |(_, event): &(_, ShardEvent)| matches!(event, ShardEvent::ClaimFailed { why, .. } if *why == CloseReason::DiskFull);
     assert!(events.iter().any(refused), "{events:?}");
-    new.limits = None;
+    new.session = None.into();
     scenario.claim(new);
 
     let subscribe = |scenario: &mut Scenario, text: &str| {
@@ -434,6 +437,7 @@ fn on_full_disks_old_sessions_go_on_and_new_ones_are_refused() {
             form: TopicForm::Canonical,
             qos: QoS::AtLeastOnce,
             aliased: Vec::new(),
+            options: Default::default(),
         };
         let request = ControlRequest::Subscribe {
             id: RequestId(77),

@@ -42,7 +42,7 @@ fn claims_and_stores_are_answered_to_their_shard() {
         space: claim.key.principal.space,
         publisher: Publisher::Session(epoch),
         topic: topic("t"),
-        payload: Bytes::from_static(b"v"),
+        body: Bytes::from_static(b"v").into(),
         qos: QoS::AtLeastOnce,
         path: DeliveryPath::Retain,
         packet_id: None,
@@ -160,6 +160,7 @@ fn a_disconnect_is_answered_when_no_later_claim_finds_the_session_owned() {
         epoch,
         publishes_will: false,
         sent: 0,
+        terms: None,
     };
     world.request(0, 1, release);
     let is_answer = |event: &ShardEvent| {

@@ -99,7 +99,7 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
         space_bytes: 1 << 20,
     };
     let claim = Claim {
-        limits: Some(limits),
+        session: Some(limits).into(),
         ..claim
     };
     let key = claim.key.clone();
@@ -116,6 +116,7 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
         epoch,
         publishes_will: false,
         sent: 0,
+        terms: None,
     };
     world.request(0, 1, release);
     for _ in 0..24 * 60 {

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use crate::time::{ClusterTime, Moment};
 
+/// A step does not include the time that it takes to commit. Up to so many milliseconds carry over to the next, or
+/// frequent steps would slow the clock. A node that is further ahead has a different estimate than the leader, and drops it.
+const MAX_CARRY: u64 = 100;
+
 /// How long this node has served since the last step of the cluster's clock, by the node's monotonic clock.
 ///
 /// Only time in which the node served counts, since clients could connect then. If more time than a lease passes
@@ -31,12 +35,18 @@ impl CountableTime {
         if serves {
             self.last_update = Some(now);
         }
-        if time != self.step {
-            (self.step, self.millis) = (time, 0);
-        } else if let (true, Some(before)) = (serves, before)
+        if let (true, Some(before)) = (serves, before)
             && now.since(before) <= lease
         {
             self.millis += now.0.saturating_sub(before.0);
+        }
+        if time != self.step {
+            let ahead = self
+                .step
+                .zip(time)
+                .map(|(step, time)| (step.0 + self.millis).saturating_sub(time.0));
+            let carried = ahead.filter(|ahead| *ahead <= MAX_CARRY);
+            (self.step, self.millis) = (time, carried.unwrap_or_default());
         }
     }
 
@@ -78,5 +88,10 @@ mod tests {
         assert_eq!(look(17 + week, 0, true), 4_000);
         assert_eq!(look(19 + week, 5, true), 0, "the clock has taken a step");
         assert_eq!(look(20 + week, 5, true), 1_000);
+        assert_eq!(
+            look(21 + week, 1_985, true),
+            20,
+            "the step took 20 ms to commit"
+        );
     }
 }

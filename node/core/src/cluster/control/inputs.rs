@@ -61,6 +61,9 @@ impl Control {
                 .nodes()
                 .filter_map(|n| Some((n.id, n.slot, n.incarnation?)));
             self.grantor.handle_nodes(now, up);
+            if let Some((running, context, _)) = self.running_with_context(now) {
+                running.duties.handle_nodes_changed(context.state);
+            }
         }
         self.proposer.handle_applied(self.state.applied());
         self.grantor.handle_applied(now, self.state.applied());
@@ -435,6 +438,7 @@ impl Control {
                 reason,
                 copies,
             } if *incarnation == own => running.dropped_messages.add(*reason, *copies),
+            Effect::DeadlineStored => running.duties.handle_deadline_stored(context.state),
             Effect::Catalog { revoked } => {
                 if let Some(revoked) = revoked {
                     running.routing.revoke(*revoked);
@@ -493,8 +497,8 @@ impl Control {
         }
         let due = self.grantor.nodes_to_end(now);
         let serves = self.is_serving(now);
-        if let Some((running, context, _)) = self.running_with_context(now) {
-            running.duties.count_served_time(&context, serves);
+        if let Some((running, mut context, _)) = self.running_with_context(now) {
+            running.duties.count_served_time(&mut context, serves);
         }
         if !self.grantor.leads() || self.is_draining {
             return;

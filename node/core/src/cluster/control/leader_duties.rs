@@ -15,6 +15,7 @@ use crate::{
             reply_target::{Duty, ReplyTarget},
         },
         proposer::ProposerFull,
+        shard_messages::ShardEvent,
     },
     ids::{Incarnation, NodeId},
     limits::{CLOCK_STEP, CLOCK_STEP_MOST},
@@ -22,7 +23,7 @@ use crate::{
         catalog::{Change, Edit},
         replica::{Command, FeatureLevel, Lane, Replica},
     },
-    time::{ClusterTime, WallTime},
+    time::{ClockEstimate, ClusterTime, WallTime},
 };
 
 /// Deleted resources whose remains are removed at once. More would fill the lane that also ends nodes.
@@ -38,6 +39,10 @@ pub(super) struct LeaderDuties {
     /// Those whose command is proposed and not yet applied.
     proposed: BTreeSet<Duty>,
     served: CountableTime,
+    /// The reading after which a step was requested, and the longest time for which it may be put off.
+    requested_step: Option<(ClusterTime, Duration)>,
+    /// What the shards were last told.
+    estimate: Option<ClockEstimate>,
 }
 
 impl LeaderDuties {
@@ -60,6 +65,10 @@ impl LeaderDuties {
         for node in former {
             let command = Command::ForgetNode { node };
             self.propose(context, Duty::ForgetNode(node), command)?;
+        }
+        if self.step_interval(context.state).is_zero() {
+            // Before the sweep, which dates wills by the clock.
+            self.propose_step(context)?;
         }
         for incarnation in context.state.ended() {
             let command = Command::Sweep { incarnation };
@@ -112,8 +121,37 @@ impl LeaderDuties {
         Ok(())
     }
 
-    /// Counts the time in which this node serves. All nodes do, so that a new leader need not begin at 0.
-    pub(super) fn count_served_time(&mut self, context: &Context<'_>, serves: bool) {
+    /// A node has come up and has no estimate of the clock yet, or has ended and leaves wills.
+    pub(super) fn handle_nodes_changed(&mut self, state: &Replica) {
+        self.request_step(state, Duration::ZERO);
+    }
+
+    /// See [`crate::state::replica::Effect::DeadlineStored`].
+    pub(super) fn handle_deadline_stored(&mut self, state: &Replica) {
+        self.request_step(state, MIN_CLOCK_STEP);
+    }
+
+    fn request_step(&mut self, state: &Replica, within: Duration) {
+        if let Some(time) = state
+            .time()
+            .filter(|_| state.level() >= FeatureLevel::MQTT5)
+        {
+            self.requested_step = Some((time, within.min(self.step_interval(state))));
+        }
+    }
+
+    /// How long after the last step the next one is due, unless something ends earlier.
+    fn step_interval(&self, state: &Replica) -> Duration {
+        match self.requested_step {
+            Some((after, within)) if Some(after) == state.time() => within,
+            // The time of a session that has lost its connection begins with the next step.
+            _ if state.awaits_step() => MIN_CLOCK_STEP,
+            _ => CLOCK_STEP,
+        }
+    }
+
+    /// Counts the time in which this node serves, and tells the shards. All nodes do, so that a new leader need not begin at 0.
+    pub(super) fn count_served_time(&mut self, context: &mut Context<'_>, serves: bool) {
         let (serves, lease) = if context.bug.has(ControlBug::StandstillCounted) {
             (true, Duration::MAX)
         } else {
@@ -121,6 +159,29 @@ impl LeaderDuties {
         };
         self.served
             .update(context.now, context.state.time(), serves, lease);
+        let Some(stepped) = context
+            .state
+            .time()
+            .filter(|_| context.state.level() >= FeatureLevel::MQTT5)
+        else {
+            return;
+        };
+        if self.estimate.is_none() {
+            // The level may have risen just now, and estimates differ until the next step.
+            self.request_step(context.state, Duration::ZERO);
+        }
+        let time = stepped + Duration::from_millis(self.served.since(stepped));
+        if self
+            .estimate
+            .is_none_or(|known| known.read(context.now) != time)
+        {
+            let estimate = ClockEstimate {
+                time,
+                at: context.now,
+            };
+            self.estimate = Some(estimate);
+            context.send_to_all_shards(&ShardEvent::Clock(estimate));
+        }
     }
 
     fn propose_clock_commands(&mut self, context: &mut Context<'_>) -> Result<(), ProposerFull> {
@@ -135,6 +196,10 @@ impl LeaderDuties {
         if is_over || queues.has_ended() || context.state.is_limiting_sessions() {
             self.propose(context, Duty::Expire, Command::Expire { at: context.wall })?;
         }
+        self.propose_step(context)
+    }
+
+    fn propose_step(&mut self, context: &mut Context<'_>) -> Result<(), ProposerFull> {
         if let Some((from, millis)) = self.next_step(context.state) {
             let command = Command::AdvanceClock { from, millis };
             self.propose(context, Duty::AdvanceClock, command)?;
@@ -143,16 +208,14 @@ impl LeaderDuties {
     }
 
     /// The step that the cluster's clock is to take now, if any: from which reading on, and how many milliseconds. It
-    /// is due when a session ends by it; after [`MIN_CLOCK_STEP`] if a session has lost its connection, whose time
-    /// begins with the next step; else after [`CLOCK_STEP`].
+    /// is due when something ends by it, or after [`Self::step_interval`].
     fn next_step(&self, state: &Replica) -> Option<(ClusterTime, u32)> {
         let time = state.time()?;
         let passed = Duration::from_millis(self.served.since(time));
         let ends = state
             .next_end()
             .is_some_and(|end| end > time && end <= time + passed);
-        let is_due =
-            ends || passed >= CLOCK_STEP || state.awaits_step() && passed >= MIN_CLOCK_STEP;
+        let is_due = ends || passed >= self.step_interval(state);
         let millis = u32::try_from(passed.min(CLOCK_STEP_MOST).as_millis()).ok()?;
         (is_due && millis > 0).then_some((time, millis))
     }

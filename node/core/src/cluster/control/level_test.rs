@@ -118,6 +118,7 @@ fn a_node_with_too_many_commands_tells_its_settings_for_sessions_later() {
         epoch: Epoch(LogPosition::default()),
         publishes_will: false,
         sent: 0,
+        terms: None,
     };
     world.request(1, 0, release);
     tell_members(&mut world, 3);

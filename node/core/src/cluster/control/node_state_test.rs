@@ -33,7 +33,9 @@ fn delivery() -> Effect {
     Effect::Deliver(Arc::new(Delivery {
         space: SPACE(),
         topic: TopicName::new("t").unwrap(),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
+        is_retained: false,
+        publisher: None,
         qos: QoS::AtLeastOnce,
         at: LogPosition::default(),
     }))

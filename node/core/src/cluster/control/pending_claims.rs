@@ -38,8 +38,8 @@ impl PendingClaims {
         let (conn, key) = (claim.conn, claim.key.clone());
         let id = self.next;
         // On a full disk, clients may still come back to sessions that exist, to consume their messages.
-        let is_new =
-            claim.limits.is_some() && context.state.persistent_sessions().number(&key).is_none();
+        let is_new = claim.session.is_persistent()
+            && context.state.persistent_sessions().number(&key).is_none();
         if is_new && context.disks_full {
             let why = CloseReason::DiskFull;
             context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
@@ -153,5 +153,6 @@ fn resumed(state: &Replica, key: &SessionKey, claimed: LogPosition) -> Option<Bo
         session_present: number.0 != claimed,
         subscriptions: session.subscriptions.to_vec(),
         backlog: state.persistent_sessions().backlog(number)?,
+        expiry_secs: state.persistent_sessions().expiry_secs(number),
     }))
 }

@@ -23,7 +23,9 @@ fn delivery(text: &str) -> Effect {
     Effect::Deliver(Arc::new(Delivery {
         space: SPACE(),
         topic: topic(text),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
+        is_retained: false,
+        publisher: None,
         qos: QoS::AtLeastOnce,
         at: LogPosition::default(),
     }))

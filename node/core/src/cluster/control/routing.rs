@@ -14,8 +14,10 @@ use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
     protocol::topic::TopicFilter,
     state::{
-        catalog::RevokedAccess, injected_bug::InjectedBug, persistent_sessions::QueuedFilter,
-        replica::Replica,
+        catalog::RevokedAccess,
+        injected_bug::InjectedBug,
+        persistent_sessions::QueuedFilter,
+        replica::{FeatureLevel, Replica},
     },
 };
 
@@ -31,6 +33,8 @@ pub(super) struct Routing {
     has_log_changes: bool,
     /// Shards of this node got their first subscriber of a filter since the last table, or lost their last.
     has_shard_changes: bool,
+    /// That of the last table.
+    level: FeatureLevel,
     /// The table that not all shards have adopted.
     pending: Option<PendingTable>,
     /// The number of the last table, and of the last one that all shards have adopted.
@@ -55,6 +59,7 @@ impl Routing {
             routes: Routes::default(),
             has_log_changes: true,
             has_shard_changes: true,
+            level: FeatureLevel::FIRST,
             pending: None,
             published: 0,
             adopted: 0,
@@ -151,11 +156,15 @@ impl Routing {
         as_of: LogPosition,
         peers: &Peers,
     ) {
+        let level = context.state.level();
+        // Shards use nothing of the earlier levels.
+        self.has_log_changes |= level > self.level && level >= FeatureLevel::MQTT5;
         if self.pending.is_none() && (self.has_log_changes || self.has_shard_changes) {
             let (list, up) = peers.to_table();
             let table = Arc::new(RoutingTable {
                 index: context.state.applied(),
                 as_of,
+                level,
                 me,
                 incarnation,
                 peers: list,
@@ -172,6 +181,7 @@ impl Routing {
                 has_log_changes: self.has_log_changes,
             });
             self.published += 1;
+            self.level = level;
             (self.has_log_changes, self.has_shard_changes) = (false, false);
         }
         let pending = self.pending.as_ref();

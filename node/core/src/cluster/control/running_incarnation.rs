@@ -163,13 +163,23 @@ impl RunningIncarnation {
                 epoch,
                 publishes_will,
                 sent,
+                terms,
             } => {
                 self.blocked_publishes.remove_connection(context, epoch);
-                let command = Command::Release {
-                    key,
-                    epoch,
-                    publishes_will,
-                    sent,
+                let command = match terms {
+                    None => Command::Release {
+                        key,
+                        epoch,
+                        publishes_will,
+                        sent,
+                    },
+                    Some(terms) => Command::ReleaseAt {
+                        key,
+                        epoch,
+                        publishes_will,
+                        sent,
+                        terms,
+                    },
                 };
                 let target = id.map_or(ReplyTarget::Nobody, |id| ReplyTarget::SessionUpdate {
                     shard,

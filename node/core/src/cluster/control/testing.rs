@@ -489,7 +489,7 @@ pub(super) fn with_broker() -> (TestCluster, Claim) {
         },
         credential: Credential::Password(id(9)),
         will: None,
-        limits: None,
+        session: None.into(),
     };
     (world, claim)
 }

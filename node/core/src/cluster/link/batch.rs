@@ -2,15 +2,16 @@
 //!
 //! One message is: QoS and flags (1), topic length (u16), payload length (u32), kind of space (1) and space ID (20)
 //! unless it is of the same space as the message before it, place of the log (u64) unless it is the same too, token
-//! (u64, if any), topic unless it is that of the message before it, payload; integers little-endian. A message without
-//! a topic is a marker. The first message of a batch always names all of them, so that batches can be put one after
+//! (u64, if any), topic unless it is that of the message before it, expiry in seconds (u32, if any), length of the
+//! properties (u32) and properties (if any), payload; integers little-endian. Expiry and properties are used from feature
+//! level 7 on. A message without a topic is a marker. The first message of a batch always names all of them, so that batches can be put one after
 //! another.
 
 use std::ops::Range;
 
 use crate::{
     ids::{LogPosition, ResourceId, ShardId, SpaceId},
-    protocol::codec::QoS,
+    protocol::{body::BodyRef, codec::QoS},
 };
 
 /// Names a message that the publisher's shard waits for. The top byte is the number of that shard.
@@ -39,7 +40,7 @@ impl ConfirmationToken {
 pub struct Message<'a> {
     pub space: SpaceId,
     pub topic: &'a str,
-    pub payload: &'a [u8],
+    pub body: BodyRef<'a>,
     pub qos: QoS,
     /// The publisher's shard waits until all receiving sessions have the message in their queues, and gets this back
     /// then.
@@ -55,7 +56,7 @@ impl Message<'_> {
         Self {
             space,
             topic: "",
-            payload: &[],
+            body: BodyRef::default(),
             qos: QoS::AtMostOnce,
             token: Some(token),
             as_of: LogPosition::default(),
@@ -64,7 +65,17 @@ impl Message<'_> {
 
     /// Bytes in a batch, with its space named.
     fn bytes(&self) -> usize {
-        HEAD + SPACE + PLACE + 8 + self.topic.len() + self.payload.len()
+        HEAD + SPACE
+            + PLACE
+            + 8
+            + self.topic.len()
+            + self.body.bytes()
+            + self.body.expiry.map_or(0, |_| 4)
+            + if self.body.properties.is_empty() {
+                0
+            } else {
+                4
+            }
     }
 
     /// Whether it is a marker.
@@ -112,11 +123,13 @@ const HAS_TOKEN: u8 = 0x80;
 const SAME_SPACE: u8 = 0x40;
 const SAME_TOPIC: u8 = 0x20;
 const SAME_PLACE: u8 = 0x10;
-const FLAGS: u8 = HAS_TOKEN | SAME_SPACE | SAME_TOPIC | SAME_PLACE;
+const HAS_PROPERTIES: u8 = 0x08;
+const HAS_EXPIRY: u8 = 0x04;
+const QOS: u8 = 0x03;
 
 impl Batch {
     pub fn push(&mut self, message: &Message<'_>) {
-        let (space, topic) = (message.space, message.topic.as_bytes());
+        let (space, topic, body) = (message.space, message.topic.as_bytes(), message.body);
         let before = self.last.take().filter(|last| last.space == space);
         let same_space = before.is_some();
         let same_place = before
@@ -132,6 +145,8 @@ impl Batch {
             (same_space, SAME_SPACE),
             (same_topic.is_some(), SAME_TOPIC),
             (same_place, SAME_PLACE),
+            (!body.properties.is_empty(), HAS_PROPERTIES),
+            (body.expiry.is_some(), HAS_EXPIRY),
         ] {
             flags |= if is_set { flag } else { 0 };
         }
@@ -139,7 +154,7 @@ impl Batch {
         out.reserve(message.bytes());
         out.push(flags);
         out.extend_from_slice(&(topic.len() as u16).to_le_bytes());
-        out.extend_from_slice(&(message.payload.len() as u32).to_le_bytes());
+        out.extend_from_slice(&(body.payload.len() as u32).to_le_bytes());
         if !same_space {
             let (kind, id) = match &space {
                 SpaceId::Registry(id) => (0, id),
@@ -159,7 +174,14 @@ impl Batch {
             out.extend_from_slice(topic);
             start..out.len()
         });
-        out.extend_from_slice(message.payload);
+        if let Some(seconds) = body.expiry {
+            out.extend_from_slice(&seconds.to_le_bytes());
+        }
+        if !body.properties.is_empty() {
+            out.extend_from_slice(&(body.properties.len() as u32).to_le_bytes());
+            out.extend_from_slice(body.properties);
+        }
+        out.extend_from_slice(body.payload);
         self.last = Some(LastMessage {
             space,
             as_of: message.as_of,
@@ -297,7 +319,7 @@ impl<'a> Reader<'a> {
     fn read(&self, bytes: &'a [u8]) -> Option<(Message<'a>, usize)> {
         let (head, mut rest) = bytes.split_at_checked(HEAD)?;
         let flags = head[0];
-        let qos = QoS::from_bits(flags & !FLAGS)?;
+        let qos = QoS::from_bits(flags & QOS)?;
         let topic_length = usize::from(u16::from_le_bytes([head[1], head[2]]));
         let payload_length = u32::from_le_bytes([head[3], head[4], head[5], head[6]]) as usize;
         let space = if flags & SAME_SPACE == 0 {
@@ -323,17 +345,31 @@ impl<'a> Reader<'a> {
         } else {
             self.last?.2
         };
-        let (payload, rest) = rest.split_at_checked(payload_length)?;
+        let mut body = BodyRef::default();
+        if flags & HAS_EXPIRY != 0 {
+            body.expiry = Some(read_u32(&mut rest)?);
+        }
+        if flags & HAS_PROPERTIES != 0 {
+            let length = read_u32(&mut rest)? as usize;
+            (body.properties, rest) = rest.split_at_checked(length)?;
+        }
+        (body.payload, rest) = rest.split_at_checked(payload_length)?;
         let message = Message {
             space,
             topic,
-            payload,
+            body,
             qos,
             token,
             as_of,
         };
         Some((message, bytes.len() - rest.len()))
     }
+}
+
+fn read_u32(rest: &mut &[u8]) -> Option<u32> {
+    let (word, after) = rest.split_first_chunk()?;
+    *rest = after;
+    Some(u32::from_le_bytes(*word))
 }
 
 fn read_u64(rest: &mut &[u8]) -> Option<u64> {
@@ -362,7 +398,7 @@ mod tests {
             batch.push(&Message {
                 space: SpaceId::Broker(ResourceId::from_random([*space; 17])),
                 topic: "a/b",
-                payload: &[*space],
+                body: (&[*space] as &[u8]).into(),
                 qos: QoS::AtLeastOnce,
                 token: Some(ConfirmationToken(number)),
                 as_of: LogPosition(7),

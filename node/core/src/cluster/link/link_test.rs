@@ -21,7 +21,7 @@ fn batch(number: u64, size: usize) -> Batch {
     batch.push(&Message {
         space: SpaceId::Broker(ResourceId::from_random([7; 17])),
         topic: "t",
-        payload: &payload,
+        body: (&payload as &[u8]).into(),
         qos: QoS::AtLeastOnce,
         token: Some(ConfirmationToken::new(ShardId(1), number)),
         as_of: LogPosition::default(),
@@ -32,7 +32,7 @@ fn batch(number: u64, size: usize) -> Batch {
 fn numbers(batch: &Batch) -> Vec<u64> {
     batch
         .iter()
-        .map(|m| u64::from_le_bytes(m.unwrap().payload[..8].try_into().unwrap()))
+        .map(|m| u64::from_le_bytes(m.unwrap().body.payload[..8].try_into().unwrap()))
         .collect()
 }
 

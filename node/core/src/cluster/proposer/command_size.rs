@@ -13,11 +13,11 @@ pub(super) fn of(command: &Command) -> usize {
         + match command {
             Command::Change(change) => change.bytes(),
             Command::Claim(claim) => of_claim(claim),
-            Command::Release { key, .. } => key.client_id.0.len(),
+            Command::Release { key, .. } | Command::ReleaseAt { key, .. } => key.client_id.0.len(),
             Command::AddInterest { filter, .. } | Command::RemoveInterest { filter, .. } => {
                 filter.as_str().len()
             }
-            Command::Publish(message) => message.topic.as_str().len() + message.payload.len(),
+            Command::Publish(message) => message.topic.as_str().len() + message.body.bytes(),
             Command::EndNode { .. }
             | Command::Sweep { .. }
             | Command::Expire { .. }
@@ -51,5 +51,5 @@ fn of_update(update: &SessionUpdate) -> usize {
 fn of_claim(claim: &Claim) -> usize {
     let will = claim.will.as_ref();
     claim.key.client_id.0.len()
-        + will.map_or(0, |will| will.topic.as_str().len() + will.payload.len())
+        + will.map_or(0, |will| will.topic.as_str().len() + will.body.bytes())
 }

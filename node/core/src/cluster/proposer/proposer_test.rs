@@ -77,7 +77,7 @@ fn batches_are_bounded_in_bytes_but_for_one_command() {
             space,
             publisher: crate::state::replica::Publisher::Session(crate::ids::Epoch::default()),
             topic: crate::protocol::topic::TopicName::new("t").unwrap(),
-            payload: vec![0; size].into(),
+            body: bytes::Bytes::from(vec![0; size]).into(),
             qos: crate::protocol::codec::QoS::AtLeastOnce,
             path: crate::state::replica::DeliveryPath::Retain,
             packet_id: None,

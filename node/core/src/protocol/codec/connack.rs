@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::read::Reader;
-use super::{Error, Field, Kind};
+use super::{EncodeError, Error, Field, Kind, Properties, Property, Reason, ReasonCode, write};
 
 /// The answer to a CONNECT, table 3.1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -76,4 +76,48 @@ pub fn encode_connack(out: &mut Vec<u8>, connack: Connack) {
         u8::from(present),
         connack.code as u8,
     ]);
+}
+
+/// The CONNACK of MQTT 5.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Connack5<'a> {
+    pub session_present: bool,
+    pub reason: Reason<'a>,
+    pub properties: Properties<'a>,
+}
+
+impl<'a> Connack5<'a> {
+    pub(super) fn decode(body: &'a [u8]) -> Result<Self, Error> {
+        let mut reader = Reader::new(body);
+        let flags = reader.byte(Field::ReturnCode)?;
+        let code = ReasonCode::read(reader.byte(Field::ReturnCode)?, Kind::Connack)?;
+        if flags > u8::from(!code.is_failure()) {
+            return Err(Error::Connack {
+                flags,
+                code: code.0,
+            });
+        }
+        let properties = Properties::read(&mut reader, Kind::Connack)?;
+        reader.end(Kind::Connack)?;
+        Ok(Self {
+            session_present: flags == 1,
+            reason: Reason::read(code, properties),
+            properties,
+        })
+    }
+}
+
+/// Appends a CONNACK of MQTT 5.
+///
+/// # Errors
+///
+/// A property is too long; `out` is then as it was.
+pub fn encode_connack5<'a>(
+    out: &mut Vec<u8>,
+    session_present: bool,
+    code: ReasonCode,
+    properties: impl IntoIterator<Item = Property<'a>>,
+) -> Result<(), EncodeError> {
+    let head = [u8::from(session_present && !code.is_failure()), code.0];
+    write::with_properties(out, Kind::Connack, &head, properties, &[])
 }

@@ -1,4 +1,4 @@
-//! The three packets without a body: PINGREQ, PINGRESP and DISCONNECT (sections 3.12 to 3.14).
+//! The packets without a body: PINGREQ and PINGRESP (sections 3.12 and 3.13).
 
 use super::read::Reader;
 use super::{Error, Kind};
@@ -15,9 +15,4 @@ pub fn encode_pingreq(out: &mut Vec<u8>) {
 /// Appends a PINGRESP, section 3.13.
 pub fn encode_pingresp(out: &mut Vec<u8>) {
     out.extend_from_slice(&[Kind::Pingresp.first_byte(), 0]);
-}
-
-/// Appends a DISCONNECT, section 3.14.
-pub fn encode_disconnect(out: &mut Vec<u8>) {
-    out.extend_from_slice(&[Kind::Disconnect.first_byte(), 0]);
 }

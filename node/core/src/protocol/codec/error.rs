@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use super::{PropertyId, ReasonCode};
+
 /// The type of a packet, section 2.2.1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -131,6 +133,10 @@ pub enum Field {
     RequestedQos,
     /// Flags and return code of CONNACK, return codes of SUBACK.
     ReturnCode,
+    RemainingLength,
+    /// The property length, or the list of properties.
+    Properties,
+    Property(PropertyId),
 }
 
 impl fmt::Display for Field {
@@ -148,11 +154,14 @@ impl fmt::Display for Field {
             Self::Filter => "filter",
             Self::RequestedQos => "requested qos",
             Self::ReturnCode => "return code",
+            Self::RemainingLength => "remaining length",
+            Self::Properties => "properties",
+            Self::Property(id) => return write!(f, "property {id}"),
         })
     }
 }
 
-/// Why bytes are not a packet of MQTT 3.1.1.
+/// Why bytes are not a packet of the connection's version.
 ///
 /// None is retryable: the connection is closed. [`Error::UnsupportedLevel`] is answered first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -208,10 +217,10 @@ pub enum Error {
         /// Type of the packet.
         kind: Kind,
     },
-    /// The protocol name is not `MQTT`.
+    /// The protocol name is neither `MQTT` nor `MQIsdp`.
     #[error("protocol name is not MQTT")]
     ProtocolName,
-    /// The protocol level is not 4; answered by CONNACK 1 before the close.
+    /// The protocol level is unknown; answered by CONNACK 1 before the close.
     #[error("protocol level {level} is not supported")]
     UnsupportedLevel {
         /// The level asked for.
@@ -262,6 +271,24 @@ pub enum Error {
     /// SUBACK with a code other than 0, 1, 2 and 0x80.
     #[error("suback code is {value:#04x}")]
     SubackCode { value: u8 },
+    #[error("{field} is not a variable byte integer in its shortest form")]
+    Varint { field: Field },
+    #[error("unknown property {value:#04x}")]
+    UnknownProperty { value: u8 },
+    #[error("property {id} is not allowed here")]
+    PropertyNotAllowed { id: PropertyId },
+    #[error("property {id} appears more than once")]
+    PropertyRepeated { id: PropertyId },
+    #[error("property {id} may not be {value}")]
+    PropertyValue { id: PropertyId, value: u32 },
+    #[error("reason code {value:#04x} is not allowed in {kind}")]
+    ReasonCode { kind: Kind, value: u8 },
+    /// QoS 3, Retain Handling 3, or No Local on a shared subscription.
+    #[error("subscription options {value:#04x} are not allowed")]
+    SubscriptionOptions { value: u8 },
+    /// An AUTH packet, or Authentication Data in a CONNECT.
+    #[error("authentication data without an Authentication Method")]
+    AuthenticationWithoutMethod,
 }
 
 impl Error {
@@ -305,6 +332,35 @@ impl Error {
                 _ => "table 3.1",
             },
             Self::SubackCode { .. } => "MQTT-3.9.3-2",
+            Self::Varint { .. } => "MQTT 5, section 1.5.5",
+            Self::UnknownProperty { .. }
+            | Self::PropertyNotAllowed { .. }
+            | Self::PropertyRepeated { .. }
+            | Self::PropertyValue { .. } => "MQTT 5, section 2.2.2",
+            Self::ReasonCode { .. } => "MQTT 5, section 2.4",
+            Self::SubscriptionOptions { .. } => "MQTT 5, section 3.8.3.1",
+            Self::AuthenticationWithoutMethod => "MQTT 5, section 4.12",
+        }
+    }
+
+    /// What an MQTT 5 client is told (section 4.13).
+    #[must_use]
+    pub const fn reason_code(&self) -> ReasonCode {
+        match self {
+            Self::PacketTooLarge { .. } => ReasonCode::PACKET_TOO_LARGE,
+            Self::TopicWildcard {
+                field: Field::Topic | Field::WillTopic,
+            } => ReasonCode::TOPIC_NAME_INVALID,
+            Self::TopicWildcard { .. }
+            | Self::Empty { .. }
+            | Self::NoEntries { .. }
+            | Self::PacketIdZero { .. }
+            | Self::PropertyRepeated { .. }
+            | Self::PropertyValue { .. }
+            | Self::ReasonCode { .. }
+            | Self::SubscriptionOptions { .. }
+            | Self::AuthenticationWithoutMethod => ReasonCode::PROTOCOL_ERROR,
+            _ => ReasonCode::MALFORMED_PACKET,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Called for every packet by the connection's read loop. It looks at no more than five bytes, so
 //! that calling it again while a packet is incomplete costs nothing; it never looks past the packet.
 
-use super::Error;
+use super::{Error, Field, Packet, Version, decode_as, write};
 
 /// The longest packet that the format can express, in bytes: five bytes of fixed header and
 /// 268,435,455 of body (section 2.2.3).
@@ -21,6 +21,24 @@ pub struct Frame<'a> {
     pub body: &'a [u8],
     /// Length of the packet with its header, in bytes: what the reader drops when it is done.
     pub len: usize,
+}
+
+impl<'a> Frame<'a> {
+    /// Decodes the packet for a connection of this version. A CONNECT names its own.
+    ///
+    /// # Errors
+    ///
+    /// As [`super::decode`].
+    #[inline]
+    pub fn decode(&self, version: Version) -> Result<Packet<'a>, Error> {
+        let shortest = 1 + write::varint_len(self.body.len()) + self.body.len();
+        if version == Version::V5 && self.len != shortest {
+            return Err(Error::Varint {
+                field: Field::RemainingLength,
+            });
+        }
+        decode_as(version, self.first_byte, self.body)
+    }
 }
 
 /// Cuts the first packet off `buf`; `None` while it is incomplete.

@@ -6,7 +6,10 @@
 use std::fmt;
 
 use super::read::Reader;
-use super::{EncodeError, Error, Field, Kind, PacketId, QoS, write};
+use super::{
+    EncodeError, Error, Field, Kind, PacketId, Properties, PropertyId, QoS, Version,
+    properties::write_number, write,
+};
 
 const DUP: u8 = 0x08;
 const RETAIN: u8 = 0x01;
@@ -20,10 +23,11 @@ pub struct Publish<'a> {
     pub qos: QoS,
     /// Whether it is to be stored, or comes from what was stored, section 3.3.1.3.
     pub retain: bool,
-    /// Topic name: 1 to 65,535 bytes, without wildcards.
+    /// Topic name without wildcards. Empty only if the packet has a topic alias.
     pub topic: &'a str,
     /// `None` at QoS 0 and only there [MQTT-2.3.1-5].
     pub packet_id: Option<PacketId>,
+    pub properties: Properties<'a>,
     /// Payload; may be empty.
     pub payload: &'a [u8],
 }
@@ -37,6 +41,7 @@ impl fmt::Debug for Publish<'_> {
             .field("retain", &self.retain)
             .field("topic", &self.topic)
             .field("packet_id", &self.packet_id)
+            .field("properties", &self.properties)
             .field("payload_len", &self.payload.len())
             .finish()
     }
@@ -44,24 +49,38 @@ impl fmt::Debug for Publish<'_> {
 
 impl<'a> Publish<'a> {
     #[inline]
-    pub(super) fn decode(flags: u8, body: &'a [u8]) -> Result<Self, Error> {
+    pub(super) fn decode(version: Version, flags: u8, body: &'a [u8]) -> Result<Self, Error> {
         let qos = QoS::from_bits((flags >> 1) & 0b11).ok_or(Error::QosReserved)?;
         let dup = flags & DUP != 0;
-        if dup && qos == QoS::AtMostOnce {
+        if dup && qos == QoS::AtMostOnce && version != Version::V3_1 {
             return Err(Error::DupAtQos0);
         }
         let mut reader = Reader::new(body);
-        let topic = reader.topic(Field::Topic)?;
+        let is_mqtt5 = version == Version::V5;
+        let topic = match body {
+            [0, 0, ..] if is_mqtt5 => reader.text(Field::Topic)?,
+            _ => reader.topic(Field::Topic)?,
+        };
         let packet_id = match qos {
             QoS::AtMostOnce => None,
             QoS::AtLeastOnce | QoS::ExactlyOnce => Some(reader.packet_id(Kind::Publish)?),
         };
+        let mut properties = Properties::default();
+        if is_mqtt5 {
+            properties = Properties::read(&mut reader, Kind::Publish)?;
+            if topic.is_empty() && !properties.has_any(PropertyId::TopicAlias.bit()) {
+                return Err(Error::Empty {
+                    field: Field::Topic,
+                });
+            }
+        }
         Ok(Self {
             dup,
             qos,
             retain: flags & RETAIN != 0,
             topic,
             packet_id,
+            properties,
             payload: reader.rest(),
         })
     }
@@ -81,6 +100,42 @@ pub struct PublishHead<'a> {
     /// `None` at QoS 1 and 2 leaves room, to be filled by [`patch_packet_id`] before it is sent.
     /// Not written at QoS 0.
     pub packet_id: Option<PacketId>,
+    /// `None` before MQTT 5.
+    pub properties: Option<PublishProperties<'a>>,
+}
+
+/// The properties of an outgoing PUBLISH.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PublishProperties<'a> {
+    /// Encoded properties other than the following.
+    pub encoded: &'a [u8],
+    pub expiry: Option<u32>,
+    pub topic_alias: Option<u16>,
+    pub subscription_ids: &'a [u32],
+}
+
+impl PublishProperties<'_> {
+    #[inline]
+    fn len(&self) -> usize {
+        let ids = self.subscription_ids.iter();
+        let ids: usize = ids.map(|id| 1 + write::varint_len(*id as usize)).sum();
+        self.encoded.len() + self.expiry.map_or(0, |_| 5) + self.topic_alias.map_or(0, |_| 3) + ids
+    }
+
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) {
+        write::varint(out, self.len());
+        for id in self.subscription_ids {
+            write_number(out, PropertyId::SubscriptionId, *id);
+        }
+        if let Some(alias) = self.topic_alias {
+            write_number(out, PropertyId::TopicAlias, alias.into());
+        }
+        out.extend_from_slice(self.encoded);
+        if let Some(seconds) = self.expiry {
+            write_number(out, PropertyId::MessageExpiry, seconds);
+        }
+    }
 }
 
 /// Appends a PUBLISH. Returns where its packet identifier lies, in bytes from the start of the
@@ -115,6 +170,8 @@ pub fn encode_publish_head(
     let topic_len: usize = head.topic.iter().map(|part| part.len()).sum();
     let identified = head.qos != QoS::AtMostOnce;
     let head_len = write::field_len(topic_len, Field::Topic)? + if identified { 2 } else { 0 };
+    let properties_len = head.properties.as_ref().map(PublishProperties::len);
+    let head_len = head_len + properties_len.map_or(0, |len| write::varint_len(len) + len);
     let remaining = write::body_len(head_len.saturating_add(payload_len))?;
 
     let start = out.len();
@@ -126,13 +183,24 @@ pub fn encode_publish_head(
     for part in head.topic {
         out.extend_from_slice(part.as_bytes());
     }
-    if !identified {
-        return Ok(None);
+    let packet_id_at = identified.then(|| out.len() - start);
+    if identified {
+        let id = head.packet_id.map_or(0, PacketId::value);
+        out.extend_from_slice(&id.to_be_bytes());
     }
-    let packet_id_at = out.len() - start;
-    let id = head.packet_id.map_or(0, PacketId::value);
-    out.extend_from_slice(&id.to_be_bytes());
-    Ok(Some(packet_id_at))
+    if let Some(properties) = &head.properties {
+        properties.write(out);
+    }
+    Ok(packet_id_at)
+}
+
+/// Reads back an MQTT 5 PUBLISH that [`encode_publish`] or [`encode_publish_head`] wrote, with a packet identifier at
+/// QoS 1 and 2.
+pub fn decode_publish_head(packet: &[u8]) -> Option<Publish<'_>> {
+    let mut reader = Reader::new(packet);
+    let flags = reader.byte(Field::Topic).ok()? & 0x0f;
+    reader.varint(Field::RemainingLength).ok()?;
+    Publish::decode(Version::V5, flags, reader.rest()).ok()
 }
 
 /// Writes a receiver's own packet identifier into its copy of a shared PUBLISH. `packet` begins at

@@ -44,10 +44,39 @@ impl<'a> Reader<'a> {
         Ok(u16::from_be_bytes(*bytes))
     }
 
+    pub(super) fn u32(&mut self, field: Field) -> Result<u32, Error> {
+        let Some((bytes, rest)) = self.rest.split_first_chunk::<4>() else {
+            return Err(Error::Truncated { field });
+        };
+        self.rest = rest;
+        Ok(u32::from_be_bytes(*bytes))
+    }
+
+    /// A Variable Byte Integer of MQTT 5, in as few bytes as possible [MQTT-1.5.5-1].
+    #[inline]
+    pub(super) fn varint(&mut self, field: Field) -> Result<u32, Error> {
+        let mut value = 0;
+        for digit in 0..4 {
+            let byte = self.byte(field)?;
+            value |= u32::from(byte & 0x7f) << (7 * digit);
+            match byte {
+                0 if digit > 0 => break,
+                0..0x80 => return Ok(value),
+                _ => {}
+            }
+        }
+        Err(Error::Varint { field })
+    }
+
     /// Bytes behind a two-byte length, section 1.5.3.
     #[inline]
     pub(super) fn bytes(&mut self, field: Field) -> Result<&'a [u8], Error> {
         let len = usize::from(self.u16(field)?);
+        self.take(len, field)
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, len: usize, field: Field) -> Result<&'a [u8], Error> {
         let Some((bytes, rest)) = self.rest.split_at_checked(len) else {
             return Err(Error::Truncated { field });
         };

@@ -47,7 +47,7 @@ proptest! {
         let cut = topic.char_indices().map(|(at, _)| at).nth(cut).unwrap_or(topic.len());
         let parts = [&topic[..cut], &topic[cut..]];
         let identified = qos != QoS::AtMostOnce;
-        let head = PublishHead { dup, qos, retain, topic: &parts, packet_id: Some(id) };
+        let head = PublishHead { dup, qos, retain, topic: &parts, packet_id: Some(id),properties: None };
         let mut out = before.clone();
         let at = encode_publish(&mut out, &head, &payload).unwrap();
         let expected = Publish {
@@ -56,7 +56,7 @@ proptest! {
             retain,
             topic: &topic,
             packet_id: identified.then_some(id),
-            payload: &payload,
+            payload: &payload,properties: Default::default()
         };
         prop_assert_eq!(read(&out[before.len()..]), Packet::Publish(expected));
 
@@ -86,10 +86,10 @@ proptest! {
                 topic,
                 payload,
                 qos: *qos,
-                retain: *retain,
+                retain: *retain,properties: Default::default()
             }),
             username: login.as_ref().map(|(username, _)| username.as_str()),
-            password: login.as_ref().and_then(|(_, password)| password.as_deref()),
+            password: login.as_ref().and_then(|(_, password)| password.as_deref()),is_bridge: false, properties: Default::default(), version: Default::default()
         };
         let mut out = Vec::new();
         encode_connect(&mut out, &connect).unwrap();
@@ -181,9 +181,9 @@ proptest! {
             clean_session: true,
             keep_alive: 1,
             client_id: &client_id,
-            will: Some(Will { topic: "t", payload: b"p", qos: QoS::AtLeastOnce, retain: true }),
+            will: Some(Will { topic: "t", payload: b"p", qos: QoS::AtLeastOnce, retain: true,properties: Default::default() }),
             username: Some("u"),
-            password: Some(b"p"),
+            password: Some(b"p"),is_bridge: false, properties: Default::default(), version: Default::default()
         };
         encode_connect(&mut out, &connect).unwrap();
         let id = PacketId::MIN;
@@ -261,6 +261,7 @@ fn what_does_not_fit_the_format_leaves_the_buffer_as_it_was() {
         retain: false,
         topic: &[&long],
         packet_id: None,
+        properties: None,
     };
     assert!(encode_publish(&mut out, &head, b"").is_err());
     let topic: &[&str] = &["t"];
@@ -284,6 +285,9 @@ fn what_does_not_fit_the_format_leaves_the_buffer_as_it_was() {
         will: None,
         username: None,
         password: None,
+        is_bridge: false,
+        properties: Default::default(),
+        version: Default::default(),
     };
     assert!(encode_connect(&mut out, &connect).is_err());
     assert_eq!(out, [7]);

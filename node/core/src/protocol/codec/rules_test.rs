@@ -115,14 +115,14 @@ fn mqtt_2_3_1_1_packet_ids_are_not_zero() {
 #[test]
 fn mqtt_3_1_2_1_protocol_name_is_mqtt() {
     breaks("MQTT-3.1.2-1", b"\x10\x0c\0\x04mqtt\x04\x02\0\x3c\0\0");
-    breaks("MQTT-3.1.2-1", b"\x10\x0e\0\x06MQIsdp\x03\x02\0\x3c\0\0");
+    breaks("MQTT-3.1.2-1", b"\x10\x0e\0\x06MQIsdq\x03\x02\0\x3c\0\0");
 }
 
 #[test]
 fn mqtt_3_1_2_2_other_levels_are_told_apart_before_the_rest_is_read() {
-    // A CONNECT of version 5, whose properties would not read as 3.1.1.
-    let bytes = b"\x10\x0d\0\x04MQTT\x05\x02\0\x3c\0\0\0";
-    assert_eq!(refused(bytes), Error::UnsupportedLevel { level: 5 });
+    // A CONNECT of a future version, whose properties would not read as 3.1.1.
+    let bytes = b"\x10\x0d\0\x04MQTT\x06\x02\0\x3c\0\0\0";
+    assert_eq!(refused(bytes), Error::UnsupportedLevel { level: 6 });
     assert_eq!(
         refused(b"\x10\x07\0\x04MQTT\x03"),
         Error::UnsupportedLevel { level: 3 }
@@ -200,6 +200,7 @@ fn mqtt_3_1_3_5_every_field_of_connect_is_read() {
         payload: b"\xff\0",
         qos: QoS::ExactlyOnce,
         retain: true,
+        properties: Default::default(),
     };
     let expected = Connect {
         clean_session: true,
@@ -208,6 +209,9 @@ fn mqtt_3_1_3_5_every_field_of_connect_is_read() {
         will: Some(will),
         username: Some("u"),
         password: Some(b"p\xff"),
+        is_bridge: false,
+        properties: Default::default(),
+        version: Default::default(),
     };
     assert_eq!(connect, expected);
 }

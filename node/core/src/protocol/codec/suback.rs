@@ -1,7 +1,9 @@
 //! SUBACK, section 3.9.
 
 use super::read::Reader;
-use super::{EncodeError, Error, Kind, PacketId, QoS, write};
+use super::{
+    EncodeError, Error, Kind, PacketId, Properties, Property, QoS, ReasonCode, Version, write,
+};
 
 const FAILURE: u8 = 0x80;
 
@@ -12,6 +14,8 @@ pub enum SubackCode {
     Granted(QoS),
     /// 0x80: refused.
     Failure,
+    /// Refused with a more specific code of MQTT 5; 0x80 in earlier versions.
+    Refused(ReasonCode),
 }
 
 impl SubackCode {
@@ -25,12 +29,20 @@ impl SubackCode {
         }
     }
 
-    /// The byte of the wire.
+    /// The byte of the wire before MQTT 5.
     #[must_use]
     pub const fn byte(self) -> u8 {
         match self {
             Self::Granted(qos) => qos.bits(),
-            Self::Failure => FAILURE,
+            Self::Failure | Self::Refused(_) => FAILURE,
+        }
+    }
+
+    #[must_use]
+    pub const fn reason_code(self) -> ReasonCode {
+        match self {
+            Self::Refused(code) => code,
+            _ => ReasonCode(self.byte()),
         }
     }
 }
@@ -39,21 +51,34 @@ impl SubackCode {
 pub struct Suback<'a> {
     /// The identifier of the SUBSCRIBE.
     pub packet_id: PacketId,
+    pub properties: Properties<'a>,
     codes: &'a [u8],
 }
 
 impl<'a> Suback<'a> {
-    pub(super) fn decode(body: &'a [u8]) -> Result<Self, Error> {
+    pub(super) fn decode(version: Version, body: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(body);
         let packet_id = reader.packet_id(Kind::Suback)?;
+        let properties = match version {
+            Version::V5 => Properties::read(&mut reader, Kind::Suback)?,
+            _ => Properties::default(),
+        };
         let codes = reader.rest();
         if codes.is_empty() {
             return Err(Error::NoEntries { kind: Kind::Suback });
         }
         for &value in codes {
-            SubackCode::from_byte(value).ok_or(Error::SubackCode { value })?;
+            if version == Version::V5 {
+                ReasonCode::read(value, Kind::Suback)?;
+            } else {
+                SubackCode::from_byte(value).ok_or(Error::SubackCode { value })?;
+            }
         }
-        Ok(Self { packet_id, codes })
+        Ok(Self {
+            packet_id,
+            properties,
+            codes,
+        })
     }
 
     /// The answers, one a filter, in the order of the SUBSCRIBE.
@@ -71,7 +96,8 @@ impl Iterator for SubackCodes<'_> {
     type Item = SubackCode;
 
     fn next(&mut self) -> Option<Self::Item> {
-        SubackCode::from_byte(*self.0.next()?)
+        let byte = *self.0.next()?;
+        Some(SubackCode::from_byte(byte).unwrap_or(SubackCode::Refused(ReasonCode(byte))))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -94,4 +120,25 @@ pub fn encode_suback(
     write::packet_id(out, packet_id);
     out.extend(codes.iter().map(|code| code.byte()));
     Ok(())
+}
+
+/// As [`encode_suback`], for MQTT 5.
+///
+/// # Errors
+///
+/// More codes or a longer property than a packet can hold; `out` is then as it was.
+pub fn encode_suback5<'a>(
+    out: &mut Vec<u8>,
+    packet_id: PacketId,
+    codes: &[SubackCode],
+    properties: impl IntoIterator<Item = Property<'a>>,
+) -> Result<(), EncodeError> {
+    let codes: Vec<u8> = codes.iter().map(|code| code.reason_code().0).collect();
+    write::with_properties(
+        out,
+        Kind::Suback,
+        &packet_id.value().to_be_bytes(),
+        properties,
+        &codes,
+    )
 }

@@ -1,7 +1,7 @@
 //! UNSUBSCRIBE, section 3.10.
 
 use super::read::Reader;
-use super::{EncodeError, Error, Field, Kind, PacketId, write};
+use super::{EncodeError, Error, Field, Kind, PacketId, Properties, Version, write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unsubscribe<'a> {
@@ -12,9 +12,12 @@ pub struct Unsubscribe<'a> {
 }
 
 impl<'a> Unsubscribe<'a> {
-    pub(super) fn decode(body: &'a [u8]) -> Result<Self, Error> {
+    pub(super) fn decode(version: Version, body: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(body);
         let packet_id = reader.packet_id(Kind::Unsubscribe)?;
+        if version == Version::V5 {
+            Properties::read(&mut reader, Kind::Unsubscribe)?;
+        }
         let entries = reader.rest();
         let mut count = 0;
         while !reader.is_empty() {
@@ -89,4 +92,28 @@ pub fn encode_unsubscribe(
         write::bytes(out, filter.as_bytes());
     }
     Ok(())
+}
+
+/// As [`encode_unsubscribe`], for MQTT 5.
+///
+/// # Errors
+///
+/// As [`encode_unsubscribe`].
+pub fn encode_unsubscribe5(
+    out: &mut Vec<u8>,
+    packet_id: PacketId,
+    filters: &[&str],
+) -> Result<(), EncodeError> {
+    let mut entries = Vec::new();
+    for filter in filters {
+        write::field_len(filter.len(), Field::Filter)?;
+        write::bytes(&mut entries, filter.as_bytes());
+    }
+    write::with_properties(
+        out,
+        Kind::Unsubscribe,
+        &packet_id.value().to_be_bytes(),
+        None,
+        &entries,
+    )
 }

@@ -4,14 +4,19 @@
 //! write buffer as it was.
 
 use super::frame::MAX_REMAINING;
-use super::{EncodeError, Field, Kind, PacketId};
+use super::{EncodeError, Field, Kind, PacketId, Property, encode_properties};
 
 /// Appends the fixed header. `remaining` comes from [`body_len`], so it fits four digits.
 #[inline]
 pub(super) fn header(out: &mut Vec<u8>, first_byte: u8, remaining: usize) {
     debug_assert!(remaining <= MAX_REMAINING, "lengths are checked before");
     out.push(first_byte);
-    let mut rest = remaining;
+    varint(out, remaining);
+}
+
+#[inline]
+pub(super) fn varint(out: &mut Vec<u8>, value: usize) {
+    let mut rest = value;
     loop {
         let digit = (rest & 0x7f) as u8;
         rest >>= 7;
@@ -64,4 +69,45 @@ pub(super) fn packet_id(out: &mut Vec<u8>, id: PacketId) {
 pub(super) fn only_packet_id(out: &mut Vec<u8>, kind: Kind, id: PacketId) {
     let [high, low] = id.value().to_be_bytes();
     out.extend_from_slice(&[kind.first_byte(), 2, high, low]);
+}
+
+/// Bytes that [`varint`] writes.
+#[inline]
+pub(super) const fn varint_len(value: usize) -> usize {
+    match value {
+        0..0x80 => 1,
+        0x80..0x4000 => 2,
+        0x4000..0x20_0000 => 3,
+        _ => 4,
+    }
+}
+
+/// The length of encoded properties with their prefix; 0 before MQTT 5.
+pub(super) fn properties_len(properties: Option<&[u8]>) -> usize {
+    properties.map_or(0, |bytes| varint_len(bytes.len()) + bytes.len())
+}
+
+/// Appends encoded properties behind their length; nothing before MQTT 5.
+pub(super) fn properties(out: &mut Vec<u8>, properties: Option<&[u8]>) {
+    if let Some(bytes) = properties {
+        varint(out, bytes.len());
+        out.extend_from_slice(bytes);
+    }
+}
+
+/// Appends an MQTT 5 packet of a variable header, properties and a payload.
+pub(super) fn with_properties<'a>(
+    out: &mut Vec<u8>,
+    kind: Kind,
+    head: &[u8],
+    list: impl IntoIterator<Item = Property<'a>>,
+    payload: &[u8],
+) -> Result<(), EncodeError> {
+    let encoded = encode_properties(list)?;
+    let len = head.len() + properties_len(Some(&encoded)) + payload.len();
+    header(out, kind.first_byte(), body_len(len)?);
+    out.extend_from_slice(head);
+    properties(out, Some(&encoded));
+    out.extend_from_slice(payload);
+    Ok(())
 }

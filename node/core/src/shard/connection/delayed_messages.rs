@@ -2,15 +2,24 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use super::Connection;
 use crate::{
     cluster::link::Message,
-    ids::{LogPosition, SpaceId},
+    ids::{Epoch, LogPosition, SpaceId},
     limits::Limits,
-    protocol::codec::QoS,
+    protocol::{body::Body, codec::QoS},
+    time::ClusterTime,
 };
+
+/// What subscription options need to know of a message. Links carry neither: retained messages go by the log, and a
+/// publisher's own subscriptions are on its shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::shard) struct MessageSource {
+    /// For No Local.
+    pub(in crate::shard) publisher: Option<Epoch>,
+    /// For Retain As Published.
+    pub(in crate::shard) is_retained: bool,
+}
 
 /// What waits for one session. Above the soft bound of a queue publishers wait too. At the hard one messages are
 /// dropped and counted: they are for a subscription at QoS 0.
@@ -26,17 +35,18 @@ pub(in crate::shard) struct DelayedMessage {
     pub(in crate::shard) topic: String,
     /// The name that an alias gives the topic; empty if the session matched the topic itself.
     pub(in crate::shard) alias: String,
-    pub(in crate::shard) payload: Bytes,
+    pub(in crate::shard) body: Body,
+    pub(in crate::shard) source: MessageSource,
     pub(in crate::shard) qos: QoS,
     pub(in crate::shard) as_of: LogPosition,
 }
 
 impl DelayedMessage {
-    pub(in crate::shard) fn message(&self) -> Message<'_> {
+    pub(in crate::shard) fn message(&self, time: ClusterTime) -> Message<'_> {
         Message {
             space: self.space,
             topic: &self.topic,
-            payload: &self.payload,
+            body: self.body.at(time),
             qos: self.qos,
             token: None,
             as_of: self.as_of,

@@ -20,7 +20,7 @@ use crate::{
 
 pub(super) use activity_flags::UnreportedActivity;
 pub(super) use connection_quota::ConnectionQuota;
-pub(super) use delayed_messages::{DelayedMessage, DelayedMessages};
+pub(super) use delayed_messages::{DelayedMessage, DelayedMessages, MessageSource};
 pub(super) use path_history::{PathDecision, PathHistory};
 pub(super) use slow_session::SlowSession;
 pub(super) use table::{ConnectionRef, Connections};
@@ -122,6 +122,7 @@ impl Connection {
         credential: u32,
         space: u32,
         max_silence_ms: u32,
+        outbound: Outbound,
         now: Moment,
     ) -> Self {
         Self {
@@ -138,7 +139,7 @@ impl Connection {
             matched_version: 0,
             best_qos_plus_one: [0; TopicForm::ALL.len()],
             unanswered: UnansweredPublishes::default(),
-            outbound: Outbound::default(),
+            outbound,
             subscriptions: ThinVec::default(),
             next_number: 0,
             subscribing: ThinVec::default(),
@@ -153,6 +154,14 @@ impl Connection {
 
     pub(super) fn space_id(&self) -> SpaceId {
         self.key.principal.space
+    }
+
+    /// Whether it got a successful CONNACK and is not closing.
+    pub(super) fn is_accepted(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Live | Phase::Draining | Phase::Rebalancing
+        )
     }
 
     pub(super) fn is_closing(&self) -> bool {

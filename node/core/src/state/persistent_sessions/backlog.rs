@@ -8,7 +8,7 @@ use std::{fmt, ops::Range};
 use crate::{
     protocol::codec::PacketId,
     state::persistent_sessions::{
-        QueueEntry, SessionFilters, SessionNumber, WINDOW, held_messages::HeldMessages,
+        QueueEntry, SessionFilters, SessionNumber, held_messages::HeldMessages,
         session_queue::SharedQueue,
     },
 };
@@ -37,7 +37,9 @@ pub struct Backlog {
 impl Backlog {
     /// The first message from this position on that may be sent now, and its position.
     pub fn at_or_after(&self, position: u64) -> Option<(u64, QueueEntry)> {
-        let end = self.next.min(self.first.saturating_add(WINDOW));
+        let end = self
+            .next
+            .min(self.first.saturating_add(self.queue.queue.window.into()));
         self.entry(position..end)
     }
 

@@ -84,8 +84,12 @@ impl PersistentSessions {
                 dropped += 1;
             };
             if is_in {
-                let reference =
-                    Reference::new(message.number(), subscriber.qos.min(qos), subscriber.form);
+                let reference = Reference::new(
+                    message.number(),
+                    subscriber.qos.min(qos),
+                    subscriber.form,
+                    subscriber.retain,
+                );
                 changes.apply(queue, reference, |queue| {
                     queue.push(reference, bytes, &mut extended);
                     None

@@ -16,7 +16,7 @@ pub struct QueueEntry {
     pub qos: QoS,
     /// How the subscription names the topic.
     pub form: TopicForm,
-    /// It is a retained message for a new subscription, sent with RETAIN 1 [MQTT-3.3.1-8].
+    /// It is sent with RETAIN 1: to a new subscription [MQTT-3.3.1-8], or to one with Retain As Published.
     pub retain: bool,
     /// The client has received it (PUBREC). Only PUBREL may be sent from now on [MQTT-4.3.3-1].
     pub is_received: bool,

@@ -74,20 +74,42 @@ impl PersistentSessions {
     /// The time after which a session ends was changed: one without a connection ends earlier or later, if its time has
     /// begun.
     pub(super) fn move_expiry(&mut self, number: SessionNumber, before: u32, after: u32) {
-        let until = self.get(number).and_then(|session| session.expires_at);
-        if let Some(until) = until.filter(|until| *until != NOT_BEGUN && before != after) {
+        let Some(session) = self.get(number) else {
+            return;
+        };
+        let (before, after) = (session.expiry_within(before), session.expiry_within(after));
+        if let Some(until) = session
+            .expires_at
+            .filter(|until| *until != NOT_BEGUN && before != after)
+        {
             let nanos = |seconds: u32| i64::from(seconds) * 1_000_000_000;
             let moved = until.0.saturating_add(nanos(after) - nanos(before));
             self.set_expiry(number, Some(WallTime(moved.max(1))));
         }
     }
 
-    fn start_expiry_of(&mut self, number: SessionNumber, now: ClusterTime) {
-        let expiry = self
-            .queue(number)
-            .map_or(0, |queue| queue.limits.expiry_secs);
-        let until = now + Duration::from_secs(u64::from(expiry));
+    /// Lets the time of a session without a connection begin at `now`.
+    pub fn start_expiry_of(&mut self, number: SessionNumber, now: ClusterTime) {
+        let until = now + Duration::from_secs(self.expiry_secs(number).into());
         self.set_expiry(number, Some(end(until)));
+    }
+
+    /// Seconds without a connection after which a session ends.
+    pub fn expiry_secs(&self, number: SessionNumber) -> u32 {
+        let both = self.get(number).zip(self.queue(number));
+        both.map_or(0, |(session, queue)| {
+            session.expiry_within(queue.limits.expiry_secs)
+        })
+    }
+
+    /// Sets [`super::PersistentSession::expiry_secs`].
+    pub fn set_expiry_secs(&mut self, number: SessionNumber, seconds: Option<u32>) {
+        if self
+            .get(number)
+            .is_some_and(|session| session.expiry_secs != seconds)
+        {
+            self.update(number, |session| session.expiry_secs = seconds);
+        }
     }
 
     /// The sessions that have had no connection for as long as they may, `max` at most; those whose time had not begun

@@ -9,22 +9,20 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use bytes::Bytes;
+use crate::protocol::{body::Body, topic::TopicName};
 
-use crate::protocol::topic::TopicName;
-
-/// Topic and payload of a message.
+/// Topic and body of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     /// The canonical topic, or its name by an alias.
     pub topic: TopicName,
-    pub payload: Bytes,
+    pub body: Body,
 }
 
 impl Content {
-    /// Bytes of topic and payload.
+    /// Bytes of topic and body.
     pub fn bytes(&self) -> usize {
-        self.topic.as_str().len() + self.payload.len()
+        self.topic.as_str().len() + self.body.bytes()
     }
 }
 
@@ -78,7 +76,7 @@ impl Message {
         self.number
     }
 
-    /// Bytes of topic and payload, wherever they are.
+    /// Bytes of topic and body, wherever they are.
     pub fn bytes(&self) -> usize {
         self.bytes as usize
     }

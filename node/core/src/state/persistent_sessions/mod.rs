@@ -43,7 +43,7 @@ pub use sessions::{OpenedSession, PersistentSessions, SessionStart, TooManySessi
 pub use subscription::{PersistentSubscription, SessionNumber};
 pub use subscription_changes::SessionFilters;
 
-/// How many messages a client may have that it has not acknowledged, counted from the first of them. It is a constant,
-/// since apply never drops one of these from a full queue. With the feature `plant` it is small, so that the few
+/// How many messages a client may have that it has not acknowledged, counted from the first of them, unless its
+/// claim asks for more. Apply never drops one of these from a full queue. With the feature `plant` it is small, so that the few
 /// messages of a simulation reach it.
 pub const WINDOW: u64 = if cfg!(feature = "plant") { 8 } else { 128 };

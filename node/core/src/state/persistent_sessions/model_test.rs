@@ -261,12 +261,12 @@ proptest! {
                     let mut subscribers: Vec<_> = numbers.filter_map(|who| number(&queues, &who)).map(|session| Match {
                         session,
                         form: TopicForm::Canonical,
-                        qos: if session.0.0 % 2 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce },
+                        qos: if session.0.0 % 2 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce },no_local: false, retain: false
                     }).collect();
                     subscribers.sort_unstable();
                     let message = queues.message(Content {
                         topic: TopicName::new("a").unwrap(),
-                        payload: Bytes::from(vec![0; *size]),
+                        body: Bytes::from(vec![0; *size]).into(),
                     });
                     let qos = if nth % 3 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce };
                     let receiving = queues.enqueue(&space(), &message, qos, &subscribers, *holds_publishers);

@@ -112,9 +112,16 @@ pub struct PersistentSession {
     /// When it ends, if it has no connection: by the cluster's clock (see `expiry`), in nanoseconds, and before there was one by time
     /// of day. [`NOT_BEGUN`] until its time begins.
     pub expires_at: Option<WallTime>,
+    /// The Session Expiry Interval of its last connection. `None` after one of MQTT 3.1.1: the limit applies.
+    pub expiry_secs: Option<u32>,
 }
 
 impl PersistentSession {
+    /// Seconds without a connection after which it ends, given the limit.
+    pub(super) fn expiry_within(&self, limit: u32) -> u32 {
+        self.expiry_secs.map_or(limit, |own| own.min(limit))
+    }
+
     pub(super) fn takes(&self) -> SessionFilters {
         SessionFilters {
             now: Arc::clone(&self.subscriptions),

@@ -33,6 +33,10 @@ pub struct Match {
     pub form: TopicForm,
     /// The highest QoS among its filters of that form.
     pub qos: QoS,
+    /// One of these filters has Retain As Published.
+    pub retain: bool,
+    /// One of these filters may have No Local; see [`super::PersistentSessions::exclude_local`].
+    pub no_local: bool,
 }
 
 /// The subscriptions of all persistent sessions at QoS 1 and 2; a clone is O(1).
@@ -61,7 +65,9 @@ struct Subscriber {
     session: SessionNumber,
     form: TopicForm,
     qos: QoS,
-    /// Subscriptions of the session with this same filter, form and QoS.
+    retain: bool,
+    no_local: bool,
+    /// Subscriptions of the session with this same filter, form, QoS and options.
     count: u16,
 }
 
@@ -113,6 +119,8 @@ impl Subscribers {
             session,
             form,
             qos: subscription.qos,
+            retain: subscription.options.retain_as_published,
+            no_local: subscription.options.no_local,
             count: 1,
         };
         let mut route = |trie: &mut Trie<CanonicalFilter>,
@@ -195,7 +203,12 @@ impl Subscribers {
 fn best_of_each(mut found: Vec<Match>) -> Vec<Match> {
     if found.len() > 1 {
         found.sort_unstable_by(|a, b| b.cmp(a));
-        found.dedup_by_key(|one| (one.session, one.form));
+        found.dedup_by(|other, best| {
+            let is_same = (other.session, other.form) == (best.session, best.form);
+            best.retain |= is_same && other.retain;
+            best.no_local |= is_same && other.no_local;
+            is_same
+        });
         found.reverse();
     }
     found
@@ -221,6 +234,8 @@ impl FilterSubscribers {
             session: subscriber.session,
             form: subscriber.form,
             qos: subscriber.qos,
+            retain: subscriber.retain,
+            no_local: subscriber.no_local,
         };
         match self {
             Self::None => {}

@@ -23,10 +23,7 @@ impl Reference {
 
     /// That of an entry.
     pub(super) fn of(entry: &QueueEntry) -> Self {
-        let mut reference = Self::new(entry.message.number(), entry.qos, entry.form);
-        if entry.retain {
-            reference.0 |= RETAIN;
-        }
+        let mut reference = Self::new(entry.message.number(), entry.qos, entry.form, entry.retain);
         if entry.is_received {
             reference.0 |= RECEIVED;
         }
@@ -34,8 +31,9 @@ impl Reference {
     }
 
     /// That of a message that was just published.
-    pub(super) fn new(number: u64, qos: QoS, form: TopicForm) -> Self {
-        Self((number << NUMBER) | ((form as u64) << FORM) | u64::from(qos.bits()))
+    pub(super) fn new(number: u64, qos: QoS, form: TopicForm, retain: bool) -> Self {
+        let retain = if retain { RETAIN } else { 0 };
+        Self((number << NUMBER) | retain | ((form as u64) << FORM) | u64::from(qos.bits()))
     }
 
     pub(super) fn is_none(self) -> bool {

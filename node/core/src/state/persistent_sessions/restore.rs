@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::SessionKey,
     protocol::{
+        body::{Body, Metadata},
         codec::{PacketId, QoS},
         topic::TopicName,
     },
@@ -18,7 +19,7 @@ use crate::{
         catalog::TopicForm,
         persistent_sessions::{
             Content, ContentReadError, Counts, Message, PersistentSession, PersistentSessions,
-            PersistentSubscription, QueueEntry, SessionLimits, SessionNumber, SessionQueue,
+            PersistentSubscription, QueueEntry, SessionLimits, SessionNumber, SessionQueue, WINDOW,
             block::ExtendedBlocks,
             entry::bytes_of,
             persistent_session::DeliveryPaths,
@@ -57,6 +58,19 @@ pub enum Record {
         retain: bool,
         /// Whether the client has it.
         is_received: bool,
+    },
+    /// Follows a session whose expiry or window is not the default. From feature level 7 on, as the next one.
+    Terms {
+        session: SessionNumber,
+        expiry_secs: Option<u32>,
+        window: u16,
+    },
+    /// As `Message`.
+    MessageWithMetadata {
+        number: u64,
+        topic: TopicName,
+        payload: bytes::Bytes,
+        metadata: Arc<Metadata>,
     },
 }
 
@@ -121,16 +135,33 @@ impl PersistentSessions {
     /// in which they were written there.
     pub fn records(&self) -> impl Iterator<Item = Result<Record, ContentReadError>> {
         let sessions = self.sessions.iter().zip(self.queues.values());
-        let sessions = sessions.map(|((number, session), queue)| {
-            Record::RestoredSession(*number, Box::new(RestoredSession::of(session, queue)))
+        let sessions = sessions.flat_map(|((number, session), queue)| {
+            let (expiry_secs, window) = (session.expiry_secs, queue.queue.window);
+            let has_terms = expiry_secs.is_some() || u64::from(window) != WINDOW;
+            let terms = has_terms.then_some(Record::Terms {
+                session: *number,
+                expiry_secs,
+                window,
+            });
+            let session = Box::new(RestoredSession::of(session, queue));
+            std::iter::once(Record::RestoredSession(*number, session)).chain(terms)
         });
         let ended = self.ended.keys().map(|number| Record::Ended(*number));
         let messages = self.messages().map(|message| {
-            let Content { topic, payload } = message.read()?;
-            Ok(Record::Message {
-                number: message.number(),
-                topic,
-                payload,
+            let (number, Content { topic, body }) = (message.number(), message.read()?);
+            let payload = body.payload;
+            Ok(match body.metadata {
+                None => Record::Message {
+                    number,
+                    topic,
+                    payload,
+                },
+                Some(metadata) => Record::MessageWithMetadata {
+                    number,
+                    topic,
+                    payload,
+                    metadata,
+                },
             })
         });
         let mut queues: Vec<_> = self.queues.iter().chain(self.ended.iter()).collect();
@@ -174,19 +205,43 @@ impl PersistentSessions {
                 let queue = Arc::new(SessionQueue::new(NO_LIMITS, true, 0));
                 self.ended.insert(number, SharedQueue { start: 0, queue });
             }
+            Record::Terms {
+                session,
+                expiry_secs,
+                window,
+            } => {
+                let queue = self
+                    .queues
+                    .get_mut(&session)
+                    .ok_or("terms are of a session")?;
+                check(
+                    u64::from(window) >= WINDOW,
+                    "a window is not below the default",
+                )?;
+                if queue.queue.window != window {
+                    queue.own().window = window;
+                }
+                self.set_expiry_secs(session, expiry_secs);
+            }
             Record::Message {
                 number,
                 topic,
                 payload,
             } => {
-                check(
-                    (1..=self.next_message.min(Reference::LAST)).contains(&number),
-                    "messages are numbered in order",
-                )?;
-                let message = Arc::new(Message::new(number, Content { topic, payload }));
-                messages.newest = Some(Arc::clone(&message));
-                let before = messages.known.insert(number, message);
-                check(before.is_none(), "a message comes once")?;
+                let body = payload.into();
+                return self.read_message(messages, number, Content { topic, body });
+            }
+            Record::MessageWithMetadata {
+                number,
+                topic,
+                payload,
+                metadata,
+            } => {
+                let body = Body {
+                    payload,
+                    metadata: Some(metadata),
+                };
+                return self.read_message(messages, number, Content { topic, body });
             }
             Record::Entry {
                 session,
@@ -214,6 +269,22 @@ impl PersistentSessions {
             }
         }
         Ok(())
+    }
+
+    fn read_message(
+        &self,
+        messages: &mut Messages,
+        number: u64,
+        content: Content,
+    ) -> Result<(), &'static str> {
+        check(
+            (1..=self.next_message.min(Reference::LAST)).contains(&number),
+            "messages are numbered in order",
+        )?;
+        let message = Arc::new(Message::new(number, content));
+        messages.newest = Some(Arc::clone(&message));
+        let before = messages.known.insert(number, message);
+        check(before.is_none(), "a message comes once")
     }
 
     fn read_session(
@@ -265,6 +336,7 @@ impl PersistentSessions {
             sent: session.sent,
             received: session.received,
             expires_at: session.until,
+            expiry_secs: None,
         };
         self.sessions.insert(number, Arc::new(session));
         Ok(())

@@ -26,6 +26,8 @@ pub struct SessionQueue {
     pub messages: u32,
     /// Whether its client has no connection.
     pub(super) is_away: bool,
+    /// How many positions from `first` on may have been sent. A full queue never drops these.
+    pub(super) window: u16,
     /// Bytes in it.
     pub bytes: u64,
     /// The first position that the client has not acknowledged.
@@ -71,6 +73,11 @@ impl SharedQueue {
         self.start + self.queue.next
     }
 
+    /// The position behind the last message that may be sent now.
+    pub(super) fn window_end(&self) -> u64 {
+        self.next().min(self.start + self.queue.window())
+    }
+
     /// The references at these positions, in order.
     pub(super) fn references(
         &self,
@@ -95,6 +102,7 @@ impl SessionQueue {
             limits,
             messages: 0,
             is_away,
+            window: WINDOW as u16,
             bytes: 0,
             first: 0,
             next,
@@ -307,8 +315,14 @@ impl SessionQueue {
         }
     }
 
+    pub(super) fn set_window(&mut self, window: u16) {
+        // `dropped` counts from the end of the present window.
+        self.advance_to(self.first);
+        self.window = window;
+    }
+
     fn window(&self) -> u64 {
-        self.first.saturating_add(WINDOW)
+        self.first.saturating_add(self.window.into())
     }
 }
 

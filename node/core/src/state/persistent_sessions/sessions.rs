@@ -95,12 +95,23 @@ impl PersistentSessions {
                 began: SessionStart::Before,
             });
         }
-        let mut usage = self.usage(&key.principal.space);
-        if usage.sessions >= limits.space_sessions {
+        if self.usage(&key.principal.space).sessions >= limits.space_sessions {
             return Err(TooManySessions);
         }
-        usage.sessions += 1;
-        self.spaces.insert(key.principal.space, usage);
+        Ok(OpenedSession {
+            number: self.begin(key, limits, at),
+            began: SessionStart::Now,
+        })
+    }
+
+    /// Begins a session whose name is not in use, even above the limit of its space.
+    pub fn begin(
+        &mut self,
+        key: &Arc<SessionKey>,
+        limits: SessionLimits,
+        at: LogPosition,
+    ) -> SessionNumber {
+        self.spaces.entry(key.principal.space).or_default().sessions += 1;
         let number = SessionNumber(at);
         let session = PersistentSession {
             key: Arc::clone(key),
@@ -111,25 +122,41 @@ impl PersistentSessions {
             sent: 0,
             received: OrdSet::new(),
             expires_at: None,
+            expiry_secs: None,
         };
         self.numbers.insert(Arc::clone(key), number);
         self.sessions.insert(number, Arc::new(session));
         let queue = Arc::new(SessionQueue::new(limits, false, 0));
         self.queues.insert(number, SharedQueue { start: 0, queue });
-        Ok(OpenedSession {
-            number,
-            began: SessionStart::Now,
-        })
+        number
+    }
+
+    /// Sets the send window. It is at least [`WINDOW`], covers all that earlier connections may have sent, and otherwise
+    /// leaves half of a full queue that can be dropped.
+    pub fn set_window(&mut self, number: SessionNumber, asked: u16) {
+        let (Some(session), Some(queue)) = (self.sessions.get(&number), self.queues.get(&number))
+        else {
+            return;
+        };
+        let allowed = u64::from(asked).min((queue.queue.limits.messages / 2).into());
+        let sent = session.sent.saturating_sub(queue.first());
+        let window = u16::try_from(allowed.max(sent).max(WINDOW)).unwrap_or(u16::MAX);
+        if queue.queue.window != window
+            && let Some(queue) = self.queues.get_mut(&number)
+        {
+            queue.own().set_window(window);
+        }
     }
 
     /// The session has no connection from now on. `sent`: below this position messages may have been sent; `None` if
     /// nobody can say, which is all that the window allowed.
     pub fn disconnect(&mut self, number: SessionNumber, sent: Option<u64>) {
         let queue = self.queues.get(&number);
-        let max = queue.map_or(0, |queue| queue.next().min(queue.first() + WINDOW));
+        let max = queue.map_or(0, SharedQueue::window_end);
         self.update(number, |session| {
             session.sent = session.sent.max(sent.map_or(max, |sent| sent.min(max)));
         });
+        self.set_window(number, 0);
         self.set_expiry(number, Some(NOT_BEGUN));
         if let Some(queue) = self.queues.get(&number)
             && queue.first() == queue.next()

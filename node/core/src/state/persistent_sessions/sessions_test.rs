@@ -52,7 +52,7 @@ fn open(queues: &mut PersistentSessions, client: &str, at: u64) -> SessionNumber
 fn entry(queues: &mut PersistentSessions, qos: QoS) -> QueueEntry {
     let message = queues.message(Content {
         topic: TopicName::new("a").unwrap(),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
     });
     QueueEntry {
         message,
@@ -74,6 +74,8 @@ fn give(queues: &mut PersistentSessions, numbers: &[SessionNumber]) {
         session: *session,
         form: TopicForm::Canonical,
         qos: QoS::AtLeastOnce,
+        no_local: false,
+        retain: false,
     });
     let subscribers: Vec<_> = subscribers.collect();
     queues.enqueue(&space(), &message, QoS::AtLeastOnce, &subscribers, false);
@@ -87,6 +89,7 @@ fn subscription(filter: &str, qos: QoS) -> PersistentSubscription {
         form: TopicForm::Canonical,
         qos,
         aliased: Vec::new(),
+        options: Default::default(),
     }
 }
 
@@ -264,6 +267,8 @@ fn a_filter_is_routed_from_its_first_taker_to_its_last_and_each_session_gets_its
         session,
         form: TopicForm::Canonical,
         qos,
+        no_local: false,
+        retain: false,
     };
     let best = [
         subscriber(a, QoS::ExactlyOnce),

@@ -206,8 +206,14 @@ pub struct SessionFilters {
 
 impl SessionFilters {
     /// The highest QoS among the filters that matched `name` at a log position; `None` if none did. `name` is the
-    /// canonical topic, or its name by an alias.
-    pub fn qos_at(&self, place: LogPosition, form: TopicForm, name: &str) -> Option<QoS> {
+    /// canonical topic, or its name by an alias. `is_own`: the session itself published the message.
+    pub fn qos_at(
+        &self,
+        place: LogPosition,
+        form: TopicForm,
+        name: &str,
+        is_own: bool,
+    ) -> Option<QoS> {
         let mut before = BTreeMap::new();
         for (_, change) in self.changes.range((place, 0)..) {
             if let Some(asked) = change.either().map(|one| &one.asked) {
@@ -217,7 +223,9 @@ impl SessionFilters {
         let now = self.now.iter();
         let same = now.filter(|subscription| !before.contains_key(&subscription.asked));
         let all = same.chain(before.values().copied().flatten());
-        let matching = all.filter(|subscription| subscription.matches(form, name));
+        let matching = all.filter(|subscription| {
+            !(is_own && subscription.options.no_local) && subscription.matches(form, name)
+        });
         matching.map(|subscription| subscription.qos).max()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{LogPosition, SpaceId},
+    ids::{LogPosition, SessionKey, SpaceId},
     protocol::{codec::QoS, topic::TopicFilter},
     state::{
         catalog::TopicForm,
@@ -166,23 +166,55 @@ impl PersistentSessions {
         }
         found.retain(|one| changed.binary_search(&one.session).is_err());
         for number in changed {
-            let Some(session) = self.get(number) else {
-                continue;
-            };
-            let takes = session.takes();
-            let taken = forms.iter().filter_map(|form| {
-                let mut now = session.subscriptions.iter();
-                now.find(|subscription| subscription.matches(*form, name))?;
-                let qos = takes.qos_at(as_of, *form, name);
-                Some(Match {
-                    session: number,
-                    form: *form,
-                    qos: qos.filter(|qos| *qos != QoS::AtMostOnce)?,
-                })
-            });
+            let taken = forms
+                .iter()
+                .filter_map(|form| self.match_at(number, as_of, (*form, name), false));
             found.extend(taken);
         }
         found
+    }
+
+    /// Applies No Local to the sessions that were found for a message which `publisher` published.
+    pub fn exclude_local(
+        &self,
+        found: &mut Vec<Match>,
+        publisher: &SessionKey,
+        as_of: LogPosition,
+        name: &str,
+    ) {
+        if !found.iter().any(|one| one.no_local) {
+            return;
+        }
+        let own = self.number(publisher);
+        found.retain_mut(|one| {
+            Some(one.session) != own
+                || self
+                    .match_at(one.session, as_of, (one.form, name), true)
+                    .map(|exact| *one = exact)
+                    .is_some()
+        });
+    }
+
+    /// How one session takes a message, by its subscriptions at a log position.
+    fn match_at(
+        &self,
+        number: SessionNumber,
+        as_of: LogPosition,
+        (form, name): (TopicForm, &str),
+        is_own: bool,
+    ) -> Option<Match> {
+        let session = self.get(number)?;
+        let now = session.subscriptions.iter();
+        let now = now.filter(|one| !(is_own && one.options.no_local) && one.matches(form, name));
+        let retain = now.map(|one| one.options.retain_as_published).max()?;
+        let qos = session.takes().qos_at(as_of, form, name, is_own);
+        Some(Match {
+            session: number,
+            form,
+            qos: qos.filter(|qos| *qos != QoS::AtMostOnce)?,
+            retain,
+            no_local: true,
+        })
     }
 
     /// All filters that anybody takes, maybe more than once.

@@ -18,4 +18,6 @@ pub enum ApplyBug {
     RemovedComesBack,
     /// A former node gives its slot back before what it left is swept, and that stays.
     SlotBeforeSweep,
+    /// A delayed will stays after it was published, and is published again when its session ends.
+    DelayedWillTwice,
 }

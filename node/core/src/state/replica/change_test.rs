@@ -150,7 +150,7 @@ fn the_api_stores_for_principals_that_are_served_in_their_own_space() {
             space,
             publisher: Publisher::Api(principal),
             topic: TopicName::new("t").unwrap(),
-            payload: Bytes::from_static(b"v"),
+            body: Bytes::from_static(b"v").into(),
             qos: QoS::AtLeastOnce,
             path: crate::state::replica::DeliveryPath::Retain,
             packet_id: None,

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{ConnId, Epoch, Incarnation, LogPosition, NodeId, Principal, SessionKey, SpaceId},
     protocol::{
+        body::Body,
         codec::{PacketId, QoS},
         topic::{TopicFilter, TopicName},
     },
@@ -140,6 +140,23 @@ pub enum Command {
     ForgetNode {
         node: NodeId,
     },
+    /// `Release` with its time, which MQTT 5 needs. A command of level 7.
+    ReleaseAt {
+        key: SessionKey,
+        epoch: Epoch,
+        publishes_will: bool,
+        sent: u64,
+        terms: ReleaseTerms,
+    },
+}
+
+/// How an MQTT 5 connection ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleaseTerms {
+    /// The node's estimate of the cluster clock. Session expiry and will delay count from here.
+    pub at: ClusterTime,
+    /// The Session Expiry Interval of the client's DISCONNECT.
+    pub expiry_secs: Option<u32>,
 }
 
 /// What a connection changes in its persistent session.
@@ -190,20 +207,74 @@ pub struct Claim {
     pub credential: Credential,
     /// What is published if the connection ends without DISCONNECT.
     pub will: Option<Arc<StoredWill>>,
-    /// The bounds of a persistent session; `None` with clean session 1, which ends a persistent session of that name
-    /// [MQTT-3.1.2-6].
-    pub limits: Option<SessionLimits>,
+    pub session: SessionRequest,
 }
 
-/// A will. Its topic is canonical, and the client has the right to publish to it.
+/// The session that a claim asks for. The first two variants are stored as `Option<SessionLimits>` was before level 7.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionRequest {
+    /// Clean session 1, which ends a persistent session of that name [MQTT-3.1.2-6].
+    Clean,
+    /// Clean session 0.
+    Persistent(SessionLimits),
+    /// Of MQTT 5, or with a larger send window. From level 7 on.
+    Negotiated(Box<SessionTerms>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionTerms {
+    pub clean_start: bool,
+    pub expiry: SessionExpiry,
+    pub limits: SessionLimits,
+    /// The send window of a persistent session.
+    pub window: u16,
+    /// The node's estimate of the cluster clock.
+    pub at: ClusterTime,
+}
+
+/// How long a session is to outlast its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionExpiry {
+    /// As long as the limit allows: clean session 0.
+    Limit,
+    /// MQTT 5 without a Session Expiry Interval. That means 0, except that a resumed session of MQTT 3.1.1 keeps its
+    /// expiry: its client may have fallen back to 3.1.1 until now, and would lose its queue.
+    Unspecified,
+    Seconds(u32),
+}
+
+impl SessionRequest {
+    /// Whether it creates a persistent session if there is none.
+    pub fn is_persistent(&self) -> bool {
+        match self {
+            Self::Clean => false,
+            Self::Persistent(_) => true,
+            Self::Negotiated(terms) => !matches!(
+                terms.expiry,
+                SessionExpiry::Unspecified | SessionExpiry::Seconds(0)
+            ),
+        }
+    }
+}
+
+impl From<Option<SessionLimits>> for SessionRequest {
+    fn from(limits: Option<SessionLimits>) -> Self {
+        limits.map_or(Self::Clean, Self::Persistent)
+    }
+}
+
+/// A will. Its topic is canonical, and the client has the right to publish to it. `format.rs` has its stored form.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredWill {
     pub topic: TopicName,
-    pub payload: Bytes,
+    /// Its expiry restarts when it is published.
+    pub body: Body,
     /// The QoS it is published with.
     pub qos: QoS,
     /// Whether it is a retained message: in a permanent topic, or with RETAIN 1 in a broker.
     pub is_retained: bool,
+    /// The Will Delay Interval.
+    pub delay_secs: u32,
 }
 
 /// Who publishes a message that goes through the log.
@@ -216,14 +287,14 @@ pub enum Publisher {
 }
 
 /// A message that goes through the log: a retained one, one for persistent sessions, or one that a persistent session
-/// publishes at QoS 2.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// publishes at QoS 2. `format.rs` has its stored form.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedPublish {
     pub space: SpaceId,
     pub publisher: Publisher,
     pub topic: TopicName,
-    /// If it is empty, the retained message of the topic is removed.
-    pub payload: Bytes,
+    /// An empty payload removes the retained message of the topic.
+    pub body: Body,
     pub qos: QoS,
     /// How it comes to subscribers that have no queue in the log.
     pub path: DeliveryPath,
@@ -235,7 +306,7 @@ pub struct LoggedPublish {
 impl LoggedPublish {
     /// Whether it makes the state larger: all do, except those that remove a retained message.
     pub fn grows(&self) -> bool {
-        self.path != DeliveryPath::Retain || !self.payload.is_empty()
+        self.path != DeliveryPath::Retain || !self.body.payload.is_empty()
     }
 }
 

@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::{
     ids::{ConnId, Epoch, Incarnation, Index, LogPosition, NodeId, NodeSet, NodeSlot, SpaceId},
     protocol::{
+        body::Body,
         codec::QoS,
         reason::{CloseReason, DropReason},
         topic::{TopicFilter, TopicName},
@@ -69,8 +68,12 @@ pub enum Refusal {
 pub struct Delivery {
     pub space: SpaceId,
     pub topic: TopicName,
-    pub payload: Bytes,
+    pub body: Body,
     pub qos: QoS,
+    /// For Retain As Published.
+    pub is_retained: bool,
+    /// For No Local.
+    pub publisher: Option<Epoch>,
     /// The position of the command.
     pub at: LogPosition,
 }
@@ -120,6 +123,9 @@ pub enum Effect {
         /// All of them. Nodes that have ended may still be among them.
         nodes: NodeSet,
     },
+    /// A deadline was stored that counts from a node's estimate of the cluster clock. The clock should take a step soon,
+    /// since a restart loses the time since the last one.
+    DeadlineStored,
     /// The catalog has changed.
     Catalog {
         /// Connections that have to be closed.

@@ -59,7 +59,7 @@ fn message(by: Epoch) -> LoggedPublish {
         space: space(),
         publisher: Publisher::Session(by),
         topic: TopicName::new("x/1").unwrap(),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
         qos: QoS::AtLeastOnce,
         path: DeliveryPath::Links(LogPosition(u64::MAX)),
         packet_id: None,

@@ -155,7 +155,7 @@ impl Story {
                 space: space(),
                 publisher: Publisher::Session(self.publisher),
                 topic: TopicName::new(&format!("x/{topic}")).unwrap(),
-                payload: Bytes::from(vec![7; bytes as usize]),
+                body: Bytes::from(vec![7; bytes as usize]).into(),
                 qos: if self.below(5) == 0 {
                     QoS::ExactlyOnce
                 } else {
@@ -181,7 +181,7 @@ impl Story {
             space_bytes: 160_000,
         };
         let claim = Claim {
-            limits: Some(limits),
+            session: Some(limits).into(),
             ..claim(name, client as u32, Some("x/1"))
         };
         self.run(vec![Command::Claim(claim)]);

@@ -57,7 +57,7 @@ fn snapshots_and_contents_on_disk_do_not_change_the_digest_input() {
     let mut other_snapshots = 0;
     for seed in 0..12 {
         let log = Workload::log(seed);
-        assert_eq!(log.replica.level(), FeatureLevel::NEWEST);
+        assert_eq!(log.replica.level(), FeatureLevel::MEMBERS);
         let counts = log.replica.persistent_sessions().counts();
         assert!(counts.dropped > 0 && counts.consumed > 0, "{counts:?}");
         other_snapshots += compare_histories(&log.entries, 10);
@@ -182,7 +182,7 @@ impl Workload {
             now: 1,
         };
         for step in 1..=STEPS {
-            if step >= 200 && step % 50 == 0 && workload.log.replica.level() < FeatureLevel::NEWEST
+            if step >= 200 && step % 50 == 0 && workload.log.replica.level() < FeatureLevel::MEMBERS
             {
                 let level = workload.log.replica.level().next();
                 workload.run(Command::RaiseLevel { level });
@@ -216,7 +216,8 @@ impl Workload {
                 space: space(),
                 publisher: Publisher::Session(self.publisher),
                 topic: TopicName::new(&format!("x/{}", self.below(3))).unwrap(),
-                payload: vec![self.below(256) as u8; self.below(200) as usize].into(),
+                body: bytes::Bytes::from(vec![self.below(256) as u8; self.below(200) as usize])
+                    .into(),
                 qos: [QoS::AtLeastOnce, QoS::ExactlyOnce][self.below(2) as usize],
                 path: match self.below(9) {
                     0 => DeliveryPath::Retain,
@@ -249,7 +250,10 @@ impl Workload {
         let Some(epoch) = self.log.replica.session(&key).map(|owner| owner.epoch) else {
             let limits = (self.below(8) > 0).then(|| self.limits());
             let claim = claim(&name, client, Some("x/1"));
-            return self.run(Command::Claim(Claim { limits, ..claim }));
+            return self.run(Command::Claim(Claim {
+                session: limits.into(),
+                ..claim
+            }));
         };
         let sessions = self.log.replica.persistent_sessions();
         let first = sessions

@@ -28,8 +28,11 @@ impl FeatureLevel {
     pub const CERTIFICATE_TEXTS: Self = Self(5);
     /// Members that leave or are removed ([`super::Command::RemoveMember`]), and slots that are given again.
     pub const MEMBERS: Self = Self(6);
+    /// MQTT 5: message properties and expiry, subscription options, session terms and delayed wills. Also larger send
+    /// windows and broker payloads.
+    pub const MQTT5: Self = Self(7);
     /// The newest that this build knows.
-    pub const NEWEST: Self = Self::MEMBERS;
+    pub const NEWEST: Self = Self::MQTT5;
 
     /// Whether this build can go on at this level.
     ///
@@ -50,6 +53,7 @@ impl FeatureLevel {
         match self.0 {
             0 | 1 => Some("0.1.0"),
             2..=6 => Some("0.2.0"),
+            7 => Some("0.3.0"),
             _ => None,
         }
     }

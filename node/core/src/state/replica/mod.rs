@@ -9,8 +9,10 @@ mod apply_bug;
 mod clock;
 mod command;
 mod decode_error;
+mod delayed_wills;
 mod effect;
 mod encode;
+mod format;
 mod hash;
 mod level;
 mod nodes;
@@ -30,6 +32,8 @@ mod clock_test;
 mod departures_test;
 #[cfg(test)]
 mod encode_test;
+#[cfg(test)]
+mod format_test;
 #[cfg(test)]
 mod full_queues_test;
 #[cfg(test)]
@@ -55,7 +59,8 @@ mod testing;
 
 pub use apply_bug::ApplyBug;
 pub use command::{
-    Claim, Command, DeliveryPath, Entry, Lane, LoggedPublish, Publisher, SessionUpdate, StoredWill,
+    Claim, Command, DeliveryPath, Entry, Lane, LoggedPublish, Publisher, ReleaseTerms,
+    SessionExpiry, SessionRequest, SessionTerms, SessionUpdate, StoredWill,
 };
 pub use decode_error::Error;
 pub use effect::{AppliedEntry, Delivery, Effect, Outcome, Refusal};

@@ -29,7 +29,7 @@ fn publish(epoch: Epoch, topic: &str, qos: QoS, id: Option<u16>) -> Command {
         space: space(),
         publisher: Publisher::Session(epoch),
         topic: TopicName::new(topic).unwrap(),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
         qos,
         path: DeliveryPath::Links(LogPosition(u64::MAX)),
         packet_id: id.and_then(PacketId::new),

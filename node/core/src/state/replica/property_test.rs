@@ -124,7 +124,7 @@ proptest! {
                                 owners.insert(claim.key.clone(), (*incarnation, Epoch(*position)));
                             }
                         }
-                        Command::Release { key, epoch, .. } => {
+                        Command::Release { key, epoch, .. } | Command::ReleaseAt { key, epoch, .. } => {
                             let own = owners.get(key) == Some(&(*incarnation, *epoch));
                             prop_assert_eq!(matches!(outcome, Outcome::Done(_)), own);
                             if own {

@@ -3,21 +3,25 @@
 //! A plan of actions becomes a log: actions refer to what exists when they are reached, and each lane keeps
 //! its commands so that a number always means the same command, as a proposer's lane does.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    random_plan::{Action, PlannedUpdate},
+    random_plan::{Action, PlannedMetadata, PlannedUpdate},
     testing::*,
 };
 use crate::{
     ids::{Epoch, Incarnation, Index, LogPosition, NodeId, SessionKey},
-    protocol::{codec::PacketId, topic::TopicName},
+    protocol::{
+        body::{Body, BodyRef},
+        codec::PacketId,
+        topic::TopicName,
+    },
     state::{
         catalog::Credential,
         persistent_sessions::SessionLimits,
         replica::{
-            Command, DeliveryPath, Effect, Entry, FeatureLevel, Lane, Outcome, Replica,
-            SpaceLimits, StoredWill,
+            Command, DeliveryPath, Effect, Entry, FeatureLevel, Lane, Outcome, ReleaseTerms,
+            Replica, SessionRequest, SessionTerms, SpaceLimits,
         },
         retained::RetainedLimits,
     },
@@ -44,7 +48,10 @@ pub(super) struct ClaimedSession {
     client: SessionKey,
     epoch: Epoch,
     pub(super) will: Option<TopicName>,
+    /// Its will was discarded by a release, or cancelled by a resume.
     pub(super) released_silently: bool,
+    /// It has a delayed will that is not published yet.
+    is_will_delayed: bool,
 }
 
 impl PlanResult {
@@ -160,6 +167,9 @@ impl PlanResult {
                 (claimed.client.clone(), claimed.epoch)
             }
         };
+        let has_mqtt5 = self.log.replica.level() >= FeatureLevel::MQTT5;
+        // A node's estimate is ahead of the clock's last step.
+        let now = self.log.replica.time().unwrap_or_default() + Duration::from_millis(1_234);
         match update {
             PlannedUpdate::Claim {
                 client,
@@ -167,20 +177,33 @@ impl PlanResult {
                 stores,
                 good,
                 persistent,
+                terms,
             } => {
                 self.wills += 1;
                 let topic = format!("will/{}", self.wills);
                 let mut claim = claim(&format!("client-{client}"), 1, will.then_some(&topic));
-                if let Some(will) = claim.will.take() {
-                    claim.will = Some(
-                        StoredWill {
-                            is_retained: *stores,
-                            ..(*will).clone()
-                        }
-                        .into(),
-                    );
+                let terms = terms.filter(|_| has_mqtt5);
+                if let Some(will) = claim.will.as_mut().map(Arc::make_mut) {
+                    will.is_retained = *stores;
+                    if let Some(terms) = terms {
+                        will.delay_secs = terms.will_delay;
+                        will.body = with_metadata(&will.body, terms.will_metadata, ClusterTime(0));
+                    }
                 }
-                claim.limits = persistent.then_some(TERMS);
+                claim.session = match terms {
+                    None => persistent.then_some(TERMS).into(),
+                    Some(terms) => SessionRequest::Negotiated(Box::new(SessionTerms {
+                        clean_start: !persistent,
+                        expiry: terms.expiry,
+                        // A window is at most half of the queue.
+                        limits: SessionLimits {
+                            messages: 500,
+                            ..TERMS
+                        },
+                        window: terms.window,
+                        at: now,
+                    })),
+                };
                 if !good {
                     claim.credential = Credential::Password(id("nothing"));
                 }
@@ -189,13 +212,29 @@ impl PlanResult {
             PlannedUpdate::Release {
                 claim,
                 publishes_will,
+                terms,
             } => {
-                let (key, epoch) = epoch(*claim);
-                Command::Release {
-                    key,
-                    epoch,
-                    publishes_will: *publishes_will,
-                    sent: 0,
+                let ((key, epoch), publishes_will, sent) = (epoch(*claim), *publishes_will, 0);
+                match terms.filter(|_| has_mqtt5) {
+                    None => Command::Release {
+                        key,
+                        epoch,
+                        publishes_will,
+                        sent,
+                    },
+                    Some(expiry_secs) => {
+                        let terms = ReleaseTerms {
+                            at: now,
+                            expiry_secs,
+                        };
+                        Command::ReleaseAt {
+                            key,
+                            epoch,
+                            publishes_will,
+                            sent,
+                            terms,
+                        }
+                    }
                 }
             }
             PlannedUpdate::Store {
@@ -203,10 +242,14 @@ impl PlanResult {
                 topic,
                 payload,
                 id,
+                metadata,
             } => {
                 let payload: &[u8] = if *payload { b"x" } else { b"" };
                 match store(epoch(*claim).1, &format!("topic/{topic}"), payload) {
                     Command::Publish(mut store) => {
+                        if has_mqtt5 {
+                            store.body = with_metadata(&store.body, *metadata, now);
+                        }
                         store.packet_id = PacketId::new(*id);
                         // As old as it is long: the sender may lag behind.
                         let as_of = LogPosition::new(Index(u64::from(*id) * 8), 0);
@@ -222,7 +265,7 @@ impl PlanResult {
             }
             PlannedUpdate::Change(claim, change) => Command::UpdateSession {
                 epoch: epoch(*claim).1,
-                update: change.to_act(),
+                update: change.to_act(has_mqtt5),
             },
             PlannedUpdate::Expire(seconds) => Command::Expire {
                 at: WallTime(seconds * 1_000_000_000),
@@ -274,6 +317,11 @@ impl PlanResult {
                 } => {
                     self.incarnations.push((node.0, *incarnation));
                 }
+                Effect::Deliver(delivery) => {
+                    for claimed in &mut self.claims {
+                        claimed.is_will_delayed &= claimed.will.as_ref() != Some(&delivery.topic);
+                    }
+                }
                 Effect::Answer {
                     incarnation,
                     lane,
@@ -293,14 +341,33 @@ impl PlanResult {
 
     fn applied(&mut self, command: &Command, outcome: Outcome) {
         match (command, outcome) {
-            (Command::Claim(claim), Outcome::Done(position)) => self.claims.push(ClaimedSession {
-                client: claim.key.clone(),
-                epoch: Epoch(position),
-                will: claim.will.as_ref().map(|will| will.topic.clone()),
-                released_silently: false,
-            }),
+            (Command::Claim(claim), Outcome::Done(position)) => {
+                let may_resume = match &claim.session {
+                    SessionRequest::Negotiated(terms) => !terms.clean_start,
+                    other => other.is_persistent(),
+                };
+                let before = self
+                    .claims
+                    .iter_mut()
+                    .rfind(|claimed| claimed.client == claim.key);
+                if let Some(before) = before {
+                    before.released_silently |= may_resume && before.is_will_delayed;
+                }
+                self.claims.push(ClaimedSession {
+                    client: claim.key.clone(),
+                    epoch: Epoch(position),
+                    will: claim.will.as_ref().map(|will| will.topic.clone()),
+                    released_silently: false,
+                    is_will_delayed: claim.will.as_ref().is_some_and(|will| will.delay_secs > 0),
+                });
+            }
             (
                 Command::Release {
+                    epoch,
+                    publishes_will: false,
+                    ..
+                }
+                | Command::ReleaseAt {
                     epoch,
                     publishes_will: false,
                     ..
@@ -317,7 +384,7 @@ impl PlanResult {
         }
     }
 
-    /// A last node ends all others and sweeps until nothing is left.
+    /// A last node ends all others and sweeps until nothing is left, and delayed wills become due.
     pub(super) fn finish(&mut self) {
         self.push(Entry::NodeUp {
             node: NodeId(99),
@@ -337,10 +404,22 @@ impl PlanResult {
             }
         }
         for _ in 0..1000 {
-            let Some(incarnation) = self.log.replica.ended().next() else {
+            let ended = self.log.replica.ended().next();
+            if let Some(incarnation) = ended {
+                self.issue(last, Command::Sweep { incarnation });
+            } else if self.log.replica.delayed_wills.next().is_some() {
+                let from = self.log.replica.time().unwrap();
+                self.issue(
+                    last,
+                    Command::AdvanceClock {
+                        from,
+                        millis: 100_000,
+                    },
+                );
+                self.issue(last, Command::Expire { at: WallTime(0) });
+            } else {
                 return;
-            };
-            self.issue(last, Command::Sweep { incarnation });
+            }
         }
         panic!("sweeping does not end");
     }
@@ -364,4 +443,17 @@ impl PlanResult {
             .map(|(n, entry)| replica.apply(Index(n as u64 + 1), entry).effects)
             .collect()
     }
+}
+
+fn with_metadata(body: &Body, (has_properties, expiry): PlannedMetadata, now: ClusterTime) -> Body {
+    let body = BodyRef {
+        payload: &body.payload,
+        properties: if has_properties {
+            b"\x26\0\x01k\0\x01v"
+        } else {
+            b""
+        },
+        expiry,
+    };
+    body.to_body(now, None)
 }

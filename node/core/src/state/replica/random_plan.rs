@@ -1,14 +1,16 @@
 //! Random plans: what happens to a replica, without the numbers that a log has. [`super::random_log`] makes a log of one.
 
+use std::num::NonZeroU32;
+
 use proptest::prelude::*;
 
 use super::testing::*;
 use crate::{
     protocol::{
-        codec::{PacketId, QoS},
+        codec::{PacketId, QoS, RetainHandling, SubscriptionOptions},
         topic::TopicFilter,
     },
-    state::replica::{self, Lane},
+    state::replica::{self, FeatureLevel, Lane, SessionExpiry},
 };
 
 /// One step of a plan; numbers choose among what there is.
@@ -47,16 +49,20 @@ pub(super) enum PlannedUpdate {
         stores: bool,
         good: bool,
         persistent: bool,
+        terms: Option<PlannedTerms>,
     },
     Release {
         claim: usize,
         publishes_will: bool,
+        /// Of MQTT 5, with the Session Expiry Interval of its DISCONNECT.
+        terms: Option<Option<u32>>,
     },
     Store {
         claim: usize,
         topic: u8,
         payload: bool,
         id: u16,
+        metadata: PlannedMetadata,
     },
     /// A connection changes its persistent session.
     Change(usize, Session),
@@ -89,19 +95,76 @@ pub(super) enum PlannedUpdate {
     },
 }
 
+/// A claim of MQTT 5. Below level 7 this is ignored, as all that MQTT 5 adds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PlannedTerms {
+    pub(super) expiry: SessionExpiry,
+    pub(super) window: u16,
+    pub(super) will_delay: u32,
+    pub(super) will_metadata: PlannedMetadata,
+}
+
+/// Whether a message has properties, and its Message Expiry Interval.
+pub(super) type PlannedMetadata = (bool, Option<u32>);
+
 /// What a connection does to its persistent session.
 #[derive(Clone, Debug)]
 pub(super) enum Session {
-    Subscribe(u8, bool),
+    Subscribe(u8, bool, SubscriptionOptions),
     Unsubscribe(u8),
     Consume(u64),
     Receive(u64),
     ReleasePacketId(u16),
 }
 
+/// Intervals that a few steps of the clock reach, and one above the limit of sessions.
+fn seconds() -> impl Strategy<Value = u32> {
+    prop::sample::select(&[0, 1, 40, 40, 200][..])
+}
+
+fn metadata() -> impl Strategy<Value = PlannedMetadata> {
+    (any::<bool>(), prop::option::of(seconds()))
+}
+
+fn terms() -> impl Strategy<Value = PlannedTerms> {
+    let expiry = prop_oneof![
+        1 => Just(SessionExpiry::Limit),
+        1 => Just(SessionExpiry::Unspecified),
+        4 => seconds().prop_map(SessionExpiry::Seconds),
+    ];
+    let window = prop::sample::select(&[0, 200, 1024][..]);
+    (expiry, window, seconds(), metadata()).prop_map(
+        |(expiry, window, will_delay, will_metadata)| PlannedTerms {
+            expiry,
+            window,
+            will_delay,
+            will_metadata,
+        },
+    )
+}
+
+fn options() -> impl Strategy<Value = SubscriptionOptions> {
+    let handling = [
+        RetainHandling::Always,
+        RetainHandling::IfNew,
+        RetainHandling::Never,
+    ];
+    let any = (any::<[bool; 2]>(), 0..3_usize, 0..3_u32).prop_map(
+        move |([no_local, retain_as_published], at, id)| SubscriptionOptions {
+            no_local,
+            retain_as_published,
+            retain_handling: handling[at],
+            id: NonZeroU32::new(id),
+        },
+    );
+    prop::option::of(any)
+        .prop_map(Option::unwrap_or_default)
+        .boxed()
+}
+
 fn session() -> impl Strategy<Value = Session> {
     prop_oneof![
-        4 => (0..4_u8, any::<bool>()).prop_map(|(topic, twice)| Session::Subscribe(topic, twice)),
+        4 => (0..4_u8, any::<bool>(), options()).prop_map(|(topic, twice, options)| Session::Subscribe(topic, twice, options)),
         1 => (0..4_u8).prop_map(Session::Unsubscribe),
         2 => (0..30_u64).prop_map(Session::Consume),
         1 => (0..30_u64).prop_map(Session::Receive),
@@ -111,14 +174,15 @@ fn session() -> impl Strategy<Value = Session> {
 
 fn update() -> impl Strategy<Value = PlannedUpdate> {
     prop_oneof![
-        6 => (0..5_u8, any::<bool>(), any::<bool>(), 0..8_u8, any::<bool>()).prop_map(
-            |(client, will, stores, good, persistent)| {
-                PlannedUpdate::Claim { client, will, stores, good: good > 0, persistent }
+        6 => (0..5_u8, any::<bool>(), any::<bool>(), 0..8_u8, any::<bool>(), prop::option::weighted(0.7, terms().boxed())).prop_map(
+            |(client, will, stores, good, persistent, terms)| {
+                PlannedUpdate::Claim { client, will, stores, good: good > 0, persistent, terms }
             }
         ),
-        3 => (any::<usize>(), any::<bool>()).prop_map(|(claim, publishes_will)| PlannedUpdate::Release { claim, publishes_will }),
-        6 => (any::<usize>(), 0..4_u8, any::<bool>(), 0..4_u16)
-            .prop_map(|(claim, topic, payload, id)| PlannedUpdate::Store { claim, topic, payload, id }),
+        3 => (any::<usize>(), any::<bool>(), prop::option::of(prop::option::of(seconds())))
+            .prop_map(|(claim, publishes_will, terms)| PlannedUpdate::Release { claim, publishes_will, terms }),
+        6 => (any::<usize>(), 0..4_u8, any::<bool>(), 0..4_u16, metadata())
+            .prop_map(|(claim, topic, payload, id, metadata)| PlannedUpdate::Store { claim, topic, payload, id, metadata }),
         6 => (any::<usize>(), session()).prop_map(|(claim, update)| PlannedUpdate::Change(claim, update)),
         1 => (0..300_i64).prop_map(PlannedUpdate::Expire),
         1 => Just(PlannedUpdate::Raise),
@@ -150,20 +214,40 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 pub(super) fn plan() -> impl Strategy<Value = Vec<Action>> {
-    prop::collection::vec(action(), 1..80)
+    // Few plans would reach the newest level by chance, so half of them begin there.
+    let raise = Action::Issue {
+        who: 0,
+        lane: Lane::Work,
+        commands: vec![PlannedUpdate::Raise],
+        lost: false,
+    };
+    (any::<bool>(), prop::collection::vec(action(), 1..80)).prop_map(
+        move |(is_finalized, actions)| {
+            let raises = if is_finalized {
+                FeatureLevel::NEWEST.0 - 1
+            } else {
+                0
+            };
+            [vec![raise.clone(); raises as usize], actions].concat()
+        },
+    )
 }
 
 impl Session {
-    pub(super) fn to_act(&self) -> replica::SessionUpdate {
+    pub(super) fn to_act(&self, has_mqtt5: bool) -> replica::SessionUpdate {
         let filter = |topic: &u8| format!("topic/{topic}");
         match self {
-            Self::Subscribe(topic, twice) => {
+            Self::Subscribe(topic, twice, options) => {
                 let qos = if *twice {
                     QoS::ExactlyOnce
                 } else {
                     QoS::AtLeastOnce
                 };
-                replica::SessionUpdate::Subscribe(vec![subscription(&filter(topic), qos)])
+                let mut subscription = subscription(&filter(topic), qos);
+                if has_mqtt5 {
+                    subscription.options = *options;
+                }
+                replica::SessionUpdate::Subscribe(vec![subscription])
             }
             Self::Unsubscribe(topic) => {
                 replica::SessionUpdate::Unsubscribe(vec![TopicFilter::new(&filter(topic)).unwrap()])

@@ -55,7 +55,7 @@ fn publish(log: &mut Log, one: Incarnation, by: Epoch, messages: u32) {
         space: space(),
         publisher: Publisher::Session(by),
         topic: TopicName::new("x").unwrap(),
-        payload: Bytes::from_static(b"x"),
+        body: Bytes::from_static(b"x").into(),
         qos: QoS::AtLeastOnce,
         path: DeliveryPath::Links(LogPosition(u64::MAX)),
         packet_id: None,
@@ -269,7 +269,7 @@ fn a_claim_of_a_node_with_other_settings_changes_no_limit() {
     raise(&mut log, one);
     log.one(one, Command::LimitSessions(limits(250)));
     let other = Claim {
-        limits: Some(limits(5)),
+        session: Some(limits(5)).into(),
         ..claim("c", 1, None)
     };
     log.claim(one, other);

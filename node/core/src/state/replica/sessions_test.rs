@@ -152,7 +152,7 @@ fn a_will_that_stores_sets_the_value_at_its_own_qos() {
     let values = log.replica.retained(space());
     let value = values.get(&will.topic).unwrap();
     assert_eq!(
-        (&value.payload[..], value.qos),
+        (&value.body.payload[..], value.qos),
         (&b"gone"[..], QoS::ExactlyOnce)
     );
 }
@@ -342,6 +342,6 @@ fn a_clone_stays_as_it_was() {
         .retained(space())
         .iter()
         .next()
-        .map(|(_, v)| v.payload.clone());
+        .map(|(_, v)| v.body.payload.clone());
     assert_eq!(payload, Some(Bytes::from_static(b"x")));
 }

@@ -13,16 +13,17 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{Incarnation, Index, NodeId, NodeSlot, ResourceId, SessionKey, SpaceId},
     protocol::{
-        codec::QoS,
+        body::Metadata,
         topic::{TopicFilter, TopicName},
     },
     state::{
         catalog::{CertificateText, Operation, Resource, ServiceAccount, Token},
-        persistent_sessions::{self, ContentReadError},
+        persistent_sessions::{self, ContentReadError, SessionNumber},
         replica::{
             Departure, Error, FeatureLevel, Replica, SessionOwner, SpaceLimits, clock::Clock,
-            session_limits::AgreedSessionLimits,
+            delayed_wills::DelayedWill, session_limits::AgreedSessionLimits,
         },
+        stored_qos::StoredQos,
     },
     time::{ClusterTime, WallTime},
 };
@@ -70,7 +71,7 @@ enum Record {
         space: SpaceId,
         topic: TopicName,
         payload: Bytes,
-        qos: QoS,
+        qos: StoredQos<Arc<Metadata>>,
     },
     Queue(persistent_sessions::Record),
     /// The last record. Without it the snapshot is incomplete.
@@ -95,6 +96,8 @@ enum Record {
     CertificateText(CertificateText),
     /// Absent before [`FeatureLevel::MEMBERS`].
     Departure(NodeId, Departure),
+    /// Absent before [`FeatureLevel::MQTT5`].
+    DelayedWill(SessionNumber, DelayedWill),
 }
 
 impl Replica {
@@ -269,9 +272,11 @@ impl Replica {
             .map(|(space, topic, value)| Record::Retained {
                 space,
                 topic: topic.clone(),
-                payload: value.payload.clone(),
-                qos: value.qos,
+                payload: value.body.payload.clone(),
+                qos: StoredQos::new(value.qos, value.body.metadata.clone()),
             });
+        let wills = self.delayed_wills.iter();
+        let wills = wills.map(|(session, will)| Ok(Record::DelayedWill(session, will.clone())));
         let level = (self.level > FeatureLevel::FIRST).then_some(Record::Level(self.level));
         let clock = self.time().map(|_| Record::Clock(self.clock));
         let has_limits = self.space_limits != SpaceLimits::UNLIMITED;
@@ -300,6 +305,7 @@ impl Replica {
                     .records()
                     .map(|record| record.map(Record::Queue)),
             )
+            .chain(wills)
             .chain(std::iter::once(Ok(Record::End)))
     }
 }

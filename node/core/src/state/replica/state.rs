@@ -3,6 +3,8 @@
 //! Only `apply` and `snapshot` may change it. A clone is O(1): it shares memory with the original until one of them
 //! changes.
 
+use std::time::Duration;
+
 use crate::{
     ids::{Epoch, Incarnation, Index, NodeId, NodeSet, NodeSlot, SessionKey, SpaceId},
     protocol::topic::TopicFilter,
@@ -14,6 +16,7 @@ use crate::{
         replica::{
             ApplyBug, FeatureLevel, SessionOwner, SpaceLimits,
             clock::{Clock, LegacyEnd},
+            delayed_wills::DelayedWills,
             nodes::{Departure, NodeInfo, Nodes},
             session_limits::AgreedSessionLimits,
             session_owners::SessionOwners,
@@ -36,6 +39,7 @@ pub struct Replica {
     pub(super) tokens: Tokens,
     pub(super) nodes: Nodes,
     pub(super) owners: SessionOwners,
+    pub(super) delayed_wills: DelayedWills,
     pub(super) interest: Interest,
     pub(super) retained: RetainedStore,
     pub(super) space_limits: SpaceLimits,
@@ -71,12 +75,18 @@ impl Replica {
         self.clock.older.is_some() || self.persistent_sessions.has_sessions_without_end()
     }
 
-    /// When the next persistent session ends, by the cluster's clock.
+    /// When the next persistent session ends, delayed will is due or expired retained message is to be removed.
     pub fn next_end(&self) -> Option<ClusterTime> {
         let is_known = !matches!(self.clock.older, Some(LegacyEnd::Session(_)));
-        is_known
-            .then(|| self.persistent_sessions.next_end())
+        let session = is_known.then(|| self.persistent_sessions.next_end());
+        let will = self.delayed_wills.next().map(|(due, _)| due);
+        // Shards skip expired messages themselves, so their removal can share a step.
+        let retained = self.retained.next_expiry();
+        let retained = retained.map(|at| at.round_up(Duration::from_secs(1)));
+        [session.flatten(), will, retained]
+            .into_iter()
             .flatten()
+            .min()
     }
 
     pub fn node(&self, id: NodeId) -> Option<NodeInfo<'_>> {

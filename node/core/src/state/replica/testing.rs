@@ -87,7 +87,10 @@ impl Log {
         for effect in &mut effects {
             if let Effect::Deliver(delivery) = effect {
                 assert_eq!(delivery.at.index(), self.position().index());
-                Arc::make_mut(delivery).at = LogPosition::default();
+                let delivery = Arc::make_mut(delivery);
+                delivery.at = LogPosition::default();
+                // These are for subscription options; the MQTT 5 conformance suite checks them.
+                (delivery.is_retained, delivery.publisher) = (false, None);
             }
         }
         effects
@@ -162,13 +165,14 @@ pub(super) fn claim(client: &str, slot: u32, will: Option<&str>) -> Claim {
             let payload = Bytes::from_static(b"gone");
             StoredWill {
                 topic,
-                payload,
+                body: payload.into(),
+                delay_secs: 0,
                 qos: QoS::AtLeastOnce,
                 is_retained: false,
             }
             .into()
         }),
-        limits: None,
+        session: None.into(),
     }
 }
 
@@ -184,7 +188,7 @@ pub(super) const TERMS: SessionLimits = SessionLimits {
 /// A claim of a persistent session of the device.
 pub(super) fn claim_persistent(client: &str, slot: u32) -> Claim {
     Claim {
-        limits: Some(TERMS),
+        session: Some(TERMS).into(),
         ..claim(client, slot, None)
     }
 }
@@ -197,6 +201,7 @@ pub(super) fn subscription(filter: &str, qos: QoS) -> PersistentSubscription {
         form: TopicForm::Canonical,
         qos,
         aliased: Vec::new(),
+        options: Default::default(),
     }
 }
 
@@ -205,7 +210,7 @@ pub(super) fn store(epoch: Epoch, topic: &str, payload: &'static [u8]) -> Comman
         space: space(),
         publisher: Publisher::Session(epoch),
         topic: TopicName::new(topic).unwrap(),
-        payload: Bytes::from_static(payload),
+        body: Bytes::from_static(payload).into(),
         qos: QoS::AtLeastOnce,
         path: DeliveryPath::Retain,
         packet_id: None,
@@ -234,7 +239,9 @@ pub(super) fn deliver(topic: &str, payload: &'static [u8]) -> Effect {
             at: LogPosition::default(),
             space: space(),
             topic: TopicName::new(topic).unwrap(),
-            payload: Bytes::from_static(payload),
+            body: Bytes::from_static(payload).into(),
+            is_retained: false,
+            publisher: None,
             qos: QoS::AtLeastOnce,
         }
         .into(),

@@ -2,21 +2,23 @@
 //!
 //! Only apply changes them. Which messages are retained is decided in `access`.
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use crate::{
     ids::SpaceId,
     protocol::topic::TopicName,
     state::retained::{RetainedLimits, RetainedMessage, SpaceRetained},
+    time::ClusterTime,
 };
 
 /// The retained messages of all spaces; a clone is O(1).
 ///
 /// - A space without a value is not in it.
-/// - `count` and `bytes` are those of what is in it.
+/// - `expiring`, `count` and `bytes` are those of what is in it.
 #[derive(Clone, Debug, Default)]
 pub struct RetainedStore {
     spaces: OrdMap<SpaceId, SpaceRetained>,
+    expiring: OrdSet<(ClusterTime, SpaceId, TopicName)>,
     count: usize,
     bytes: usize,
 }
@@ -29,35 +31,53 @@ impl RetainedStore {
         topic: &TopicName,
         value: RetainedMessage,
     ) -> Option<RetainedMessage> {
-        let added = value.payload.len();
+        let (added, expiry) = (value.bytes(), value.body.expiry());
         let values = self.spaces.entry(space).or_default();
         let before = values.set(topic, value);
         if values.is_empty() {
             self.spaces.remove(&space);
         }
+        if let Some(before) = &before {
+            self.count -= 1;
+            self.bytes -= topic.as_str().len() + before.bytes();
+            if let Some(expiry) = before.body.expiry() {
+                self.expiring.remove(&(expiry.at, space, topic.clone()));
+            }
+        }
         if added > 0 {
             self.count += 1;
             self.bytes += topic.as_str().len() + added;
-        }
-        if let Some(before) = &before {
-            self.count -= 1;
-            self.bytes -= topic.as_str().len() + before.payload.len();
+            if let Some(expiry) = expiry {
+                self.expiring.insert((expiry.at, space, topic.clone()));
+            }
         }
         before
     }
 
     /// Clears up to `max` values of a space whose topics begin with `prefix`. How many it cleared.
     pub fn clear(&mut self, space: SpaceId, prefix: &str, max: usize) -> usize {
-        let Some(values) = self.spaces.get_mut(&space) else {
+        let Some(values) = self.spaces.get(&space) else {
             return 0;
         };
-        let cleared = values.clear(prefix, max);
-        if values.is_empty() {
-            self.spaces.remove(&space);
+        let topics = values.topics_under(prefix, max);
+        for topic in &topics {
+            self.set(space, topic, RetainedMessage::default());
         }
-        self.count -= cleared.0;
-        self.bytes -= cleared.1;
-        cleared.0
+        topics.len()
+    }
+
+    /// When the next message expires.
+    pub fn next_expiry(&self) -> Option<ClusterTime> {
+        self.expiring.get_min().map(|(at, ..)| *at)
+    }
+
+    /// Clears up to `max` messages that have expired.
+    pub fn remove_expired(&mut self, now: ClusterTime, max: usize) {
+        let expired = self.expiring.iter().take_while(|(at, ..)| *at <= now);
+        let expired: Vec<_> = expired.take(max).cloned().collect();
+        for (_, space, topic) in expired {
+            self.set(space, &topic, RetainedMessage::default());
+        }
     }
 
     /// Whether a topic of the space may get a value of so many bytes; see [`SpaceRetained::has_room`].
@@ -115,13 +135,13 @@ mod tests {
         let space = |n| SpaceId::Broker(ResourceId::from_random([n; 17]));
         let mut set = |n, topic: &str, payload: &'static [u8]| {
             let value = RetainedMessage {
-                payload: Bytes::from_static(payload),
+                body: Bytes::from_static(payload).into(),
                 qos: QoS::AtMostOnce,
             };
             retained.set(space(n), &TopicName::new(topic).unwrap(), value);
             let bytes: usize = retained
                 .iter()
-                .map(|(_, t, v)| t.as_str().len() + v.payload.len())
+                .map(|(_, t, v)| t.as_str().len() + v.body.payload.len())
                 .sum();
             assert_eq!(
                 (retained.len(), retained.bytes()),

@@ -2,11 +2,11 @@
 
 use std::ops::Bound;
 
-use bytes::Bytes;
 use imbl::OrdMap;
 
 use crate::{
     protocol::{
+        body::Body,
         codec::QoS,
         topic::{TopicFilter, TopicName},
     },
@@ -14,11 +14,22 @@ use crate::{
 };
 
 /// A retained message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetainedMessage {
-    /// Its payload; empty only in a message that deletes one, which is never stored.
-    pub payload: Bytes,
+    /// The payload is empty only in a message that deletes one, which is never stored.
+    pub body: Body,
     pub qos: QoS,
+}
+
+impl RetainedMessage {
+    /// Bytes that retaining it takes, without the topic.
+    pub fn bytes(&self) -> usize {
+        if self.body.payload.is_empty() {
+            0
+        } else {
+            self.body.bytes()
+        }
+    }
 }
 
 /// The retained messages of one space; a clone is O(1).
@@ -32,8 +43,8 @@ pub struct SpaceRetained {
 impl SpaceRetained {
     /// Sets a topic's value; an empty payload clears it. What it was before.
     pub fn set(&mut self, topic: &TopicName, value: RetainedMessage) -> Option<RetainedMessage> {
-        let size = |value: &RetainedMessage| topic.as_str().len() + value.payload.len();
-        let before = if value.payload.is_empty() {
+        let size = |value: &RetainedMessage| topic.as_str().len() + value.bytes();
+        let before = if value.body.payload.is_empty() {
             self.messages.remove(topic)
         } else {
             self.bytes += size(&value);
@@ -51,7 +62,7 @@ impl SpaceRetained {
     /// Whether a topic may get a value of so many bytes. One that is no larger than the present value always may, so that
     /// a space above its bounds can still be used and cleared.
     pub fn has_room(&self, topic: &TopicName, bytes: usize, limits: &RetainedLimits) -> bool {
-        let before = self.messages.get(topic).map(|value| value.payload.len());
+        let before = self.messages.get(topic).map(|value| value.bytes());
         if bytes <= before.unwrap_or_default() {
             return true;
         }
@@ -64,24 +75,15 @@ impl SpaceRetained {
             && (before.is_some() || topics as u64 <= limits.topics)
     }
 
-    /// Clears up to `max` values whose topics begin with `prefix`. How many, and their bytes with their topics.
-    pub(super) fn clear(&mut self, prefix: &str, max: usize) -> (usize, usize) {
-        let topics: Vec<TopicName> = self
-            .messages
+    /// Up to `max` topics that begin with `prefix`.
+    pub(super) fn topics_under(&self, prefix: &str, max: usize) -> Vec<TopicName> {
+        self.messages
             .range::<_, str>((Bound::Included(prefix), Bound::Unbounded))
             .map(|(topic, _)| topic)
             .take_while(|topic| topic.as_str().starts_with(prefix))
             .take(max)
             .cloned()
-            .collect();
-        let mut bytes = 0;
-        for topic in &topics {
-            if let Some(value) = self.messages.remove(topic) {
-                bytes += topic.as_str().len() + value.payload.len();
-            }
-        }
-        self.bytes -= bytes;
-        (topics.len(), bytes)
+            .collect()
     }
 
     pub fn get(&self, topic: &TopicName) -> Option<&RetainedMessage> {
@@ -201,6 +203,8 @@ impl RetainedMatches {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn topic(text: &str) -> TopicName {
@@ -209,7 +213,7 @@ mod tests {
 
     fn value(payload: &'static str) -> RetainedMessage {
         RetainedMessage {
-            payload: Bytes::from_static(payload.as_bytes()),
+            body: Bytes::from_static(payload.as_bytes()).into(),
             qos: QoS::AtLeastOnce,
         }
     }

@@ -189,7 +189,7 @@ fn run(
         }
         links.read(&mut buffer, |Arrival { batch, taken, .. }| {
             got.send_modify(|got| {
-                let payloads = batch.iter().map(|message| message.unwrap().payload);
+                let payloads = batch.iter().map(|message| message.unwrap().body.payload);
                 let number = |payload: &[u8]| u32::from_le_bytes(payload[..4].try_into().unwrap());
                 got.numbers.extend(payloads.map(number));
                 got.tokens.extend(taken.iter().map(|token| token.rest()));

@@ -122,7 +122,7 @@ impl Client {
             space: SpaceId::Broker(broker_id()),
             publisher: Publisher::Api(broker().principal()),
             topic: topic.clone(),
-            payload: vec![self.next as u8; bytes].into(),
+            body: bytes::Bytes::from(vec![self.next as u8; bytes]).into(),
             qos: QoS::AtLeastOnce,
             path: DeliveryPath::Retain,
             packet_id: None,

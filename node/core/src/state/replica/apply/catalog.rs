@@ -13,10 +13,7 @@ use crate::{
             CertificateText, Change, Conflict, Creation, Edit, Resource, ResourceParent,
             RevokedAccess, Status,
         },
-        replica::{
-            Effect, FeatureLevel, Outcome, Refusal, Replica,
-            apply::{CommandContext, queues::add_filter_effects},
-        },
+        replica::{Effect, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext},
     },
     time::WallTime,
 };
@@ -176,11 +173,9 @@ impl Replica {
             .persistent_sessions
             .sessions_of(of.0, of.1, EXPIRY_BATCH);
         if !sessions.is_empty() {
-            let mut routes = Vec::new();
             for number in sessions {
-                self.persistent_sessions.end(number, &mut routes);
+                self.end_session(step, number, self.clock.time);
             }
-            add_filter_effects(routes, step.effects);
             return true;
         }
         let (space, prefix) = match &resource.parent {

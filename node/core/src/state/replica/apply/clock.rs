@@ -9,9 +9,7 @@ use crate::{
     state::{
         persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, FeatureLevel, Outcome, Replica,
-            apply::{CommandContext, queues::add_filter_effects},
-            clock::LegacyEnd,
+            ApplyBug, FeatureLevel, Outcome, Replica, apply::CommandContext, clock::LegacyEnd,
         },
     },
     time::{ClusterTime, WallTime},
@@ -83,7 +81,7 @@ impl Replica {
     }
 
     /// Ends some persistent sessions whose time is over, removes some messages that ended ones left, and gives changed
-    /// limits to some.
+    /// limits to some. Also publishes due wills and removes expired retained messages.
     pub(super) fn expire(&mut self, step: &mut CommandContext<'_>, at: WallTime) -> Outcome {
         let expired = match self.time() {
             None => self
@@ -92,13 +90,13 @@ impl Replica {
             Some(_) if matches!(self.clock.older, Some(LegacyEnd::Session(_))) => Vec::new(),
             Some(now) => self.persistent_sessions.expired(now, EXPIRY_BATCH),
         };
-        let mut routes = Vec::new();
         for number in expired {
-            self.persistent_sessions.end(number, &mut routes);
+            self.end_session(step, number, self.clock.time);
         }
         self.persistent_sessions.remove_ended(SWEEP_BATCH);
         self.limit_next_sessions(step);
-        add_filter_effects(routes, step.effects);
+        self.publish_due_wills(step);
+        self.retained.remove_expired(self.clock.time, SWEEP_BATCH);
         Outcome::Done(step.position)
     }
 }

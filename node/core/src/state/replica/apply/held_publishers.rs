@@ -24,8 +24,9 @@ impl Replica {
             &message.topic,
             message.qos,
             message.path.as_of(),
+            None,
         );
-        let bytes = (message.topic.as_str().len() + message.payload.len()) as u64;
+        let bytes = (message.topic.as_str().len() + message.body.bytes()) as u64;
         let mut receivers = receivers.iter();
         receivers.find_map(|(_, receivers)| {
             self.persistent_sessions

@@ -15,6 +15,7 @@ mod nodes;
 mod publish;
 mod queues;
 mod sessions;
+mod wills;
 
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
@@ -153,7 +154,14 @@ impl Replica {
                 epoch,
                 publishes_will,
                 sent,
-            } => self.release(step, key, *epoch, *publishes_will, *sent),
+            } => self.release(step, key, *epoch, *publishes_will, *sent, None),
+            Command::ReleaseAt {
+                key,
+                epoch,
+                publishes_will,
+                sent,
+                terms,
+            } => self.release(step, key, *epoch, *publishes_will, *sent, Some(*terms)),
             Command::AddInterest { space, filter } => self.add_interest(step, *space, filter),
             Command::RemoveInterest { space, filter } => self.remove_interest(step, *space, filter),
             Command::Publish(message) => self.publish(step, message),

@@ -128,13 +128,13 @@ impl Replica {
             let Some((key, session)) = self.owners.remove_first(incarnation) else {
                 break;
             };
-            if let Some(number) = self.persistent_sessions.number(&key) {
-                self.persistent_sessions.disconnect(number, None);
-            }
+            // The leader steps the clock before it sweeps.
+            let now = self.clock.time;
+            let kept = self.disconnect_session(step, &key, None, now);
             if self.bug.has(ApplyBug::WillTwice) {
-                self.publish_will(step, &key, &session);
+                self.publish_or_delay_will(step, &key, &session, kept, now);
             }
-            self.publish_will(step, &key, &session);
+            self.publish_or_delay_will(step, &key, &session, kept, now);
             left -= 1;
         }
         while left > 0 {

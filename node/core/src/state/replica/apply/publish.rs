@@ -27,12 +27,12 @@ impl Replica {
             space,
             publisher,
             topic,
-            payload,
+            body,
             qos,
             path,
             packet_id,
         } = message;
-        let mut exactly_once = None;
+        let (mut exactly_once, mut session) = (None, None);
         match publisher {
             Publisher::Session(epoch) => {
                 let Some(key) = self.owners.owned(step.incarnation, *epoch) else {
@@ -49,6 +49,7 @@ impl Replica {
                 if !admitted && !self.bug.has(ApplyBug::StoreOfRevoked) {
                     return Outcome::Refused(Refusal::CredentialGone);
                 }
+                session = Some((*epoch, key));
                 exactly_once =
                     packet_id.and_then(|id| Some((self.persistent_sessions.number(key)?, id)));
             }
@@ -61,11 +62,27 @@ impl Replica {
         if !self.has_owner(*space, topic) {
             return Outcome::Refused(Refusal::CredentialGone);
         }
-        if *path == DeliveryPath::Retain {
-            let (bytes, limits) = (payload.len(), &self.space_limits.retained);
-            if !self.retained.has_room(space, topic, bytes, limits) {
-                return Outcome::Refused(Refusal::RetainedFull);
-            }
+        let receivers = self.receivers(
+            *space,
+            topic,
+            *qos,
+            path.as_of(),
+            session.map(|(_, key)| key),
+        );
+        let publisher = session.map(|(epoch, _)| epoch);
+        // A node that has just started may have a stale estimate of the clock.
+        let body = body.published_at(self.clock.time);
+        let is_retained = *path == DeliveryPath::Retain;
+        let retained = is_retained.then(|| RetainedMessage {
+            body: body.clone(),
+            qos: *qos,
+        });
+        if let Some(retained) = &retained
+            && !self
+                .retained
+                .has_room(space, topic, retained.bytes(), &self.space_limits.retained)
+        {
+            return Outcome::Refused(Refusal::RetainedFull);
         }
         if let Some((session, id)) = exactly_once
             && !self.persistent_sessions.add_received(session, id)
@@ -73,21 +90,18 @@ impl Replica {
             // [MQTT-4.3.3-2]: this connection, or an earlier one of the session, has published it before.
             return Outcome::Unchanged;
         }
-        if *path == DeliveryPath::Retain {
-            let retained = RetainedMessage {
-                payload: payload.clone(),
-                qos: *qos,
-            };
+        if let Some(retained) = retained {
             self.retained.set(*space, topic, retained);
         }
-        let receivers = self.receivers(*space, topic, *qos, path.as_of());
-        self.enqueue(space, receivers, payload, *qos, step.effects);
+        self.enqueue(space, receivers, &body, (*qos, is_retained), step.effects);
         if !matches!(path, DeliveryPath::Links(_)) {
             step.effects.push(Effect::Deliver(Arc::new(Delivery {
                 space: *space,
                 topic: topic.clone(),
-                payload: payload.clone(),
+                body,
                 qos: *qos,
+                is_retained,
+                publisher,
                 at: step.position,
             })));
         }

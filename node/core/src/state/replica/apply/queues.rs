@@ -4,11 +4,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::{
-    ids::{Actor, Epoch, LogPosition, SpaceId},
-    protocol::{codec::QoS, topic::TopicName},
+    ids::{Actor, Epoch, LogPosition, SessionKey, SpaceId},
+    protocol::{
+        body::Body,
+        codec::{QoS, RetainHandling},
+        topic::TopicName,
+    },
     state::{
         catalog::{self, DeviceTopic, TopicForm},
         persistent_sessions::{
@@ -104,7 +106,25 @@ impl Replica {
             queue.limits.messages.saturating_sub(queue.messages) as usize
         });
         let mut found = Vec::new();
-        for subscription in subscriptions.iter().filter(|s| s.qos != QoS::AtMostOnce) {
+        let kept = self
+            .persistent_sessions
+            .get(number)
+            .map(|session| &session.subscriptions);
+        for (at, subscription) in subscriptions.iter().enumerate() {
+            let is_new = || {
+                let mut before = kept
+                    .into_iter()
+                    .flat_map(|kept| kept.iter())
+                    .chain(&subscriptions[..at]);
+                before.all(|other| other.asked != subscription.asked)
+            };
+            let is_sent = match subscription.options.retain_handling {
+                RetainHandling::Always => true,
+                handling => handling.sends(is_new()),
+            };
+            if subscription.qos == QoS::AtMostOnce || !is_sent {
+                continue;
+            }
             found.extend(self.retained_for(number, subscription));
             if found.len() > room {
                 return None;
@@ -167,7 +187,7 @@ impl Replica {
                 found.push(RetainedCopy {
                     content: Content {
                         topic: topic.clone(),
-                        payload: value.payload.clone(),
+                        body: value.body.clone(),
                     },
                     qos: value.qos.min(subscription.qos),
                     form,
@@ -191,7 +211,7 @@ impl Replica {
                 found.push(RetainedCopy {
                     content: Content {
                         topic: name,
-                        payload: value.payload.clone(),
+                        body: value.body.clone(),
                     },
                     qos: value.qos.min(subscription.qos),
                     form: TopicForm::Alias,
@@ -202,13 +222,14 @@ impl Replica {
     }
 
     /// The persistent sessions that take a message, by the name under which they get it; `as_of`: as they did at this
-    /// place of the log.
+    /// place of the log. `publisher` is needed for No Local.
     pub(super) fn receivers(
         &self,
         space: SpaceId,
         topic: &TopicName,
         qos: QoS,
         as_of: LogPosition,
+        publisher: Option<&SessionKey>,
     ) -> Vec<(TopicName, Vec<Match>)> {
         let mut found = Vec::new();
         if qos == QoS::AtMostOnce || self.persistent_sessions.is_empty() {
@@ -222,6 +243,13 @@ impl Replica {
         {
             subscribers.retain(|subscriber| subscriber.form != TopicForm::Plain);
         }
+        let exclude_local = |subscribers: &mut Vec<Match>, name: &str| {
+            if let Some(publisher) = publisher {
+                self.persistent_sessions
+                    .exclude_local(subscribers, publisher, as_of, name);
+            }
+        };
+        exclude_local(&mut subscribers, topic.as_str());
         if !subscribers.is_empty() {
             found.push((topic.clone(), subscribers));
         }
@@ -238,6 +266,7 @@ impl Replica {
         for name in names {
             let mut subscribers = self.persistent_sessions.find_alias(&space, &name, as_of);
             subscribers.retain(|subscriber| self.is_of(subscriber.session, device.reader()));
+            exclude_local(&mut subscribers, &name);
             if let Ok(name) = TopicName::new(&name)
                 && !subscribers.is_empty()
             {
@@ -252,15 +281,21 @@ impl Replica {
         &mut self,
         space: &SpaceId,
         subscribers: Vec<(TopicName, Vec<Match>)>,
-        payload: &Bytes,
-        qos: QoS,
+        body: &Body,
+        (qos, is_retained): (QoS, bool),
         effects: &mut Vec<Effect>,
     ) {
+        if body.expiry().is_some() {
+            effects.push(Effect::DeadlineStored);
+        }
         let is_held = self.catalog.holds_publishers(space);
-        for (topic, subscribers) in subscribers {
+        for (topic, mut subscribers) in subscribers {
+            for subscriber in &mut subscribers {
+                subscriber.retain &= is_retained;
+            }
             let message = self.persistent_sessions.message(Content {
                 topic,
-                payload: payload.clone(),
+                body: body.clone(),
             });
             effects.push(Effect::MessageQueued(Arc::clone(&message)));
             for receiving in

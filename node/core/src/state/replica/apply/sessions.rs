@@ -1,68 +1,67 @@
-//! Connections take sessions over and give them up, and wills are published.
+//! Connections take sessions over and give them up.
 //!
-//! A will is part of the entry that says who owns the session. Whatever removes the entry has to decide whether the
-//! will is published: so it is never published twice, and never forgotten.
+//! A will is part of the entry that says who owns the session. Whatever removes the entry has to decide what becomes of
+//! the will: so it is never published twice, and never forgotten.
 
 use std::sync::Arc;
 
 use crate::{
     ids::{Actor, Epoch, Principal, SessionKey},
-    protocol::reason::{CloseReason, DropReason},
+    limits::{CLOCK_STEP, DEADLINE_RESOLUTION},
+    protocol::reason::CloseReason,
     state::{
+        persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, Claim, Delivery, Effect, FeatureLevel, Outcome, Refusal, Replica,
-            SessionOwner, SpaceLimits, StoredWill,
+            ApplyBug, Claim, Effect, Outcome, Refusal, ReleaseTerms, Replica, SessionExpiry,
+            SessionOwner, SessionRequest, SessionTerms, SpaceLimits,
             apply::{CommandContext, queues::add_filter_effects},
         },
-        retained::RetainedMessage,
     },
+    time::ClusterTime,
 };
 
 impl Replica {
     pub(super) fn claim(&mut self, step: &mut CommandContext<'_>, claim: &Claim) -> Outcome {
-        let Claim {
-            key,
-            conn,
-            credential,
-            will,
-            limits,
-        } = claim;
-        if !self.catalog.is_login_allowed(&key.principal, *credential) {
+        if !self
+            .catalog
+            .is_login_allowed(&claim.key.principal, claim.credential)
+        {
             return Outcome::Refused(Refusal::CredentialGone);
         }
-        let key = self.owners.shared(key);
-        match (limits, self.persistent_sessions.number(&key)) {
-            (Some(_), None) if self.is_at_session_limit(&key.principal) => {
-                return Outcome::Refused(Refusal::NoRoom);
+        let key = self.owners.shared(&claim.key);
+        let (terms, now) = match &claim.session {
+            SessionRequest::Clean => (None, self.time_of(None)),
+            SessionRequest::Persistent(limits) => {
+                let terms = SessionTerms {
+                    clean_start: false,
+                    expiry: SessionExpiry::Limit,
+                    limits: *limits,
+                    window: 0,
+                    at: self.clock.time,
+                };
+                (Some(terms), self.time_of(None))
             }
-            (Some(limits), _) => {
-                let limits = self.session_limits.current.unwrap_or(*limits);
-                if self
-                    .persistent_sessions
-                    .open(&key, limits, step.position)
-                    .is_err()
-                {
-                    return Outcome::Refused(Refusal::NoRoom);
-                }
-            }
-            (None, Some(number)) => {
-                let mut routes = Vec::new();
-                self.persistent_sessions.end(number, &mut routes);
-                add_filter_effects(routes, step.effects);
-            }
-            (None, None) => {}
-        }
-        let session = SessionOwner {
+            SessionRequest::Negotiated(terms) => (Some(**terms), self.time_of(Some(terms.at))),
+        };
+        let is_resumed = match self.open_session(step, &key, terms, now) {
+            Ok(is_resumed) => is_resumed,
+            Err(refusal) => return Outcome::Refused(refusal),
+        };
+
+        let owner = SessionOwner {
             incarnation: step.incarnation,
             epoch: Epoch(step.position),
-            conn: *conn,
-            credential: *credential,
-            will: will.clone(),
+            conn: claim.conn,
+            credential: claim.credential,
+            will: claim.will.clone(),
         };
-        if let Some(before) = self.owners.insert(Arc::clone(&key), session) {
+        if let Some(before) = self.owners.insert(Arc::clone(&key), owner) {
             // [MQTT-3.1.4-2]. The older connection may belong to a node that has ended.
-            if !self.bug.has(ApplyBug::WillLostAtTakeover) {
-                self.publish_will(step, &key, &before);
+            if let Some(will) = &before.will
+                && !(is_resumed && will.delay_secs > 0)
+                && !self.bug.has(ApplyBug::WillLostAtTakeover)
+            {
+                self.publish_will(step, &key, before.credential, will, now);
             }
             self.forget_if_empty(before.incarnation);
             step.effects.push(Effect::SessionLost {
@@ -73,6 +72,51 @@ impl Replica {
             });
         }
         Outcome::Done(step.position)
+    }
+
+    /// Resumes, replaces, begins or ends the persistent session of a name; `terms` are `None` for clean session 1. Returns
+    /// whether one was resumed. A refusal changes nothing.
+    fn open_session(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &Arc<SessionKey>,
+        terms: Option<SessionTerms>,
+        now: ClusterTime,
+    ) -> Result<bool, Refusal> {
+        let existing = self.persistent_sessions.number(key);
+        let may_resume = terms.is_some_and(|terms| !terms.clean_start);
+        let resumed = existing.filter(|number| may_resume && !self.ends_with_connection(*number));
+        if let (Some(number), None) = (existing, resumed) {
+            self.end_session(step, number, now);
+        }
+        let Some(terms) = terms else { return Ok(false) };
+
+        let session = resumed.and_then(|number| self.persistent_sessions.get(number));
+        let expiry_secs = match terms.expiry {
+            SessionExpiry::Limit => None,
+            SessionExpiry::Unspecified
+                if session.is_some_and(|session| session.expiry_secs.is_none()) =>
+            {
+                None
+            }
+            SessionExpiry::Unspecified => Some(0),
+            SessionExpiry::Seconds(seconds) => Some(seconds),
+        };
+        let limits = self.session_limits.current.unwrap_or(terms.limits);
+        let number = match (existing, resumed) {
+            (_, None) if expiry_secs == Some(0) => return Ok(false),
+            (Some(_), None) => self.persistent_sessions.begin(key, limits, step.position),
+            (None, _) if self.is_at_session_limit(&key.principal) => return Err(Refusal::NoRoom),
+            _ => {
+                let opened = self.persistent_sessions.open(key, limits, step.position);
+                opened.map_err(|_| Refusal::NoRoom)?.number
+            }
+        };
+        self.delayed_wills.remove(number);
+        self.persistent_sessions
+            .set_expiry_secs(number, expiry_secs);
+        self.persistent_sessions.set_window(number, terms.window);
+        Ok(resumed.is_some())
     }
 
     /// Whether a device has as many persistent sessions as it may. Registries and brokers have many clients, and only the
@@ -91,68 +135,75 @@ impl Replica {
         epoch: Epoch,
         publishes_will: bool,
         sent: u64,
+        terms: Option<ReleaseTerms>,
     ) -> Outcome {
         if self.owners.owned(step.incarnation, epoch) != Some(key) {
             return Outcome::Refused(Refusal::StaleEpoch);
         }
-        let session = self.owners.remove(key);
-        if let Some(number) = self.persistent_sessions.number(key) {
-            self.persistent_sessions.disconnect(number, Some(sent));
+        let owner = self.owners.remove(key);
+        let now = self.time_of(terms.map(|terms| terms.at));
+        if let Some(seconds) = terms.and_then(|terms| terms.expiry_secs)
+            && let Some(number) = self.persistent_sessions.number(key)
+        {
+            self.persistent_sessions
+                .set_expiry_secs(number, Some(seconds));
         }
-        if publishes_will && let Some(session) = session {
-            self.publish_will(step, key, &session);
+        let kept = self.disconnect_session(step, key, Some(sent), now);
+        if let (Some(number), Some(_)) = (kept, terms) {
+            self.persistent_sessions
+                .start_expiry_of(number, now.round_up(DEADLINE_RESOLUTION));
+            step.effects.push(Effect::DeadlineStored);
+        }
+        if publishes_will && let Some(owner) = owner {
+            self.publish_or_delay_will(step, key, &owner, kept, now);
         }
         Outcome::Done(step.position)
     }
 
-    /// Publishes the will of a session that has just lost its owner, unless the credential was revoked.
-    pub(super) fn publish_will(
+    /// A connection has ended. Returns its persistent session, if that outlasts it.
+    pub(super) fn disconnect_session(
         &mut self,
         step: &mut CommandContext<'_>,
         key: &SessionKey,
-        session: &SessionOwner,
+        sent: Option<u64>,
+        now: ClusterTime,
+    ) -> Option<SessionNumber> {
+        let number = self.persistent_sessions.number(key)?;
+        if self.ends_with_connection(number) {
+            self.end_session(step, number, now);
+            return None;
+        }
+        self.persistent_sessions.disconnect(number, sent);
+        Some(number)
+    }
+
+    fn ends_with_connection(&self, number: SessionNumber) -> bool {
+        let session = self.persistent_sessions.get(number);
+        session.is_some_and(|session| session.expiry_secs == Some(0))
+    }
+
+    /// Ends a persistent session, which publishes its delayed will [MQTT-3.1.2-8].
+    pub(super) fn end_session(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        number: SessionNumber,
+        now: ClusterTime,
     ) {
-        let Some(will) = &session.will else { return };
-        if !self
-            .catalog
-            .is_login_allowed(&key.principal, session.credential)
-        {
-            return;
+        let key = self
+            .persistent_sessions
+            .get(number)
+            .map(|session| Arc::clone(&session.key));
+        let mut routes = Vec::new();
+        self.persistent_sessions.end(number, &mut routes);
+        add_filter_effects(routes, step.effects);
+        if let (Some(key), Some(delayed)) = (key, self.delayed_wills.remove(number)) {
+            self.publish_will(step, &key, delayed.credential, &delayed.will, now);
         }
-        let space = key.principal.space;
-        let StoredWill {
-            topic,
-            payload,
-            qos,
-            is_retained,
-        } = &**will;
-        let (bytes, limits) = (payload.len(), &self.space_limits.retained);
-        // Nothing would ever remove what is retained for a device that is gone.
-        let has_owner = self.level < FeatureLevel::SPACES || self.has_owner(space, topic);
-        if *is_retained && has_owner {
-            if self.retained.has_room(&space, topic, bytes, limits) {
-                let retained = RetainedMessage {
-                    payload: payload.clone(),
-                    qos: *qos,
-                };
-                self.retained.set(space, topic, retained);
-            } else {
-                step.effects.push(Effect::MessagesDropped {
-                    incarnation: step.incarnation,
-                    reason: DropReason::Quota,
-                    copies: 1,
-                });
-            }
-        }
-        let mut receivers = self.receivers(space, topic, *qos, step.position);
-        self.remove_full_queues(space, &mut receivers, payload.len());
-        self.enqueue(&space, receivers, payload, *qos, step.effects);
-        step.effects.push(Effect::Deliver(Arc::new(Delivery {
-            space,
-            topic: topic.clone(),
-            payload: payload.clone(),
-            qos: *qos,
-            at: step.position,
-        })));
+    }
+
+    /// The time of a command, given its proposer's estimate. Without one it is the latest possible, so that nothing
+    /// expires early.
+    pub(super) fn time_of(&self, estimate: Option<ClusterTime>) -> ClusterTime {
+        estimate.map_or(self.clock.time + CLOCK_STEP, |at| at.max(self.clock.time))
     }
 }

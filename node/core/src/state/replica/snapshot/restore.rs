@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::{
     ids::{Epoch, Incarnation, Index, NodeId, NodeSlot},
+    protocol::body::Body,
     state::{
         interest::InterestAddition,
         persistent_sessions,
@@ -166,12 +167,22 @@ impl Replica {
                 qos,
             } => {
                 check(!payload.is_empty(), "a stored value is not empty")?;
+                let (qos, metadata) = qos.into_parts();
+                let body = Body { payload, metadata };
                 let before = self
                     .retained
-                    .set(space, &topic, RetainedMessage { payload, qos });
+                    .set(space, &topic, RetainedMessage { body, qos });
                 check(before.is_none(), "a topic has one value")?;
             }
             Record::Queue(record) => self.persistent_sessions.restore(messages, record)?,
+            Record::DelayedWill(number, will) => {
+                let session = self.persistent_sessions.get(number);
+                let is_offline = session.is_some_and(|session| session.expires_at.is_some());
+                check(
+                    is_offline && self.delayed_wills.insert(number, will).is_none(),
+                    "a delayed will is the only one of a session without a connection",
+                )?;
+            }
             Record::End => {
                 let left = |(incarnation, _)| {
                     self.owners.has(incarnation) || self.interest.has(incarnation)

@@ -1,0 +1,234 @@
+//! What a message carries from its publisher to its subscribers: the payload, MQTT 5 properties and expiry.
+//!
+//! [`BodyRef`] is a message in transit, with the seconds it has left. [`Body`] is one that waits, with a deadline on the
+//! cluster clock.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    protocol::codec::{Properties, PropertyId},
+    time::ClusterTime,
+};
+
+/// An owned message body. A clone shares the memory.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Body {
+    pub payload: Bytes,
+    /// `None` without properties and expiry, as for every message of MQTT 3.1.1.
+    pub metadata: Option<Arc<Metadata>>,
+}
+
+/// What MQTT 5 adds to a payload. Stored by the position of its fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Metadata {
+    /// See [`BodyRef::properties`].
+    pub properties: Bytes,
+    pub expiry: Option<Expiry>,
+}
+
+/// When a message expires. Stored by the position of its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    pub at: ClusterTime,
+    /// The publisher's interval. No subscriber gets a longer one, even from a node whose clock estimate is behind.
+    pub seconds: u32,
+}
+
+/// A borrowed message body.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct BodyRef<'a> {
+    pub payload: &'a [u8],
+    /// The validated properties that subscribers get unaltered, encoded and in the publisher's order.
+    pub properties: &'a [u8],
+    /// Seconds until it expires.
+    pub expiry: Option<u32>,
+}
+
+impl Body {
+    /// The body as it is sent at `now` [MQTT-3.3.2-6].
+    #[inline]
+    pub fn at(&self, now: ClusterTime) -> BodyRef<'_> {
+        let metadata = self.metadata.as_deref();
+        BodyRef {
+            payload: &self.payload,
+            properties: metadata.map_or(&[], |metadata| &metadata.properties),
+            expiry: self.expiry().map(|expiry| expiry.seconds_left(now)),
+        }
+    }
+
+    #[inline]
+    pub fn expiry(&self) -> Option<Expiry> {
+        self.metadata.as_ref()?.expiry
+    }
+
+    #[inline]
+    pub fn is_expired(&self, now: ClusterTime) -> bool {
+        self.expiry().is_some_and(|expiry| expiry.is_over(now))
+    }
+
+    /// The same body, expiring no earlier than if it were published at `now`.
+    #[must_use]
+    pub fn published_at(&self, now: ClusterTime) -> Self {
+        let mut body = self.clone();
+        if let Some(before) = self.expiry()
+            && let after = Expiry::new(now, before.seconds)
+            && after.at > before.at
+            && let Some(metadata) = &mut body.metadata
+        {
+            Arc::make_mut(metadata).expiry = Some(after);
+        }
+        body
+    }
+
+    /// Bytes of payload and properties, as limits count them.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        let metadata = self.metadata.as_deref();
+        self.payload.len() + metadata.map_or(0, |metadata| metadata.properties.len())
+    }
+}
+
+impl From<Bytes> for Body {
+    fn from(payload: Bytes) -> Self {
+        Self {
+            payload,
+            metadata: None,
+        }
+    }
+}
+
+impl Expiry {
+    /// An interval of 0 lasts a second, so that connected subscribers get the message by every path.
+    pub fn new(now: ClusterTime, seconds: u32) -> Self {
+        Self {
+            at: now + Duration::from_secs(seconds.max(1).into()),
+            seconds,
+        }
+    }
+
+    pub fn is_over(self, now: ClusterTime) -> bool {
+        self.at <= now
+    }
+
+    /// Rounded to the nearest second, but 0 only once it is over: some receivers read 0 as "never".
+    pub fn seconds_left(self, now: ClusterTime) -> u32 {
+        if self.is_over(now) {
+            return 0;
+        }
+        let left = (self.at.since(now) + Duration::from_millis(500)).as_secs();
+        u32::try_from(left.max(1)).map_or(self.seconds, |left| left.min(self.seconds))
+    }
+}
+
+impl<'a> BodyRef<'a> {
+    /// The properties of a PUBLISH or a will that are not forwarded as they are.
+    pub const NOT_FORWARDED: u64 = PropertyId::MessageExpiry.bit()
+        | PropertyId::TopicAlias.bit()
+        | PropertyId::SubscriptionId.bit()
+        | PropertyId::WillDelay.bit();
+
+    /// The body of a PUBLISH or a will. `scratch` takes the properties if some are removed.
+    pub fn new(payload: &'a [u8], properties: Properties<'a>, scratch: &'a mut Vec<u8>) -> Self {
+        Self {
+            payload,
+            properties: properties.without(Self::NOT_FORWARDED, scratch),
+            expiry: properties.number(PropertyId::MessageExpiry),
+        }
+    }
+
+    /// An owned copy that starts to wait at `now`. `shared` is the payload, if it is in shared memory already.
+    #[inline]
+    pub fn to_body(self, now: ClusterTime, shared: Option<&Bytes>) -> Body {
+        let has_metadata = !self.properties.is_empty() || self.expiry.is_some();
+        Body {
+            payload: shared.map_or_else(|| Bytes::copy_from_slice(self.payload), Bytes::clone),
+            metadata: has_metadata.then(|| {
+                Arc::new(Metadata {
+                    properties: Bytes::copy_from_slice(self.properties),
+                    expiry: self.expiry.map(|seconds| Expiry::new(now, seconds)),
+                })
+            }),
+        }
+    }
+
+    /// As [`Body::bytes`].
+    #[inline]
+    pub fn bytes(self) -> usize {
+        self.payload.len() + self.properties.len()
+    }
+}
+
+impl<'a> From<&'a [u8]> for BodyRef<'a> {
+    #[inline]
+    fn from(payload: &'a [u8]) -> Self {
+        Self {
+            payload,
+            ..Self::default()
+        }
+    }
+}
+
+// Debug output reaches logs, so it has only sizes.
+
+impl fmt::Debug for Body {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Body")
+            .field("payload_len", &self.payload.len())
+            .field("metadata", &self.metadata)
+            .finish()
+    }
+}
+
+impl fmt::Debug for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Metadata")
+            .field("properties_len", &self.properties.len())
+            .field("expiry", &self.expiry)
+            .finish()
+    }
+}
+
+impl fmt::Debug for BodyRef<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BodyRef")
+            .field("payload_len", &self.payload.len())
+            .field("properties_len", &self.properties.len())
+            .field("expiry", &self.expiry)
+            .finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_interval_sent_is_what_is_left_and_never_more_than_was_published() {
+        let expiry = Expiry::new(ClusterTime(60_000), 10);
+        let left = |millis| expiry.seconds_left(ClusterTime(millis));
+        assert_eq!(
+            [0, 60_000, 60_400, 62_990, 63_010, 69_999, 70_000].map(left),
+            [10, 10, 10, 7, 7, 1, 0]
+        );
+        assert!(!expiry.is_over(ClusterTime(69_999)) && expiry.is_over(ClusterTime(70_000)));
+
+        let at_once = Expiry::new(ClusterTime(5), 0);
+        assert!(!at_once.is_over(ClusterTime(5)));
+        assert_eq!(at_once.seconds_left(ClusterTime(5)), 0);
+    }
+
+    #[test]
+    fn publishing_moves_a_deadline_only_forward() {
+        let published = BodyRef {
+            expiry: Some(10),
+            ..BodyRef::from(&b"x"[..])
+        };
+        let body = published.to_body(ClusterTime(5_000), None);
+        assert_eq!(body.published_at(ClusterTime(1_000)), body);
+        let later = body.published_at(ClusterTime(8_000)).expiry();
+        assert_eq!(later.map(|expiry| expiry.at), Some(ClusterTime(18_000)));
+    }
+}

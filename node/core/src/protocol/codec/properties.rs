@@ -1,0 +1,317 @@
+//! Properties of MQTT 5, section 2.2.2.
+//!
+//! They are validated once, when their packet is decoded, and stay encoded: most are forwarded without being read.
+
+use std::fmt;
+
+use super::read::Reader;
+use super::{EncodeError, Error, Field, Kind, write};
+
+/// How a value is encoded, and which values are valid.
+#[derive(Clone, Copy)]
+enum Encoding {
+    /// A byte that is 0 or 1.
+    Flag,
+    U16,
+    NonZeroU16,
+    U32,
+    NonZeroU32,
+    NonZeroVarint,
+    Text,
+    Topic,
+    Binary,
+    Pair,
+}
+
+/// Defines each property with its encoding and the packets that may carry it (table 2-4).
+macro_rules! property_ids {
+    ($($variant:ident = $value:literal, $name:literal, $encoding:ident, $($kind:ident)|+;)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[repr(u8)]
+        pub enum PropertyId {
+            $($variant = $value,)+
+        }
+
+        impl PropertyId {
+            #[inline]
+            fn from_byte(byte: u8) -> Option<Self> {
+                match byte {
+                    $($value => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
+
+            #[inline]
+            fn encoding(self) -> Encoding {
+                match self {
+                    $(Self::$variant => Encoding::$encoding,)+
+                }
+            }
+
+            #[inline]
+            fn is_allowed_in(self, kind: Kind) -> bool {
+                match self {
+                    $(Self::$variant => matches!(kind, $(Kind::$kind)|+),)+
+                }
+            }
+        }
+
+        impl fmt::Display for PropertyId {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$variant => $name,)+
+                })
+            }
+        }
+    };
+}
+
+// A will counts as a PUBLISH; `Properties::read_will` handles the differences.
+property_ids! {
+    PayloadFormat = 0x01, "Payload Format Indicator", Flag, Publish;
+    MessageExpiry = 0x02, "Message Expiry Interval", U32, Publish;
+    ContentType = 0x03, "Content Type", Text, Publish;
+    ResponseTopic = 0x08, "Response Topic", Topic, Publish;
+    CorrelationData = 0x09, "Correlation Data", Binary, Publish;
+    SubscriptionId = 0x0B, "Subscription Identifier", NonZeroVarint, Publish | Subscribe;
+    SessionExpiry = 0x11, "Session Expiry Interval", U32, Connect | Connack | Disconnect;
+    AssignedClientId = 0x12, "Assigned Client Identifier", Text, Connack;
+    ServerKeepAlive = 0x13, "Server Keep Alive", U16, Connack;
+    AuthenticationMethod = 0x15, "Authentication Method", Text, Connect | Connack;
+    AuthenticationData = 0x16, "Authentication Data", Binary, Connect | Connack;
+    RequestProblemInformation = 0x17, "Request Problem Information", Flag, Connect;
+    WillDelay = 0x18, "Will Delay Interval", U32, Publish;
+    RequestResponseInformation = 0x19, "Request Response Information", Flag, Connect;
+    ResponseInformation = 0x1A, "Response Information", Text, Connack;
+    ServerReference = 0x1C, "Server Reference", Text, Connack | Disconnect;
+    ReasonString = 0x1F, "Reason String", Text, Connack | Puback | Pubrec | Pubrel | Pubcomp | Suback | Unsuback | Disconnect;
+    ReceiveMaximum = 0x21, "Receive Maximum", NonZeroU16, Connect | Connack;
+    TopicAliasMaximum = 0x22, "Topic Alias Maximum", U16, Connect | Connack;
+    TopicAlias = 0x23, "Topic Alias", U16, Publish;
+    MaximumQos = 0x24, "Maximum QoS", Flag, Connack;
+    RetainAvailable = 0x25, "Retain Available", Flag, Connack;
+    UserProperty = 0x26, "User Property", Pair,
+        Connect | Connack | Publish | Puback | Pubrec | Pubrel | Pubcomp | Subscribe | Suback | Unsubscribe | Unsuback | Disconnect;
+    MaximumPacketSize = 0x27, "Maximum Packet Size", NonZeroU32, Connect | Connack;
+    WildcardsAvailable = 0x28, "Wildcard Subscription Available", Flag, Connack;
+    SubscriptionIdsAvailable = 0x29, "Subscription Identifier Available", Flag, Connack;
+    SharedSubscriptionsAvailable = 0x2A, "Shared Subscription Available", Flag, Connack;
+}
+
+impl PropertyId {
+    /// Its bit in a set of properties.
+    #[inline]
+    pub const fn bit(self) -> u64 {
+        1 << self as u8
+    }
+
+    /// The property with a numeric value.
+    pub fn number(self, value: impl Into<u32>) -> Property<'static> {
+        (self, Value::Number(value.into()))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Value<'a> {
+    Number(u32),
+    Text(&'a str),
+    Binary(&'a [u8]),
+    Pair(&'a str, &'a str),
+}
+
+pub type Property<'a> = (PropertyId, Value<'a>);
+
+/// The valid properties of one packet, as they are encoded. Empty before MQTT 5.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Properties<'a> {
+    bytes: &'a [u8],
+    /// The bits of those that are present.
+    present: u64,
+}
+
+impl<'a> Properties<'a> {
+    /// Reads the property length and the properties.
+    #[inline]
+    pub(super) fn read(reader: &mut Reader<'a>, kind: Kind) -> Result<Self, Error> {
+        match Self::read_bytes(reader)? {
+            [] => Ok(Self::default()),
+            bytes => Self::parse(bytes, kind),
+        }
+    }
+
+    pub(super) fn read_will(reader: &mut Reader<'a>) -> Result<Self, Error> {
+        Self::parse_will(Self::read_bytes(reader)?)
+    }
+
+    #[inline]
+    fn read_bytes(reader: &mut Reader<'a>) -> Result<&'a [u8], Error> {
+        let len = reader.varint(Field::Properties)?;
+        reader.take(len as usize, Field::Properties)
+    }
+
+    /// Validates the properties of a packet, without their length.
+    ///
+    /// # Errors
+    /// A property is unknown, malformed, repeated, out of range or not allowed in this packet.
+    pub fn parse(bytes: &'a [u8], kind: Kind) -> Result<Self, Error> {
+        Self::validate(bytes, kind, PropertyId::WillDelay.bit())
+    }
+
+    /// As [`Self::parse`], for a will.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_will(bytes: &'a [u8]) -> Result<Self, Error> {
+        let excluded = PropertyId::TopicAlias.bit() | PropertyId::SubscriptionId.bit();
+        Self::validate(bytes, Kind::Publish, excluded)
+    }
+
+    fn validate(bytes: &'a [u8], kind: Kind, excluded: u64) -> Result<Self, Error> {
+        let (mut reader, mut present) = (Reader::new(bytes), 0);
+        while !reader.is_empty() {
+            let (id, _) = next(&mut reader)?;
+            if !id.is_allowed_in(kind) || id.bit() & excluded != 0 {
+                return Err(Error::PropertyNotAllowed { id });
+            }
+            let may_repeat = id == PropertyId::UserProperty
+                || (id == PropertyId::SubscriptionId && kind == Kind::Publish);
+            if present & id.bit() != 0 && !may_repeat {
+                return Err(Error::PropertyRepeated { id });
+            }
+            present |= id.bit();
+        }
+        Ok(Self { bytes, present })
+    }
+
+    #[inline]
+    pub fn as_bytes(self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// Whether one of a set of properties is present; see [`PropertyId::bit`].
+    #[inline]
+    pub fn has_any(self, set: u64) -> bool {
+        self.present & set != 0
+    }
+
+    /// All of them, in order.
+    pub fn iter(self) -> impl Iterator<Item = Property<'a>> {
+        let mut reader = Reader::new(self.bytes);
+        // They were validated, so only their end is an error.
+        std::iter::from_fn(move || next(&mut reader).ok())
+    }
+
+    pub fn number(self, id: PropertyId) -> Option<u32> {
+        match self.value(id)? {
+            Value::Number(number) => Some(number),
+            _ => None,
+        }
+    }
+
+    pub fn text(self, id: PropertyId) -> Option<&'a str> {
+        match self.value(id)? {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    fn value(self, id: PropertyId) -> Option<Value<'a>> {
+        if !self.has_any(id.bit()) {
+            return None;
+        }
+        let (_, value) = self.iter().find(|(other, _)| *other == id)?;
+        Some(value)
+    }
+
+    /// The encoded properties without those of a set. They are copied to `scratch` only if one is removed.
+    pub fn without(self, set: u64, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        if !self.has_any(set) {
+            return self.bytes;
+        }
+        scratch.clear();
+        let mut reader = Reader::new(self.bytes);
+        loop {
+            let before = reader.rest();
+            let Ok((id, _)) = next(&mut reader) else {
+                return scratch;
+            };
+            if id.bit() & set == 0 {
+                scratch.extend_from_slice(&before[..before.len() - reader.rest().len()]);
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Properties<'_> {
+    /// Leaves the values out: debug output ends in logs.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.iter().map(|(id, _)| id))
+            .finish()
+    }
+}
+
+#[inline]
+fn next<'a>(reader: &mut Reader<'a>) -> Result<Property<'a>, Error> {
+    let value = reader.byte(Field::Properties)?;
+    let id = PropertyId::from_byte(value).ok_or(Error::UnknownProperty { value })?;
+    let field = Field::Property(id);
+    let number = match id.encoding() {
+        Encoding::Text => return Ok((id, Value::Text(reader.text(field)?))),
+        Encoding::Topic => return Ok((id, Value::Text(reader.topic(field)?))),
+        Encoding::Binary => return Ok((id, Value::Binary(reader.bytes(field)?))),
+        Encoding::Pair => return Ok((id, Value::Pair(reader.text(field)?, reader.text(field)?))),
+        Encoding::Flag => reader.byte(field)?.into(),
+        Encoding::U16 | Encoding::NonZeroU16 => reader.u16(field)?.into(),
+        Encoding::U32 | Encoding::NonZeroU32 => reader.u32(field)?,
+        Encoding::NonZeroVarint => reader.varint(field)?,
+    };
+    let is_valid = match id.encoding() {
+        Encoding::Flag => number <= 1,
+        Encoding::NonZeroU16 | Encoding::NonZeroU32 | Encoding::NonZeroVarint => number != 0,
+        _ => true,
+    };
+    if !is_valid {
+        return Err(Error::PropertyValue { id, value: number });
+    }
+    Ok((id, Value::Number(number)))
+}
+
+/// Encodes properties, without their length. A number is truncated to the size of its property.
+///
+/// # Errors
+/// [`EncodeError::FieldTooLong`].
+pub fn encode_properties<'a>(
+    properties: impl IntoIterator<Item = Property<'a>>,
+) -> Result<Vec<u8>, EncodeError> {
+    let mut out = Vec::new();
+    for (id, value) in properties {
+        let fields: &[&[u8]] = match value {
+            Value::Number(number) => {
+                write_number(&mut out, id, number);
+                continue;
+            }
+            Value::Text(text) => &[text.as_bytes()],
+            Value::Binary(bytes) => &[bytes],
+            Value::Pair(name, value) => &[name.as_bytes(), value.as_bytes()],
+        };
+        out.push(id as u8);
+        for field in fields {
+            write::field_len(field.len(), Field::Property(id))?;
+            write::bytes(&mut out, field);
+        }
+    }
+    Ok(out)
+}
+
+#[inline]
+pub(super) fn write_number(out: &mut Vec<u8>, id: PropertyId, number: u32) {
+    out.push(id as u8);
+    let bytes = number.to_be_bytes();
+    match id.encoding() {
+        Encoding::Flag => out.push(bytes[3]),
+        Encoding::U16 | Encoding::NonZeroU16 => out.extend_from_slice(&bytes[2..]),
+        Encoding::NonZeroVarint => write::varint(out, number as usize),
+        _ => out.extend_from_slice(&bytes),
+    }
+}

@@ -1,0 +1,125 @@
+//! Publishes wills, at once or after their Will Delay Interval.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    ids::SessionKey,
+    limits::{DEADLINE_RESOLUTION, SWEEP_BATCH},
+    protocol::reason::DropReason,
+    state::{
+        catalog::Credential,
+        persistent_sessions::SessionNumber,
+        replica::{
+            ApplyBug, Delivery, Effect, FeatureLevel, Replica, SessionOwner, StoredWill,
+            apply::CommandContext, delayed_wills::DelayedWill,
+        },
+        retained::RetainedMessage,
+    },
+    time::ClusterTime,
+};
+
+impl Replica {
+    /// Handles the will of a connection that has ended. `kept` is its persistent session; without one, no delay applies.
+    pub(super) fn publish_or_delay_will(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+        owner: &SessionOwner,
+        kept: Option<SessionNumber>,
+        now: ClusterTime,
+    ) {
+        let Some(will) = &owner.will else { return };
+        let Some(number) = kept.filter(|_| will.delay_secs > 0) else {
+            return self.publish_will(step, key, owner.credential, will, now);
+        };
+        let due = now + Duration::from_secs(will.delay_secs.into());
+        let delayed = DelayedWill {
+            due: due.round_up(DEADLINE_RESOLUTION),
+            credential: owner.credential,
+            will: Arc::clone(will),
+        };
+        self.delayed_wills.insert(number, delayed);
+    }
+
+    /// Publishes some of the delayed wills that are due.
+    pub(super) fn publish_due_wills(&mut self, step: &mut CommandContext<'_>) {
+        let now = self.clock.time;
+        for _ in 0..SWEEP_BATCH {
+            let next = self.delayed_wills.next().filter(|(due, _)| *due <= now);
+            let Some((_, number)) = next else { return };
+            let key = self
+                .persistent_sessions
+                .get(number)
+                .map(|session| Arc::clone(&session.key));
+            let (Some(delayed), Some(key)) = (self.delayed_wills.remove(number), key) else {
+                continue;
+            };
+            self.publish_will(step, &key, delayed.credential, &delayed.will, now);
+            if self.bug.has(ApplyBug::DelayedWillTwice) {
+                let due = ClusterTime(u64::MAX);
+                self.delayed_wills
+                    .insert(number, DelayedWill { due, ..delayed });
+            }
+        }
+    }
+
+    /// Publishes a will, unless the credential was revoked.
+    pub(super) fn publish_will(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+        credential: Credential,
+        will: &StoredWill,
+        now: ClusterTime,
+    ) {
+        if !self.catalog.is_login_allowed(&key.principal, credential) {
+            return;
+        }
+        let message = Delivery {
+            space: key.principal.space,
+            topic: will.topic.clone(),
+            body: will.body.published_at(now),
+            qos: will.qos,
+            is_retained: will.is_retained,
+            publisher: None,
+            at: step.position,
+        };
+        let Delivery {
+            space,
+            topic,
+            body,
+            qos,
+            ..
+        } = &message;
+        // Nothing would ever remove what is retained for a device that is gone.
+        let has_owner = self.level < FeatureLevel::SPACES || self.has_owner(*space, topic);
+        if will.is_retained && has_owner {
+            let retained = RetainedMessage {
+                body: body.clone(),
+                qos: *qos,
+            };
+            if self
+                .retained
+                .has_room(space, topic, retained.bytes(), &self.space_limits.retained)
+            {
+                self.retained.set(*space, topic, retained);
+            } else {
+                step.effects.push(Effect::MessagesDropped {
+                    incarnation: step.incarnation,
+                    reason: DropReason::Quota,
+                    copies: 1,
+                });
+            }
+        }
+        let mut receivers = self.receivers(*space, topic, *qos, step.position, Some(key));
+        self.remove_full_queues(*space, &mut receivers, body.bytes());
+        self.enqueue(
+            space,
+            receivers,
+            body,
+            (*qos, will.is_retained),
+            step.effects,
+        );
+        step.effects.push(Effect::Deliver(Arc::new(message)));
+    }
+}
