@@ -279,7 +279,8 @@ impl ServedCluster {
     pub async fn kill_node(&mut self, node: usize) -> Option<Ended> {
         let mut process = self.nodes[node].take()?;
         process.signal(Signal::KILL);
-        Some(process.ended(Duration::from_secs(10)).await)
+        // SIGKILL cannot be ignored, but takes effect only after a write that the disk has stalled.
+        Some(process.ended(Duration::from_secs(60)).await)
     }
 
     /// Whether a node takes clients.
