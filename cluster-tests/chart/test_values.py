@@ -90,6 +90,7 @@ REFUSED = [
     ("iot", {"api": {"advertise": "https://api.example.org"}}, "api/advertise"),
     ("iot", {"config": {"node": {"shards": 65}}}, "shards"),
     ("iot", {"config": {"limits": {"max_payload_bytes": 5000000}}}, "session_queue_bytes must be at least 80000000, 16 times"),
+    ("iot", {"config": {"limits": {"session_queue_bytes": 4194303}}}, "session_queue_bytes must be at least 4194304, 16 times"),
 ]
 
 

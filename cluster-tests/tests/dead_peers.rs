@@ -1,6 +1,6 @@
-//! When a client that is gone without a word is noticed, by a network that falls silent.
+//! When a client that is gone without a word is noticed, and that one which only sleeps stays connected.
 //!
-//! It takes minutes and a network namespace of its own, so it belongs to the long form and to root.
+//! A network that falls silent takes minutes and a namespace of its own, so that test belongs to the long form and to root.
 
 use std::{
     fs::File,
@@ -12,7 +12,7 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    Connecting, Login, Process, SingleNode, Tool, long, run_test, subscribe_packet, until,
+    Client5, Connecting, Login, Process, SingleNode, Tool, long, run_test, subscribe_packet, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -76,6 +76,11 @@ impl Network {
         let (name, cable) = (&self.name, self.cable());
         self.run(&format!("-n {name} address delete {GUEST} dev {cable}b"));
     }
+
+    fn reconnect(&self) {
+        let (name, cable) = (&self.name, self.cable());
+        self.run(&format!("-n {name} address add {GUEST} dev {cable}b"));
+    }
 }
 
 impl Drop for Network {
@@ -88,19 +93,60 @@ impl Drop for Network {
     }
 }
 
-/// Logs in without a keep-alive, and takes messages of a topic.
-fn log_in(stream: &mut TcpStream, login: &Login, client_id: &str, topic: &str) {
-    let connect = Connecting::new(HOST, login, client_id).packet();
-    let out = [connect, subscribe_packet(topic, QoS::AtMostOnce)].concat();
+/// Logs in and subscribes to a topic.
+fn log_in(stream: &mut TcpStream, login: &Login, keep_alive: u16, topic: &str) {
+    let client_id = format!("{topic}-{keep_alive}");
+    let connect = Connecting::new(HOST, login, &client_id).keep_alive(keep_alive);
+    let out = [connect.packet(), subscribe_packet(topic, QoS::AtLeastOnce)].concat();
     stream.write_all(&out).expect("it is connected");
     // CONNACK and SUBACK.
     stream.read_exact(&mut [0; 4 + 5]).expect("both come");
 }
 
+/// How many of the node's client connections have a timer for TCP probes, and how many have no timer.
+fn timers(node: &SingleNode) -> (usize, usize) {
+    let address: std::net::SocketAddr = node.mqtt().parse().expect("it is an address");
+    let local = format!(":{:04X}", address.port());
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("it is Linux");
+    let count = |timer| {
+        let matches = |line: &&str| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            fields[1].ends_with(&local) && fields[3] == "01" && fields[5].starts_with(timer)
+        };
+        table.lines().filter(matches).count()
+    };
+    (count("02:"), count("00:"))
+}
+
+#[test]
+fn only_clients_without_a_keep_alive_get_tcp_probes() {
+    run_test(Duration::from_secs(120), async {
+        let node = SingleNode::new("probes", "[limits]\nmax_keep_alive_seconds = 600");
+        let _process = Process::start(&mut node.serve(), &node.file("log"));
+        node.ready().await;
+        let (address, login) = (node.mqtt(), node.broker());
+        let has = async |expected| {
+            let found = || std::future::ready((timers(&node) == expected).then_some(()));
+            let what = format!("timers {expected:?}");
+            until(&what, Duration::from_secs(10), found).await;
+        };
+        let without = Connecting::new(&address, &login, "without").open().await;
+        let _without = without.expect("a CONNACK");
+        has((1, 0)).await;
+        let with = Connecting::new(&address, &login, "with").keep_alive(u16::MAX);
+        let _with = with.open().await.expect("a CONNACK");
+        has((1, 1)).await;
+        // It asks for none, and gets the Server Keep Alive.
+        let assigned = Client5::connect(&address, &login, "assigned").await;
+        let _assigned = assigned.expect("a CONNACK");
+        has((1, 2)).await;
+    });
+}
+
 #[test]
 fn a_client_that_is_gone_without_a_word_is_noticed_when_the_documentation_says() {
     if !long() {
-        eprintln!("SKIPPED: takes 80 s (MAINSTAY_LONG=1)");
+        eprintln!("SKIPPED: takes two minutes (MAINSTAY_LONG=1)");
         return;
     }
     if !rustix::process::geteuid().is_root() {
@@ -108,7 +154,7 @@ fn a_client_that_is_gone_without_a_word_is_noticed_when_the_documentation_says()
         return;
     }
     let Some(ip) = Tool::find("ip") else { return };
-    run_test(Duration::from_secs(180), async {
+    run_test(Duration::from_secs(300), async {
         let node = SingleNode::new("dead", "");
         let network = Network::new(ip);
         let local = node.mqtt();
@@ -119,16 +165,23 @@ fn a_client_that_is_gone_without_a_word_is_noticed_when_the_documentation_says()
         let _process = Process::start(serve.args(["--set", &addresses]), &node.file("log"));
         node.ready().await;
         let mut idle = network.connect(far.clone());
-        log_in(&mut idle, &node.broker(), "idle", "nothing");
-        let mut busy = network.connect(far);
-        log_in(&mut busy, &node.broker(), "busy", "something");
+        log_in(&mut idle, &node.broker(), 0, "nothing");
+        let mut busy = network.connect(far.clone());
+        log_in(&mut busy, &node.broker(), 0, "something");
+        // The longest keep-alive is beyond the kernel's limit for the time before the first probe.
+        let sleepers = [(u16::MAX, "nothing"), (1_200, "something")].map(|(keep_alive, topic)| {
+            let mut sleeper = network.connect(far.clone());
+            log_in(&mut sleeper, &node.broker(), keep_alive, topic);
+            sleeper
+        });
         let near = Connecting::new(&node.mqtt(), &node.broker(), "near");
         let near = near.open().await.expect("a CONNACK");
 
         network.cut();
         let start = Instant::now();
-        near.publish0("something", b"x", false).await.expect("sent");
-        for (left, expected) in [(2.0, 30), (1.0, 75)] {
+        let sent = near.publish1("something", b"x", false).await;
+        sent.expect("sent").await.expect("acknowledged");
+        for (left, expected) in [(4.0, 30), (3.0, 75)] {
             let gone = || async {
                 let connected = node.metric("mainstay_connections", &[]).await?;
                 (connected <= left).then_some(())
@@ -139,6 +192,21 @@ fn a_client_that_is_gone_without_a_word_is_noticed_when_the_documentation_says()
             let expected = Duration::from_secs(expected);
             assert!(after + Duration::from_secs(2) > expected, "{after:?}");
             assert!(after < expected + Duration::from_secs(10), "{after:?}");
+        }
+
+        // The sleep lasts well beyond the detection of the others.
+        tokio::time::sleep_until((start + Duration::from_secs(90)).into()).await;
+        network.reconnect();
+        const PINGRESP: &[u8] = b"\xd0\0";
+        let message = [b"\x32\x0e\0\x09something\0\x01x", PINGRESP].concat();
+        for (mut sleeper, expected) in sleepers.into_iter().zip([PINGRESP, &message]) {
+            // Retransmissions are up to two minutes apart.
+            let patience = Some(Duration::from_secs(130));
+            sleeper.set_read_timeout(patience).expect("it is a socket");
+            sleeper.write_all(b"\xc0\0").expect("it is connected");
+            let mut received = vec![0; expected.len()];
+            sleeper.read_exact(&mut received).expect("it is connected");
+            assert_eq!(received, expected);
         }
     });
 }

@@ -3,8 +3,8 @@
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use cluster_tests::harness::{
-    ConnectError, Connecting, Login, Process, ServedCluster, Temporary, free_base, http_get,
-    mainstay, run_test, until,
+    Client5, ConnectError, Connecting, Login, Process, ServedCluster, Temporary, free_base,
+    http_get, mainstay, run_test, until,
 };
 
 /// A busy machine starts a node within this.
@@ -50,6 +50,31 @@ fn the_shortest_file_serves_from_an_empty_folder() {
                 matches!(refused, Err(ConnectError::Refused { .. })),
                 "{refused:?}"
             );
+        }
+    });
+}
+
+/// Clients that get CONNACK 1 fall back to MQTT 3.1.1, and a new cluster begins at the first feature level.
+#[test]
+fn a_new_cluster_never_tells_a_client_that_it_lacks_mqtt5() {
+    run_test(Duration::from_secs(180), async {
+        let mut cluster = ServedCluster::start("first-level", 3, "").await;
+        for finalize in ["cluster.finalize=auto", "cluster.finalize=manual"] {
+            for node in 0..3 {
+                cluster.kill_node(node).await;
+                cluster.wipe_node(node);
+                cluster.set_program(node, &mainstay(), &["--set", finalize]);
+            }
+            (0..3).for_each(|node| cluster.start_node(node));
+            let (addresses, login) = ([0, 1, 2].map(|node| cluster.mqtt(node)), cluster.broker());
+            let code = async |node: usize| {
+                let connected = Client5::connect(&addresses[node], &login, "c").await;
+                connected.err()
+            };
+            // The cluster is empty, so it does not know the user name.
+            let unknown = Some(0x86);
+            let codes = tokio::join!(code(0), code(1), code(2));
+            assert_eq!(codes, (unknown, unknown, unknown), "{finalize}");
         }
     });
 }

@@ -11,11 +11,14 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    BalancedClients, Connecting, Login, ManualCommands, Member, Process, ServedCluster, SingleNode,
-    Temporary, Traffic, first_released_mainstay, long, mainstay, metric, released_mainstay,
-    run_test, until,
+    BalancedClients, Client5, Connecting, Login, ManualCommands, Member, Message5, Process,
+    ServedCluster, SingleNode, Temporary, Traffic, first_released_mainstay, long, mainstay, metric,
+    released_mainstay, run_test, until,
 };
-use mainstay_core::state::replica::FeatureLevel;
+use mainstay_core::{
+    protocol::codec::{PropertyId, Value, encode_properties},
+    state::replica::FeatureLevel,
+};
 use rustix::process::Signal;
 
 /// A node that is told to end hands over first.
@@ -23,7 +26,7 @@ const ENDED_WITHIN: Duration = Duration::from_secs(30);
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// 64 MiB through the log of three nodes.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(180);
-/// Close to the largest payload that a broker takes by default.
+/// Close to the largest payload that a broker of 0.2.0 takes by default.
 const LARGE: usize = 250_000;
 /// A level that could rise does so with the next renewals, which are 0.3 s apart.
 const LEVEL_HOLDS_FOR: Duration = Duration::from_secs(2);
@@ -197,6 +200,47 @@ async fn old_node_asks_to_join(cluster: &mut ServedCluster, node: usize, old: &R
     .await;
 }
 
+/// The client ID of a persistent session that MQTT 3.1.1 creates and MQTT 5 resumes, and its topic.
+const RESUMED: &str = "resumed";
+
+/// Queues one message for that session through each node, each of which refuses what needs the newest feature level.
+async fn queue_without_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>) {
+    for node in 0..3 {
+        let (address, login) = (cluster.mqtt(node), cluster.broker());
+        let refused = Client5::connect(&address, &login, RESUMED).await.err();
+        assert_eq!(refused, Some(1), "n{node}");
+        let client = Connecting::new(&address, &login, "queues");
+        let client = client.open_within(READY_WITHIN).await;
+        let payload = queued.len().to_string().into_bytes();
+        let sent = client.publish1(RESUMED, &payload, false).await;
+        let answer = sent.expect("the client is connected");
+        answer.await.expect("it is acknowledged");
+        queued.push(Message5 {
+            payload,
+            ..Message5::default()
+        });
+        let sent = client.publish1(RESUMED, &vec![0; 2 * LARGE], false).await;
+        if let Ok(answer) = sent {
+            assert!(answer.await.is_err(), "n{node} took a larger payload");
+        }
+    }
+}
+
+/// Adds a message that the earlier release cannot hold to the queue, through each node.
+async fn queue_with_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>) {
+    for node in 0..3 {
+        let client = Client5::connect(&cluster.mqtt(node), &cluster.broker(), "queues").await;
+        let property = (PropertyId::UserProperty, Value::Pair("name", "value"));
+        let message = Message5 {
+            properties: encode_properties([property]).expect("it fits"),
+            payload: vec![0; 2 * LARGE],
+        };
+        let mut client = client.expect("MQTT 5 is accepted");
+        assert_eq!(client.publish(RESUMED, &message, false).await, 0);
+        queued.push(message);
+    }
+}
+
 #[test]
 fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
     from_each_release(Duration::from_secs(400), &async |old, new| {
@@ -204,6 +248,12 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
         let traffic = Traffic::start(&addresses, &cluster.broker()).await;
         traffic.check().await;
+        let session = Connecting::new(&addresses[0], &cluster.broker(), RESUMED).kept();
+        let session = session.open_within(READY_WITHIN).await;
+        session.subscribe_all(&[RESUMED]).await;
+        session.disconnect().await;
+        let mut queued = Vec::new();
+        queue_without_mqtt5(&cluster, &mut queued).await;
 
         let leader = cluster.leader(0).await;
         let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -218,6 +268,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         let leading = cluster.leader(first).await;
         assert_ne!(leading, last, "a new node leads");
         println!("the new n{leading} leads beside the old n{last}");
+        queue_without_mqtt5(&cluster, &mut queued).await;
         until_snapshot(&cluster, first).await;
         let (is_done, said) = finalize(&cluster.data(first)).await;
         if old.lacks_a_level() {
@@ -248,10 +299,12 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
                 println!("n{node} is {step}; ready after {took:.2?}");
                 traffic.check().await;
             }
+            queue_without_mqtt5(&cluster, &mut queued).await;
         }
         let (is_done, said) = finalize(&cluster.data(last)).await;
         println!("{}", said.trim());
         assert!(is_done, "{said}");
+        queue_with_mqtt5(&cluster, &mut queued).await;
         level_is_newest(&cluster).await;
         let (is_done, said) = finalize(&cluster.data(first)).await;
         assert!(is_done && said.contains("already"), "{said}");
@@ -266,6 +319,12 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         }
         level_is_newest(&cluster).await;
         println!("all were killed and started again");
+        let resumed = Client5::connect(&addresses[last], &cluster.broker(), RESUMED).await;
+        let mut resumed = resumed.expect("MQTT 5 is accepted");
+        assert!(resumed.session_present);
+        for (nth, expected) in queued.iter().enumerate() {
+            assert!(resumed.message().await == *expected, "message {nth}");
+        }
         println!("{}", traffic.end().await);
         old_node_asks_to_join(&mut cluster, last, old).await;
     });
@@ -421,6 +480,8 @@ fn a_copy_of_the_data_directory_rolls_back_a_single_node() {
         follow(&save, old, &node.data());
 
         let process = start(new);
+        let first = Client5::connect(&address, &login, "first").await;
+        first.expect("MQTT 5 is accepted from the first moment");
         assert_eq!(value(&address, &login).await, "before");
         until("the node has finalized", READY_WITHIN, || async {
             let level = node.metric("mainstay_feature_level", &[]).await?;
@@ -459,5 +520,18 @@ fn a_backup_of_the_earlier_release_rolls_back_a_finalized_cluster() {
         follow(&restore, &old, &cluster.data(0));
         start_all(&mut cluster, &old).await;
         is_rolled_back(&cluster).await;
+
+        // Restored for the tested release, the cluster finalizes by itself, and no client falls back meanwhile.
+        stop_all(&mut cluster).await;
+        (0..3).for_each(|node| cluster.wipe_node(node));
+        follow(&restore, &Release::tested(), &cluster.data(0));
+        for node in [2, 1, 0] {
+            cluster.set_program(node, &mainstay(), &[]);
+            cluster.start_node(node);
+        }
+        for node in 0..3 {
+            let first = Client5::connect(&cluster.mqtt(node), &cluster.broker(), "first").await;
+            first.expect("MQTT 5 is accepted from the first moment");
+        }
     });
 }

@@ -177,8 +177,12 @@ config:
   limits:
     # -- Maximum number of authenticated client connections per node; further clients get CONNACK 3
     max_connections: 100000
-    # -- Maximum payload size in bytes, at most 16777216. Above 4194304, raise `session_queue_bytes` too
-    max_payload_bytes: 262144
+    # -- Maximum payload size in bytes, at most 16777216. Above 4194304, raise `session_queue_bytes` too (default: 262144 in registries, 1048576 in brokers)
+    max_payload_bytes: null
+    # -- Maximum number of unacknowledged messages sent to a client that logs in as a registry or broker, at most 16384 (default: 1024)
+    send_window: null
+    # -- Maximum keep-alive of MQTT 5 clients in seconds (default: 0, no limit)
+    max_keep_alive_seconds: null
     # -- Maximum number of aliases per device, at most 100 (default: 5)
     device_aliases: null
     # -- Rate limit per device and node, in messages per second; 0 is unlimited
@@ -193,7 +197,7 @@ config:
     session_expiry_seconds: 604800
     # -- Maximum number of messages in the queue of a persistent session, at least 1,000
     session_queue_messages: 100000
-    # -- Maximum size in bytes of the queue of a persistent session, at least 16 times `max_payload_bytes`
+    # -- Maximum size in bytes of the queue of a persistent session, at least 16 times `max_payload_bytes` (262144 if unset)
     session_queue_bytes: 67108864
     # -- Maximum number of persistent sessions per registry (with its devices) or broker
     space_sessions: 1000000
@@ -211,13 +215,15 @@ config:
     min_free_disk_percent: null
   # -- Client TLS, with defaults: `refuse_expired_client_certificates` (false), `max_record_bytes` (16384, the largest record sent)
   tls: {}
-  # -- Limits for unauthenticated clients, with defaults: `max_connect_bytes` (73728), `connect_timeout_ms` (10000), `max_half_open` connections (4000), `max_held_bytes` (16777216), `remember_passwords` (true)
+  # -- Limits for unauthenticated clients, with defaults: `max_connect_bytes` (73728), `connect_timeout_ms` (10000), `max_half_open` connections (4000), `max_held_bytes` (16777216), `remember_passwords` (true), `mqtt5` (true)
   login: {}
   drain:
     # -- Seconds for which a terminating node is not ready but still accepts clients, so that the load balancer can notice (default: 3)
     delay_seconds: null
     # -- Connections closed per second during a drain (default: all within 3 seconds)
     rate: null
+    # -- Address that a draining node sends to its MQTT 5 clients as the Server Reference (default: none)
+    server_reference: null
   connection_log:
     # -- Size in bytes of the connection log in each node's data directory, 1 MiB to 1 GiB
     max_bytes: 67108864

@@ -5,7 +5,7 @@
 {{- $domain := include "mainstay.headlessDomain" . }}
 {{- /* What `extraEnv` and its like replace is not known here. */}}
 {{- if not (or .Values.extraEnv .Values.extraEnvFrom .Values.extraArgs) }}
-{{- $limits := default dict .Values.config.limits }}
+{{- $limits := merge (include "mainstay.given" .Values.config.limits | fromJson) (dict "max_payload_bytes" 262144) }}
 {{- range list (list "session_queue_bytes" 16 "max_payload_bytes") (list "space_queue_bytes" 1 "session_queue_bytes") }}
 {{- $least := mul (index . 1) (get $limits (last .) | int64) }}
 {{- if and (get $limits (first .)) (lt (get $limits (first .) | int64) $least) }}

@@ -34,6 +34,8 @@ pub struct Login {
     /// After a password has been verified once, check it with a faster keyed hash, also across restarts of the node. Default:
     /// true.
     pub remember_passwords: bool,
+    /// Accept MQTT 5 clients. If false they get CONNACK 1, on which many clients fall back to MQTT 3.1.1. Default: true.
+    pub mqtt5: bool,
 }
 
 impl Default for Login {
@@ -44,6 +46,7 @@ impl Default for Login {
             max_half_open: 4_000,
             max_held_bytes: 16 * 1024 * 1024,
             remember_passwords: true,
+            mqtt5: true,
         }
     }
 }

@@ -12,6 +12,12 @@ use crate::config::{Drain, Finalize, Kubernetes, LogFormat, Login, Network, Seed
 pub(super) const WEBSOCKET_PATH: &str = "/mqtt";
 /// More would not fit a frame between nodes with room to spare.
 const MAX_PAYLOAD: usize = 16 * 1024 * 1024;
+/// The payload limit of Yandex IoT Core.
+const DEFAULT_PAYLOAD: usize = 256 * 1024;
+/// Brokers serve ready-made software, some of which publishes more.
+const DEFAULT_BROKER_PAYLOAD: usize = 1024 * 1024;
+/// A quarter of the packet identifiers.
+const MAX_SEND_WINDOW: u16 = 16_384;
 /// One `Expire` command ends 16 sessions with all their subscriptions, in one step of apply.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
 /// What one client may have unread before it is closed; less than one of them would be of no use.
@@ -124,7 +130,8 @@ pub struct Listener {
     /// Additional server certificates, one table each; only for `mqtts` and `wss`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<ServerCertificate>,
-    /// URL path for `wss` and `ws`: `/` followed by letters, digits, `/`, `-`, `.`, `_` and `~`. Default: /mqtt.
+    /// URL path for `wss` and `ws`: `/` followed by letters, digits, `/`, `-`, `.`, `_` and `~`. The path `/` is always
+    /// accepted too. Default: /mqtt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Whether to accept a PROXY protocol header (version 1 or 2) from a [load balancer](load-balancer.md). `"optional"`:
@@ -361,9 +368,17 @@ pub struct Limits {
     /// client ID. Default: 1,000,000.
     #[schemars(range(min = 1))]
     pub space_connections: u32,
-    /// Maximum payload size of a message. Above 4194304, `limits.session_queue_bytes` must be raised too. Default: 262,144.
+    /// Maximum payload size of a message. Above 4194304, `limits.session_queue_bytes` must be raised too. Default: 262144 in
+    /// registries, 1048576 in brokers.
     #[schemars(range(min = 1, max = MAX_PAYLOAD))]
-    pub max_payload_bytes: usize,
+    pub max_payload_bytes: Option<usize>,
+    /// Maximum unacknowledged QoS 1 and 2 messages sent to a client that logs in as a registry or broker. Devices have a window
+    /// of 128, and an MQTT 5 client can lower its own with Receive Maximum. Default: 1,024.
+    #[schemars(range(min = 1, max = MAX_SEND_WINDOW))]
+    pub send_window: u16,
+    /// Maximum keep-alive of MQTT 5 clients; 0 means no limit. A client that asks for more, or for none, gets this value as its
+    /// Server Keep Alive. Earlier protocol versions are not affected. Default: 0.
+    pub max_keep_alive_seconds: u16,
     /// Maximum topic aliases per device. Default: 5.
     #[schemars(range(min = 1, max = MAX_ALIASES))]
     pub device_aliases: usize,
@@ -389,9 +404,9 @@ pub struct Limits {
     /// Maximum messages in the queue of one persistent session. A change also applies to existing sessions. Default: 100,000.
     #[schemars(range(min = 1_000, max = 10_000_000))]
     pub session_queue_messages: u32,
-    /// Maximum size of the queue of one persistent session, at least 16 times `limits.max_payload_bytes`. A value below 256 times
-    /// that limit is raised to it with a warning, so that a full queue drops its oldest messages rather than the newest. A change
-    /// also applies to existing sessions. Default: 67,108,864.
+    /// Maximum size of the queue of one persistent session, at least 16 times `limits.max_payload_bytes` (262144 if unset). A
+    /// value below 256 times that limit is raised to it with a warning, so that a full queue drops its oldest messages rather
+    /// than the newest. A change also applies to existing sessions. Default: 67,108,864.
     pub session_queue_bytes: u64,
     /// Maximum persistent sessions per space. Default: 1,000,000.
     #[schemars(range(min = 1, max = u32::MAX))]
@@ -432,13 +447,26 @@ pub struct Limits {
     pub min_free_disk_percent: Option<u8>,
 }
 
+impl Limits {
+    /// The payload limit of registries, from which the queue limits are derived.
+    pub fn max_payload(&self) -> usize {
+        self.max_payload_bytes.unwrap_or(DEFAULT_PAYLOAD)
+    }
+
+    pub fn broker_max_payload(&self) -> usize {
+        self.max_payload_bytes.unwrap_or(DEFAULT_BROKER_PAYLOAD)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
             max_connections: 100_000,
             device_connections: 1_000,
             space_connections: 1_000_000,
-            max_payload_bytes: 256 * 1024,
+            max_payload_bytes: None,
+            send_window: 1_024,
+            max_keep_alive_seconds: 0,
             device_aliases: 5,
             device_messages_per_second: 0,
             device_bytes_per_second: 0,

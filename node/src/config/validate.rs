@@ -27,6 +27,7 @@ impl Config {
         self.validate_kubernetes()?;
         self.validate_timing()?;
         self.login.validate()?;
+        self.drain.validate()?;
         self.validate_queues()?;
         if let Some(api) = &self.api {
             rule(
@@ -72,7 +73,7 @@ impl Config {
 
     fn validate_queues(&self) -> Result<(), Error> {
         let limits = &self.limits;
-        let least = 16 * limits.max_payload_bytes as u64;
+        let least = 16 * limits.max_payload() as u64;
         rule(
             limits.session_queue_bytes >= least,
             "limits.session_queue_bytes",
@@ -377,6 +378,17 @@ mod tests {
             (
                 "[limits]\nmax_payload_bytes = 0",
                 "limits.max_payload_bytes",
+            ),
+            ("[limits]\nsend_window = 0", "limits.send_window"),
+            ("[limits]\nsend_window = 16385", "limits.send_window"),
+            (
+                "[limits]\nmax_keep_alive_seconds = 65536",
+                "limits.max_keep_alive_seconds",
+            ),
+            ("[drain]\nserver_reference = \"\"", "drain.server_reference"),
+            (
+                "[drain]\nserver_reference = \"a\\u0000b\"",
+                "drain.server_reference",
             ),
             ("[tls]\nmax_record_bytes = 511", "tls.max_record_bytes"),
             (

@@ -6,6 +6,7 @@
 use std::{
     io,
     net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener},
+    os::fd::AsFd,
     time::Duration,
 };
 
@@ -18,7 +19,7 @@ use crate::config::ListenAddress;
 /// Connections that the kernel holds until they are accepted: a reconnect storm of a fleet.
 const BACKLOG: i32 = 4096;
 
-/// Silence after which the peer's system is asked whether it is there: the backup of MQTT's own keep-alive.
+/// Silence after which the peer's system is asked whether it is there, unless it has an MQTT keep-alive.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Between two such questions.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
@@ -84,12 +85,35 @@ pub fn listen_again(listener: &TcpListener) -> io::Result<()> {
     socket.listen(BACKLOG)
 }
 
-/// Sets the options of an accepted socket.
+/// Sets the options of an accepted socket, other than that of an MQTT client.
 ///
 /// # Errors
 /// The operating system's, as for a socket that is closed already.
 pub fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    detect_dead_peer(stream)
+}
+
+/// Sets when TCP gives up on an MQTT client. One with a keep-alive may be unreachable until that runs out, as a sleeping modem
+/// is: it gets no probes, and what is sent to it is retransmitted until the node closes the connection.
+///
+/// # Errors
+/// As [`set_options`].
+pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Result<()> {
+    if keep_alive.is_zero() {
+        return detect_dead_peer(stream);
+    }
+    SockRef::from(stream).set_tcp_user_timeout(Some(keep_alive * 3 / 2 + USER_TIMEOUT))
+}
+
+/// To be called before the node closes a client that may be unreachable. The kernel would otherwise keep the closed socket and
+/// its buffer for as long as [`set_client_timeouts`] allowed, which can be a day.
+pub fn shorten_timeout(stream: &impl AsFd) {
+    // It fails only for a socket that is gone.
+    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
+}
+
+fn detect_dead_peer(stream: &impl AsFd) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)
@@ -158,6 +182,21 @@ mod tests {
         ] {
             assert!(text.contains(&format!("{idle} s after its last packet")));
             assert!(text.contains(&format!("{sending} s after something was sent to it")));
+        }
+    }
+
+    #[test]
+    fn tcp_never_gives_up_on_a_client_before_its_keep_alive_does() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        for seconds in [0, 1, 1_200, u16::MAX] {
+            let keep_alive = Duration::from_secs(seconds.into());
+            let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            set_client_timeouts(&stream, keep_alive).unwrap();
+            let socket = SockRef::from(&stream);
+            assert_eq!(socket.keepalive().unwrap(), seconds == 0, "{seconds}");
+            assert!(socket.tcp_user_timeout().unwrap() > Some(keep_alive * 3 / 2));
+            shorten_timeout(&stream);
+            assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
         }
     }
 

@@ -1,9 +1,9 @@
 //! What can go wrong between this client and a broker.
 
-use std::{path::PathBuf, time::Duration};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use mainstay_core::protocol::{
-    codec::{self, ConnackCode},
+    codec::{self, ConnackCode, Reason, ReasonCode, Version},
     topic,
 };
 
@@ -11,6 +11,46 @@ use crate::api::ConnectFault;
 
 /// Longer than an election and a node's death together, for which a broker holds answers back.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+
+/// The reason code and reason string of MQTT 5.
+#[derive(Debug)]
+pub struct BrokerReason {
+    code: ReasonCode,
+    text: String,
+}
+
+impl BrokerReason {
+    /// Whether a new connection may do better. Full disks and connection limits are reported as an exceeded quota.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(
+            self.code,
+            ReasonCode::UNSPECIFIED_ERROR
+                | ReasonCode::SERVER_UNAVAILABLE
+                | ReasonCode::SERVER_BUSY
+                | ReasonCode::SERVER_SHUTTING_DOWN
+                | ReasonCode::KEEP_ALIVE_TIMEOUT
+                | ReasonCode::QUOTA_EXCEEDED
+                | ReasonCode::USE_ANOTHER_SERVER
+        )
+    }
+}
+
+impl From<Reason<'_>> for BrokerReason {
+    fn from(Reason { code, text }: Reason<'_>) -> Self {
+        let text = text.to_owned();
+        Self { code, text }
+    }
+}
+
+impl fmt::Display for BrokerReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.text {
+            "" => write!(f, "{}", self.code),
+            // Quoted and escaped: it comes from the network.
+            text => write!(f, "{}: {text:?}", self.code),
+        }
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum MqttError {
@@ -37,12 +77,39 @@ pub enum MqttError {
     /// The broker refused the login.
     #[error("the broker refused the connection: {}", reason(*.0))]
     Refused(ConnackCode),
+    #[error("the broker refused the connection: {0}")]
+    Refused5(BrokerReason),
+    #[error(
+        "the broker refused the connection: it does not accept MQTT 5 (1); leave --mqtt5 out, or check the setting \
+         login.mqtt5 and that the last upgrade is finalized"
+    )]
+    NoMqtt5,
     /// The broker refused the filter.
     #[error(
-        "the broker refused the subscription to {filter:?}: it is not allowed{}",
+        "the broker refused the subscription to {filter:?}: {}{}",
+        reason.as_ref().map_or_else(|| "it is not allowed".to_owned(), ToString::to_string),
         shell_hint(filter)
     )]
-    NotAllowed { filter: String },
+    NotAllowed {
+        filter: String,
+        reason: Option<BrokerReason>,
+    },
+    #[error(
+        "the broker refused the message to {topic:?}: {reason}{}",
+        shell_hint(topic)
+    )]
+    MessageRefused { topic: String, reason: BrokerReason },
+    #[error("the message needs a packet of {bytes} bytes, and the broker accepts at most {max}")]
+    PacketTooLarge { bytes: usize, max: usize },
+    /// The broker sent a DISCONNECT.
+    #[error(
+        "the broker closed the connection: {reason}{}",
+        server.as_ref().map(|server| format!("; server reference: {server:?}")).unwrap_or_default()
+    )]
+    Disconnected {
+        reason: BrokerReason,
+        server: Option<String>,
+    },
     /// The broker closed the connection.
     #[error("the broker closed the connection; {LOGS}")]
     Closed,
@@ -79,8 +146,11 @@ pub enum MqttError {
     )]
     OtherProtocol(&'static str),
     /// Bytes that are no MQTT.
-    #[error("the broker sent what is no MQTT 3.1.1")]
-    Protocol(#[source] codec::Error),
+    #[error("the broker sent what is no MQTT {version}")]
+    Protocol {
+        version: Version,
+        source: codec::Error,
+    },
     /// Topic, filter or message are too long.
     #[error("the message cannot be sent")]
     Encode(#[from] codec::EncodeError),
@@ -100,7 +170,10 @@ impl MqttError {
 
     /// Whether the connection is gone; another one may do better.
     pub(super) fn ends_connection(&self) -> bool {
-        matches!(self, Self::Closed | Self::Socket(_))
+        match self {
+            Self::Disconnected { reason, .. } => reason.is_temporary(),
+            other => matches!(other, Self::Closed | Self::Socket(_)),
+        }
     }
 }
 

@@ -137,11 +137,8 @@ pub(super) fn space_limits(config: &Config) -> SpaceLimits {
 /// A queue never drops what may have been sent already. So it needs room for that and for newer messages, or it would drop
 /// the newest: a smaller limit, which earlier releases took, is raised.
 fn queue_bytes(config: &Config) -> u64 {
-    let (asked, payload) = (
-        config.limits.session_queue_bytes,
-        config.limits.max_payload_bytes,
-    );
-    let least = 2 * WINDOW * payload as u64;
+    let asked = config.limits.session_queue_bytes;
+    let least = 2 * WINDOW * config.limits.max_payload() as u64;
     if asked < least {
         tracing::warn!(
             asked,
@@ -155,7 +152,10 @@ fn queue_bytes(config: &Config) -> u64 {
 pub(super) fn core_limits(config: &Config) -> limits::Limits {
     let queue_bytes = queue_bytes(config);
     limits::Limits {
-        max_payload: config.limits.max_payload_bytes,
+        max_payload: config.limits.max_payload(),
+        broker_max_payload: Some(config.limits.broker_max_payload()),
+        backend_send_window: Some(config.limits.send_window),
+        max_keep_alive: Some(config.limits.max_keep_alive_seconds).filter(|seconds| *seconds > 0),
         max_subscriptions: config.limits.session_subscriptions,
         unread_bytes: config.limits.unread_bytes,
         session_expiry: Duration::from_secs(config.limits.session_expiry_seconds.into()),
@@ -177,6 +177,28 @@ mod tests {
     use crate::cluster::transport::testing::Ca;
 
     const OWN: [&str; 4] = ["ca.crt", "ca.key", "tls.crt", "tls.key"];
+
+    fn limits(section: &str) -> limits::Limits {
+        let text = format!("[node]\ndata = \"d\"\n[limits]\n{section}");
+        core_limits(&crate::config::parse("t", &text, &BTreeMap::new(), &[]).unwrap())
+    }
+
+    #[test]
+    fn the_larger_default_payload_of_brokers_leaves_the_queue_limits_alone() {
+        const MIB: usize = 1024 * 1024;
+        for (section, registry, broker, queue) in [
+            ("", MIB / 4, MIB, 64),
+            ("session_queue_bytes = 4194304", MIB / 4, MIB, 64),
+            ("max_payload_bytes = 262144", MIB / 4, MIB / 4, 64),
+            ("max_payload_bytes = 1048576", MIB, MIB, 256),
+        ] {
+            let found = limits(section);
+            assert_eq!(found.max_payload, registry, "{section}");
+            assert_eq!(found.broker_max_payload, Some(broker), "{section}");
+            assert_eq!(found.queue_bytes, queue << 20, "{section}");
+            assert_eq!(found.space_queue_bytes, 1 << 30, "{section}");
+        }
+    }
 
     fn start(folder: &Path) -> BTreeMap<String, Vec<u8>> {
         let identity = own_identity(folder, "node").unwrap();

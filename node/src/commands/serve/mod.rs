@@ -16,6 +16,7 @@ mod mqtt_listeners;
 mod node;
 mod node_services;
 mod passwords;
+mod rising_level;
 mod run;
 mod service_manager;
 mod signals;

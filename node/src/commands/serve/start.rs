@@ -30,7 +30,7 @@ use crate::{
             first_token, full_queues,
             mqtt_listeners::open_listeners,
             node::{Node, claim_files},
-            node_services, passwords,
+            node_services, passwords, rising_level,
             signals::Signals,
             space_metrics::SpaceMetrics,
         },
@@ -102,11 +102,12 @@ pub(super) async fn start(
         reports: reports.clone(),
         events: events.clone(),
         quotas: quota_rates(config),
+        server_reference: config.drain.server_reference.as_deref().map(Arc::from),
     })?;
     let activity: Arc<dyn ActivitySource> = Arc::new(shards.activities().clone());
     let bounds = Bounds::new(&config.limits, &config.login);
     let gate = Gate::new(bounds, start.files.clone());
-    let drainer = Drainer::new(shards.clone(), gate.clone(), config.drain);
+    let drainer = Drainer::new(shards.clone(), gate.clone(), config.drain.clone());
     let token_uses = TokenUses::open(&data.join(TOKEN_USES));
     let traffic: Arc<dyn TrafficSource> = Arc::new(shards.traffic().clone());
     let observe = monitoring::ObserveService {
@@ -148,6 +149,11 @@ pub(super) async fn start(
     let auth = start.logins(&control).await?;
     let connected = connected_clients(&control, raft.node());
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
+    gate.set_level_rising(true);
+    tasks.spawn(
+        Kind::Watch,
+        rising_level::watch(gate.clone(), shards.clone(), raft.clone()),
+    );
     open_listeners(
         config, tasks, &shards, &auth, &hangups, connected, accepting,
     )?;

@@ -1,8 +1,12 @@
 //! What core notes of connections: lines for their logs, times of devices' activity, monitoring messages.
 
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
-use mainstay_core::{ids::Principal, protocol::reason::CloseReason, shard::ClientActivity};
+use mainstay_core::{
+    ids::Principal,
+    protocol::reason::CloseReason,
+    shard::{ClientActivity, PublishRefusal},
+};
 
 use super::{
     activity::{self, device},
@@ -13,10 +17,21 @@ use super::{
 use crate::{
     cluster::monitoring::Activity,
     mqtt::websocket::End,
-    runtime::{logging, tasks::clock},
+    runtime::{
+        logging::{self, ThrottleDecision, ThrottlePolicy},
+        tasks::clock,
+    },
     storage::connection_log::{
         ClientIdText, CredentialUsed, DisconnectCause, EventKind, RefusedFilters, TopicText,
     },
+};
+
+/// An MQTT 5 client stays connected when its messages are refused, and may repeat them at any rate.
+pub(super) const REFUSED_PUBLISH_LINES: ThrottlePolicy = ThrottlePolicy {
+    lines: 1,
+    window: Duration::from_secs(60),
+    max_backoff: None,
+    keys: 4_096,
 };
 
 impl Driver {
@@ -85,7 +100,49 @@ impl Driver {
                     conn.info.denied = Some(topic.into());
                 }
             }
+            ClientActivity::PublishRefused { slot, topic, why } => {
+                self.publish_refused(slot, &topic, why);
+            }
+            ClientActivity::WillDropped { slot, topic, why } => {
+                if let Some(principal) = self.core.principal(slot) {
+                    let topic = TopicText::new(&topic);
+                    self.emit(principal, || EventKind::WillDropped { topic, why });
+                    self.log_refusal(slot, &principal, why, "will dropped");
+                }
+            }
             ClientActivity::RuleBroken { slot, breach } => self.broke(slot, &breach, breach.rule()),
+        }
+    }
+
+    fn publish_refused(&self, slot: u32, topic: &str, why: PublishRefusal) {
+        let Some(principal) = self.core.principal(slot) else {
+            return;
+        };
+        let key = (resource(&principal), why as u8);
+        if let ThrottleDecision::Write { left_out } = self.refused_publishes.decide(&key, self.now)
+        {
+            self.emit(principal, || EventKind::MessageRefused {
+                topic: TopicText::new(topic),
+                why,
+                left_out,
+            });
+            self.log_refusal(slot, &principal, why, "publish refused");
+        }
+    }
+
+    /// The topic is the tenant's data, so only the connection log has it.
+    fn log_refusal(&self, slot: u32, principal: &Principal, why: PublishRefusal, what: &str) {
+        if let Some(Some(conn)) = self.conns.get(slot as usize)
+            && let Some(left_out) = logging::client_line()
+        {
+            tracing::info!(
+                client = %conn.info.client,
+                client_id = &*conn.info.client_id.0,
+                resource = %resource(principal),
+                cause = why.reason().text,
+                left_out,
+                "{what}"
+            );
         }
     }
 

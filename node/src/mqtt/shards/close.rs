@@ -8,7 +8,7 @@ use super::{
     conn::{Conn, write_bytes},
     driver::Driver,
 };
-use crate::runtime::tasks::clock;
+use crate::runtime::{sockets, tasks::clock};
 
 /// How long a connection that core has closed may take to read its last bytes.
 const LINGER: Duration = Duration::from_secs(5);
@@ -103,6 +103,9 @@ impl Driver {
         let alive = conn.state.lost.is_none() || conn.end().is_some();
         if alive && self.core.may_flush(clock::now()) {
             send_end(&mut conn);
+        }
+        if !matches!(why, CloseReason::ClientDisconnect | CloseReason::IoError) {
+            sockets::shorten_timeout(&conn.stream);
         }
         self.meter.closed(conn.info.listener, why);
         tracing::debug!(

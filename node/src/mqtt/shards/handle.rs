@@ -68,6 +68,8 @@ pub struct Options {
     pub events: ConnectionLogSink,
     /// What devices and spaces may publish.
     pub quotas: QuotaRates,
+    /// Where a drain sends MQTT 5 clients.
+    pub server_reference: Option<Arc<str>>,
 }
 
 /// The shards of this node. A clone shares them.
@@ -121,6 +123,7 @@ impl Shards {
             let lease_end = options.lease_end.clone();
             let mut core = Shard::new(id, count, options.limits, lease_end, options.hash_key);
             core.share_unread(unread.clone());
+            core.set_server_reference(options.server_reference.clone());
             let parts = Parts {
                 id,
                 core,

@@ -33,7 +33,7 @@ pub struct Refusal {
     pub answer: Vec<u8>,
 }
 
-/// Reads the request for a WebSocket at `path`.
+/// Reads the request for a WebSocket at `path`, or at `/`, which a URL without a path asks for.
 ///
 /// # Errors
 ///
@@ -54,7 +54,7 @@ pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
         }
         Err(error) => return refuse_for(&error),
     };
-    if request.uri().path() != path {
+    if ![path, "/"].contains(&request.uri().path()) {
         return refuse(StatusCode::NOT_FOUND, &"nothing at this path");
     }
     let mut response = match create_response(&request) {
@@ -160,6 +160,15 @@ mod tests {
     }
 
     #[test]
+    fn the_root_path_is_granted_beside_the_configured_one() {
+        for target in ["/", "/?x=1"] {
+            let request = GOOD.replacen("/mqtt?x=1", target, 1);
+            let upgrade = read_upgrade(request.as_bytes(), "/mqtt");
+            assert!(matches!(upgrade, Ok(Upgrade::Granted { .. })), "{target}");
+        }
+    }
+
+    #[test]
     fn mqtt_6_0_0_3_a_request_without_the_sub_protocol_mqtt_is_refused() {
         for offer in ["mqttv3.1", "MQTT", "mqtt5", ""] {
             let request = GOOD.replace("mqttv3.1, mqtt", offer);
@@ -172,7 +181,7 @@ mod tests {
         let cookies = format!("\r\nCookie: {}\r\n\r\n", "x".repeat(REQUEST_BYTES));
         for (right, wrong, status) in [
             ("GET", "POST", "405 Method Not Allowed"),
-            ("/mqtt", "/", "404 Not Found"),
+            ("/mqtt", "/other", "404 Not Found"),
             ("Upgrade: websocket", "X: y", "426 Upgrade Required"),
             ("Version: 13", "Version: 8", "426 Upgrade Required"),
             ("Sec-WebSocket-Key", "X", "400 Bad Request"),

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use mainstay_core::{
     ids::{Actor, Principal, ResourceId, SpaceId},
     protocol::reason::CloseReason,
-    shard::Scope,
+    shard::{PublishRefusal, Scope},
     state::catalog::{Catalog, Credential, ShownFingerprint},
     time::WallTime,
 };
@@ -51,6 +51,18 @@ pub enum EventKind {
     SessionRefused,
     /// Its registry or broker has as many retained messages as it may, and what it published was not retained.
     RetainedFull,
+    /// A message of an MQTT 5 client was refused with a reason code; the connection stays open.
+    MessageRefused {
+        topic: TopicText,
+        why: PublishRefusal,
+        /// Lines that were left out since the last one with this reason.
+        left_out: u64,
+    },
+    /// The client was accepted without its will.
+    WillDropped {
+        topic: TopicText,
+        why: PublishRefusal,
+    },
     /// A login was refused.
     LoginRefused {
         cause: LoginFailure,
@@ -92,6 +104,8 @@ pub enum LoginFailure {
     BadClientId,
     /// The credential is right, and its registry is disabled.
     Disabled,
+    /// The CONNECT asks for a protocol version or feature that is not available; the credential was not checked.
+    Unsupported(&'static str),
 }
 
 /// Whose connections are as many as there may be.

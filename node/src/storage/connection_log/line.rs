@@ -2,11 +2,14 @@
 
 use std::fmt::Write;
 
-use mainstay_core::{protocol::reason::CloseReason, shard::Scope};
+use mainstay_core::{
+    protocol::reason::CloseReason,
+    shard::{PublishRefusal, Scope},
+};
 
 use super::{
     ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, Level, LoginFailure, PublishLimit,
-    RefusedFilters,
+    RefusedFilters, TopicText,
     escape::push_quoted,
     excerpt::{FILTERS_BYTES, SHOWN_CLIENT_ID_BYTES, SHOWN_TOPIC_BYTES},
 };
@@ -64,6 +67,21 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
             line.push_str(RETAINED_FULL);
             Level::Warn
         }
+        EventKind::MessageRefused {
+            topic,
+            why,
+            left_out,
+        } => {
+            line.push_str("publish refused: ");
+            push_refusal(&mut line, *why, topic);
+            push_left_out(&mut line, *left_out);
+            Level::Warn
+        }
+        EventKind::WillDropped { topic, why } => {
+            line.push_str("will dropped: ");
+            push_refusal(&mut line, *why, topic);
+            Level::Warn
+        }
         EventKind::LoginRefused {
             cause,
             address,
@@ -76,9 +94,7 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
                 "login refused: {why}, address: \"{address}\", clientID: "
             );
             push_quoted(&mut line, &client_id.0, SHOWN_CLIENT_ID_BYTES);
-            if *left_out > 0 {
-                let _ = write!(line, ", and {left_out} more since the last such line");
-            }
+            push_left_out(&mut line, (*left_out).into());
             Level::Warn
         }
         EventKind::ConnectionRefused { limit } => {
@@ -123,6 +139,18 @@ fn why_refused(cause: LoginFailure) -> &'static str {
         LoginFailure::OtherUserName => "the user name is not that of the client certificate",
         LoginFailure::BadClientId => "client ID too long, or empty for a persistent session",
         LoginFailure::Disabled => "the registry is disabled",
+        LoginFailure::Unsupported(cause) => cause,
+    }
+}
+
+fn push_refusal(line: &mut String, why: PublishRefusal, topic: &TopicText) {
+    let _ = write!(line, "{}, topic: ", why.reason().text);
+    push_quoted(line, &topic.0, SHOWN_TOPIC_BYTES);
+}
+
+fn push_left_out(line: &mut String, left_out: u64) {
+    if left_out > 0 {
+        let _ = write!(line, ", and {left_out} more since the last such line");
     }
 }
 

@@ -1,6 +1,8 @@
 //! Lines are the service's, and nothing that a client sends changes their shape.
 
-use mainstay_core::{protocol::reason::CloseReason, state::catalog::ShownFingerprint};
+use mainstay_core::{
+    protocol::reason::CloseReason, shard::PublishRefusal, state::catalog::ShownFingerprint,
+};
 use proptest::prelude::*;
 
 use super::{
@@ -73,6 +75,22 @@ fn lines_are_those_of_the_service() {
     for (what, level, line) in cases {
         assert_eq!(message_of(&what), (level, line));
     }
+}
+
+#[test]
+fn a_refused_message_and_a_dropped_will_name_the_reason_and_the_topic() {
+    let (topic, why) = (TopicText::new("a\"\nb"), PublishRefusal::NotAuthorized);
+    let rest = r#"no permission to publish to this topic, topic: "a\"\nb""#;
+    let refused = EventKind::MessageRefused {
+        topic: topic.clone(),
+        why,
+        left_out: 2,
+    };
+    let line = format!("publish refused: {rest}, and 2 more since the last such line");
+    assert_eq!(message_of(&refused), (Level::Warn, line));
+    let dropped = EventKind::WillDropped { topic, why };
+    let line = format!("will dropped: {rest}");
+    assert_eq!(message_of(&dropped), (Level::Warn, line));
 }
 
 #[test]

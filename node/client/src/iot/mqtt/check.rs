@@ -58,6 +58,7 @@ async fn send(id: &str, password: Secret, settings: &Settings) -> Result<Duratio
         username: Some(id.to_owned()),
         password: Some(password),
         plain: false,
+        mqtt5: false,
         topic: TOPIC.to_owned(),
         qos: 1,
     };
@@ -65,7 +66,7 @@ async fn send(id: &str, password: Secret, settings: &Settings) -> Result<Duratio
     subscriber.subscribe(TOPIC, QoS::AtLeastOnce).await?;
     let mut publisher = connect(&login, settings).await?;
     let sent = Instant::now();
-    let publish = publisher.publish(TOPIC, QoS::AtLeastOnce, id.as_bytes());
+    let publish = publisher.publish(TOPIC, QoS::AtLeastOnce, &[], id.as_bytes());
     publish.await?;
     let message = timeout(ARRIVES_WITHIN, subscriber.next()).await;
     let message = message.map_err(|_| MqttError::Silent)??;

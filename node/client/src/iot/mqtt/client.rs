@@ -1,22 +1,30 @@
 //! One connection: sends messages, learns which of them the broker has taken, and acknowledges what it receives.
 //!
-//! MQTT 3.1.1 has no answer to a message at QoS 0, and a broker that refuses one can only close the connection. So each is
+//! MQTT has no answer to a message at QoS 0, and a broker that refuses one can only close the connection. So each is
 //! followed by a PINGREQ: packets are handled in their order, and a closed connection answers none.
 
 use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::{Buf, BytesMut};
-use mainstay_core::protocol::codec::{
-    ConnackCode, Connect, Packet, PacketId, PublishHead, QoS, SubackCode, decode, encode_connect,
-    encode_disconnect, encode_pingreq, encode_puback, encode_publish, encode_subscribe, frame,
+use mainstay_core::{
+    limits::PROPERTY_BYTES,
+    protocol::codec::{
+        ConnackCode, Connect, Packet, PacketId, PropertyId, PublishHead, PublishProperties, QoS,
+        SubackCode, SubscriptionOptions, Version, encode_connect, encode_disconnect,
+        encode_pingreq, encode_puback, encode_publish, encode_subscribe, encode_subscribe5, frame,
+    },
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::{Instant, timeout, timeout_at},
 };
 
-use super::{Login, MqttError, stream::Stream};
-use crate::{iot::mqtt_error::ANSWER_WITHIN, random};
+use super::{Login, MqttError, properties, stream::Stream};
+use crate::{
+    iot::mqtt_error::{ANSWER_WITHIN, BrokerReason},
+    output::Value,
+    random,
+};
 
 /// Seconds of the CONNECT.
 const KEEP_ALIVE: u16 = 60;
@@ -28,8 +36,9 @@ const UNCONFIRMED: usize = 100;
 const LAST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 /// The largest payload that the broker's `limits.max_payload_bytes` allows.
 const MAX_PAYLOAD: usize = 16 * 1024 * 1024;
-/// The largest packet that is taken: header, topic with its length, packet ID and payload.
-const MAX_PACKET: usize = 5 + 2 + u16::MAX as usize + 2 + MAX_PAYLOAD;
+/// The largest packet that is taken: header, topic with its length, packet ID, properties with their length and the
+/// remaining expiry, and payload.
+const MAX_PACKET: usize = 5 + 2 + u16::MAX as usize + 2 + 4 + PROPERTY_BYTES + 5 + MAX_PAYLOAD;
 
 /// How the alert begins with which a server of TLS answers a CONNECT.
 const TLS_ALERT: [u8; 2] = [21, 3];
@@ -37,6 +46,9 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 /// A connection that has logged in.
 pub(super) struct Client {
     stream: Box<dyn Stream>,
+    version: Version,
+    /// The broker's Maximum Packet Size.
+    max_packet: usize,
     received: BytesMut,
     next_id: u16,
     /// Messages that were sent, whole or in part.
@@ -46,18 +58,19 @@ pub(super) struct Client {
     /// For each PINGREQ without an answer: how many messages were sent before it.
     pings: VecDeque<u64>,
     last_sent: Instant,
-    /// [`PING_AFTER`], but for tests.
+    /// [`PING_AFTER`], or half of the Server Keep Alive.
     pub(super) ping_after: Duration,
     /// Messages that came before the answer to the subscription, as they may.
     early: VecDeque<Message>,
 }
 
 /// A message that arrived.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Message {
     pub(super) topic: String,
     pub(super) qos: QoS,
     pub(super) id: Option<PacketId>,
+    pub(super) properties: Vec<(String, Value)>,
     pub(super) payload: Vec<u8>,
 }
 
@@ -65,8 +78,10 @@ pub(super) struct Message {
 enum Event {
     Message(Message),
     Acknowledged(PacketId),
-    Subscribed(SubackCode),
-    Connected(ConnackCode),
+    MessageRefused(BrokerReason),
+    /// With the reason, if MQTT 5 gave one for a failure.
+    Subscribed(SubackCode, Option<BrokerReason>),
+    Connected,
     Other,
 }
 
@@ -83,6 +98,12 @@ impl Client {
         );
         let mut client = Self {
             stream,
+            version: if login.mqtt5 {
+                Version::V5
+            } else {
+                Version::V3_1_1
+            },
+            max_packet: usize::MAX,
             received: BytesMut::new(),
             next_id: 1,
             published: 0,
@@ -97,29 +118,27 @@ impl Client {
         encode_connect(
             &mut packet,
             &Connect {
+                version: client.version,
                 clean_session: true,
                 keep_alive: KEEP_ALIVE,
                 client_id: &client_id,
-                will: None,
                 username: login.username.as_deref(),
                 password,
+                ..Connect::default()
             },
         )?;
         client.send(&packet).await?;
-        loop {
-            match client.answer().await? {
-                Event::Connected(ConnackCode::Accepted) => return Ok(client),
-                Event::Connected(code) => return Err(MqttError::Refused(code)),
-                _ => {}
-            }
-        }
+        while !matches!(client.answer().await?, Event::Connected) {}
+        Ok(client)
     }
 
     /// Sends a message. At QoS 1 it returns when the broker has acknowledged it; at QoS 0 [`Client::confirm`] tells.
+    /// `properties` are encoded, and sent only in MQTT 5.
     pub(super) async fn publish(
         &mut self,
         topic: &str,
         qos: QoS,
+        properties: &[u8],
         payload: &[u8],
     ) -> Result<(), MqttError> {
         let id = (qos != QoS::AtMostOnce).then(|| self.take_id()).flatten();
@@ -130,12 +149,29 @@ impl Client {
             retain: false,
             topic: &[topic],
             packet_id: id,
+            properties: (self.version == Version::V5).then(|| PublishProperties {
+                encoded: properties,
+                ..PublishProperties::default()
+            }),
         };
         encode_publish(&mut packet, &head, payload)?;
+        if packet.len() > self.max_packet {
+            let (bytes, max) = (packet.len(), self.max_packet);
+            return Err(MqttError::PacketTooLarge { bytes, max });
+        }
         self.published += 1;
         if let Some(sent) = id {
             self.send(&packet).await?;
-            while !matches!(self.answer().await?, Event::Acknowledged(acked) if acked == sent) {}
+            loop {
+                match self.answer().await? {
+                    Event::Acknowledged(acked) if acked == sent => break,
+                    Event::MessageRefused(reason) => {
+                        let topic = topic.to_owned();
+                        return Err(MqttError::MessageRefused { topic, reason });
+                    }
+                    _ => {}
+                }
+            }
             self.confirmed = self.published;
             return Ok(());
         }
@@ -173,15 +209,20 @@ impl Client {
             return Err(MqttError::Silent);
         };
         let mut packet = Vec::new();
-        encode_subscribe(&mut packet, id, &[(filter, qos)])?;
+        let filters = [(filter, qos)];
+        match self.version {
+            Version::V5 => {
+                encode_subscribe5(&mut packet, id, &filters, SubscriptionOptions::default())?;
+            }
+            _ => encode_subscribe(&mut packet, id, &filters)?,
+        }
         self.send(&packet).await?;
         loop {
             match self.answer().await? {
-                Event::Subscribed(SubackCode::Granted(_)) => return Ok(()),
-                Event::Subscribed(SubackCode::Failure) => {
-                    return Err(MqttError::NotAllowed {
-                        filter: filter.to_owned(),
-                    });
+                Event::Subscribed(SubackCode::Granted(_), _) => return Ok(()),
+                Event::Subscribed(_, reason) => {
+                    let filter = filter.to_owned();
+                    return Err(MqttError::NotAllowed { filter, reason });
                 }
                 Event::Message(message) => self.early.push_back(message),
                 _ => {}
@@ -262,8 +303,25 @@ impl Client {
         id
     }
 
-    /// Writes a packet; it may take as long as it goes on.
     async fn send(&mut self, packet: &[u8]) -> Result<(), MqttError> {
+        let sent = self.write(packet).await;
+        if self.version != Version::V5 || !matches!(sent, Err(MqttError::Closed)) {
+            return sent;
+        }
+        // The broker's DISCONNECT, which has the reason, may still wait to be read.
+        let rest = async {
+            loop {
+                if let Err(error) = self.answer().await {
+                    return error;
+                }
+            }
+        };
+        let error = timeout(LAST_ANSWERS_WITHIN, rest).await;
+        Err(error.unwrap_or(MqttError::Closed))
+    }
+
+    /// Writes a packet; it may take as long as it goes on.
+    async fn write(&mut self, packet: &[u8]) -> Result<(), MqttError> {
         let mut rest = packet;
         while !rest.is_empty() {
             let written = timeout(ANSWER_WITHIN, self.stream.write(rest)).await;
@@ -311,23 +369,56 @@ impl Client {
             let advice = "TLS: leave --plain out, or";
             return Err(MqttError::OtherProtocol(advice));
         }
-        let Some(found) = frame(&self.received, MAX_PACKET).map_err(MqttError::Protocol)? else {
+        let version = self.version;
+        let malformed = |source| MqttError::Protocol { version, source };
+        let Some(found) = frame(&self.received, MAX_PACKET).map_err(malformed)? else {
             return Ok(None);
         };
-        let packet = decode(found.first_byte, found.body).map_err(MqttError::Protocol)?;
-        let event = match packet {
+        let event = match found.decode(version).map_err(malformed)? {
             Packet::Publish(publish) => Event::Message(Message {
                 topic: publish.topic.to_owned(),
                 qos: publish.qos,
                 id: publish.packet_id,
+                properties: properties::entries(publish.properties),
                 payload: publish.payload.to_vec(),
             }),
             Packet::Puback(id) => Event::Acknowledged(id),
+            Packet::NegativeAck(ack) => Event::MessageRefused(ack.reason.into()),
             Packet::Suback(suback) => match suback.codes().next() {
-                Some(code) => Event::Subscribed(code),
+                Some(code) => {
+                    let text = suback.properties.text(PropertyId::ReasonString);
+                    let reason = code.reason_code().because(text.unwrap_or_default());
+                    Event::Subscribed(code, (version == Version::V5).then(|| reason.into()))
+                }
                 None => Event::Other,
             },
-            Packet::Connack(connack) => Event::Connected(connack.code),
+            Packet::Connack(connack) => match connack.code {
+                ConnackCode::Accepted => Event::Connected,
+                ConnackCode::UnacceptableProtocolVersion if version == Version::V5 => {
+                    return Err(MqttError::NoMqtt5);
+                }
+                code => return Err(MqttError::Refused(code)),
+            },
+            Packet::Connack5(connack) if connack.reason.code.is_failure() => {
+                return Err(MqttError::Refused5(connack.reason.into()));
+            }
+            Packet::Connack5(connack) => {
+                let number = |id| connack.properties.number(id);
+                if let Some(seconds @ 1..) = number(PropertyId::ServerKeepAlive) {
+                    self.ping_after = Duration::from_secs(seconds.into()) / 2;
+                }
+                if let Some(bytes) = number(PropertyId::MaximumPacketSize) {
+                    self.max_packet = bytes as usize;
+                }
+                Event::Connected
+            }
+            Packet::Disconnect5(disconnect) => {
+                let server = disconnect.properties.text(PropertyId::ServerReference);
+                return Err(MqttError::Disconnected {
+                    reason: disconnect.reason.into(),
+                    server: server.map(str::to_owned),
+                });
+            }
             Packet::Pingresp => {
                 if let Some(published) = self.pings.pop_front() {
                     self.confirmed = published;

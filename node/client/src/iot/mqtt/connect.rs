@@ -54,6 +54,7 @@ fn passes(error: &MqttError) -> bool {
     match error {
         MqttError::Connect { fault, .. } => !fault.lasts(),
         MqttError::Refused(code) => *code == ConnackCode::ServerUnavailable,
+        MqttError::Refused5(reason) => reason.is_temporary(),
         MqttError::Silent => true,
         other => other.ends_connection(),
     }

@@ -1,16 +1,19 @@
 //! `mainstay iot mqtt`: publishes and subscribes as a device, registry or broker would.
 //!
-//! A small client on the codec of the core: QoS 0 and 1, and a clean session. For trying things out and for scripts; it is
-//! not a client library.
+//! A small client on the codec of the core: MQTT 3.1.1 and 5, QoS 0 and 1, and a clean session. For trying things out and for
+//! scripts; it is not a client library.
 
 mod check;
 mod client;
 mod connect;
+mod properties;
 mod publish;
 mod publisher;
 mod stream;
 mod subscribe;
 
+#[cfg(test)]
+mod mqtt5_test;
 #[cfg(test)]
 mod mqtt_test;
 
@@ -31,7 +34,8 @@ pub enum MqttCommand {
     /// Publish a message.
     #[command(after_help = "Examples:
   mainstay iot mqtt publish --mqtt-endpoint localhost:8883 -u BROKER_ID -P PASSWORD -t demo/hello -m world
-  mainstay iot mqtt publish --cert pump-1.pem --key pump-1.key -t '$devices/DEVICE_ID/events' -q 1 -m 21.5")]
+  mainstay iot mqtt publish --cert pump-1.pem --key pump-1.key -t '$devices/DEVICE_ID/events' -q 1 -m 21.5
+  mainstay iot mqtt publish -u BROKER_ID -P PASSWORD --mqtt5 -t demo/ping -m 1 --response-topic demo/pong --user-property site=7")]
     Publish(publish::Publish),
     /// Subscribe to a topic filter and print messages until interrupted.
     #[command(after_help = "Example:
@@ -62,6 +66,9 @@ pub(super) struct Login {
     /// Connect without TLS, for example to port 1883 of `mainstay dev`.
     #[arg(long)]
     plain: bool,
+    /// Use MQTT 5, which has message properties and reports why something is refused (default: MQTT 3.1.1).
+    #[arg(long)]
+    mqtt5: bool,
     /// Topic to publish to, or topic filter to subscribe to.
     #[arg(short, long)]
     topic: String,

@@ -98,6 +98,7 @@ async fn serve(
                         retain: false,
                         topic: &["a/b"],
                         packet_id: mainstay_core::protocol::codec::PacketId::new(7),
+                        properties: None,
                     };
                     encode_publish(&mut out, &head, b"hello").unwrap();
                 }
@@ -119,7 +120,11 @@ async fn serve(
     }
 }
 
-async fn mqtt(port: u16, line: &str, format: Format) -> Result<String, crate::iot::Error> {
+pub(super) async fn mqtt(
+    port: u16,
+    line: &str,
+    format: Format,
+) -> Result<String, crate::iot::Error> {
     let line = format!("mqtt {line} --plain --endpoint 127.0.0.1:{port}");
     let parsed = Line::try_parse_from(line.split_whitespace()).unwrap();
     let printer = Printer::capturing(format, None);
@@ -266,7 +271,7 @@ async fn between_messages_a_publisher_connects_again_unless_one_may_be_lost() {
             panic!("{:?}", line.command);
         };
         let settings = Settings::load(&line.flags).unwrap();
-        let mut publisher = Publisher::connect(publish.login(), &settings)
+        let mut publisher = Publisher::connect(publish.login(), &[], &settings)
             .await
             .unwrap();
         publisher.publish(qos, LAST.as_bytes()).await.unwrap();
@@ -305,12 +310,12 @@ async fn a_client_knows_how_many_messages_were_taken() {
         let stream = stream::open(publish.login(), &settings).await.unwrap();
         let mut client = Client::login(stream, publish.login()).await.unwrap();
         for _ in 0..250 {
-            client.publish("t", qos, b"taken").await.unwrap();
+            client.publish("t", qos, &[], b"taken").await.unwrap();
         }
         client.confirm().await.unwrap();
-        let mut sent = client.publish("t", qos, b"refused").await;
+        let mut sent = client.publish("t", qos, &[], b"refused").await;
         while sent.is_ok() {
-            sent = client.publish("t", qos, b"too late").await;
+            sent = client.publish("t", qos, &[], b"too late").await;
         }
         assert!(matches!(sent, Err(MqttError::Closed)), "{sent:?}");
         assert_eq!(client.confirmed().await, 250);
@@ -341,6 +346,7 @@ async fn a_subscriber_keeps_its_connection_while_messages_come_and_loses_none() 
             retain: false,
             topic: &["t"],
             packet_id: None,
+            properties: None,
         };
         encode_publish(&mut packet, &head, payload).unwrap();
         packet
@@ -416,6 +422,7 @@ async fn the_longest_message_that_a_broker_may_send_is_taken() {
         retain: false,
         topic: &[&topic],
         packet_id: mainstay_core::protocol::codec::PacketId::new(7),
+        properties: None,
     };
     encode_publish(&mut packets, &head, &payload).unwrap();
     let served = tokio::spawn(async move {
@@ -452,7 +459,7 @@ async fn a_broker_that_closes_each_idle_connection_at_once_is_given_up() {
         panic!("{:?}", line.command);
     };
     let settings = Settings::load(&line.flags).unwrap();
-    let mut publisher = Publisher::connect(publish.login(), &settings)
+    let mut publisher = Publisher::connect(publish.login(), &[], &settings)
         .await
         .unwrap();
     // A connection may seem long on a slow machine, so the number is no exact one.

@@ -11,7 +11,7 @@ use clap::Args;
 use mainstay_core::protocol::{codec::QoS, topic::TopicName};
 use tokio::sync::mpsc;
 
-use super::{Login, MqttError, publisher::Publisher};
+use super::{Login, MqttError, properties::PropertyFlags, publisher::Publisher};
 use crate::api::Settings;
 
 /// The longest message that is read from a file or a line; the broker's own limit is lower by default.
@@ -31,6 +31,8 @@ pub struct Publish {
     /// Publish each line of standard input as a message.
     #[arg(short = 'l', long)]
     stdin: bool,
+    #[command(flatten)]
+    properties: PropertyFlags,
 }
 
 #[cfg(test)]
@@ -48,6 +50,7 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
         text: topic.clone(),
         why,
     })?;
+    let properties = publish.properties.encode()?;
     let qos = qos(login.qos);
     let payload = match (&publish.message, &publish.file) {
         (Some(message), _) => Some(message.clone().into_bytes()),
@@ -57,10 +60,10 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
             return Err(MqttError::Usage("give a message by --message, --file or --stdin").into());
         }
     };
-    let mut publisher = Publisher::connect(login, settings).await?;
+    let mut publisher = Publisher::connect(login, &properties, settings).await?;
     match payload {
-        Some(payload) => one(&mut publisher, topic, qos, &payload).await?,
-        None => lines(&mut publisher, topic, qos).await?,
+        Some(payload) => one(&mut publisher, login, qos, &payload).await?,
+        None => lines(&mut publisher, login, qos).await?,
     }
     publisher.disconnect().await;
     Ok(())
@@ -68,7 +71,7 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
 
 async fn one(
     publisher: &mut Publisher<'_>,
-    topic: &str,
+    login: &Login,
     qos: QoS,
     payload: &[u8],
 ) -> Result<(), MqttError> {
@@ -77,11 +80,11 @@ async fn one(
         Ok(()) => publisher.confirm().await,
         failed => failed,
     };
-    taken.map_err(|error| not_taken(error, topic, payload.len()))
+    taken.map_err(|error| not_taken(error, login, payload.len()))
 }
 
 /// Sends each line of standard input. An error says how many the broker has taken.
-async fn lines(publisher: &mut Publisher<'_>, topic: &str, qos: QoS) -> Result<(), MqttError> {
+async fn lines(publisher: &mut Publisher<'_>, login: &Login, qos: QoS) -> Result<(), MqttError> {
     let mut input = input()?;
     let mut longest = 0;
     let sent = async {
@@ -108,15 +111,15 @@ async fn lines(publisher: &mut Publisher<'_>, topic: &str, qos: QoS) -> Result<(
     };
     Err(MqttError::Stopped {
         taken: publisher.confirmed().await,
-        why: Box::new(not_taken(error, topic, longest)),
+        why: Box::new(not_taken(error, login, longest)),
     })
 }
 
-/// What the end of a connection means to somebody who has sent a message over it.
-fn not_taken(error: MqttError, topic: &str, bytes: usize) -> MqttError {
+/// What the end of a connection means to somebody who has sent a message over it. MQTT 5 would have named a refusal.
+fn not_taken(error: MqttError, login: &Login, bytes: usize) -> MqttError {
     match error {
-        MqttError::Closed => MqttError::NotTaken {
-            topic: topic.to_owned(),
+        MqttError::Closed if !login.mqtt5 => MqttError::NotTaken {
+            topic: login.topic.clone(),
             bytes,
         },
         other => other,

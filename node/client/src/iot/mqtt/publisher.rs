@@ -23,6 +23,8 @@ const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// Who publishes to one topic.
 pub(super) struct Publisher<'a> {
     login: &'a Login,
+    /// The encoded properties of each message.
+    properties: &'a [u8],
     settings: &'a Settings,
     client: Client,
     /// Messages that the broker took over earlier connections.
@@ -34,9 +36,14 @@ pub(super) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    pub(super) async fn connect(login: &'a Login, settings: &'a Settings) -> Result<Self, Error> {
+    pub(super) async fn connect(
+        login: &'a Login,
+        properties: &'a [u8],
+        settings: &'a Settings,
+    ) -> Result<Self, Error> {
         Ok(Self {
             login,
+            properties,
             settings,
             client: connect(login, settings).await?,
             before: 0,
@@ -48,13 +55,14 @@ impl<'a> Publisher<'a> {
 
     /// Sends a message. At QoS 1 it returns when the broker has acknowledged it; at QoS 0 [`Self::confirm`] tells.
     pub(super) async fn publish(&mut self, qos: QoS, payload: &[u8]) -> Result<(), MqttError> {
+        let (topic, properties) = (&self.login.topic, self.properties);
         for _ in 1..REFUSED_AFTER {
-            match self.client.publish(&self.login.topic, qos, payload).await {
+            match self.client.publish(topic, qos, properties, payload).await {
                 Err(error) if qos != QoS::AtMostOnce => self.connect_again(error).await?,
                 result => return result,
             }
         }
-        self.client.publish(&self.login.topic, qos, payload).await
+        self.client.publish(topic, qos, properties, payload).await
     }
 
     /// Keeps the connection open while there is nothing to send.

@@ -3,7 +3,7 @@
 use clap::Args;
 use mainstay_core::protocol::{codec::PacketId, topic::TopicFilter};
 
-use super::{Login, MqttError, client::Message, connect::connect, publish::qos};
+use super::{Login, MqttError, client::Message, connect::connect, properties, publish::qos};
 use crate::{
     api::Settings,
     output::{Printer, Value},
@@ -14,7 +14,7 @@ use crate::{
 pub struct Subscribe {
     #[command(flatten)]
     login: Login,
-    /// Also print the topic, QoS and packet ID.
+    /// Also print the topic, QoS, packet ID and MQTT 5 properties.
     #[arg(long)]
     details: bool,
     /// Exit after N messages.
@@ -57,8 +57,9 @@ fn line(message: &Message) -> String {
     let payload = String::from_utf8_lossy(&message.payload);
     let qos = message.qos.bits();
     format!(
-        "topic: {}, qos: {qos}, message-id: {id}, payload: {payload}",
-        message.topic
+        "topic: {}, qos: {qos}, message-id: {id}, {}payload: {payload}",
+        message.topic,
+        properties::line(&message.properties)
     )
 }
 
@@ -69,6 +70,10 @@ fn value(message: &Message) -> Value {
     ];
     if let Some(id) = message.id {
         entries.push(("message_id".to_owned(), u64::from(id.value()).into()));
+    }
+    if !message.properties.is_empty() {
+        let properties = Value::Map(message.properties.clone());
+        entries.push(("properties".to_owned(), properties));
     }
     let payload = String::from_utf8_lossy(&message.payload);
     entries.push(("payload".to_owned(), payload.into_owned().into()));

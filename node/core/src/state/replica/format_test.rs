@@ -70,7 +70,10 @@ fn sums(log: &Log) -> [(usize, u32); 2] {
 #[test]
 fn entries_and_snapshots_without_mqtt_5_have_the_bytes_of_0_2_0() {
     // What the core of 0.2.0 gives for the same log.
-    assert_eq!(sums(&plain_log()), SUMS);
+    assert_eq!(
+        sums(&plain_log()),
+        [(1_234, 1_085_751_272), (1_211, 3_133_217_371)]
+    );
 }
 
 proptest! {

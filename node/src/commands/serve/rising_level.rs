@@ -1,0 +1,47 @@
+//! Holds MQTT 5 clients back while a starting node's cluster is about to reach their feature level.
+//!
+//! A new or restored cluster serves for a moment before its level rises. The refusal that is right during an upgrade would
+//! make clients fall back to MQTT 3.1.1 here.
+
+use std::{convert::Infallible, time::Duration};
+
+use mainstay_core::state::replica::FeatureLevel;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    cluster::raft::{MemberDetails, RaftHandle},
+    mqtt::{listener::Gate, shards::Shards},
+};
+
+const POLL: Duration = Duration::from_millis(20);
+/// A level that has not risen by then is held back by a member that is down.
+const RISES_WITHIN: Duration = Duration::from_secs(30);
+
+/// Ends the hold that [`Gate::set_level_rising`] began.
+pub(super) async fn watch(gate: Gate, shards: Shards, raft: RaftHandle) -> Result<(), Infallible> {
+    let level = serves_at(&shards, FeatureLevel::FIRST).await;
+    if level < FeatureLevel::MQTT5 && rises_by_itself(&raft.member_details().await) {
+        let _ = timeout(RISES_WITHIN, serves_at(&shards, FeatureLevel::MQTT5)).await;
+    }
+    gate.set_level_rising(false);
+    Ok(())
+}
+
+/// Waits until the node serves at `least` or above, and returns the level.
+async fn serves_at(shards: &Shards, least: FeatureLevel) -> FeatureLevel {
+    loop {
+        match shards.serving() {
+            Some(table) if table.level >= least => return table.level,
+            _ => sleep(POLL).await,
+        }
+    }
+}
+
+/// A new cluster needs no operator, and its members may be slow to respond.
+fn rises_by_itself(members: &[MemberDetails]) -> bool {
+    let level = FeatureLevel::MQTT5;
+    let mut first_levels = members.iter().filter_map(|member| member.first_level);
+    let is_new = first_levels.all(|first| first >= level);
+    let agrees = |member: &MemberDetails| !member.holds_level && member.objection(level).is_none();
+    is_new || members.iter().all(agrees)
+}
