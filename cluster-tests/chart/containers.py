@@ -59,9 +59,9 @@ class Containers:
         text = text.replace("0.0.0.0:", f"{self.addresses[name]}:")
         return re.sub(rf"({re.escape(self.network)}\.\d+):(\d+)", lambda at: f"{at[1]}:{self.ports[int(at[2])]}", text)
 
-    def run(self, name: str, command: list, environment: dict[str, str], stdin: int = subprocess.DEVNULL) -> subprocess.Popen:
+    def run(self, name: str, command: list, environment: dict[str, str]) -> subprocess.Popen:
         with open(self.folder / f"{name}.log", "ab") as log:
-            process = subprocess.Popen([str(c) for c in command], env=environment, stdout=log, stderr=log, stdin=stdin)
+            process = subprocess.Popen([str(c) for c in command], env=environment, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         self._processes.append(process)
         self._running[name] = process
         return process

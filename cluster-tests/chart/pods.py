@@ -17,7 +17,7 @@ import time
 
 from containers import Containers, binary
 from support.polling import until
-from test_chart import kind, one
+from test_chart import ROOT, kind, one
 
 NAMESPACE = "iot"
 
@@ -28,8 +28,9 @@ def commands(text: str, first: str) -> list[list[str]]:
     return [shlex.split(line) for line in re.findall(rf"^ *({re.escape(first)} .*)$", joined, re.M)]
 
 
-def secrets_of(readme: str, folder: pathlib.Path) -> dict[str, dict[str, bytes]]:
-    """What the commands of the chart's README make: certificates, and Secrets with them."""
+def secrets_of(folder: pathlib.Path) -> dict[str, dict[str, bytes]]:
+    """What the commands of the manual make: certificates, and Secrets with them."""
+    readme = (ROOT / "node" / "docs" / "kubernetes.md").read_text()
     (make,) = commands(readme, "mainstay config certs")
     subprocess.run([binary(), *make[1:]], check=True, capture_output=True, cwd=folder, timeout=30)
     made = {}
@@ -122,9 +123,7 @@ class StatefulSet:
         there = {}
         for mount in spec["containers"][0]["volumeMounts"]:
             volume = volumes.get(mount["name"], {})
-            # That of a node belongs to the node's folder, whoever mounts it.
-            owner = volume.get("persistentVolumeClaim", {}).get("claimName", pod).removeprefix("data-")
-            there[mount["mountPath"]] = place = self.containers.folder / owner / mount["name"]
+            there[mount["mountPath"]] = place = self.containers.folder / pod / mount["name"]
             place.mkdir(parents=True, exist_ok=True)
             files = self.secrets.get(volume.get("secret", {}).get("secretName"), {})
             for file, content in (self.api.service_account if "projected" in volume else files).items():
@@ -135,20 +134,16 @@ class StatefulSet:
         return there
 
     def start(self, ordinal: int) -> None:
-        self.processes[ordinal] = self.run(self.pod(ordinal), self.template)
-
-    def run(self, pod: str, spec: dict) -> subprocess.Popen:
-        """Starts a pod of this spec, which may be another one than those of the set."""
-        containers, container = self.containers, spec["containers"][0]
+        pod, containers, container = self.pod(ordinal), self.containers, self.container
         containers.address(pod)
-        there, settings = self._files(pod, spec), {}
+        there, settings = self._files(pod, self.template), {}
         for variable in container["env"]:
             value = re.sub(r"\$\((\w+)\)", lambda other: settings[other[1]], variable.get("value", pod))
             value = value.replace(f"{self.name}-{{ordinal}}.{self.domain}:7400", f"{containers.network}.2{{ordinal}}:{containers.ports[7400]}")
             settings[variable["name"]] = value
         settings = {key: containers.here(value, pod, there) for key, value in settings.items()} | self.api.variables
         command = [binary(), *(containers.here(word, pod, there) for word in container["args"])]
-        return containers.run(pod, command, settings, subprocess.PIPE if container.get("stdin") else subprocess.DEVNULL)
+        self.processes[ordinal] = containers.run(pod, command, settings)
 
     def scale(self, wanted: int) -> None:
         """What the controller does after `kubectl scale`, and the kubelets: all that ends has ended when it returns."""

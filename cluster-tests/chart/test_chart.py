@@ -77,7 +77,7 @@ def one(objects: list[dict], wanted: str) -> dict:
 def pods_of(objects: list[dict]) -> list[dict]:
     """Metadata and spec of every pod that there will be: first those of the nodes."""
     jobs = [o["spec"]["jobTemplate"]["spec"]["template"] for o in kind(objects, "CronJob")]
-    return [one(objects, "StatefulSet")["spec"]["template"], *jobs, *kind(objects, "Pod")]
+    return [one(objects, "StatefulSet")["spec"]["template"], *jobs, *kind(objects, "Pod"), *(o["spec"]["template"] for o in kind(objects, "Job"))]
 
 
 def merged(case: str) -> dict:
@@ -189,7 +189,7 @@ def test_probes_ask_the_admin_port(case):
 def test_nothing_is_rendered_that_is_not_built(case):
     text = rendered(case)
     assert {o["kind"] for o in parse(text)} <= {
-        "Certificate", "ConfigMap", "CronJob", "Issuer", "NetworkPolicy", "PersistentVolumeClaim", "Pod", "PodDisruptionBudget",
+        "Certificate", "ConfigMap", "CronJob", "Issuer", "Job", "NetworkPolicy", "PersistentVolumeClaim", "Pod", "PodDisruptionBudget",
         "Role", "RoleBinding", "Service", "ServiceAccount", "ServiceMonitor", "StatefulSet",
     }  # fmt: skip
     assert "lifecycle" not in text
@@ -361,14 +361,15 @@ def test_the_network_policy_keeps_the_admin_port_for_scrapers():
     "values, seconds",
     [
         ({}, 70),
-        # What charts before this one set, and `--reuse-values` brings.
-        ({"terminationGracePeriodSeconds": 30}, 70),
+        # The default of chart 0.1.0, which `--reuse-values` brings.
+        ({"terminationGracePeriodSeconds": 30}, 30),
+        ({"terminationGracePeriodSeconds": 30, "config": {"drain": {"delay_seconds": 60}}}, 30),
         ({"terminationGracePeriodSeconds": 600}, 600),
         ({"config": {"drain": {"delay_seconds": 20}}}, 87),
         ({"config": {"drain": {"delay_seconds": 0, "rate": 500}, "limits": {"max_connections": 10_000}}}, 84),
     ],
 )
-def test_the_grace_period_is_enough_to_drain_and_to_leave(values, seconds):
+def test_the_grace_period_is_as_given_or_enough_to_drain_and_to_leave(values, seconds):
     assert one(parse(render(values)), "StatefulSet")["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] == seconds
 
 
@@ -399,7 +400,7 @@ def test_certificates_of_cert_manager_are_those_that_the_pods_mount():
 
 def test_backups_and_the_test_reach_the_api():
     objects = parse(rendered("cert-manager"))
-    _, *callers = pods_of(objects)
+    _, *callers, _ = pods_of(objects)
     assert len(callers) == 2
     for pod in callers:
         (container,) = pod["spec"]["containers"]
@@ -426,7 +427,7 @@ def volumes_of(pod: dict) -> dict[str, dict]:
 def test_the_network_policy_lets_backups_and_the_test_in():
     clients = [{"ipBlock": {"cidr": "10.0.0.0/8"}}]
     objects = parse(render({"networkPolicy": {"enabled": True, "clients": clients}, "backup": {"enabled": True}}))
-    _, *callers = pods_of(objects)
+    _, *callers, _ = pods_of(objects)
     rules = {rule["ports"][0]["port"]: rule["from"] for rule in one(objects, "NetworkPolicy")["spec"]["ingress"]}
     for port in ["mqtts", "api"]:
         selector = rules[port][-1]["podSelector"]["matchLabels"]
@@ -460,6 +461,11 @@ BAD = [
     ({"backup": {"enabled": True}, "api": {"enabled": False}}, "backup.enabled needs the API"),
     ({"backup": {"enabled": True}, "tls": {"server": {"path": "/vault"}}}, "backup.enabled needs the certificate"),
     ({"persistence": {"accessModes": ["ReadWriteMany"]}}, "accessModes"),
+    ({"config": {"cluster": {"finalize": "later"}}}, "finalize"),
+    ({"tls": {"generate": True, "extraNames": ["https://mqtt.example.org"]}}, "extraNames"),
+    ({"backup": {"browse": True}}, "backup.browse needs a volume"),
+    ({"restore": {"enabled": True}, "persistence": {"enabled": False}}, "restore.enabled needs a volume"),
+    ({"restore": {"enabled": True}, "recovery": {"enabled": True}}, "set only one"),
 ]
 
 

@@ -1,7 +1,7 @@
 """From the files to a device's message, on what compose.yaml and the chart start: a fleet moves in, and gets a new device.
 
 There is no container engine and no Kubernetes: containers.py starts what they would start. The commands that people type are
-those of the chart's README and of the migration guide.
+those of the Kubernetes page and of the migration guide.
 """
 
 import csv
@@ -19,7 +19,7 @@ import pytest
 from containers import READY_SECONDS, Containers, binary, resolving
 from pods import StatefulSet, secrets_of
 from support.polling import until
-from test_chart import CHART, kind, parse, render
+from test_chart import kind, parse, render
 from test_deploy import DEPLOY, compose
 
 PASSWORD = "Correct-horse-1"
@@ -68,7 +68,7 @@ def start_compose(containers: Containers) -> tuple[pathlib.Path, pathlib.Path]:
 def start_chart(containers: Containers) -> tuple[pathlib.Path, pathlib.Path]:
     """Starts the pods of the chart as it comes; gives the data folder of the first, and the clients' CA."""
     objects = parse(render({}))
-    secrets = secrets_of((CHART / "README.md").read_text(), containers.folder)
+    secrets = secrets_of(containers.folder)
     pods = StatefulSet(containers, objects, secrets)
     pods.scale(pods.object["spec"]["replicas"])
     pods.wait_ready()

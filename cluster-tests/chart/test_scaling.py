@@ -14,7 +14,7 @@ import pytest
 from containers import READY_SECONDS, Containers, binary
 from pods import StatefulSet, secrets_of
 from support.polling import until
-from test_chart import CHART, parse, render
+from test_chart import parse, render
 from traffic import Service, Traffic
 
 PASSWORD = "Correct-horse-1"
@@ -66,7 +66,7 @@ def test_nodes_come_and_go_by_the_number_of_pods_alone():
     print(f"MAINSTAY_SEED={seed}")
     steps = STEPS + (random.Random(seed).choices([1, 2, 3, 4, 5, 7], k=20) if IS_LONG else [])
     with Containers() as containers:
-        secrets = secrets_of((CHART / "README.md").read_text(), containers.folder)
+        secrets = secrets_of(containers.folder)
         ca = containers.folder / "certs" / "server" / "ca.crt"
         with StatefulSet(containers, parse(render({"replicaCount": 1})), secrets) as pods:
             pods.scale(1)
@@ -93,7 +93,7 @@ def test_nodes_come_and_go_by_the_number_of_pods_alone():
 @needs_binary
 def test_a_first_pod_without_its_volume_founds_no_second_cluster_beside_volumes_of_others():
     with Containers() as containers:
-        secrets = secrets_of((CHART / "README.md").read_text(), containers.folder)
+        secrets = secrets_of(containers.folder)
         with StatefulSet(containers, parse(render({"replicaCount": 3})), secrets) as pods:
             pods.scale(3)
             pods.wait_ready()

@@ -112,6 +112,8 @@ CHANGED = [
     (("tls", "peer", "certManager"), True),
     (("tls", "server", "certManager", "issuer"), {"name": "own"}),
     (("token", "existingSecret"), "mine"),
+    (("config", "cluster", "finalize"), "manual"),
+    (("restore", "enabled"), True),
 ]
 
 
@@ -349,6 +351,9 @@ UPGRADES = [
     ({}, {"persistence": {"enabled": False}}, "persistence.enabled is false, and was not at the install"),
     ({}, {"nameOverride": "main"}, "nameOverride is another one than at the install"),
     ({"replicaCount": 5, "scaling": {"enabled": False}}, {"replicaCount": 3}, "lower it by one at a time"),
+    ({"replicaCount": 2, "scaling": {"enabled": False}}, {"replicaCount": 1}, "upgrade with config.cluster.max_voters=1 first"),
+    ({}, {"replicaCount": 1, "scaling": {"enabled": False}}, "scale in first"),
+    ({}, {"replicaCount": 2, "serviceAccount": {"name": "other"}}, "scale in first"),
 ]
 
 
@@ -373,6 +378,8 @@ def test_an_earlier_release_is_upgraded_before_it_is_scaled(cluster):
         ({"replicaCount": 5}, {"replicaCount": 3, "config": {"limits": {"max_connections": 5}}}),
         ({"persistence": {"size": "1.5Gi", "storageClass": "-"}}, {"persistence": {"size": "1536Mi", "storageClass": "-"}}),
         ({"persistence": {"enabled": False}}, {"persistence": {"enabled": False}}),
+        ({}, {"scaling": {"enabled": False}}),
+        ({"replicaCount": 2, "scaling": {"enabled": False}, "config": {"cluster": {"max_voters": 1}}}, {"replicaCount": 1}),
     ],
 )
 def test_other_changes_pass(cluster, installed, values):

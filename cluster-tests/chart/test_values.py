@@ -10,7 +10,7 @@ import helm_python as helm
 import pytest
 import yaml
 
-from test_chart import CASES, CHART, KUBERNETES, broker_configs, check_strictly, kind, loaded, one, parse, render, rendered, values_of
+from test_chart import CASES, CHART, KUBERNETES, ROOT, broker_configs, check_strictly, kind, loaded, one, parse, render, rendered, values_of
 
 
 class Unique(yaml.CSafeLoader):
@@ -168,10 +168,10 @@ def test_certificates_can_be_files_of_somebody_else():
         assert further[0]["names"] == ["mqtt.old.example.org"]
 
 
-def test_the_certificate_of_the_readme_has_the_names_that_the_notes_tell():
+def test_the_certificate_of_the_manual_has_the_names_that_the_notes_tell():
     notes = loaded(CHART).render({}, name="mainstay", namespace="NAMESPACE")["mainstay/templates/NOTES.txt"]
     told = set(re.findall(r"(?:\*\.)?[a-z0-9-]+\.NAMESPACE\.svc\.cluster\.local", notes))
-    (names,) = re.findall(r"--names '(\S+)'", (CHART / "README.md").read_text())
+    (names,) = re.findall(r"--names '(\S+)'", (ROOT / "node" / "docs" / "kubernetes.md").read_text())
     assert told == set(names.split(","))
 
 

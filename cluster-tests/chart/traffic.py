@@ -56,10 +56,6 @@ class Service:
             addresses = [containers.addresses[self._pods.pod(ordinal)] for ordinal in list(self._pods.processes)]
             self._ready = [(address, containers.ports[8883]) for address in addresses if is_ready(address)]
 
-    def wait_ready(self) -> None:
-        """Before the first look at the probes it leads nowhere."""
-        until("the Service knows of a ready pod", lambda: self._ready, READY_SECONDS)
-
     def end(self) -> None:
         self._is_over.set()
         self._server.end()

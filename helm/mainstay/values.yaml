@@ -10,7 +10,7 @@ commonLabels: {}
 # -- DNS domain of the Kubernetes cluster
 clusterDomain: cluster.local
 
-# -- Number of nodes; can be changed at any time. Use an odd number: 3 nodes tolerate one failure, 5 tolerate two (with `config.cluster.max_voters: 5`)
+# -- Number of nodes, 1 to 9; can be changed at any time. Use an odd number: 3 nodes tolerate one failure, 5 tolerate two (with `config.cluster.max_voters: 5`)
 replicaCount: 3
 
 scaling:
@@ -23,10 +23,14 @@ recovery:
   # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/kubernetes-recovery.md#recover-in-kubernetes
   enabled: false
 
+restore:
+  # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/kubernetes-backup.md#restore
+  enabled: false
+
 image:
   # -- Image registry, joined to the repository with a slash. If empty and not part of `repository`, the parent chart's `global.imageRegistry`
   registry: ""
-  # -- Repository of the image built from deploy/Dockerfile
+  # -- Repository of the image
   repository: mainstay
   # -- Image tag (default: the chart's appVersion)
   tag: ""
@@ -77,15 +81,19 @@ listeners:
     trustedNetworks: []
 
 tls:
+  # -- Generate CAs and the server and peer certificates, unless a value below or an existing Secret provides them, and keep them across upgrades. Not for Argo CD or `helm template`, which would generate new ones every time. See node/docs/kubernetes.md#certificates
+  generate: false
+  # -- Additional DNS names and IP addresses for the generated server certificate, which covers the Services, `localhost` and the host of `api.advertise`
+  extraNames: []
   server:
     # -- Secret (kubernetes.io/tls: `tls.crt`, `tls.key`) with the server certificate, valid for the names that clients connect to (default: `<fullname>-tls`)
     existingSecret: ""
     # -- Directory in the pod with `tls.crt` and `tls.key`, provided by Vault Agent, or by a CSI driver through `extraVolumes`. If set, no Secret is mounted
     path: ""
     certManager:
-      # -- cert-manager issuer of the server certificate, such as `{name: letsencrypt, kind: ClusterIssuer}` (default: none)
+      # -- cert-manager issuer of the server certificate, such as `{name: internal-ca, kind: ClusterIssuer}` (default: none). A public CA needs `names`
       issuer: {}
-      # -- DNS names in that certificate (default: the in-cluster Service names and the host of `api.advertise`)
+      # -- DNS names in that certificate (default: the in-cluster Service names, which a public CA refuses, and the host of `api.advertise`)
       names: []
     # -- Additional server certificates for MQTT clients that connect to other names (SNI), as `[{existingSecret: old-name-tls, names: [mqtt.old.example.org]}]`. Set `names` to use names other than those in the certificate
     furtherSecrets: []
@@ -151,6 +159,8 @@ backup:
   schedule: "17 2 * * *"
   # -- Number of backups to keep
   keep: 14
+  # -- Start the pod `<fullname>-backups`, in which you list and fetch backups. See node/docs/kubernetes-backup.md#list-and-fetch-backups
+  browse: false
   # -- PersistentVolumeClaim for backups. If empty, the chart creates one and keeps it when the release is deleted
   existingClaim: ""
   # -- Size of the created claim
@@ -165,6 +175,8 @@ config:
     # -- Threads that serve clients, at most 64; 0 means one per core available to the pod
     shards: 0
   cluster:
+    # -- `manual` keeps a rollback possible until you run `mainstay cluster finalize` (default: `auto`). See node/docs/kubernetes-upgrade.md
+    finalize: null
     # -- Maximum number of voters (odd). Additional nodes are learners: they hold the same data and serve clients, but do not vote
     max_voters: 3
     # -- Treat a refused connection to a node as proof that its process has exited, for faster failover. Safe only without a proxy or service mesh between pods
@@ -307,7 +319,7 @@ runtimeClassName: ""
 # -- Scheduler (default: that of Kubernetes)
 schedulerName: ""
 
-# -- Requests and limits; see node/docs/sizing.md#memory
+# -- Requests and limits; see node/docs/sizing.md#memory and node/docs/kubernetes.md#memory-limit
 resources:
   requests:
     cpu: 500m
@@ -315,7 +327,7 @@ resources:
   limits:
     memory: 2Gi
 
-# -- Seconds from SIGTERM to SIGKILL. Default: the time to drain plus 60 to leave the cluster, which is 70 with the default `config.drain`. An explicit 30 counts as unset and also becomes 70, because earlier charts set 30 and `--reuse-values` carries it over. Other values shorter than the drain are rejected
+# -- Seconds from SIGTERM to SIGKILL. Default: the time to drain plus 60 to leave the cluster, which is 70 with the default `config.drain`. An explicit value is used as it is, and the notes warn if it is shorter. One shorter than the drain is rejected, except 30, the default of chart 0.1.0
 terminationGracePeriodSeconds: null
 # -- Seconds for which a new pod must be ready before a rolling upgrade replaces the next
 minReadySeconds: 15

@@ -33,8 +33,8 @@ with it.
 {{- end -}}
 {{- $_ := set .Values "api" $api -}}
 {{- if not (hasKey .Values.persistence "enabled") }}{{ $_ := set .Values.persistence "enabled" true }}{{ end -}}
-{{- $backup := dict "enabled" false "schedule" "17 2 * * *" "keep" 14 "existingClaim" "" "size" "10Gi" "storageClass" "" -}}
-{{- range $name, $defaults := dict "scaling" (dict "enabled" true "createRole" true) "recovery" (dict "enabled" false) "token" (dict "existingSecret" "") "backup" $backup -}}
+{{- $backup := dict "enabled" false "schedule" "17 2 * * *" "keep" 14 "existingClaim" "" "size" "10Gi" "storageClass" "" "browse" false -}}
+{{- range $name, $defaults := dict "scaling" (dict "enabled" true "createRole" true) "recovery" (dict "enabled" false) "restore" (dict "enabled" false) "token" (dict "existingSecret" "") "backup" $backup -}}
 {{- $values := default dict (index $.Values $name) -}}
 {{- range $key, $value := $defaults }}{{ if kindIs "invalid" (index $values $key) }}{{ $_ := set $values $key $value }}{{ end }}{{ end -}}
 {{- $_ := set $.Values $name $values -}}
@@ -50,20 +50,17 @@ with it.
 {{- add $delay $closing 4 -}}
 {{- end }}
 
-{{/*
-Seconds from SIGTERM to SIGKILL: a pod that is one too many drains, and then runs until a majority has let it go, for which it has
-a minute. Charts before this one set 30, which counts as not given: `--reuse-values` brings it.
-*/}}
+{{/* Seconds that a surplus pod may need: it drains, and then has a minute to ask Kubernetes and leave the cluster. */}}
+{{- define "mainstay.leaveSeconds" }}{{ add (include "mainstay.drainSeconds" .) 60 }}{{ end }}
+
+{{/* Seconds from SIGTERM to SIGKILL. 30 is never refused: it was the default of chart 0.1.0, which `--reuse-values` carries over. */}}
 {{- define "mainstay.gracePeriod" -}}
 {{- $drain := include "mainstay.drainSeconds" . | int -}}
 {{- $given := int .Values.terminationGracePeriodSeconds -}}
-{{- if or (not $given) (eq $given 30) -}}
-{{- add $drain 60 -}}
-{{- else if lt $given $drain -}}
+{{- if and $given (lt $given $drain) (ne $given 30) -}}
 {{- fail (printf "terminationGracePeriodSeconds is %d, but a node takes up to %d s to drain (config.drain): leave it out, and it is computed" $given $drain) -}}
-{{- else -}}
-{{- $given -}}
 {{- end -}}
+{{- default (include "mainstay.leaveSeconds" .) $given -}}
 {{- end }}
 
 {{/* Keys of the configuration that `extraEnv` and `extraArgs` replace, by the names that they use, as JSON. */}}
@@ -220,7 +217,17 @@ trusted_networks = {{ toJson .listener.trustedNetworks }}
 {{- define "mainstay.serverSecret" }}{{ default (printf "%s-tls" (include "mainstay.fullname" .)) .Values.tls.server.existingSecret }}{{ end }}
 {{- define "mainstay.peerSecret" }}{{ default (printf "%s-peer-tls" (include "mainstay.fullname" .)) .Values.tls.peer.existingSecret }}{{ end }}
 {{- define "mainstay.seedSecret" }}{{ default (printf "%s-seed" (include "mainstay.fullname" .)) .Values.seed.existingSecret }}{{ end }}
+{{- define "mainstay.caSecret" }}{{ include "mainstay.fullname" . }}-ca{{ end }}
 {{- define "mainstay.tokenSecret" }}{{ default (printf "%s-token" (include "mainstay.fullname" .)) .Values.token.existingSecret }}{{ end }}
+
+{{/* "true" if the chart generates a certificate, because no other value provides it: [root, "server" or "peer"]. */}}
+{{- define "mainstay.generates" -}}
+{{- $tls := (first .).Values.tls -}}
+{{- $values := index $tls (last .) -}}
+{{- $issued := $values.certManager -}}
+{{- if kindIs "map" $issued }}{{ $issued = $issued.issuer }}{{ end -}}
+{{- if and $tls.generate (not (or $values.existingSecret $values.path $issued)) }}true{{ end -}}
+{{- end }}
 
 {{/* The certificate and key that clients see. */}}
 {{- define "mainstay.serverCertificate" -}}
@@ -438,7 +445,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- $had := dig "spec" "replicas" 1 . | int -}}
 {{- $wanted := int $.Values.replicaCount -}}
-{{- if and $had (ne $had $wanted) (not $.Values.recovery.enabled) -}}
+{{- if and $had (ne $had $wanted) (not (include "mainstay.isStopped" $)) -}}
 {{- /* Pods of an earlier release neither take new ones in nor leave, and a set that is being updated has both. */ -}}
 {{- $template := dig "spec" "template" "spec" dict . | toJson -}}
 {{- $canScale := contains "MAINSTAY_KUBERNETES_POD_ADDRESS" $template -}}
@@ -450,6 +457,17 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- if and (not $canLeave) (lt $wanted (sub $had 1 | int)) -}}
 {{- fail (printf "replicaCount is %d, and there are %d pods that run without scaling.enabled: enable it first, and change the number when all are updated; or lower it by one at a time, and remove each node as described in node/docs/kubernetes.md#scaling" $wanted $had) -}}
+{{- end -}}
+{{- if and (not $canLeave) (eq $wanted 1) -}}
+{{- $config := lookup "v1" "ConfigMap" $.Release.Namespace (default (include "mainstay.fullname" $) $.Values.existingConfigMap) -}}
+{{- if not (regexMatch "max_voters *= *1" (dig "data" "mainstay.toml" "" $config)) -}}
+{{- fail "replicaCount is 1, and the second pod runs without scaling.enabled, so it would keep its vote and cost the quorum: upgrade with config.cluster.max_voters=1 first" -}}
+{{- end -}}
+{{- end -}}
+{{- /* Helm changes the Role and its binding before the surplus pods ask whether they must leave. */ -}}
+{{- $keepsAccount := eq (dig "spec" "template" "spec" "serviceAccountName" "" .) (include "mainstay.serviceAccountName" $) -}}
+{{- if and $canLeave (lt $wanted $had) (not (and $.Values.scaling.enabled $keepsAccount)) -}}
+{{- fail (printf "replicaCount is %d, and there are %d pods, which need their permissions to leave the cluster: scale in first, and change scaling.enabled or serviceAccount in another upgrade" $wanted $had) -}}
 {{- end -}}
 {{- end -}}
 {{- $claims := dig "spec" "volumeClaimTemplates" list . -}}
@@ -474,6 +492,9 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- end }}
 
+{{/* "true" while no node may run. */}}
+{{- define "mainstay.isStopped" }}{{ if or .Values.recovery.enabled .Values.restore.enabled }}true{{ end }}{{ end }}
+
 {{/* Labels of pods that recover a cluster: none by which the StatefulSet or a Service finds the nodes. */}}
 {{- define "mainstay.recoveryLabels" -}}
 app.kubernetes.io/name: {{ printf "%s-recovery" (include "mainstay.fullname" .) | quote }}
@@ -484,44 +505,80 @@ app.kubernetes.io/name: {{ printf "%s-recovery" (include "mainstay.fullname" .) 
 app.kubernetes.io/name: {{ printf "%s-caller" (include "mainstay.fullname" .) | quote }}
 {{- end }}
 
-{{/*
-Spec of such a pod: a dictionary with `root`, `args`, and `volume` and `mountPath` for what it writes. It believes the certificate that
-the nodes show, whatever names that has.
-*/}}
-{{- define "mainstay.callerSpec" -}}
-{{- $root := .root -}}
-{{- $certificate := include "mainstay.apiFile" (list $root "certificate_file") -}}
+{{/* The start of the spec of a pod that runs one command, up to the image of its container. */}}
+{{- define "mainstay.commandPod" -}}
 restartPolicy: Never
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
-  {{- toYaml $root.Values.podSecurityContext | nindent 2 }}
-{{- with include "mainstay.pullSecrets" $root }}
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with include "mainstay.pullSecrets" . }}
 imagePullSecrets:
   {{- . | nindent 2 }}
 {{- end }}
-{{- with $root.Values.nodeSelector }}
+{{- with .Values.nodeSelector }}
 nodeSelector:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with $root.Values.tolerations }}
+{{- with .Values.tolerations }}
 tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 containers:
   - name: mainstay
-    image: {{ include "mainstay.image" $root | quote }}
-    imagePullPolicy: {{ $root.Values.image.pullPolicy }}
+    image: {{ include "mainstay.image" . | quote }}
+    imagePullPolicy: {{ .Values.image.pullPolicy }}
+    securityContext:
+      {{- toYaml .Values.containerSecurityContext | nindent 6 }}
+{{- end }}
+
+{{/*
+Spec of a pod that mounts a claim: a dictionary with `root`, `claim`, `mountPath`, `readOnly`, `resources` and `args`. Without `args` it
+idles for `kubectl exec`: the image has no `sleep`, so it waits for a backup on an input that nobody writes to.
+*/}}
+{{- define "mainstay.volumePodSpec" -}}
+# As the first process of its container, the command ignores SIGTERM.
+terminationGracePeriodSeconds: 1
+{{ include "mainstay.commandPod" .root }}
+    args: {{ default (list "backup" "verify" "-") .args | toJson }}
+    stdin: {{ not .args }}
+    resources:
+      {{- toYaml .resources | nindent 6 }}
+    volumeMounts:
+      - name: files
+        mountPath: {{ .mountPath }}
+        readOnly: {{ .readOnly }}
+volumes:
+  - name: files
+    persistentVolumeClaim:
+      claimName: {{ .claim | quote }}
+{{- end }}
+
+{{/* Labels of such pods: none by which a Service or the NetworkPolicy finds others. */}}
+{{- define "mainstay.volumePodLabels" -}}
+{{- include "mainstay.merged" (list (include "mainstay.commonLabels" . | fromYaml) (dict "app.kubernetes.io/name" (printf "%s-files" (include "mainstay.fullname" .)))) -}}
+{{- end }}
+
+{{- define "mainstay.commandResources" -}}
+requests:
+  cpu: 50m
+  memory: 64Mi
+limits:
+  memory: 512Mi
+{{- end }}
+
+{{/*
+Spec of a pod that calls the API: a dictionary with `root`, `args`, and `volume` and `mountPath` for what it writes. It believes the
+certificate that the nodes show, whatever names that has.
+*/}}
+{{- define "mainstay.callerSpec" -}}
+{{- $root := .root -}}
+{{- $certificate := include "mainstay.apiFile" (list $root "certificate_file") -}}
+{{ include "mainstay.commandPod" $root }}
     args:
       {{- concat .args (list "--endpoint" (include "mainstay.apiServiceAddress" $root) "--ca" $certificate "--token-file" "/etc/mainstay/token/token") | toYaml | nindent 6 }}
     resources:
-      requests:
-        cpu: 50m
-        memory: 64Mi
-      limits:
-        memory: 512Mi
-    securityContext:
-      {{- toYaml $root.Values.containerSecurityContext | nindent 6 }}
+      {{- include "mainstay.commandResources" $root | nindent 6 }}
     volumeMounts:
       - name: tls
         mountPath: {{ dir $certificate | quote }}

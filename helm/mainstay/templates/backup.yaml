@@ -1,5 +1,8 @@
 {{- include "mainstay.laterValues" . -}}
 {{- with .Values.backup }}
+{{- $fullname := include "mainstay.fullname" $ }}
+{{- $claim := default (printf "%s-backups" $fullname) .existingClaim }}
+{{- $files := dict "root" $ "claim" $claim "mountPath" "/backups" "readOnly" true "resources" (include "mainstay.commandResources" $ | fromYaml) }}
 {{- if .enabled }}
 {{- if not $.Values.api.enabled }}
 {{- fail "backup.enabled needs the API, by which backups are made: set api.enabled to true" }}
@@ -7,8 +10,6 @@
 {{- if $.Values.tls.server.path }}
 {{- fail "backup.enabled needs the certificate of the API in a Secret: set tls.server.existingSecret in place of tls.server.path" }}
 {{- end }}
-{{- $fullname := include "mainstay.fullname" $ }}
-{{- $claim := default (printf "%s-backups" $fullname) .existingClaim }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -53,6 +54,40 @@ spec:
   resources:
     requests:
       storage: {{ .size | quote }}
+---
+# Most storage classes bind a claim only when a pod uses it, and `helm --wait` waits for that.
+{{- $labels := include "mainstay.volumePodLabels" $ }}
+{{- $spec := include "mainstay.volumePodSpec" (merge (dict "args" (list "--version")) $files) }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* The pod template of a Job is immutable, so another one needs another name. */}}
+  name: {{ $fullname }}-bind-{{ print $labels $spec | sha256sum | trunc 8 }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "mainstay.labels" $ | nindent 4 }}
+spec:
+  template:
+    metadata:
+      labels:
+        {{- $labels | nindent 8 }}
+    spec:
+      {{- $spec | nindent 6 }}
 {{- end }}
+{{- end }}
+{{- if .browse }}
+{{- if not (or .enabled .existingClaim) }}
+{{- fail "backup.browse needs a volume with backups: set backup.enabled or backup.existingClaim" }}
+{{- end }}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ $fullname }}-backups
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "mainstay.volumePodLabels" $ | nindent 4 }}
+spec:
+  {{- include "mainstay.volumePodSpec" $files | nindent 2 }}
 {{- end }}
 {{- end }}

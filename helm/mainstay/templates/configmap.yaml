@@ -102,7 +102,7 @@ data:
     ca_file = {{ printf "%s/ca.crt" $peer | toJson }}
     certificate_file = {{ printf "%s/tls.crt" $peer | toJson }}
     key_file = {{ printf "%s/tls.key" $peer | toJson }}
-    {{- range $key, $value := .Values.config.cluster }}
+    {{- range $key, $value := omit (default dict .Values.config.cluster) "finalize" }}
     {{ $key }} = {{ toJson $value }}
     {{- end }}
     {{- range $section := list "tls" "timing" "limits" "login" "drain" "connection_log" "log" }}

@@ -17,7 +17,7 @@ metadata:
   labels:
     {{- include "mainstay.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.recovery.enabled | ternary 0 (int .Values.replicaCount) }}
+  replicas: {{ include "mainstay.isStopped" . | empty | ternary (int .Values.replicaCount) 0 }}
   serviceName: {{ include "mainstay.headless" . }}
   # All at once: an empty node founds a cluster only with all others there.
   podManagementPolicy: Parallel
@@ -148,6 +148,12 @@ spec:
               value: {{ $fullname | quote }}
             - name: MAINSTAY_KUBERNETES_SERVICE_ACCOUNT
               value: /etc/mainstay/kubernetes
+            {{- end }}
+            {{- /* Not in the ConfigMap, which pods of an earlier release read too. Helm 4 refuses a variable that is set twice. */}}
+            {{- $finalize := dig "cluster" "finalize" "" .Values.config }}
+            {{- if and $finalize (not (hasKey (include "mainstay.overrides" . | fromJson) "MAINSTAY_CLUSTER_FINALIZE")) }}
+            - name: MAINSTAY_CLUSTER_FINALIZE
+              value: {{ $finalize | quote }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- tpl (include "mainstay.extraEnv" .) $ | nindent 12 }}

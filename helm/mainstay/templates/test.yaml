@@ -11,7 +11,8 @@ metadata:
     {{- include "mainstay.merged" (list (include "mainstay.callerLabels" . | fromYaml) (include "mainstay.commonLabels" . | fromYaml)) | nindent 4 }}
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    # Not hook-succeeded: Helm 3 would delete the pod before `helm test --logs` reads it.
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   {{- $args := list "iot" "mqtt" "check" "--mqtt-endpoint" (include "mainstay.mqttAddress" .) }}
   {{- include "mainstay.callerSpec" (dict "root" . "args" $args) | nindent 2 }}

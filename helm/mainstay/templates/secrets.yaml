@@ -1,0 +1,74 @@
+{{- include "mainstay.laterValues" . -}}
+{{- /* `tls.generate`. What exists is rendered again as it is, so an upgrade changes nothing. */}}
+{{- $fullname := include "mainstay.fullname" . }}
+{{- $days := 3650 }}
+{{- $secrets := dict }}
+{{- /* Its value is the names of the certificate. A Secret without it is not ours, and is left alone. */}}
+{{- $mark := "mainstay/generated-for" }}
+
+{{- if include "mainstay.generates" (list . "server") }}
+{{- $names := concat (include "mainstay.serverNames" . | fromJsonArray) (list "localhost" "127.0.0.1") (default list .Values.tls.extraNames) }}
+{{- with regexReplaceAll ":[0-9]+$" (default "" .Values.api.advertise) "" | trimAll "[]" }}{{ $names = append $names . }}{{ end }}
+{{- $names = uniq $names }}
+{{- $server := lookup "v1" "Secret" .Release.Namespace (include "mainstay.serverSecret" .) }}
+{{- $had := dig "metadata" "annotations" $mark "" $server }}
+{{- if or (not $server) $had }}
+{{- $caName := include "mainstay.caSecret" . }}
+{{- $found := lookup "v1" "Secret" .Release.Namespace $caName }}
+{{- $ca := $found.data }}
+{{- if not (or $found $server) }}
+{{- $new := genCA (printf "%s server CA" $fullname) $days }}
+{{- $ca = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
+{{- end }}
+{{- if and $ca (or (not $found) (dig "metadata" "annotations" $mark "" $found)) }}
+{{- $_ := set $secrets $caName (dict "for" "CA" "data" $ca) }}
+{{- end }}
+{{- $data := $server.data }}
+{{- if ne $had (join "," $names) }}
+{{- if not (and $ca (index $ca "tls.crt") (index $ca "tls.key")) }}
+{{- fail (printf "a new server certificate needs its CA as tls.crt and tls.key in the Secret %s: restore it, or delete it and the Secret %s to get a new CA, which all clients must then trust" $caName (include "mainstay.serverSecret" .)) }}
+{{- end }}
+{{- $addresses := list }}
+{{- $hosts := list }}
+{{- range $names }}
+{{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $hosts = append $hosts . }}{{ end }}
+{{- end }}
+{{- $new := genSignedCert $fullname $addresses $hosts $days (buildCustomCert (index $ca "tls.crt") (index $ca "tls.key")) }}
+{{- $data = dict "ca.crt" (index $ca "tls.crt") "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
+{{- end }}
+{{- $_ := set $secrets (include "mainstay.serverSecret" .) (dict "for" (join "," $names) "data" $data) }}
+{{- end }}
+{{- end }}
+
+{{- if include "mainstay.generates" (list . "peer") }}
+{{- $name := include "mainstay.peerName" . }}
+{{- $peer := lookup "v1" "Secret" .Release.Namespace (include "mainstay.peerSecret" .) }}
+{{- $data := $peer.data }}
+{{- if not $peer }}
+{{- /* A CA of its own, whose key is discarded: any certificate from it would authenticate a node. */}}
+{{- $ca := genCA (printf "%s peer CA" $fullname) $days }}
+{{- $new := genSignedCert $fullname list (list $name) $days $ca }}
+{{- $data = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
+{{- end }}
+{{- if or (not $peer) (dig "metadata" "annotations" $mark "" $peer) }}
+{{- $_ := set $secrets (include "mainstay.peerSecret" .) (dict "for" $name "data" $data) }}
+{{- end }}
+{{- end }}
+
+{{- range $name, $secret := $secrets }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name | quote }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "mainstay.labels" $ | nindent 4 }}
+  annotations:
+    {{ $mark }}: {{ $secret.for | quote }}
+    # Like the volumes, the certificates outlive the release.
+    helm.sh/resource-policy: keep
+type: kubernetes.io/tls
+data:
+  {{- toYaml $secret.data | nindent 2 }}
+{{- end }}
