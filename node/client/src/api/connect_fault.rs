@@ -5,6 +5,8 @@ use std::{fmt, io, time::Duration};
 use http::StatusCode;
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
+use super::server_verifier::is_marked_as_ca;
+
 /// What stands between this program and the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectFault {
@@ -18,6 +20,8 @@ pub enum ConnectFault {
     UnknownAuthority,
     /// The certificate has these names, and not that of the address.
     OtherNames(Vec<String>),
+    /// The certificate is that of a CA, and was not given itself.
+    MarkedAsCa,
     /// The certificate is refused for another reason.
     Certificate(String),
     /// What answers does not speak as it should.
@@ -64,6 +68,7 @@ impl ConnectFault {
                 presented,
                 ..
             }) => Self::OtherNames(presented.clone()),
+            TlsError::InvalidCertificate(why) if is_marked_as_ca(why) => Self::MarkedAsCa,
             TlsError::InvalidCertificate(why) => Self::Certificate(why.to_string()),
             TlsError::InvalidMessage(_)
             | TlsError::InappropriateMessage { .. }
@@ -99,6 +104,7 @@ impl ConnectFault {
             Self::Denied(status) => !status.is_server_error(),
             Self::UnknownAuthority
             | Self::OtherNames(_)
+            | Self::MarkedAsCa
             | Self::Certificate(_)
             | Self::OtherProtocol => true,
         }
@@ -128,6 +134,9 @@ impl ConnectFault {
             }
             Self::OtherNames(_) => {
                 "use one of these names as --endpoint, or a certificate that has the other"
+            }
+            Self::MarkedAsCa => {
+                "give that certificate itself with --ca FILE, or give the server one with CA:FALSE"
             }
             Self::Certificate(_) => {
                 "renew the certificate of the server, or correct the clock here"
@@ -174,6 +183,7 @@ impl fmt::Display for ConnectFault {
                     names.join(", ")
                 )
             }
+            Self::MarkedAsCa => f.write_str("its certificate is marked as a CA (CA:TRUE)"),
             Self::Certificate(why) => write!(f, "its certificate is refused ({why})"),
             Self::OtherProtocol => f.write_str("what answers there speaks another protocol"),
             Self::Closed => {

@@ -113,6 +113,10 @@ impl ProxyVariables {
 
     /// The exceptions in the forms that the library knows: it takes no ports, no `*.` and no brackets.
     fn exceptions(&self, address: &Address) -> String {
+        // To the library `*` means all names, but no address.
+        if self.no.split([',', ' ']).any(|one| one == "*") {
+            return "*,0.0.0.0/0,::/0".to_owned();
+        }
         let port = format!(":{}", address.port);
         let all = self.no.split([',', ' ']).filter(|one| !one.is_empty());
         let plain = all.map(|one| {
@@ -275,6 +279,8 @@ mod tests {
         for (no, address, is_used) in [
             ("", "api.test", true),
             ("*", "api.test", false),
+            ("*", "10.1.2.3", false),
+            ("other.test, *", "[2001:db8::1]:8443", false),
             ("api.test", "api.test", false),
             ("test", "api.test", false),
             ("other.test, api.test", "API.test", false),

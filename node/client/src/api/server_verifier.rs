@@ -13,7 +13,6 @@ use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use webpki::EndEntityCert;
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
@@ -50,15 +49,17 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let chains = &self.chains;
         let verified = chains.verify_server_cert(certificate, between, name, ocsp, now);
-        let Err(Error::InvalidCertificate(
-            CertificateError::UnknownIssuer
-            | CertificateError::NotValidForName
-            | CertificateError::NotValidForNameContext { .. },
-        )) = &verified
-        else {
-            return verified;
+        // The dates are checked before any of these.
+        let is_excusable = match &verified {
+            Err(Error::InvalidCertificate(
+                CertificateError::UnknownIssuer
+                | CertificateError::NotValidForName
+                | CertificateError::NotValidForNameContext { .. },
+            )) => true,
+            Err(Error::InvalidCertificate(why)) => is_marked_as_ca(why),
+            _ => false,
         };
-        if self.given.iter().any(|given| given == certificate) && !signed_itself(certificate) {
+        if is_excusable && self.given.iter().any(|given| given == certificate) {
             return Ok(ServerCertVerified::assertion());
         }
         verified
@@ -89,8 +90,72 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Such a certificate was given as a CA, and its names count.
-fn signed_itself(certificate: &CertificateDer<'_>) -> bool {
-    let parsed = EndEntityCert::try_from(certificate);
-    parsed.is_ok_and(|parsed| parsed.issuer() == parsed.subject())
+/// Whether a server's certificate was refused for `CA:TRUE`, which `openssl req -x509` sets by default.
+pub(super) fn is_marked_as_ca(why: &CertificateError) -> bool {
+    let CertificateError::Other(other) = why else {
+        return false;
+    };
+    matches!(
+        other.0.downcast_ref(),
+        Some(webpki::Error::CaUsedAsEndEntity)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+    use crate::api::ConnectFault;
+
+    fn self_signed(is_ca: bool, until_year: i32) -> CertificateDer<'static> {
+        let mut params = CertificateParams::new(["iot.test".to_owned()]).unwrap();
+        if is_ca {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        }
+        params.not_after = date_time_ymd(until_year, 1, 1);
+        let certificate = params.self_signed(&KeyPair::generate().unwrap());
+        certificate.unwrap().der().clone()
+    }
+
+    fn verify(
+        given: &CertificateDer<'static>,
+        shown: &CertificateDer<'_>,
+        name: &str,
+    ) -> Result<(), ConnectFault> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = ServerVerifier::new(vec![given.clone()], provider).unwrap();
+        let name = ServerName::try_from(name).unwrap();
+        let verified = verifier.verify_server_cert(shown, &[], &name, &[], UnixTime::now());
+        verified
+            .map(drop)
+            .map_err(|error| std::io::Error::other(error).into())
+    }
+
+    #[test]
+    fn a_given_certificate_is_believed_under_any_name_until_it_expires() {
+        for is_ca in [false, true] {
+            let given = self_signed(is_ca, 4000);
+            assert_eq!(verify(&given, &given, "iot.test"), Ok(()));
+            assert_eq!(verify(&given, &given, "mainstay.iot.svc"), Ok(()));
+            let expired = self_signed(is_ca, 2000);
+            assert!(matches!(
+                verify(&expired, &expired, "iot.test"),
+                Err(ConnectFault::Certificate(_))
+            ));
+        }
+    }
+
+    #[test]
+    fn another_certificate_is_refused_with_the_reason() {
+        let refused = |is_ca| {
+            verify(
+                &self_signed(is_ca, 4000),
+                &self_signed(is_ca, 4000),
+                "iot.test",
+            )
+        };
+        assert_eq!(refused(false), Err(ConnectFault::UnknownAuthority));
+        assert_eq!(refused(true), Err(ConnectFault::MarkedAsCa));
+    }
 }

@@ -117,7 +117,7 @@ fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> u64 {
     loop {
         let group = walk.next();
         report.collected(&walk.take_collected());
-        let Some(group) = group else {
+        let Some(group) = group.filter(|_| !report.has_too_many_problems()) else {
             return total;
         };
         total += group.entries.len() as u64;

@@ -8,8 +8,8 @@ use std::{
 use mainstay_core::ids::ResourceId;
 
 use crate::{
-    fleet::source::{Findings, ItemKind, MissingItem, Position, Problem},
-    output::{Error, Printer, Table, Value},
+    fleet::source::{Findings, ItemKind, MAX_PROBLEMS, MissingItem, Position, Problem},
+    output::{Error, Printer, Table, Value, escape},
 };
 
 /// Notes, and lines on what is missing, beyond these are counted: a whole fleet may have one a device.
@@ -31,8 +31,19 @@ pub(super) struct Report {
 impl Report {
     /// Tells a problem. Standard error may be closed; the count goes on.
     pub(super) fn problem(&mut self, problem: &Problem) {
+        if self.problems < MAX_PROBLEMS as u64 {
+            tell(&format!("problem: {problem}"));
+        } else if !self.has_too_many_problems() {
+            tell(&format!(
+                "note: there are more than {MAX_PROBLEMS} problems, and the rest is not shown or fully counted; fix these first"
+            ));
+        }
         self.problems += 1;
-        tell(&format!("problem: {problem}"));
+    }
+
+    /// Whether it is of no use to look for more.
+    pub(super) fn has_too_many_problems(&self) -> bool {
+        self.problems > MAX_PROBLEMS as u64
     }
 
     /// Tells and keeps what is missing.
@@ -124,9 +135,9 @@ impl Report {
     }
 }
 
-/// A line for people.
+/// A line for people. It may quote names of files and their contents.
 pub(super) fn tell(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", escape::text(line));
 }
 
 /// What became of items, by kind.

@@ -6,7 +6,7 @@ use jaq_core::{
 };
 use jaq_json::{Num, Val, read};
 
-use super::{Error, jq_program};
+use super::{Error, escape, jq_program};
 
 /// What jq has beside the library's own definitions.
 const DEFINITIONS: &str = include_str!("jq_defs.jq");
@@ -90,7 +90,7 @@ pub(super) fn run(program: &str, json: &[u8], lines: &mut Vec<String>) -> Result
         };
         lines.push(match &as_printed(value)? {
             Val::TStr(text) => String::from_utf8_lossy(text).into_owned(),
-            other => other.to_string(),
+            other => escape::json(&other.to_string()),
         });
     }
     Ok(())

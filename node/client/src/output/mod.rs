@@ -4,6 +4,7 @@
 //! descriptors of messages, or from the caller.
 
 mod error;
+pub mod escape;
 mod format;
 mod jq;
 mod jq_program;

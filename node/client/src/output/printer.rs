@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Error, Format, Names, Table, Value, jq, yaml};
+use super::{Error, Format, Names, Table, Value, escape, jq, yaml};
 
 /// How this call prints; a clone prints to the same place.
 #[derive(Clone, Debug, Default)]
@@ -75,11 +75,7 @@ impl Printer {
                 Ok(())
             }
             Format::Text | Format::Yaml => self.raw(yaml::of(value).as_bytes()),
-            Format::Json | Format::JsonRest => {
-                let mut text = serde_json::to_vec_pretty(value)?;
-                text.push(b'\n');
-                self.raw(&text)
-            }
+            Format::Json | Format::JsonRest => self.json(&serde_json::to_string_pretty(value)?),
         }
     }
 
@@ -103,16 +99,16 @@ impl Printer {
             return self.raw(format!("{line}\n").as_bytes());
         }
         match (&self.jq, self.format) {
-            (None, Format::Json | Format::JsonRest) => {
-                let mut text = serde_json::to_vec(value)?;
-                text.push(b'\n');
-                self.raw(&text)
-            }
+            (None, Format::Json | Format::JsonRest) => self.json(&serde_json::to_string(value)?),
             (None, Format::Yaml) => {
                 self.raw(yaml::of(&Value::List(vec![value.clone()])).as_bytes())
             }
             _ => self.one(value),
         }
+    }
+
+    fn json(&self, json: &str) -> Result<(), Error> {
+        self.raw((escape::json(json) + "\n").as_bytes())
     }
 
     /// Prints bytes as they are.

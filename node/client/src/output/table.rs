@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use super::escape;
+
 /// A table of texts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
@@ -20,7 +22,7 @@ impl Table {
 
     /// Adds a row; cells that are missing are empty. What would break the line or the terminal is escaped.
     pub fn push(&mut self, cells: impl IntoIterator<Item = String>) {
-        let mut row: Vec<String> = cells.into_iter().map(|cell| escaped(&cell)).collect();
+        let mut row: Vec<String> = cells.into_iter().map(|cell| escape::text(&cell)).collect();
         row.resize(self.headers.len(), String::new());
         self.rows.push(row);
     }
@@ -56,18 +58,4 @@ impl Table {
         out.push_str(&rule);
         out
     }
-}
-
-fn escaped(cell: &str) -> String {
-    if !cell.chars().any(char::is_control) {
-        return cell.to_owned();
-    }
-    cell.chars()
-        .flat_map(|c| {
-            let control = c.is_control();
-            let mut plain = (!control).then_some(c);
-            let mut escape = control.then(|| c.escape_default());
-            std::iter::from_fn(move || plain.take().or_else(|| escape.as_mut()?.next()))
-        })
-        .collect()
 }

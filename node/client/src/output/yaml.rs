@@ -135,14 +135,9 @@ fn text(text: &str) -> String {
     text.to_owned()
 }
 
-/// Whether every reader takes the character as it is.
+/// Whether every reader and terminal takes the character as it is.
 fn is_printable(c: char) -> bool {
-    // The separators are line ends to YAML 1.1.
-    !c.is_control()
-        && !matches!(
-            c,
-            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
-        )
+    !super::escape::is_hidden(c)
 }
 
 /// Whether a reader of YAML 1.1 or 1.2 takes the text for something else than a text.
@@ -223,6 +218,9 @@ fn double(text: &str) -> String {
             '\n' => quoted.push_str("\\n"),
             '\t' => quoted.push_str("\\t"),
             '\r' => quoted.push_str("\\r"),
+            c if !is_printable(c) && c > '\u{ffff}' => {
+                quoted.push_str(&format!("\\U{:08x}", u32::from(c)));
+            }
             c if !is_printable(c) => {
                 quoted.push_str(&format!("\\u{:04x}", u32::from(c)));
             }

@@ -24,7 +24,9 @@ pub(super) type ByDevice = BTreeMap<ResourceId, Vec<DeviceAlias>>;
 
 pub(super) fn read(mut array: Array, collected: &mut Findings) -> ByDevice {
     let mut all = ByDevice::new();
-    while let Some(element) = array.next() {
+    while !collected.has_too_many_problems()
+        && let Some(element) = array.next()
+    {
         match element.and_then(|element| {
             let object = element.object()?.into_message();
             let device = object.text("device_id")?;

@@ -27,7 +27,9 @@ pub(super) fn read(
     collected: &mut Findings,
 ) -> Vec<Entry> {
     let mut entries = Vec::new();
-    while let Some(element) = array.next() {
+    while !collected.has_too_many_problems()
+        && let Some(element) = array.next()
+    {
         let read = element.and_then(|element| certificate(&element, kind, owner, collected));
         match read {
             Ok(entry) => entries.push(entry),

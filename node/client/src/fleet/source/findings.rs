@@ -4,6 +4,9 @@ use mainstay_core::ids::ResourceId;
 
 use super::{ItemKind, Position, Problem};
 
+/// Reading stops after so many problems: a file that is something else altogether has one in each line.
+pub(in crate::fleet) const MAX_PROBLEMS: usize = 1_000;
+
 /// Something that a fleet lacks, although its files speak of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::fleet) struct MissingItem {
@@ -28,4 +31,10 @@ pub(in crate::fleet) struct Findings {
     pub(in crate::fleet) unknown_fields: u64,
     /// Certificates whose fingerprint in the file is their SHA-256, and not the SHA-1 that is shown here.
     pub(in crate::fleet) other_fingerprints: u64,
+}
+
+impl Findings {
+    pub(super) fn has_too_many_problems(&self) -> bool {
+        self.problems.len() > MAX_PROBLEMS
+    }
 }

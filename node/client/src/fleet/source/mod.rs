@@ -25,7 +25,7 @@ mod passwords_test;
 #[cfg(test)]
 mod source_test;
 
-pub(super) use findings::{Findings, MissingItem};
+pub(super) use findings::{Findings, MAX_PROBLEMS, MissingItem};
 pub(super) use folder::Folder;
 pub(super) use group::{Entry, Group, ItemKind};
 pub(super) use passwords::Passwords;

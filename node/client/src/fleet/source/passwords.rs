@@ -12,7 +12,7 @@ use mainstay_files::{
 };
 
 use super::{
-    Position, Problem,
+    MAX_PROBLEMS, Position, Problem,
     columns::{self, Columns},
     login,
     table::{self, BadRow, Cell, Row, Table, is_blank},
@@ -118,6 +118,9 @@ impl Passwords {
         let mut spaced = Vec::new();
         let mut guessed = false;
         for row in Table::new(&text, separator) {
+            if told.problems.len() > MAX_PROBLEMS {
+                break;
+            }
             let row = match row {
                 Ok(row) if row.line < columns.from || columns.is_header(&row) => continue,
                 Ok(row) => row,

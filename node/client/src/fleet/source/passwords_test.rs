@@ -389,3 +389,9 @@ fn passwords_whose_code_page_cannot_be_told_are_refused() {
         assert!(problems[0].starts_with(expected), "{problems:?}");
     }
 }
+
+#[test]
+fn reading_stops_when_every_line_is_a_problem() {
+    let (_, told) = Passwords::parse("p.csv", "a,b\n".repeat(100_000).as_bytes());
+    assert_eq!(told.problems.len(), super::MAX_PROBLEMS + 1);
+}

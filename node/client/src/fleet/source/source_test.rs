@@ -146,3 +146,20 @@ fn an_export_in_a_code_page_is_noted_once() {
         notes[0].starts_with("brokers.json: the text is not UTF-8 and was read as Windows-1251")
     );
 }
+
+#[test]
+fn a_walk_stops_when_every_element_is_a_problem() {
+    let id = "are00000000000000001";
+    for file in ["devices", "aliases", "registry-certs"] {
+        let folder = TempDir::new().unwrap();
+        let registry = format!(r#"[{{"id": "{id}", "folder_id": "b1g"}}]"#);
+        fs::write(folder.path().join("registries.json"), registry).unwrap();
+        let elements = format!("[{}{{}}]", "{},".repeat(20_000));
+        fs::write(folder.path().join(format!("{file}-{id}.json")), elements).unwrap();
+        let (opened, _) = Folder::open(folder.path(), None).unwrap();
+        let mut walk = Walk::new(&opened, &Passwords::default());
+        while walk.next().is_some() {}
+        let problems = walk.take_collected().problems.len();
+        assert_eq!(problems, super::MAX_PROBLEMS + 1, "{file}");
+    }
+}

@@ -3,7 +3,15 @@
 //! The library reads quotes that do not fit in some way, and with them the lines that follow; here such a line is
 //! refused, and reading goes on behind it.
 
+use std::io::{Read, Take};
+
 use csv::{ByteRecord, Reader, ReaderBuilder};
+
+/// Bounds of a row, since a cell takes many times its bytes in memory. Empty cells beyond the last are ignored.
+const MAX_ROW_BYTES: usize = 64 * 1024;
+const MAX_CELLS: usize = 1_024;
+const TOO_LONG: &str = "the line is longer than 64 KiB";
+const TOO_WIDE: &str = "the line has more than 1,024 columns";
 
 /// One cell without its quotes, in the bytes of the file. It may be a password, so its `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,7 +38,7 @@ pub(super) struct Row {
     pub(super) cells: Vec<Cell>,
 }
 
-/// A row whose quotes do not fit.
+/// A row whose quotes do not fit, or that is too large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BadRow {
     pub(super) line: usize,
@@ -42,7 +50,7 @@ pub(super) struct BadRow {
 pub(super) struct Table<'a> {
     text: &'a [u8],
     separator: u8,
-    reader: Reader<&'a [u8]>,
+    reader: Reader<Take<&'a [u8]>>,
     /// Where the reader began.
     from: usize,
     /// The line that comes next.
@@ -66,12 +74,12 @@ impl<'a> Table<'a> {
     }
 }
 
-fn reader(text: &[u8], separator: u8) -> Reader<&[u8]> {
+fn reader(text: &[u8], separator: u8) -> Reader<Take<&[u8]>> {
     ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)
         .flexible(true)
-        .from_reader(text)
+        .from_reader(text.take(u64::MAX))
 }
 
 impl Iterator for Table<'_> {
@@ -81,15 +89,27 @@ impl Iterator for Table<'_> {
         let mut record = ByteRecord::new();
         loop {
             let start = self.at();
+            let skipped = self.text[start..]
+                .iter()
+                .take_while(|byte| **byte == b'\n')
+                .count();
+            // The reader takes the limit for the end of the text, so a row that reaches it is too long, and ends there.
+            self.reader
+                .get_mut()
+                .set_limit((skipped + MAX_ROW_BYTES + 1) as u64);
             // Bytes in memory can always be read.
             if !self.reader.read_byte_record(&mut record).unwrap_or(false) {
                 return None;
             }
-            let written = &self.text[start..self.at()];
-            let skipped = written.iter().take_while(|byte| **byte == b'\n').count();
-            let written = &written[skipped..];
+            let written = &self.text[start + skipped..self.at()];
             let line = self.line + skipped;
-            match cells(&record, written, self.separator) {
+            let read = match cells(&record, written, self.separator) {
+                // A quote that is not closed takes the following lines with it.
+                Err(misquoted) if written.contains(&b'\n') => Err(misquoted),
+                _ if written.len() > MAX_ROW_BYTES => Err((1, TOO_LONG)),
+                read => read,
+            };
+            match read {
                 Ok(cells) => {
                     self.line = line + written.iter().filter(|byte| **byte == b'\n').count();
                     if cells.iter().any(|cell| !is_blank(&cell.text)) {
@@ -98,8 +118,9 @@ impl Iterator for Table<'_> {
                     }
                 }
                 Err((column, why)) => {
-                    let end = written.iter().position(|byte| *byte == b'\n');
-                    self.from = start + skipped + end.map_or(written.len(), |end| end + 1);
+                    let rest = &self.text[start + skipped..];
+                    let end = rest.iter().position(|byte| *byte == b'\n');
+                    self.from = start + skipped + end.map_or(rest.len(), |end| end + 1);
                     self.line = line + 1;
                     self.reader = reader(&self.text[self.from..], self.separator);
                     return Some(Err(BadRow { line, column, why }));
@@ -122,9 +143,12 @@ fn cells(
     separator: u8,
 ) -> Result<Vec<Cell>, (usize, &'static str)> {
     let mut rest = written.strip_suffix(b"\n").unwrap_or(written);
-    let mut cells = Vec::with_capacity(record.len());
+    if record.iter().skip(MAX_CELLS).any(|text| !is_blank(text)) {
+        return Err((1, TOO_WIDE));
+    }
+    let mut cells = Vec::with_capacity(record.len().min(MAX_CELLS));
     let mut column = 1;
-    for text in record {
+    for text in record.iter().take(MAX_CELLS) {
         let Some((text, length)) = cell(text, rest, separator) else {
             return Err((column, misquoted(rest)));
         };
@@ -289,5 +313,27 @@ mod tests {
             [row(1, &["a", "b, \", c", "d"])]
         );
         assert_eq!(rows("\"a,\"\"b, c\"\"\";", b';'), [row(1, &["a", "b, c"])]);
+    }
+
+    #[test]
+    fn a_row_that_is_too_large_is_refused_and_the_next_is_read() {
+        let commas = ",".repeat(10 * MAX_ROW_BYTES);
+        for (large, expected) in [(commas, TOO_LONG), ("a,".repeat(MAX_CELLS + 1), TOO_WIDE)] {
+            let text = format!("{large}\na,b");
+            let first = Table::new(text.as_bytes(), b',').next().unwrap();
+            assert_eq!(first.unwrap_err().why, expected);
+            assert_eq!(rows(&text, b','), [Err((1, 1)), row(2, &["a", "b"])]);
+        }
+        let empty_lines = "\n".repeat(2 * MAX_ROW_BYTES) + "a,b";
+        assert_eq!(
+            rows(&empty_lines, b','),
+            [row(2 * MAX_ROW_BYTES + 1, &["a", "b"])]
+        );
+        let padded = "a,b".to_owned() + &",".repeat(16_382);
+        assert!(matches!(&rows(&padded, b',')[..], [Ok((1, cells))] if cells[..2] == ["a", "b"]));
+        assert_eq!(
+            rows(&"a,b\n".repeat(MAX_ROW_BYTES), b',').len(),
+            MAX_ROW_BYTES
+        );
     }
 }

@@ -75,6 +75,9 @@ impl<'a> Walk<'a> {
     /// The next group. One whose resource has no ID is left out, and a problem.
     pub(in crate::fleet) fn next(&mut self) -> Option<Group> {
         loop {
+            if self.collected.has_too_many_problems() {
+                self.stage = Stage::Done;
+            }
             match std::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Start => {
                     let name = "registries.json";
