@@ -174,7 +174,7 @@ def providers(cluster):
 
 
 def test_discovery_names_each_service(cluster, providers):
-    wanted = {"iam", "operation", "iot-devices", "iot-broker", "iot-data", "endpoint"}
+    wanted = {"iam", "operation", "iot-devices", "iot-broker", "iot-data", "endpoint", "broker-data", "iotbroker"}
     for node, provider in enumerate(providers):
         assert provider.addresses == dict.fromkeys(wanted, cluster.apis[node].address)
 

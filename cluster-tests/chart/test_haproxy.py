@@ -1,4 +1,4 @@
-"""HAProxy with deploy/haproxy.cfg before nodes whose addresses change, as those of new containers do."""
+"""HAProxy with deploy/haproxy.cfg before stand-ins for nodes: their addresses change, as those of new containers do."""
 
 import contextlib
 import os
@@ -100,3 +100,38 @@ def test_haproxy_follows_a_node_to_its_new_address(tmp_path):
         haproxy.wait()
         names.shutdown()
         names.server_close()
+
+
+def test_haproxy_passes_a_connect_that_is_larger_than_its_buffer(tmp_path):
+    if not shutil.which("haproxy"):
+        pytest.skip("haproxy is not installed")
+
+    def field(data: bytes) -> bytes:
+        return struct.pack(">H", len(data)) + data
+
+    body = field(b"MQTT") + b"\x04\x06\x00\x3c" + field(b"pump") + field(b"gone") + field(b"w" * 20_000)
+    connect = bytes([0x10, len(body) & 0x7F | 0x80, len(body) >> 7 & 0x7F | 0x80, len(body) >> 14]) + body
+    port, admin = free_port(), free_port()
+    with socket.create_server(("127.0.0.1", 0)) as broker, node("127.0.0.1", [admin]), open(tmp_path / "log", "wb") as log:
+        address = f"127.0.0.1:{broker.getsockname()[1]}"
+        settings = {"MAINSTAY_LB_MQTT": f"127.0.0.1:{port}", "MAINSTAY_LB_MQTTS": f"127.0.0.1:{free_port()}"}
+        for n in range(3):
+            settings |= {f"MAINSTAY_N{n}_MQTT": address, f"MAINSTAY_N{n}_MQTTS": address, f"MAINSTAY_N{n}_ADMIN": str(admin)}
+        haproxy = subprocess.Popen(["haproxy", "-f", CONFIG], env=os.environ | settings, stdout=log, stderr=log)
+
+        def connected() -> socket.socket | None:
+            with contextlib.suppress(ConnectionRefusedError):
+                return socket.create_connection(("127.0.0.1", port), 20)
+            return None
+
+        try:
+            with until("HAProxy listens", connected, 20) as client:
+                client.sendall(connect)
+                client.shutdown(socket.SHUT_WR)
+                broker.settimeout(20)
+                with broker.accept()[0] as passed:
+                    passed.settimeout(20)
+                    assert passed.makefile("rb").read().endswith(connect)
+        finally:
+            haproxy.kill()
+            haproxy.wait()

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
+    io::{Read, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
     time::Duration,
@@ -98,5 +98,32 @@ fn a_text_log_in_a_file_has_node_names_and_no_color_codes() {
         assert!(!log.contains('\x1b'), "{log}");
         assert!(log.contains("leader=\"n0\""), "{log}");
         assert!(log.contains("voters=\"n0\""), "{log}");
+    });
+}
+
+#[test]
+fn a_health_check_may_begin_with_a_proxy_header() {
+    run_test(Duration::from_secs(90), async {
+        let node = SingleNode::new("proxied-check", "");
+        let _process = Process::start(&mut node.serve(), &node.file("out"));
+        node.ready().await;
+        // As an AWS NLB sends it: LOCAL, with 84 bytes of zeros.
+        let local = [&b"\r\n\r\n\0\r\nQUIT\n\x20\x11\0\x54"[..], &[0; 84]].concat();
+        for header in [
+            &local[..],
+            b"PROXY TCP4 192.0.2.7 192.0.2.8 49153 9464\r\n",
+            b"",
+        ] {
+            let mut stream = TcpStream::connect(node.admin()).expect("it listens");
+            stream.set_read_timeout(Some(SOON)).expect("it is a socket");
+            let request = [header, b"GET /readyz HTTP/1.0\r\n\r\n"].concat();
+            stream.write_all(&request).expect("it is read");
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).expect("it answers");
+            assert!(
+                answer.starts_with("HTTP/1.0 200 OK"),
+                "{header:?}: {answer}"
+            );
+        }
     });
 }

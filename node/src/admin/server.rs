@@ -8,13 +8,14 @@ use axum::{
     response::IntoResponse,
     routing::get,
 };
-use tokio::{net::TcpListener, sync::Mutex};
+use tokio::{io::AsyncReadExt, net::TcpListener, sync::Mutex, time::timeout};
 use tower::ServiceExt;
 
 use crate::{
     admin::ProbeState,
     cluster::raft,
     config::ListenAddress,
+    mqtt::listener::skip_proxy_header,
     runtime::{
         connection_slots::ConnectionSlots,
         http_server::{self, IdleLimits},
@@ -88,7 +89,7 @@ pub async fn serve(
 async fn accept(listener: TcpListener, router: Router, slots: ConnectionSlots, tasks: Tasks) {
     let builder = Arc::new(http_server::builder(&tasks).http1_only());
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((mut stream, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -111,7 +112,17 @@ async fn accept(listener: TcpListener, router: Router, slots: ConnectionSlots, t
                     answer
                 }
             };
-            let serve = http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call);
+            let serve = async {
+                // A load balancer that sends PROXY headers to the listeners may send one with its health checks too.
+                let first = timeout(IDLE_LIMITS.first, skip_proxy_header(&mut stream))
+                    .await
+                    .ok()??;
+                let (reader, writer) = stream.into_split();
+                let stream = tokio::io::join(io::Cursor::new(first).chain(reader), writer);
+                http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call)
+                    .await
+                    .ok()
+            };
             // Whoever asked is gone, or will ask again.
             let _ = slot.hold(serve).await;
             Ok::<(), Infallible>(())

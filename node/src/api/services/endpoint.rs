@@ -11,13 +11,16 @@ use tonic::{Request, Response, Status};
 
 use crate::api::transport::{call::Origin, validate::shown};
 
-/// The services that clients look for, by the IDs under which they look.
-const IDS: [&str; 6] = [
+/// The services that clients look for, by the IDs under which they look. The Go SDKs publish by `broker-data`, and older
+/// versions of v2 manage brokers by `iotbroker`.
+const IDS: [&str; 8] = [
+    "broker-data",
     "endpoint",
     "iam",
     "iot-broker",
     "iot-data",
     "iot-devices",
+    "iotbroker",
     "operation",
 ];
 

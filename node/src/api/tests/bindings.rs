@@ -171,8 +171,12 @@ async fn what_is_wrong_with_a_body_is_named() {
         assert_eq!(message(&answer), told, "{body}");
     }
     let deep = "[".repeat(200);
-    let (status, _) = json(&api, Verb::POST, create, &deep).await;
+    let (status, answer) = json(&api, Verb::POST, create, &deep).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
+    assert_eq!(
+        message(&answer),
+        "body: nested deeper than 127 levels at line 1, column 128"
+    );
     let wide = format!("[{}0]", "0,".repeat(100_000));
     let (_, answer) = json(&api, Verb::POST, create, &wide).await;
     assert_eq!(message(&answer), "body: more than 100000 elements");

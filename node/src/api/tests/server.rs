@@ -99,6 +99,11 @@ impl Node {
 
     /// A connection of HTTP/1.1.
     async fn plain(&self) -> TlsStream<TcpStream> {
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
+        self.handshake(stream).await
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> TlsStream<TcpStream> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -106,7 +111,6 @@ impl Node {
             .with_root_certificates(self.roots.clone())
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
         TlsConnector::from(Arc::new(config))
             .connect("localhost".try_into().unwrap(), stream)
             .await
@@ -125,6 +129,9 @@ async fn one_port_serves_both_bindings_and_names_itself() {
         .unwrap();
     let listed = listed.into_inner().endpoints;
     assert!(listed.iter().all(|endpoint| endpoint.address == address));
+    for id in ["broker-data", "iotbroker"] {
+        assert!(listed.iter().any(|endpoint| endpoint.id == id), "{id}");
+    }
     let mut stream = node.plain().await;
     let request =
         format!("GET /endpoints/iam HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
@@ -249,4 +256,44 @@ async fn a_drain_closes_idle_connections_and_the_port() {
     idle.read_to_end(&mut rest).await.ok();
     assert!(rest.is_empty());
     assert!(TcpStream::connect(("127.0.0.1", node.port)).await.is_err());
+}
+
+/// Moves the server's clock on, once it has seen what was sent.
+async fn skip_seconds(seconds: u64) {
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn a_slow_handshake_has_10_seconds_and_its_timeout_is_counted() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let node = start().await;
+    let connect = || TcpStream::connect(("127.0.0.1", node.port));
+    let (slow, mut silent) = (connect().await.unwrap(), connect().await.unwrap());
+    skip_seconds(6).await;
+    node.handshake(slow).await;
+    skip_seconds(5).await;
+    assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
+    let counted = recorder.handle().render();
+    assert!(counted.contains("mainstay_api_handshake_timeouts_total 1\n"));
+}
+
+#[tokio::test]
+async fn an_idle_connection_outlasts_the_600_seconds_of_a_load_balancer() {
+    let node = start().await;
+    let mut stream = node.plain().await;
+    for idle_seconds in [605, 630] {
+        let request = b"GET /endpoints/iam HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        stream.write_all(request).await.unwrap();
+        let mut answer = Vec::new();
+        while !answer.ends_with(b"}") {
+            answer.push(stream.read_u8().await.unwrap());
+        }
+        skip_seconds(idle_seconds).await;
+    }
+    let closed = tokio::time::timeout(Duration::from_secs(10), stream.read_u8()).await;
+    assert!(closed.unwrap().is_err());
 }

@@ -18,6 +18,10 @@ pub(super) const SMALL: usize = 64 * 1024;
 const LARGE_AT_ONCE: usize = 8;
 /// From the first byte to the last, the wait for a permit included: 4 MiB at 150 KiB a second.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// So much of a refused body is read, so that a client which sends all before it reads gets the reason (RFC 9112, 9.6).
+const DISCARD_BYTES: usize = 16 * MESSAGE_BYTES;
+/// A client that pauses for so long within a refused body is answered without the rest.
+const DISCARD_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a body is not there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +64,15 @@ impl Bodies {
         B: Body<Data = Bytes>,
     {
         let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-        if expected > limit {
-            return Err(BodyError::TooLarge);
+        let mut body = pin!(body);
+        if expected <= limit {
+            match tokio::time::timeout(self.timeout, self.read(body.as_mut(), limit)).await {
+                Ok(Err(BodyError::TooLarge)) => {}
+                read => return read.unwrap_or(Err(BodyError::Slow)),
+            }
         }
-        tokio::time::timeout(self.timeout, self.read(body, limit))
-            .await
-            .unwrap_or(Err(BodyError::Slow))
+        self.discard(body).await;
+        Err(BodyError::TooLarge)
     }
 
     /// Reads a body that is of no use, and keeps nothing of it: unread, it would end the connection before the client has the
@@ -74,13 +81,14 @@ impl Bodies {
     where
         B: Body<Data = Bytes>,
     {
-        let mut left = MESSAGE_BYTES;
+        let mut left = DISCARD_BYTES;
         if body.size_hint().lower() > left as u64 {
             return;
         }
         let mut body = pin!(body);
         let read = async {
-            while let Some(Ok(frame)) = body.frame().await {
+            while let Ok(Some(Ok(frame))) = tokio::time::timeout(DISCARD_PAUSE, body.frame()).await
+            {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
                 match left.checked_sub(bytes) {
                     Some(rest) => left = rest,
@@ -170,5 +178,23 @@ mod tests {
         held.pop();
         bodies.timeout = BODY_TIMEOUT;
         assert!(bodies.gather(body(), MESSAGE_BYTES).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_too_large_is_read_to_its_end_within_a_bound() {
+        const CHUNK: usize = 1024 * 1024;
+        for (chunks, is_drained) in [(5, true), (100, false)] {
+            let chunk = Bytes::from(vec![7; CHUNK]);
+            let mut frames =
+                (0..chunks).map(|_| Ok::<_, ()>(hyper::body::Frame::data(chunk.clone())));
+            let body = http_body_util::StreamBody::new(tokio_stream::iter(&mut frames));
+            let refused = Bodies::new().gather(body, CHUNK).await;
+            assert_eq!(refused.unwrap_err(), BodyError::TooLarge);
+            assert_eq!(frames.next().is_none(), is_drained, "{chunks} MiB");
+        }
+        let mut announced = Full::new(Bytes::from(vec![7; 5 * CHUNK]));
+        let refused = Bodies::new().gather(&mut announced, MESSAGE_BYTES).await;
+        assert_eq!(refused.unwrap_err(), BodyError::TooLarge);
+        assert!(announced.is_end_stream());
     }
 }

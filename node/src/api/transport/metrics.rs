@@ -9,6 +9,7 @@ use super::descriptors::{Descriptors, Method};
 
 const REQUESTS: &str = "mainstay_grpc_requests_total";
 const REFUSED: &str = "mainstay_api_connections_refused_total";
+const HANDSHAKE_TIMEOUTS: &str = "mainstay_api_handshake_timeouts_total";
 const DURATION: &str = "mainstay_grpc_request_duration_seconds";
 
 /// Every code with its name, as gRPC's own metrics spell it.
@@ -50,6 +51,12 @@ pub(super) fn describe(descriptors: &Descriptors) {
         "API connections closed because the open file limit was reached"
     );
     counter!(REFUSED).absolute(0);
+    describe_counter!(
+        HANDSHAKE_TIMEOUTS,
+        Unit::Count,
+        "API connections closed because the client did not complete the TLS handshake within 10 s"
+    );
+    counter!(HANDSHAKE_TIMEOUTS).absolute(0);
     for method in descriptors.methods() {
         for (_, code) in CODES {
             let labels = [
@@ -65,6 +72,10 @@ pub(super) fn describe(descriptors: &Descriptors) {
 /// A connection found no file.
 pub(super) fn refused() {
     counter!(REFUSED).increment(1);
+}
+
+pub(super) fn handshake_timed_out() {
+    counter!(HANDSHAKE_TIMEOUTS).increment(1);
 }
 
 pub(super) fn answered(method: &Method, code: Code, took: Duration) {

@@ -33,19 +33,19 @@ use crate::{
 
 /// Connections at once. Management clients keep one each; above it the backlog of the socket waits.
 const CONNECTIONS: usize = 1_024;
-/// Handshakes take milliseconds; a port scanner holds nothing for longer.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For the head of a request, and for the next one on a connection of HTTP/1.1. Load balancers keep a connection without
-/// requests for 60 s: if it ended here at that moment, a request that is under way would be lost.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(90);
+/// As for MQTT. A JVM that is short of CPU needs seconds for its first handshake, and the SDK does not retry.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest that a load balancer keeps an idle connection without a setting to shorten it: Google Cloud's. If the node closed
+/// it first, a request that is under way on HTTP/1.1 would be lost.
+const BALANCER_IDLE: Duration = Duration::from_secs(600);
 /// A client that connects has a request to send. One that connects long before it calls is told to connect again, which
 /// gRPC does by itself.
 const IDLE_LIMITS: IdleLimits = IdleLimits {
     first: Duration::from_secs(10),
-    next: Duration::from_secs(600),
+    next: Duration::from_secs(620),
     goodbye: Duration::from_secs(5),
 };
-const _: () = assert!(HEAD_TIMEOUT.as_secs() >= 75 && IDLE_LIMITS.next.as_secs() >= 75);
+const _: () = assert!(IDLE_LIMITS.next.as_secs() > BALANCER_IDLE.as_secs());
 /// Buffer of a connection of HTTP/1.1: a head with a token of 4 KiB fits many times.
 const HTTP1_BUFFER: usize = 64 * 1024;
 /// All headers of a request of HTTP/2 together.
@@ -236,7 +236,10 @@ impl Port {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => self.talk(stream, peer, slot).await,
             Ok(Err(error)) => tracing::debug!(%peer, %error, "api handshake failed"),
-            Err(_) => tracing::debug!(%peer, "api handshake took too long"),
+            Err(_) => {
+                metrics::handshake_timed_out();
+                tracing::debug!(%peer, "api handshake took too long");
+            }
         }
     }
 
@@ -260,10 +263,7 @@ impl Port {
 
 fn builder(tasks: &Tasks) -> auto::Builder<Spawner> {
     let mut builder = http_server::builder(tasks);
-    builder
-        .http1()
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HTTP1_BUFFER);
+    builder.http1().max_buf_size(HTTP1_BUFFER);
     builder
         .http2()
         .max_concurrent_streams(STREAMS)

@@ -1,7 +1,7 @@
 //! Reads the PROXY header from a connection, and what it says of the client's certificate where TLS ended at the proxy. The format
 //! is parsed in `proxy.rs`.
 //!
-//! Called by `admission` for peers in trusted networks only: whoever may send a header can claim any client.
+//! Called by `admission` for peers in trusted networks only, since whoever may send a header can claim any client.
 
 use std::net::SocketAddr;
 
@@ -102,6 +102,14 @@ pub(super) async fn read_header(
             Err(error) => return Err(Some((Reject::IoError, error.to_string()))),
         }
     }
+}
+
+/// Drops a header if there is one, and believes nothing of it, so any peer may send one. Returns the bytes that were read behind
+/// it; `None` if the header is malformed or the connection has ended.
+pub async fn skip_proxy_header(stream: &mut TcpStream) -> Option<Vec<u8>> {
+    let mut first = Vec::new();
+    let header = read_header(stream, &mut first, ProxyProtocol::Optional, None).await;
+    header.is_ok().then_some(first)
 }
 
 #[cfg(test)]

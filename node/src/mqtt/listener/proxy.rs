@@ -152,10 +152,10 @@ fn parse_v2(bytes: &[u8]) -> Result<ParsedHeader<'_>, ProxyError> {
     };
     let body = &header[V2_FIXED..];
     let addresses = match family >> 4 {
-        1 => 12,
-        2 => 36,
-        3 => V2_ADDRESSES,
-        // Unspecified, or of a later version: nothing is known about what follows.
+        1 if !local => 12,
+        2 if !local => 36,
+        3 if !local => V2_ADDRESSES,
+        // The block of LOCAL must be dropped unread. Of an unspecified or a later family nothing is known.
         _ => {
             return Ok(ParsedHeader::Header {
                 length,
@@ -165,26 +165,12 @@ fn parse_v2(bytes: &[u8]) -> Result<ParsedHeader<'_>, ProxyError> {
         }
     };
     if body.len() < addresses {
-        // The balancer's own check may come without addresses.
-        return if local {
-            Ok(ParsedHeader::Header {
-                length,
-                source: None,
-                unique_id: None,
-            })
-        } else {
-            Err(ProxyError::TooShort)
-        };
+        return Err(ProxyError::TooShort);
     }
     let unique_id = read_tlvs(header, V2_FIXED + addresses)?;
-    let (source, unique_id) = if local {
-        (None, None)
-    } else {
-        (source(family, body), unique_id)
-    };
     Ok(ParsedHeader::Header {
         length,
-        source,
+        source: source(family, body),
         unique_id,
     })
 }

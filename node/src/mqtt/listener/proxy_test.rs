@@ -201,3 +201,18 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn the_block_of_a_local_header_is_dropped_unread() {
+    for padding in 0..90 {
+        for fill in [0, 3, 0xff] {
+            let header = v2(0x20, 0x11, &vec![fill; padding]);
+            let expected = ParsedHeader::Header {
+                length: header.len(),
+                source: None,
+                unique_id: None,
+            };
+            assert_eq!(parse(&header), Ok(expected), "{padding} bytes of {fill}");
+        }
+    }
+}

@@ -253,7 +253,12 @@ impl GatewayRequest {
             .map(Some)
             .map_err(|error| {
                 let (line, column) = (error.line(), error.column());
-                let rule = format!("not JSON at line {line}, column {column}");
+                // The library has no code for this that can be matched.
+                let what = match error.to_string().starts_with("recursion limit exceeded") {
+                    true => "nested deeper than 127 levels",
+                    false => "not JSON",
+                };
+                let rule = format!("{what} at line {line}, column {column}");
                 Violations::one("body", rule)
             })
     }
