@@ -509,3 +509,20 @@ fn the_documented_pipelines_fail_and_keep_the_last_backup_while_the_node_is_down
         done(&verify(&node.file("mainstay.backup")));
     });
 }
+
+#[test]
+fn a_recovery_pod_says_that_its_volume_is_empty() {
+    let volume = Temporary::new("empty-volume");
+    let output = Command::new(mainstay())
+        .args(["cluster", "recover", "--dry-run", "--data"])
+        .arg(volume.path())
+        .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+        .output()
+        .expect("it starts");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(
+        said.contains("the volume of this pod is empty") && !said.contains("--data"),
+        "{said}"
+    );
+}

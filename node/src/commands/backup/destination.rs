@@ -17,7 +17,7 @@ use crate::runtime::random;
 /// How many backups of a cluster stay in a folder.
 pub type Keep = Option<NonZeroUsize>;
 
-const SUFFIX: &str = ".backup";
+pub(super) const SUFFIX: &str = ".backup";
 /// At the end of the name of a file that is being written.
 const PART: &str = ".part";
 /// No backup takes so long.

@@ -61,6 +61,16 @@ pub enum Error {
     Restore(#[from] RestoreError),
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    #[error(
+        "the volume of this pod is empty: {} has no data of a cluster. Recover on a pod whose volume is left; if there is none, \
+         restore a backup",
+        path.display()
+    )]
+    EmptyVolume { path: PathBuf },
+    #[error("{} has no backup that can be read", path.display())]
+    NoBackup { path: PathBuf },
+    #[error("a backup is no text: redirect standard output to a file or a program")]
+    FetchToTerminal,
     #[error("{} is used by {holder}: stop the node first", path.display())]
     NodeRuns { path: PathBuf, holder: String },
     #[error("{node} is the only node that votes in its cluster, so nothing is lost: start it")]

@@ -8,9 +8,11 @@ mod error;
 mod folder;
 mod load;
 mod recover;
+mod stored;
 
 pub use create::{CreatedBackup, StateStream, create};
 pub use destination::Keep;
 pub use error::Error;
 pub use load::{BackupSummary, RestoredBackup, restore, verify};
 pub use recover::{RecoveredNode, ask_others, check_all_gone, recover, resume_recovery};
+pub use stored::{StoredBackup, fetch, list};

@@ -22,7 +22,7 @@ use crate::{
     },
     commands::serve::{self, DataLock},
     config::Config,
-    runtime::{rfc3339, tasks::clock},
+    runtime::{kubernetes, rfc3339, tasks::clock},
 };
 
 /// What was made of a node's data.
@@ -49,7 +49,7 @@ pub fn recover<E: From<Error>>(
     // The lock may be new.
     owner.take_all_in(data)?;
     let (mut contents, tasks) = folder::contents(data, runtime)?;
-    let read = Survivor::read(data, contents.anew()).map_err(Error::from);
+    let read = Survivor::read(data, contents.anew()).map_err(explain);
     // Root may have made files that the node has to use. It starts with them also if this ends while `decide` waits for an answer.
     let read = read.and_then(|survivor| owner.take_all_in(data).map(|()| survivor));
     let recovery = read.map_err(E::from).and_then(|survivor| {
@@ -125,6 +125,9 @@ pub async fn ask_others(survivor: &Survivor, config: &Config) -> Result<Vec<Form
     }
     let mut asked = ask_former_members(&channels, &survivor.cluster, nodes).await;
     asked.retain(|member| is_of_interest(member, survivor));
+    if kubernetes::is_pod() {
+        asked.retain(|member| !is_unused_seed(member, &survivor.others));
+    }
     Ok(asked)
 }
 
@@ -137,6 +140,12 @@ fn is_of_interest(member: &FormerMember, survivor: &Survivor) -> bool {
     }
     let is_known = survivor.others.iter().any(|other| other.name == node.name);
     node.name != survivor.name && !(is_known && matches!(presence, Presence::Gone(_)))
+}
+
+/// In Kubernetes the seeds name every possible pod, most of which never existed.
+fn is_unused_seed(asked: &FormerMember, members: &[Endpoint]) -> bool {
+    matches!(asked.presence, Presence::Gone(_) | Presence::New)
+        && members.iter().all(|member| member.name != asked.node.name)
 }
 
 /// Refuses to go on beside a member that runs. `lost` names members that an operator knows to be lost, whatever answers at their
@@ -183,9 +192,17 @@ fn lock(data: &Path) -> Result<DataLock, Error> {
     NodeFile::check_finished(data).map_err(RecoveryError::from)?;
     if !NodeFile::exists(data) {
         let path = data.to_owned();
-        return Err(RecoveryError::NoCluster { path }.into());
+        return Err(explain(RecoveryError::NoCluster { path }));
     }
     lock_folder(data)
+}
+
+/// In a pod the chart gives `--data`, so a hint about that would mislead.
+fn explain(error: RecoveryError) -> Error {
+    match error {
+        RecoveryError::NoCluster { path } if kubernetes::is_pod() => Error::EmptyVolume { path },
+        other => other.into(),
+    }
 }
 
 fn lock_folder(data: &Path) -> Result<DataLock, Error> {
@@ -255,5 +272,24 @@ mod tests {
         let moved = [other(), member("n1", Presence::Runs("it runs".into()))];
         let runs = check(&moved, &["n1"]).unwrap_err();
         assert!(runs.contains("n1 at n1:7400: it runs"), "{runs}");
+    }
+
+    #[test]
+    fn a_seed_that_was_no_member_counts_only_if_something_runs_there() {
+        let node = |name: &str| Endpoint {
+            name: name.into(),
+            address: format!("{name}:7400"),
+        };
+        let is_unused = |name, presence| {
+            let asked = FormerMember {
+                node: node(name),
+                presence,
+            };
+            is_unused_seed(&asked, &[node("m-1")])
+        };
+        assert!(is_unused("m-8", Presence::Gone("no such name".into())));
+        assert!(!is_unused("m-1", Presence::Gone("no such name".into())));
+        assert!(!is_unused("m-8", Presence::Runs("it runs".into())));
+        assert!(!is_unused("m-8", Presence::Unclear("cluster 2".into())));
     }
 }

@@ -1,15 +1,19 @@
 //! `mainstay backup …`: calls the commands and says what they did.
 
-use std::{path::Path, time::Instant};
+use std::{
+    io::{self, IsTerminal},
+    path::Path,
+    time::Instant,
+};
 
 use mainstay_client::{
     api::{self, API_PORT, ApiClient, Settings},
-    output::{Printer, Value},
+    output::{Printer, Value, escape},
 };
 
 use crate::{
     commands::{
-        backup::{self, BackupSummary, CreatedBackup, RestoredBackup, StateStream},
+        backup::{self, BackupSummary, CreatedBackup, RestoredBackup, StateStream, StoredBackup},
         cli::{
             Failure,
             backup_args::BackupCommand,
@@ -42,6 +46,18 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
                 Ok::<_, Failure>(backup::create(state, &file, keep).await?)
             })?;
             show_created(&made, started, printer)
+        }
+        BackupCommand::List { directory } => show_stored(&backup::list(&directory)?, printer),
+        BackupCommand::Fetch { path } => {
+            if io::stdout().is_terminal() {
+                return Err(backup::Error::FetchToTerminal.into());
+            }
+            let file = backup::fetch(&path, &mut io::stdout().lock())?;
+            logging::plain_line(&format!(
+                "fetched {}",
+                escape::text(&file.to_string_lossy())
+            ));
+            Ok(())
         }
         BackupCommand::Verify { file } => {
             let loaded = backup::verify(&file, runtime.handle())?;
@@ -105,6 +121,36 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
         ("removed", Value::List(removed.collect())),
     ];
     Ok(printer.one(&map(printer, entries))?)
+}
+
+fn show_stored(backups: &[StoredBackup], printer: &Printer) -> Result<(), Failure> {
+    if printer.is_text() {
+        let line = |backup: &StoredBackup| {
+            let (file, size) = (backup.file.display(), bytes(backup.file_bytes as f64));
+            let line = match &backup.description {
+                Ok(found) => format!(
+                    "{file}  {}  {size}  cluster {}",
+                    found.made_at, found.cluster_id
+                ),
+                Err(why) => format!("{file}  cannot be read: {why}"),
+            };
+            escape::text(&line) + "\n"
+        };
+        return Ok(printer.raw(backups.iter().map(line).collect::<String>().as_bytes())?);
+    }
+    let entry = |backup: &StoredBackup| {
+        let text = |text: Option<&String>| text.map_or(Value::Null, |text| text.as_str().into());
+        let found = backup.description.as_ref().ok();
+        let entries = [
+            ("file", backup.file.display().to_string().into()),
+            ("cluster_id", text(found.map(|found| &found.cluster_id))),
+            ("made_at", text(found.map(|found| &found.made_at))),
+            ("file_bytes", backup.file_bytes.into()),
+            ("error", text(backup.description.as_ref().err())),
+        ];
+        map(printer, entries)
+    };
+    Ok(printer.one(&Value::List(backups.iter().map(entry).collect()))?)
 }
 
 fn show_loaded(loaded: &BackupSummary, printer: &Printer) -> Result<(), Failure> {

@@ -30,6 +30,20 @@ pub(super) enum BackupCommand {
         #[command(flatten)]
         remote: Box<api::Flags>,
     },
+    /// List the backups in a directory, oldest first.
+    #[command(after_help = "Example:\n  mainstay backup list /var/backups/mainstay")]
+    List {
+        /// Directory with files named *.backup.
+        directory: PathBuf,
+    },
+    /// Copy a backup to standard output, such as from a container that has no other tools.
+    #[command(
+        after_help = "Example:\n  mainstay backup fetch /var/backups/mainstay > mainstay.backup"
+    )]
+    Fetch {
+        /// Backup file, or a directory for its newest backup.
+        path: PathBuf,
+    },
     /// Check that a backup can be restored and matches the state that was saved.
     #[command(after_help = "Example:\n  mainstay backup verify mainstay.backup")]
     Verify {
