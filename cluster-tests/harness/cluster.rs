@@ -29,6 +29,9 @@ pub struct Status {
     /// The names of the nodes whose disks are nearly full.
     #[serde(default)]
     pub low_disks: Vec<String>,
+    /// The names of the nodes that are near their memory limit.
+    #[serde(default)]
+    pub low_memory: Vec<String>,
     #[serde(default)]
     pub no_quorum: Option<NoQuorum>,
     pub feature_level: u32,

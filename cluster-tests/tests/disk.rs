@@ -42,7 +42,7 @@ async fn start(test: &str, disks: &[SmallDisk], limits: &str) -> ServedCluster {
     ServedCluster::start_on(test, &folders, limits).await
 }
 
-async fn connect(cluster: &ServedCluster, node: usize, name: &str) -> Client {
+pub(super) async fn connect(cluster: &ServedCluster, node: usize, name: &str) -> Client {
     let connecting = Connecting::new(&cluster.mqtt(node), &cluster.broker(), name);
     connecting.open_within(RESUMED_WITHIN).await
 }
@@ -260,7 +260,7 @@ async fn disks_full(cluster: &ServedCluster, full: bool, most: Duration) {
 }
 
 /// Publishes numbered messages, some at a time; gives how many were acknowledged before one was not.
-async fn publish_numbered(
+pub(super) async fn publish_numbered(
     client: &Client,
     topic: impl Fn(u64) -> String,
     size: usize,

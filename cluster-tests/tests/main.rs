@@ -19,6 +19,7 @@ mod linearizable;
 mod logins;
 mod lost_data;
 mod members;
+mod memory;
 mod open_files;
 mod pause;
 mod process;

@@ -6,6 +6,7 @@ pub mod rfc3339;
 
 pub mod tasks;
 
+pub mod cgroup;
 pub mod connection_slots;
 pub mod open_files;
 pub mod sockets;

@@ -224,7 +224,9 @@ impl Driver {
             // Leases are measured by what is committed, also where this node's own apply lags. At least each
             // renewal comes through here, so it is looked at some times within `stall_after`.
             self.control.handle_committed(self.parts.raft.committed());
-            self.control.handle_disks(self.parts.raft.are_disks_full());
+            let raft = &self.parts.raft;
+            self.control
+                .handle_disks(raft.are_disks_full() || raft.is_memory_full());
             let now = clock::now();
             self.control.handle_tick(now);
             if now >= self.measure_at {

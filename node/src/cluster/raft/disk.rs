@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::storage::raft_log::{ByteCount, DiskSpace};
 
 /// A voter whose last report is older than this does not count. Voters report four times in this time.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
 /// The largest part of a disk that the bytes count for: a small disk must not be full from the start.
 const MOST_SHARE: u64 = 4;
@@ -103,11 +103,12 @@ pub(super) struct Disks {
     told: Mutex<BTreeMap<NodeId, DiskReport>>,
 }
 
-/// What a node said of its disk.
+/// What a node said of its disk and its memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DiskReport {
     pub(super) at: Instant,
     pub(super) is_low: bool,
+    pub(super) is_memory_low: bool,
 }
 
 impl Disks {
@@ -145,16 +146,23 @@ impl Disks {
         self.own() == Level::Full && !self.is_cluster_full()
     }
 
-    /// A node says how its disk is.
-    pub(super) fn hear(&self, node: NodeId, is_low: bool) {
+    /// A node says how its disk and its memory are.
+    pub(super) fn hear(&self, node: NodeId, is_low: bool, is_memory_low: bool) {
         let at = Instant::now();
-        self.told().insert(node, DiskReport { at, is_low });
+        self.told().insert(
+            node,
+            DiskReport {
+                at,
+                is_low,
+                is_memory_low,
+            },
+        );
     }
 
     /// What a node said lately.
-    pub(super) fn said(&self, node: NodeId) -> Option<bool> {
+    pub(super) fn said(&self, node: NodeId) -> Option<DiskReport> {
         let told = self.told().get(&node).copied()?;
-        (told.at.elapsed() < HEARD_WITHIN).then_some(told.is_low)
+        (told.at.elapsed() < HEARD_WITHIN).then_some(told)
     }
 
     fn told(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, DiskReport>> {

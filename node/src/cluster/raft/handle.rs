@@ -28,7 +28,7 @@ use super::{
     proposals::ProposeError,
     quorum::NoQuorum,
     shared::SharedRaft,
-    status::{Member, Status},
+    status::{Member, Status, VotingRole},
     wire::GROUP,
 };
 use crate::{cluster::transport::Endpoint, runtime::tasks::clock};
@@ -127,6 +127,16 @@ impl RaftHandle {
         self.shared.disks.low()
     }
 
+    /// Whether a member's memory limit leaves no room for what makes the state larger.
+    pub fn is_memory_full(&self) -> bool {
+        self.shared.memories.is_full()
+    }
+
+    /// The names of the members that are near their memory limit, as the leader last said.
+    pub fn low_memory(&self) -> Vec<String> {
+        self.shared.memories.low()
+    }
+
     /// Who leads, from now on.
     pub fn group_view(&self) -> watch::Receiver<GroupView> {
         self.shared.group_view.clone()
@@ -199,10 +209,28 @@ impl RaftHandle {
         self.shared.status()
     }
 
-    /// Hands the leadership to the voter that has the most of the log; whether another node leads soon after.
+    /// Hands the leadership to a voter that has most of the log and does not drain; whether another node leads soon after.
     /// Nothing happens on a node that does not lead.
     pub async fn transfer_leader(&self) -> bool {
-        self.shared.transfer_leader().await
+        if !self.leads() {
+            return false;
+        }
+        // Asked anew: nodes are often told to end at the same moment.
+        self.member_details().await;
+        let draining = self.membership.releases.draining();
+        self.shared.transfer_leader(&draining).await
+    }
+
+    /// Whether the other voters that answer and do not drain are a majority. Takes less than half a second.
+    pub async fn has_quorum_without_this_node(&self) -> bool {
+        let details = self.member_details().await;
+        let stays = |node: NodeId| {
+            let mut others = details.iter().filter(|one| one.node != self.shared.me);
+            others.any(|one| one.node == node && one.silent.is_none() && !one.drains)
+        };
+        let mut voters = self.members();
+        voters.retain(|member| member.role == VotingRole::Voter);
+        voters.iter().filter(|voter| stays(voter.node)).count() > voters.len() / 2
     }
 
     /// Stops the consensus on this node; the log is whole and closed at the return.

@@ -143,6 +143,17 @@ impl NewestSnapshot {
         current.as_ref().is_some_and(|stored| stored.is_damaged)
     }
 
+    /// Measures the state as it was last applied.
+    pub(super) fn measure_state(&self, measure: impl FnOnce(&Replica) -> u64) -> u64 {
+        measure(
+            &self
+                .latest
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .replica,
+        )
+    }
+
     /// The size of the newest snapshot, and by how much the state is smaller now at least; 0 without one.
     pub(super) fn length(&self) -> (ByteCount, ByteCount) {
         let now = {

@@ -11,7 +11,7 @@ use metrics::Unit;
 pub use peers::write_peers;
 pub(super) use peers::{round_trip, set_peers};
 
-use super::disk::Found;
+use super::{disk::Found, memory::MemoryCheck};
 use crate::storage::raft_log::ByteCount;
 
 /// Gauge: 1 when this node knows a leader that a majority follows.
@@ -47,6 +47,17 @@ pub const DISK_NEEDED: &str = "mainstay_disk_needed_bytes";
 pub const DISK_LOW: &str = "mainstay_disk_low";
 /// Gauge: 1 while the cluster refuses what makes its state larger.
 pub const DISKS_FULL: &str = "mainstay_disks_full";
+
+/// Gauge, bytes: the cgroup's memory limit; 0 without one.
+pub const MEMORY_LIMIT: &str = "mainstay_memory_limit_bytes";
+/// Gauge, bytes: unreclaimable memory under that limit.
+pub const MEMORY_USED: &str = "mainstay_memory_used_bytes";
+/// Gauge, bytes: the limit that the state needs in order to grow.
+pub const MEMORY_NEEDED: &str = "mainstay_memory_needed_bytes";
+/// Gauge: 1 while this node's limit is lower.
+pub const MEMORY_LOW: &str = "mainstay_memory_low";
+/// Gauge: 1 while the cluster refuses what makes its state larger for that reason.
+pub const MEMORY_FULL: &str = "mainstay_memory_full";
 
 const KIND: (&str, &str) = ("group_kind", "meta");
 
@@ -161,6 +172,15 @@ pub(super) fn disks_full(full: bool) {
     metrics::gauge!(DISKS_FULL).set(if full { 1.0 } else { 0.0 });
 }
 
+/// How full the own memory is, and whether any member's is.
+pub(super) fn memory(check: Option<MemoryCheck>, is_low: bool, is_full: bool) {
+    metrics::gauge!(MEMORY_LIMIT).set(check.map_or(0, |check| check.memory.limit) as f64);
+    metrics::gauge!(MEMORY_USED).set(check.map_or(0, |check| check.memory.used) as f64);
+    metrics::gauge!(MEMORY_NEEDED).set(check.map_or(0, |check| check.needed()) as f64);
+    metrics::gauge!(MEMORY_LOW).set(f64::from(is_low));
+    metrics::gauge!(MEMORY_FULL).set(f64::from(is_full));
+}
+
 pub(super) fn record_clock_difference(seconds: f64) {
     metrics::gauge!(CLOCK_DIFFERENCE).set(seconds);
 }
@@ -208,8 +228,32 @@ pub fn describe_metrics() {
         DISKS_FULL,
         "1 while the cluster refuses writes that grow its state because too many nodes are low on disk space"
     );
-    // Known before it first changes.
+    describe_gauge!(
+        MEMORY_LIMIT,
+        Unit::Bytes,
+        "Memory limit of the node's cgroup; 0 without one"
+    );
+    describe_gauge!(
+        MEMORY_USED,
+        Unit::Bytes,
+        "Memory in use under that limit, without the page cache; 0 without a limit"
+    );
+    describe_gauge!(
+        MEMORY_NEEDED,
+        Unit::Bytes,
+        "Memory limit required for the state to grow: the memory in use, a second copy of the state and a reserve; 0 without a limit"
+    );
+    describe_gauge!(
+        MEMORY_LOW,
+        "1 while this node's memory limit is below mainstay_memory_needed_bytes"
+    );
+    describe_gauge!(
+        MEMORY_FULL,
+        "1 while the cluster refuses writes that grow its state because a node is low on memory"
+    );
+    // Known before they first change.
     disks_full(false);
+    memory(None, false, false);
     describe_counter!(SNAPSHOTS, "Snapshots by direction and result");
 }
 

@@ -11,6 +11,8 @@ use std::{
 
 use mainstay_core::time::Moment;
 
+use crate::runtime::kubernetes;
+
 /// How long a proof counts. Leases are renewed about three times as often.
 const PROOF_AGE: Duration = Duration::from_secs(1);
 /// So many looks, one after the other, find no quorum before it counts as lost: an election takes less.
@@ -26,6 +28,8 @@ pub struct NoQuorum {
     pub answering: usize,
     /// The voters whose nodes answer with another data folder. They can never vote again, unless their former data is found.
     pub without_data: usize,
+    /// The voters whose nodes refuse this one as a node of another cluster.
+    pub in_other_cluster: usize,
     /// Whether some members do not vote.
     pub has_learners: bool,
     /// Whether this node was removed from the cluster.
@@ -35,9 +39,28 @@ pub struct NoQuorum {
 impl NoQuorum {
     /// What an operator can do.
     pub fn advice(&self) -> String {
+        self.advice_for(kubernetes::is_pod())
+    }
+
+    /// In a pod nobody can stop the node and run a command in its place.
+    fn advice_for(&self, is_pod: bool) -> String {
+        let (rejoin, recover, start) = if is_pod {
+            (
+                "delete this pod's claim and then the pod",
+                "follow \"Recover in Kubernetes\" (node/docs/kubernetes-recovery.md#recover-in-kubernetes)",
+                "if the StatefulSet was scaled down, scale it up again, with its volumes; otherwise start the missing pods",
+            )
+        } else {
+            (
+                "start it with an empty data directory",
+                "stop this node and run `mainstay cluster recover --dry-run --data DIR --config FILE`, which says what to do",
+                "start the missing nodes",
+            )
+        };
         if self.is_removed {
-            return "this node was removed from the cluster: stop it; to join again, start it with an empty data directory"
-                .to_owned();
+            return format!(
+                "this node was removed from the cluster: stop it; to join again, {rejoin}"
+            );
         }
         let majority = self.voters / 2 + 1;
         if self.answering >= majority {
@@ -45,18 +68,24 @@ impl NoQuorum {
                     \"no connection\" in the log of each"
                 .to_owned();
         }
+        if self.in_other_cluster > 0 {
+            return format!(
+                "{} of {} voters now belong to another cluster, as after a recovery or a restore: if that cluster has the data \
+                 that you need, this node has to join it anew: {rejoin}",
+                self.in_other_cluster, self.voters
+            );
+        }
         if self.voters - self.without_data < majority {
             return format!(
                 "{} of {} voters have lost their data, so a quorum is impossible: if their former data directories exist, \
-                 start them with those; otherwise stop this node and run `mainstay cluster recover --dry-run --data DIR \
-                 --config FILE`, which says what to do",
+                 start them with those; otherwise {recover}",
                 self.without_data, self.voters
             );
         }
         format!(
-            "start the missing nodes, or repair the network between them and this one: clients are served again as soon \
+            "{start}, or repair the network between them and this one: clients are served again as soon \
              as {majority} are reachable; if the others serve clients, only this node is isolated; if a majority is permanently lost, \
-             stop this node and run `mainstay cluster recover --dry-run --data DIR --config FILE`, which says what to do"
+             {recover}"
         )
     }
 }
@@ -202,6 +231,7 @@ mod tests {
             voters,
             answering,
             without_data: 0,
+            in_other_cluster: 0,
             has_learners,
             is_removed: false,
         };
@@ -218,12 +248,41 @@ mod tests {
         assert!(split.advice().contains("no connection"));
         let mut lost = no_quorum(3, 1, false);
         lost.without_data = 1;
-        assert!(lost.advice().starts_with("start the missing nodes"));
+        assert!(
+            lost.advice_for(false)
+                .starts_with("start the missing nodes")
+        );
         lost.without_data = 2;
         assert!(
             lost.advice()
                 .starts_with("2 of 3 voters have lost their data")
         );
+        assert!(lost.advice_for(false).contains("mainstay cluster recover"));
+    }
+
+    #[test]
+    fn a_pod_is_told_what_can_be_done_in_kubernetes() {
+        let advice = |without_data, in_other_cluster| {
+            let found = NoQuorum {
+                voters: 3,
+                answering: 1,
+                without_data,
+                in_other_cluster,
+                has_learners: false,
+                is_removed: false,
+            };
+            found.advice_for(true)
+        };
+        assert!(advice(0, 0).starts_with("if the StatefulSet was scaled down, scale it up again"));
+        for lost in [advice(0, 0), advice(2, 0)] {
+            assert!(
+                lost.contains("\"Recover in Kubernetes\"") && !lost.contains("cluster recover"),
+                "{lost}"
+            );
+        }
+        let left_over = advice(0, 2);
+        assert!(left_over.starts_with("2 of 3 voters now belong to another cluster"));
+        assert!(left_over.ends_with("delete this pod's claim and then the pod"));
     }
 
     #[test]
@@ -233,6 +292,7 @@ mod tests {
             voters: 3,
             answering: 1,
             without_data: 0,
+            in_other_cluster: 0,
             has_learners: false,
             is_removed: false,
         };

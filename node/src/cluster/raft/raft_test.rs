@@ -370,3 +370,30 @@ async fn a_full_node_takes_entries_once_the_others_cannot_do_without_it() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_drains_gets_no_leadership_and_does_not_count_for_the_quorum() {
+    let cluster = Nodes::new(3, |_| {}).await;
+    let nodes = cluster.start_all().await;
+    nodes[0].write(1).await;
+    eventually("all vote", || {
+        let votes = |member: &super::Member| member.role == VotingRole::Voter;
+        nodes
+            .iter()
+            .all(|node| node.handle.members().into_iter().filter(votes).count() == 3)
+    })
+    .await;
+    let (leads, others) = split(&nodes, nodes[0].leader().await);
+    let leader = &nodes[leads].handle;
+    assert!(leader.has_quorum_without_this_node().await);
+    nodes[others[0]].handle.set_drains(true);
+    assert!(!leader.has_quorum_without_this_node().await);
+    nodes[others[1]].handle.set_drains(true);
+    assert!(!leader.transfer_leader().await);
+    nodes[others[1]].handle.set_drains(false);
+    assert!(leader.transfer_leader().await);
+    assert_eq!(leader.status().leader, Some(nodes[others[1]].handle.node()));
+    for node in nodes {
+        node.stop().await;
+    }
+}

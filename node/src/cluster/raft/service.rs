@@ -440,10 +440,15 @@ impl Cluster for RaftService {
             return Err(Status::failed_precondition("this node does not lead"));
         }
         let disks = &self.shared.disks;
-        disks.hear(NodeId(request.node_id), request.is_low);
+        disks.hear(
+            NodeId(request.node_id),
+            request.is_low,
+            request.is_memory_low,
+        );
         Ok(Response::new(ReportDiskResponse {
             are_full: disks.is_cluster_full(),
             low: disks.low(),
+            low_memory: self.shared.memories.low(),
         }))
     }
 

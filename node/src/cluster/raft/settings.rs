@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use mainstay_core::cluster::membership::Policy;
 use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 
-use super::{disk::MinFree, pod_seeds::PodSeeds};
+use super::{disk::MinFree, memory::MemoryLimit, pod_seeds::PodSeeds};
 use crate::cluster::transport::Endpoint;
 
 /// Between two heartbeats of the leader. openraft also cancels a heartbeat after this, so it limits the round trip between nodes.
@@ -42,6 +42,8 @@ pub struct Settings {
     pub keep_entries: u64,
     /// How much of the disk stays free.
     pub min_free: MinFree,
+    /// `None` where no cgroup is visible.
+    pub memory: Option<MemoryLimit>,
     /// Where the node is, for people.
     pub zone: Option<String>,
     /// Whether an operator raises the feature level after an upgrade, so that nodes can go back until then.
@@ -66,6 +68,7 @@ impl Settings {
                 bytes: 0,
                 percent: Some(0),
             },
+            memory: None,
             zone: None,
             raised_by_operator: false,
             timing_scale: 1,

@@ -33,6 +33,7 @@ use super::{
     latency::Latency,
     machine::RaftNode,
     member_places::MemberPlaces,
+    memory::Memories,
     metrics,
     proposals::{Proposal, ProposeError},
     quorum::Quorum,
@@ -66,6 +67,7 @@ pub(super) struct SharedRaft {
     pub(super) failure: watch::Receiver<Option<Arc<str>>>,
     pub(super) incarnation: AtomicU64,
     pub(super) disks: Disks,
+    pub(super) memories: Memories,
     pub(super) quorum: Arc<Quorum>,
     pub(super) places: Arc<MemberPlaces>,
     pub(super) timing_scale: u32,
@@ -181,13 +183,13 @@ impl SharedRaft {
     }
 
     /// Hands the leadership to the voter that has the most of the log; whether another node leads soon after.
-    /// Nothing happens on a node that does not lead.
-    pub(super) async fn transfer_leader(&self) -> bool {
+    /// Nothing happens on a node that does not lead, or if all other voters are among `except`.
+    pub(super) async fn transfer_leader(&self, except: &[NodeId]) -> bool {
         let status = self.status();
         let others = status.members.iter().filter(|m| m.node != self.me);
         let target = others
-            .filter(|m| m.role == VotingRole::Voter)
-            // Of those that have nearly all, the next one round: if it drains too, the leadership reaches one that stays.
+            .filter(|m| m.role == VotingRole::Voter && !except.contains(&m.node))
+            // Of those that have nearly all, the next one round: if it drains soon, the leadership reaches one that stays.
             .min_by_key(|m| {
                 let lags = m.lag.is_none_or(|lag| lag > HANDOVER_LAG);
                 (lags, m.node <= self.me, m.node)

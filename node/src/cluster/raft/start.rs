@@ -29,6 +29,7 @@ use super::{
     machine::{AppliedRun, Machine, PrepareInstall},
     member_places::MemberPlaces,
     membership::{Members, MembershipState, ReleaseFile, Releases, TooOld},
+    memory::Memories,
     network::Network,
     node_file::{NodeFile, NodeFileError},
     proposals::{self, Submitter},
@@ -255,6 +256,7 @@ impl Starter {
             failure,
             incarnation: AtomicU64::new(0),
             disks: Disks::default(),
+            memories: Memories::default(),
             quorum: Arc::clone(&quorum),
             places: Arc::clone(&places),
             timing_scale,
@@ -324,7 +326,9 @@ impl Starter {
             log: reader,
             snapshots: snapshots.clone(),
             newest,
+            membership: Arc::clone(&membership),
             min_free: settings.min_free,
+            memory: settings.memory.clone(),
             keep_entries: settings.keep_entries,
         };
         shared.spawn(&runtime, upkeep.run());

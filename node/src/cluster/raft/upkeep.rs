@@ -1,5 +1,5 @@
 //! Looks after the disk: asks openraft for snapshots by the size of the log, purges what is behind them, and says how
-//! full it is.
+//! full it is, and the memory too.
 //!
 //! One task a node, which also tells the leader how the disk is. It looks ten times a second, since a disk takes some
 //! ten megabytes in that time. A leader whose disk is low hands over to a voter that has room.
@@ -15,6 +15,8 @@ use super::{
     compaction::CompactionSizes,
     disk::{self, Found, Level, MinFree},
     machine::NewestSnapshot,
+    membership::MembershipState,
+    memory::{MemoryCheck, MemoryLimit},
     metrics,
     shared::SharedRaft,
     status::VotingRole,
@@ -41,7 +43,9 @@ pub(super) struct Upkeep {
     pub(super) log: Reader,
     pub(super) snapshots: Snapshots,
     pub(super) newest: NewestSnapshot,
+    pub(super) membership: Arc<MembershipState>,
     pub(super) min_free: MinFree,
+    pub(super) memory: Option<MemoryLimit>,
     /// Entries that stay behind a snapshot at most.
     pub(super) keep_entries: u64,
 }
@@ -83,6 +87,7 @@ impl Upkeep {
         let stop = self.shared.stop.clone();
         tokio::select! {
             () = self.live() => {}
+            () = self.watch_memory() => {}
             () = self.report() => {}
             () = stop.cancelled() => {}
         }
@@ -102,7 +107,24 @@ impl Upkeep {
         }
     }
 
-    /// Tells the leader how the disk is, and learns how those of the cluster are.
+    /// Apart from the disk, which may hang.
+    async fn watch_memory(&self) {
+        loop {
+            self.shared.memories.set_own(self.check_memory().await);
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    async fn check_memory(&self) -> Option<MemoryCheck> {
+        let limit = self.memory.as_ref()?;
+        let cgroup = limit.cgroup.clone();
+        Some(MemoryCheck {
+            memory: blocking(move || cgroup.memory()).await.ok()??,
+            state_copy: self.newest.measure_state(|state| limit.state_bytes(state)),
+        })
+    }
+
+    /// Tells the leader how disk and memory are, and learns how those of the cluster are.
     async fn report(&self) {
         loop {
             if !self.shared.group_view.borrow().leads
@@ -112,6 +134,7 @@ impl Upkeep {
                     group: GROUP,
                     node_id: self.shared.me.0,
                     is_low: self.shared.disks.own() != Level::Enough,
+                    is_memory_low: self.shared.memories.is_own_low(),
                 });
                 // One that is lost, or that an earlier release does not know, changes nothing here.
                 if let Ok(Ok(answer)) =
@@ -119,6 +142,7 @@ impl Upkeep {
                 {
                     let answer = answer.into_inner();
                     self.shared.learn_disks(answer.are_full, answer.low);
+                    self.shared.memories.set_low(answer.low_memory);
                 }
             }
             tokio::time::sleep(REPORT_PERIOD).await;
@@ -222,6 +246,7 @@ impl Upkeep {
             return;
         }
         let since = *last.led_since.get_or_insert_with(Instant::now);
+        self.judge_memory(since.elapsed());
         let voters: Vec<Voter> = self.voters().collect();
         let said: Vec<_> = voters.iter().map(|voter| voter.is_low).collect();
         if let Some(full) = disk::is_cluster_full(&said, since.elapsed()) {
@@ -230,6 +255,27 @@ impl Upkeep {
                 .filter(|voter| voter.is_low == Some(true));
             self.shared
                 .learn_disks(full, low.map(|voter| voter.name).collect());
+        }
+    }
+
+    /// On the leader: which members are near their memory limit. A new leader hears all before it lifts a refusal.
+    fn judge_memory(&self, led: Duration) {
+        let is_low = |node: NodeId| match node == self.shared.me {
+            true => self.shared.memories.is_own_low(),
+            false => self
+                .shared
+                .disks
+                .said(node)
+                .is_some_and(|said| said.is_memory_low),
+        };
+        let members = self.shared.status().members.into_iter();
+        let mut low: Vec<String> = members
+            .filter(|member| is_low(member.node))
+            .map(|member| member.name)
+            .collect();
+        low.sort();
+        if !low.is_empty() || led >= disk::HEARD_WITHIN {
+            self.shared.memories.set_low(low);
         }
     }
 
@@ -247,7 +293,7 @@ impl Upkeep {
                     is_low: if is_me {
                         Some(disks.own() != Level::Enough)
                     } else {
-                        disks.said(node)
+                        disks.said(node).map(|said| said.is_low)
                     },
                     lag: if is_me {
                         0
@@ -266,9 +312,15 @@ impl Upkeep {
         if !is_low || is_early || !self.shared.group_view.borrow().leads {
             return;
         }
-        let fit = self.voters().filter(|voter| {
-            voter.node != self.shared.me && voter.is_low == Some(false) && voter.lag <= TRANSFER_LAG
-        });
+        let draining = self.membership.releases.draining();
+        let fit = self
+            .voters()
+            .filter(|voter| !draining.contains(&voter.node))
+            .filter(|voter| {
+                voter.node != self.shared.me
+                    && voter.is_low == Some(false)
+                    && voter.lag <= TRANSFER_LAG
+            });
         let Some(Voter { node: to, .. }) = fit.min_by_key(|voter| (voter.lag, voter.node)) else {
             return;
         };

@@ -106,6 +106,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
             )
         });
         let low_disks = status.low_disks.iter().map(|name| name.as_str().into());
+        let low_memory = status.low_memory.iter().map(|name| name.as_str().into());
         let under_way = status.under_way.iter().map(|line| line.as_str().into());
         let warnings = status.warnings.iter().map(|line| line.as_str().into());
         let all = map(
@@ -119,6 +120,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
                 ("members", Value::List(members.collect())),
                 ("waiting", Value::List(waiting.collect())),
                 ("low_disks", Value::List(low_disks.collect())),
+                ("low_memory", Value::List(low_memory.collect())),
                 ("no_quorum", no_quorum.unwrap_or(Value::Null)),
                 ("feature_level", u64::from(status.feature_level).into()),
                 ("under_way", Value::List(under_way.collect())),
@@ -163,6 +165,9 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
     }
     if !status.low_disks.is_empty() {
         writeln!(out, "low disk space: {}", status.low_disks.join(", "))?;
+    }
+    if !status.low_memory.is_empty() {
+        writeln!(out, "low memory: {}", status.low_memory.join(", "))?;
     }
     for line in &status.warnings {
         writeln!(out, "warning: {line}")?;

@@ -10,12 +10,13 @@ use mainstay_core::{
 
 use crate::{
     cluster::{
-        raft::{MinFree, PodSeeds, Settings},
+        raft::{MemoryLimit, MinFree, PodSeeds, Settings},
         transport::{Credentials, Endpoint, Identity},
     },
     commands::{authority, serve::Error},
     config::{Config, Finalize},
     mqtt::shards,
+    runtime::cgroup::MemoryCgroup,
 };
 
 /// Certificates of a node's own that end within this time are made anew when it starts.
@@ -82,9 +83,14 @@ pub(super) fn settings(config: &Config, data: &Path) -> Settings {
         bytes: config.limits.min_free_disk_bytes,
         percent: config.limits.min_free_disk_percent,
     };
+    let memory = MemoryCgroup::of_process().map(|cgroup| MemoryLimit {
+        cgroup,
+        queue_memory: config.limits.queue_memory_bytes as u64,
+    });
     let Some(cluster) = &config.cluster else {
         return Settings {
             min_free,
+            memory,
             timing_scale: config.timing.scale,
             ..Settings::new(data.to_owned(), String::new())
         };
@@ -99,6 +105,7 @@ pub(super) fn settings(config: &Config, data: &Path) -> Settings {
         max_voters: cluster.max_voters,
         forget_after: Duration::from_secs(cluster.forget_after_seconds),
         min_free,
+        memory,
         timing_scale: config.timing.scale,
         zone: cluster.zone.clone(),
         raised_by_operator: cluster.finalize == Finalize::Manual,

@@ -106,15 +106,17 @@ impl Node {
         };
         let told = Instant::now();
         manager.stopping(self.drainer.longest() + OWN_END_BY + LEAVE);
+        // The time in which Kubernetes does not answer is part of this, since the grace period is not extended for it.
+        let leave_by = told + self.drainer.longest() + LEAVE;
         self.drainer.end();
         if !is_hurried {
-            let is_surplus = is_surplus(&self.kubernetes, &self.name);
+            let is_surplus = is_surplus(&self.kubernetes, &self.name, &self.raft);
             let sent_away = self.send_clients_away(&mut signals);
             if let (true, ()) = tokio::join!(is_surplus, sent_away) {
                 request = EndRequest::Leave;
             }
         }
-        self.end(request, told).await;
+        self.end(request, told, leave_by).await;
         Ok(())
     }
 
@@ -136,11 +138,10 @@ impl Node {
 
     /// Closes the clients that are left and commits the own end. The drainer has handed the leadership over before; this tries
     /// once more. Each stage is bounded; what is not done by then is left to the others' `down_after`.
-    async fn end(&self, request: EndRequest, told: Instant) {
+    async fn end(&self, request: EndRequest, told: Instant, leave_by: Instant) {
         self.gate.close();
         self.api.cancel();
         // Only a running incarnation can ask for it.
-        let leave_by = Instant::now() + LEAVE;
         let leaves = request == EndRequest::Leave && self.leave(leave_by).await;
         let by = (told + OWN_END_BY).max(Instant::now() + OWN_END);
         let transfer = timeout(LEADERSHIP, self.raft.transfer_leader());

@@ -167,6 +167,7 @@ pub(super) async fn status(
         members,
         waiting: waiting.collect(),
         low_disks: raft.low_disks(),
+        low_memory: raft.low_memory(),
         no_quorum: no_quorum.map(|found| NoQuorum {
             voters: u32::try_from(found.voters).unwrap_or(u32::MAX),
             answering: u32::try_from(found.answering).unwrap_or(u32::MAX),

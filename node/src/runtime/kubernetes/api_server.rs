@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{Error, PodCount};
 
-/// For connection and answer together. A node that is told to end has 10 s for everything.
+/// For connection and answer together.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The store of Kubernetes takes no larger object.
 const MAX_ANSWER: usize = 4 * 1024 * 1024;
@@ -88,14 +88,14 @@ impl ApiServer {
 
     async fn get(&self, group: &str, kind: &str, name: &str) -> Result<Bytes, Error> {
         let answered = timeout(ANSWER_WITHIN, self.ask(group, kind, name)).await;
-        let (status, body) = answered.map_err(|_| Error::Silent(ANSWER_WITHIN))??;
-        if status != StatusCode::OK {
-            return Err(refused(status, &body));
+        let answer = answered.map_err(|_| Error::Silent(ANSWER_WITHIN))??;
+        if answer.status() != StatusCode::OK {
+            return Err(refused(&answer));
         }
-        Ok(body)
+        Ok(answer.into_body())
     }
 
-    async fn ask(&self, group: &str, kind: &str, name: &str) -> Result<(StatusCode, Bytes), Error> {
+    async fn ask(&self, group: &str, kind: &str, name: &str) -> Result<Response<Bytes>, Error> {
         let (host, port) = self.place.as_ref().ok_or(Error::NoPod)?;
         let namespace = self.text("namespace").await?;
         let token = self.text("token").await?;
@@ -119,9 +119,12 @@ impl ApiServer {
         // It ends with the sender, also when this call is given up.
         tokio::spawn(connection);
         let answer = sender.send_request(request).await.map_err(broken)?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await;
-        Ok((status, body.map_err(Error::Broken)?.to_bytes()))
+        let (head, body) = answer.into_parts();
+        let body = Limited::new(body, MAX_ANSWER).collect().await;
+        Ok(Response::from_parts(
+            head,
+            body.map_err(Error::Broken)?.to_bytes(),
+        ))
     }
 
     fn authorization(&self, token: &str) -> Result<HeaderValue, Error> {
@@ -173,14 +176,18 @@ struct Refusal {
     message: String,
 }
 
-fn refused(status: StatusCode, body: &[u8]) -> Error {
+fn refused(answer: &Response<Bytes>) -> Error {
+    let body = answer.body();
+    let retry_after = answer.headers().get(header::RETRY_AFTER);
+    let seconds = retry_after.and_then(|value| value.to_str().ok()?.parse::<u32>().ok());
     let refusal = serde_json::from_slice(body);
     let message = refusal.map_or_else(
         |_| String::from_utf8_lossy(body).trim().to_owned(),
         |refusal: Refusal| refusal.message,
     );
     Error::Refused {
-        status: status.as_u16(),
+        status: answer.status().as_u16(),
+        retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
         message: message.chars().take(MAX_REASON).collect(),
     }
 }

@@ -158,3 +158,19 @@ async fn a_server_that_the_ca_of_the_pod_does_not_know_gets_no_token() {
         Err(Error::File { .. })
     ));
 }
+
+#[tokio::test]
+async fn an_overload_is_transient_and_says_how_long_to_wait() {
+    let folder = TempDir::new().unwrap();
+    let answers = vec![
+        answer("429 Too Many Requests\r\nRetry-After: 8", "later"),
+        answer("503 Service Unavailable\r\nRetry-After: soon", ""),
+        answer("403 Forbidden", FORBIDDEN),
+    ];
+    let (server, _asked) = serve(folder.path(), answers).await;
+    for expected in [(true, Some(8)), (true, None), (false, None)] {
+        let error = server.pod_count("m").await.unwrap_err();
+        let seconds = error.retry_after().map(|pause| pause.as_secs());
+        assert_eq!((error.is_transient(), seconds), expected, "{error}");
+    }
+}

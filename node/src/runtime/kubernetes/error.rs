@@ -29,10 +29,40 @@ pub enum Error {
     Broken(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// Another status than 200.
     #[error("it answered {status}: {message}{}", advice(*status))]
-    Refused { status: u16, message: String },
+    Refused {
+        status: u16,
+        message: String,
+        retry_after: Option<Duration>,
+    },
     /// The answer has no number of pods.
     #[error("its answer is no StatefulSet")]
     Malformed(#[source] serde_json::Error),
+    /// Pods are counted, and found, by ordinals from 0.
+    #[error("the StatefulSet's spec.ordinals.start is {0}, and only 0 is supported")]
+    Ordinals(u32),
+}
+
+impl Error {
+    /// Whether it is an outage or an overload, which ends without a change to the pod or its rights.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Silent(_) | Self::Connect(_) | Self::Broken(_) => true,
+            Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..),
+            Self::NoPod
+            | Self::File { .. }
+            | Self::BadFile { .. }
+            | Self::Malformed(_)
+            | Self::Ordinals(_) => false,
+        }
+    }
+
+    /// How long the API server has asked its client to wait.
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Refused { retry_after, .. } => *retry_after,
+            _ => None,
+        }
+    }
 }
 
 fn advice(status: u16) -> &'static str {

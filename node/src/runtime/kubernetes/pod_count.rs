@@ -32,6 +32,14 @@ struct Metadata {
 #[derive(Deserialize)]
 struct Spec {
     replicas: u32,
+    #[serde(default)]
+    ordinals: Ordinals,
+}
+
+#[derive(Default, Deserialize)]
+struct Ordinals {
+    #[serde(default)]
+    start: u32,
 }
 
 #[derive(Default, Deserialize)]
@@ -44,6 +52,9 @@ impl PodCount {
     /// Reads it from a StatefulSet in JSON.
     pub(super) fn parse(json: &[u8]) -> Result<Self, Error> {
         let set: StatefulSet = serde_json::from_slice(json).map_err(Error::Malformed)?;
+        if set.spec.ordinals.start != 0 {
+            return Err(Error::Ordinals(set.spec.ordinals.start));
+        }
         Ok(Self {
             wanted: set.spec.replicas,
             present: set.status.replicas,
@@ -100,5 +111,18 @@ mod tests {
         ] {
             assert!(matches!(parse(wrong), Err(Error::Malformed(_))), "{wrong}");
         }
+    }
+
+    #[test]
+    fn ordinals_have_to_begin_with_0() {
+        let parse = |ordinals: &str| {
+            let set = format!(
+                r#"{{"metadata": {{}}, "spec": {{"replicas": 3, "ordinals": {ordinals}}}}}"#
+            );
+            PodCount::parse(set.as_bytes())
+        };
+        assert!(parse("{}").is_ok() && parse(r#"{"start": 0}"#).is_ok());
+        let refused = parse(r#"{"start": 1}"#).unwrap_err().to_string();
+        assert!(refused.contains("spec.ordinals.start is 1"), "{refused}");
     }
 }

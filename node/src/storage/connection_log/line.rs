@@ -178,7 +178,7 @@ fn words(why: CloseReason) -> &'static str {
         CloseReason::IoError => "connection lost",
         CloseReason::NoQuorum => "cluster unavailable",
         CloseReason::Overload => "node overloaded",
-        CloseReason::DiskFull => "no room on the cluster's disks",
+        CloseReason::DiskFull => "no room on the cluster's disks or in its memory",
         CloseReason::Quota => RETAINED_FULL,
         CloseReason::Rebalance => "connections are spread evenly over the nodes",
         // Reasons that are added to core show their label until they have words here.

@@ -302,7 +302,7 @@ impl Control {
         }
     }
 
-    /// Whether the disks of the cluster are nearly full. If so, commands that make the state larger are refused, and
+    /// Whether the disks or the memory of the cluster are nearly full. If so, commands that make the state larger are refused, and
     /// messages wait for a while.
     pub fn handle_disks(&mut self, full: bool) {
         self.disks_full = full;

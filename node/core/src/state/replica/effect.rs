@@ -57,9 +57,9 @@ pub enum Refusal {
     /// Not by apply: too many commands wait on this node, and it was not proposed.
     #[error("too many commands wait on this node")]
     Overloaded,
-    /// Not by apply either: the disks of the cluster are nearly full, and it was not proposed.
+    /// Not by apply either: the disks or the memory of the cluster are nearly full, and it was not proposed.
     #[error(
-        "the disks of the cluster are nearly full: nothing more is stored before there is room (limits.min_free_disk_bytes and min_free_disk_percent); `mainstay cluster status` names the nodes"
+        "the disks of the cluster are nearly full, or a node is near its memory limit: nothing more is stored before there is room (limits.min_free_disk_bytes and min_free_disk_percent); `mainstay cluster status` names the nodes"
     )]
     DiskFull,
 }

@@ -241,7 +241,7 @@ impl Consistency {
         let me = self.shared.me;
         let is_up = |state: Replica| state.node(me).is_some_and(|own| own.incarnation.is_some());
         loop {
-            self.shared.transfer_leader().await;
+            self.shared.transfer_leader(&[]).await;
             let leads = self.shared.group_view.borrow().leads;
             if !leads && !self.shared.replica().await.is_some_and(is_up) {
                 return;

@@ -222,7 +222,9 @@ impl Members {
             return false;
         }
         tracing::info!("handing the leadership over, since this node votes no more");
-        self.shared.transfer_leader().await
+        // Any voter is a better leader than this node, but one that drains would have to hand over again.
+        let draining = self.membership.releases.draining();
+        self.shared.transfer_leader(&draining).await || self.shared.transfer_leader(&[]).await
     }
 
     /// Whether a majority of these answers at this moment: the last sign of life of one may be two seconds old, and a change to

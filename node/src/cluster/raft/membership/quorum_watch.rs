@@ -19,7 +19,10 @@ use crate::cluster::raft::{
     shared::SharedRaft,
 };
 use crate::{
-    cluster::{raft::missing_node::MissingNode, transport::Endpoint},
+    cluster::{
+        raft::missing_node::MissingNode,
+        transport::{Endpoint, ForeignNode},
+    },
     runtime::tasks::clock,
 };
 
@@ -176,6 +179,11 @@ impl<'a> QuorumWatch<'a> {
             });
         }
         let votes = |one: &&KnownMember| one.votes;
+        let foreign = self.shared.cluster_id.foreign().recent();
+        let is_in_other_cluster = |one: &&KnownMember| {
+            let Endpoint { name, address } = one.endpoint.clone();
+            !answering.contains(&one.id) && foreign.contains(&ForeignNode::Called { name, address })
+        };
         let no_quorum = (!members.is_empty()).then(|| NoQuorum {
             voters: members.iter().filter(votes).count(),
             answering: members
@@ -184,6 +192,11 @@ impl<'a> QuorumWatch<'a> {
                 .filter(|one| answering.contains(&one.id))
                 .count(),
             without_data,
+            in_other_cluster: members
+                .iter()
+                .filter(votes)
+                .filter(is_in_other_cluster)
+                .count(),
             has_learners: !members.iter().all(|one| one.votes),
             is_removed,
         });

@@ -216,6 +216,15 @@ impl Releases {
         told.get(&node)?.zone.clone()
     }
 
+    /// The members that were draining when they last answered.
+    pub(crate) fn draining(&self) -> Vec<NodeId> {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.values()
+            .filter(|member| member.drains)
+            .map(|member| member.node)
+            .collect()
+    }
+
     /// Whether a member has said what it is.
     pub(super) fn has_heard(&self, node: u64) -> bool {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);

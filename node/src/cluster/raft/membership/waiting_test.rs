@@ -56,6 +56,7 @@ async fn a_node_alone_of_three_asks_before_it_raises_the_term() {
                 voters: 3,
                 answering: 1,
                 without_data: 0,
+                in_other_cluster: 0,
                 has_learners: false,
                 is_removed: false,
             })
