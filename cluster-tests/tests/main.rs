@@ -20,6 +20,7 @@ mod linearizable;
 mod logins;
 mod lost_data;
 mod members;
+mod memory;
 mod mqtt_cli;
 mod open_files;
 mod pause;
