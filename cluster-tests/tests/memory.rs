@@ -11,6 +11,7 @@ use super::disk::{connect, publish_numbered};
 
 const LIMIT: u64 = 512 << 20;
 const SOON: Duration = Duration::from_secs(60);
+const FILLED_WITHIN: Duration = Duration::from_secs(300);
 
 /// A cluster with a cgroup for each node; the cluster has to be dropped first.
 async fn start(test: &str, limits: &[u64]) -> Option<(Vec<SmallMemory>, ServedCluster)> {
@@ -58,7 +59,12 @@ async fn fill_and_clear(size: usize) {
     let publisher = connect(&cluster, 0, "publisher").await;
     let too_many = LIMIT / size as u64;
     // The publisher is closed when it has waited for room in vain.
-    let stored = publish_numbered(&publisher, topic, size, 0..too_many, true).await;
+    let publishing = publish_numbered(&publisher, topic, size, 0..too_many, true);
+    let named = until("the status names a node", FILLED_WITHIN, || async {
+        let status = cluster.status(0).await?;
+        (!status.low_memory.is_empty()).then_some(())
+    });
+    let (stored, _) = tokio::join!(publishing, named);
     assert!(stored < too_many);
     for node in 0..3 {
         assert!(
@@ -66,16 +72,8 @@ async fn fill_and_clear(size: usize) {
             "n{node} was killed after {stored} messages"
         );
     }
-    until_full_is(&cluster, true).await;
-    let status = cluster.status(0).await.expect("it answers");
-    assert!(!status.low_memory.is_empty(), "{status:?}");
     let used = metric(&cluster.admin(0), "mainstay_memory_used_bytes").await;
 
-    for node in 0..3 {
-        cluster.kill_node(node).await;
-        cluster.start_node(node);
-        cluster.ready(node, SOON).await;
-    }
     // Every fourth, so that the allocator cannot return whole pages.
     let publisher = connect(&cluster, 0, "publisher").await;
     let fourth = |number| topic(number * 4);
@@ -84,8 +82,15 @@ async fn fill_and_clear(size: usize) {
     until_full_is(&cluster, false).await;
     let again = publish_numbered(&publisher, fourth, size, 0..stored / 40, true).await;
     assert_eq!(again, stored / 40, "there is room again");
+
+    // Last, since a restart frees memory too.
+    let more = publish_numbered(&publisher, topic, size, stored..too_many, true).await;
+    assert!(stored + more < too_many);
     for node in 0..3 {
         assert!(cluster.is_running(node), "n{node} was killed");
+        cluster.kill_node(node).await;
+        cluster.start_node(node);
+        cluster.ready(node, SOON).await;
     }
     let used = used.unwrap_or_default() / f64::from(1 << 20);
     println!("{stored} messages of {size} bytes fit, in {used:.0} MiB");

@@ -62,12 +62,12 @@ impl MemoryCheck {
     }
 
     /// The limit that the state needs in order to grow.
-    pub(super) fn needed(&self) -> u64 {
+    fn needed(&self) -> u64 {
         self.memory.used + self.state_copy + self.reserve()
     }
 
     /// A low node needs an eighth of the reserve more to recover, so that it does not flap.
-    pub(super) fn is_low(&self, was_low: bool) -> bool {
+    fn is_low(&self, was_low: bool) -> bool {
         let margin = if was_low { self.reserve() / 8 } else { 0 };
         self.needed() + margin > self.memory.limit
     }
@@ -104,13 +104,15 @@ impl Memories {
         let was_low = self.is_own_low();
         let is_low = check.is_some_and(|check| check.is_low(was_low));
         self.is_own_low.store(is_low, Ordering::Relaxed);
-        metrics::memory(check, is_low, self.is_full());
+        let memory = check.map(|check| check.memory);
+        let needed = check.map_or(0, |check| check.needed());
+        metrics::memory(memory, needed, is_low, self.is_full());
         match check {
             _ if is_low == was_low => {}
             Some(check) if is_low => tracing::warn!(
                 limit = check.memory.limit,
                 used = check.memory.used,
-                needed = check.needed(),
+                needed,
                 "memory is nearly full: the cgroup's limit leaves no room for a larger state; delete data, or raise the limit"
             ),
             _ => tracing::info!("memory has room again"),

@@ -11,8 +11,8 @@ use metrics::Unit;
 pub use peers::write_peers;
 pub(super) use peers::{round_trip, set_peers};
 
-use super::{disk::Found, memory::MemoryCheck};
-use crate::storage::raft_log::ByteCount;
+use super::disk::Found;
+use crate::{runtime::cgroup::MemoryUse, storage::raft_log::ByteCount};
 
 /// Gauge: 1 when this node knows a leader that a majority follows.
 pub const HAS_LEADER: &str = "mainstay_raft_has_leader";
@@ -173,10 +173,10 @@ pub(super) fn disks_full(full: bool) {
 }
 
 /// How full the own memory is, and whether any member's is.
-pub(super) fn memory(check: Option<MemoryCheck>, is_low: bool, is_full: bool) {
-    metrics::gauge!(MEMORY_LIMIT).set(check.map_or(0, |check| check.memory.limit) as f64);
-    metrics::gauge!(MEMORY_USED).set(check.map_or(0, |check| check.memory.used) as f64);
-    metrics::gauge!(MEMORY_NEEDED).set(check.map_or(0, |check| check.needed()) as f64);
+pub(super) fn memory(memory: Option<MemoryUse>, needed: u64, is_low: bool, is_full: bool) {
+    metrics::gauge!(MEMORY_LIMIT).set(memory.map_or(0, |memory| memory.limit) as f64);
+    metrics::gauge!(MEMORY_USED).set(memory.map_or(0, |memory| memory.used) as f64);
+    metrics::gauge!(MEMORY_NEEDED).set(needed as f64);
     metrics::gauge!(MEMORY_LOW).set(f64::from(is_low));
     metrics::gauge!(MEMORY_FULL).set(f64::from(is_full));
 }
@@ -253,7 +253,7 @@ pub fn describe_metrics() {
     );
     // Known before they first change.
     disks_full(false);
-    memory(None, false, false);
+    memory(None, 0, false, false);
     describe_counter!(SNAPSHOTS, "Snapshots by direction and result");
 }
 
