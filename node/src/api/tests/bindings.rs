@@ -356,14 +356,14 @@ async fn discovery_answers_with_the_address_that_was_asked_for() {
     let (status, body) = json(&api, Verb::GET, "/endpoints", "").await;
     assert_eq!(status, StatusCode::OK);
     let endpoints = body["endpoints"].as_array().unwrap();
-    assert_eq!(endpoints.len(), 6);
+    assert_eq!(endpoints.len(), 8);
     for endpoint in endpoints {
         assert_eq!(endpoint["address"], "mainstay.example:8443");
     }
     let list = "/yandex.cloud.endpoint.ApiEndpointService/List";
     let answer = grpc(&api, list, &[]).await.unwrap();
     let answer = ListApiEndpointsResponse::decode(answer).unwrap();
-    assert_eq!(answer.endpoints.len(), 6);
+    assert_eq!(answer.endpoints.len(), 8);
     let (_, body) = json(&api, Verb::GET, "/endpoints/iam", "").await;
     assert_eq!(
         body,
