@@ -405,8 +405,8 @@ pub struct Limits {
     #[schemars(range(min = 1_000, max = 10_000_000))]
     pub session_queue_messages: u32,
     /// Maximum size of the queue of one persistent session, at least 16 times `limits.max_payload_bytes` (262144 if unset). A
-    /// value below 256 times that limit is raised to it with a warning, so that a full queue drops its oldest messages rather
-    /// than the newest. A change also applies to existing sessions. Default: 67,108,864.
+    /// value below 256 times that limit is raised to it with a warning. A full queue drops its oldest messages beyond the send
+    /// window, or the newest if the window alone fills it. A change also applies to existing sessions. Default: 67,108,864.
     pub session_queue_bytes: u64,
     /// Maximum persistent sessions per space. Default: 1,000,000.
     #[schemars(range(min = 1, max = u32::MAX))]
