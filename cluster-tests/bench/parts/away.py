@@ -4,11 +4,13 @@
 that no queue is full; earlier builds (`--before`) are measured in turns with this one.
 """
 import random
+import statistics
 
 from .bench import Result
 from .brokers import Mainstay
 from .load import run_once
 from .machine import Failed, say
+from .traffic import EARLIER
 
 COUNTS = (10, 100, 1_000, 10_000, 100_000)
 # Messages that come into queues in one run: a fraction of what a registry's queues have room for.
@@ -57,5 +59,10 @@ def away(bench, row):
                      f"{last['rss_per_copy_b']:,.0f} B more for each message in its queue")
     figure = found["Mainstay"][most]["broker_us_per_msg"] / most
     noise = sorted(one["other_cores"] for results in found.values() for one in results.values())
-    return Result(row, f"CPU a message and kept session that is away, {most:,} of them", figure, BOUND, unit="us",
-                  noise=(noise[len(noise) // 2], noise[-1]), remark="; ".join(words), data=found)
+    noise = (noise[len(noise) // 2], noise[-1])
+    cost = {name: statistics.geometric_mean(one["broker_us_per_msg"] for one in results.values())
+            for name, results in found.items()}
+    return [Result(row, f"CPU a message and kept session that is away, {most:,} of them", figure, BOUND, unit="us",
+                   noise=noise, remark="; ".join(words), data=found),
+            *(Result(f"{row} / {name}", f"{row}: this build / {name}", cost["Mainstay"] / cost[name], EARLIER, noise=noise,
+                     remark="geometric mean over the counts of sessions") for name in bench.before)]

@@ -41,11 +41,13 @@ class Result:
 class Bench:
     """The state of one run; brokers that several rows use are started when first asked for."""
 
-    def __init__(self, programs, rounds, secs, patience, before=(), others=()):
+    def __init__(self, programs, rounds, secs, patience, before=(), others=(), has_peers=True):
         self.programs, self.rounds, self.secs, self.patience = programs, rounds, secs, patience
         # Earlier builds of the broker, to be measured beside this one; each is known by its file's name.
         self.before = {path.name: {"mainstay": path} for path in before}
         self.other_programs = others
+        # Whether Mosquitto and the relay are measured.
+        self.has_peers = has_peers
         self.stack = contextlib.ExitStack()
         self.kept = {}
 
@@ -89,6 +91,17 @@ class Bench:
     def cluster(self):
         return self.keep("cluster", lambda: Mainstay(self.programs, nodes=3))
 
+    @property
+    def earlier_clusters(self):
+        """Three nodes of each earlier build, by its name."""
+        return {name: self.keep(("cluster", name), lambda: Mainstay(programs, nodes=3))
+                for name, programs in self.before.items()}
+
+    @property
+    def cluster_names(self):
+        """The names under which clusters are kept."""
+        return ["cluster", *(("cluster", name) for name in self.before)]
+
     def close(self):
         self.stack.close()
 
@@ -104,7 +117,7 @@ def faults(cells):
     found = []
     for name, cell in cells.items():
         found += [f"{name}: {error}" for error in sorted(set(cell.errors))]
-        for key in ("dup", "out_of_order", "conn_lost", "window_resets"):
+        for key in ("dup", "out_of_order", "conn_lost", "window_resets", "wrong_properties"):
             if cell.total(key):
                 found.append(f"{name}: {key} {cell.total(key)}")
     return found

@@ -12,6 +12,7 @@ import time
 from .bench import Result, faults, noise_of, raw
 from .load import PAUSE, Cell, Target, run_quiet
 from .machine import Failed, cpu_seconds
+from .traffic import COST, against_earlier
 
 SESSIONS, WINDOW, PAYLOAD = 100, 64, 64
 IN_FLIGHT = 1024
@@ -39,15 +40,18 @@ def measure_log(broker, seconds):
 def durable(bench, row):
     """The publishers are on the first node, the sessions on all three."""
     broker = bench.cluster
-    options = broker.options(0)
-    options += ["--sub-addr", ",".join(broker.addresses)]
-    target, log = Target("durable", broker, options), []
-    cells = {f"window {window}": Cell() for window in (WINDOW, EQUAL)}
+
+    def target(name, cluster, window):
+        return Target(name, cluster, [*cluster.options(0), "--sub-addr", ",".join(cluster.addresses), "--window", str(window)])
+
+    targets = [target(name, cluster, WINDOW) for name, cluster in bench.earlier_clusters.items()]
+    targets += [target(f"window {window}", broker, window) for window in (WINDOW, EQUAL)]
+    cells, log = {one.name: Cell() for one in targets}, []
     for number in range(bench.rounds):
-        for window in (WINDOW, EQUAL, None) if number % 2 == 0 else (None, EQUAL, WINDOW):
-            if window:
-                scenario = [*SCENARIO, "--window", str(window), "--secs", str(bench.secs)]
-                run_quiet(bench.programs["mqload"], scenario, target, cells[f"window {window}"], bench.patience)
+        for one in (*targets, None) if number % 2 == 0 else (None, *targets[::-1]):
+            if one:
+                scenario = [*SCENARIO, "--secs", str(bench.secs)]
+                run_quiet(bench.programs["mqload"], scenario, one, cells[one.name], bench.patience)
             else:
                 broker.settle()
                 log.append(measure_log(broker, max(1, round(bench.secs))))
@@ -64,6 +68,8 @@ def durable(bench, row):
         words.insert(1, f"with window {EQUAL} {equal:,.0f}/s, {equal / bare:.2f} of the raw log")
     title = (f"durable QoS 1, {PAYLOAD} B, {SESSIONS} publishers with window {WINDOW} to {SESSIONS} persistent sessions on "
              "three nodes: messages/s, part of the raw log's")
-    return Result(row, title, rate and rate / bare, BOUND, is_least=True, lost=sum(one.lost for one in cells.values()),
-                  noise=noise_of(cells), remark="; ".join(words), errors=faults(cells),
-                  data={"cells": raw(cells), "log": log})
+    words += [f"the leader of {name} is {cluster.leader()}" for name, cluster in bench.earlier_clusters.items()]
+    found = Result(row, title, rate and rate / bare, BOUND, is_least=True, lost=sum(one.lost for one in cells.values()),
+                   noise=noise_of(cells), remark="; ".join(words), errors=faults(cells),
+                   data={"cells": raw(cells), "log": log})
+    return [found, *against_earlier(bench, row, cells, COST, f"window {WINDOW}")]

@@ -114,6 +114,8 @@ def rounds(bench, scenario, targets):
 
 def ratios(cells, key, over, under):
     """The ratio of the medians, and the least and the greatest of the rounds' own ratios."""
+    if under not in cells:
+        return None
     a, b = cells[over].values(key), cells[under].values(key)
     if not a or not b or not min(b):
         return None

@@ -45,7 +45,7 @@ def cargo(*arguments):
         raise Failed("cargo " + " ".join(arguments) + " failed")
 
 
-def build(folder):
+def build(folder, needs_fleet):
     """Builds the generator and the broker; returns the paths of copies in `folder`.
 
     Copies, so that another build does not change what is measured in the middle of a run. The broker is linked
@@ -59,10 +59,11 @@ def build(folder):
         cargo("rustc", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
               str(TARGET), "-p", "mainstay", "--bin", "mainstay", "--", "-C", "target-feature=+crt-static")
         broker = TARGET / "release/mainstay"
-    cargo("build", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
-          str(TARGET), "-p", "cluster-tests", "--bin", "fleet")
-    found = {"mqload": target / "release/mqload", "mqrelay": target / "release/mqrelay", "mainstay": broker,
-             "fleet": TARGET / "release/fleet"}
+    found = {"mqload": target / "release/mqload", "mqrelay": target / "release/mqrelay", "mainstay": broker}
+    if needs_fleet:
+        cargo("build", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
+              str(TARGET), "-p", "cluster-tests", "--bin", "fleet")
+        found["fleet"] = TARGET / "release/fleet"
     return {name: shutil.copy2(path, Path(folder) / name) for name, path in found.items()}
 
 

@@ -1,7 +1,10 @@
 """The rows of resident memory an idle connection, plain and TLS: fresh brokers, one connect run each."""
+import functools
+
 from .bench import Result, faults, noise_of, raw
 from .brokers import Mainstay, Mosquitto
 from .load import ONCE, Cell, Target, run_quiet
+from .traffic import against_earlier
 
 # Row: title, connections, TLS, bound in bytes.
 IDLE = {
@@ -9,19 +12,24 @@ IDLE = {
     "idle-tls": ("RSS an idle connection, TLS, 1,000", 1_000, True, 10_240),
 }
 CONNECT = ["connect", "--hold", "3", "--timeout", "240", "--concurrency", "64"]
+# At most so many rounds beside an earlier build, where a few percent matter.
+ROUNDS = 3
 
 
 def idle(bench, row):
     """The difference of RSS before the first and after the last client, on a fresh broker each."""
     title, count, tls, bound = IDLE[row]
     # The brokers of the other rows would only take part of the two cores.
-    for name in ("mosquitto", "relay", "single", "cluster"):
-        bench.drop(name)
+    bench.drop_all_but()
     scenario = [*CONNECT, "--n", str(count), *(["--tls"] if tls else [])]
+    builds = [(name, functools.partial(Mainstay, programs))
+              for name, programs in {"Mainstay": bench.programs, **bench.before}.items()]
+    runs = [("mosquitto", Mosquitto)] if bench.has_peers else []
+    runs += builds * (min(bench.rounds, ROUNDS) if bench.before else 1)
     cells = {}
-    for make in (Mosquitto, lambda: Mainstay(bench.programs)):
+    for name, make in runs:
         with make() as broker:
-            cell = cells[broker.name] = Cell()
+            cell = cells.setdefault(name, Cell())
             if tls and not broker.tls:
                 cell.errors.append("no certificate for it (openssl is missing)")
                 continue
@@ -29,7 +37,7 @@ def idle(bench, row):
             if tls:
                 broker.addresses = [broker.tls]
             # Memory is not noisy, and a second attempt would meet memory that the broker kept.
-            run_quiet(bench.programs["mqload"], scenario, Target(broker.name, broker, broker.options()), cell, ONCE)
+            run_quiet(bench.programs["mqload"], scenario, Target(name, broker, broker.options()), cell, ONCE)
     errors = faults(cells)
     for name, cell in cells.items():
         alive = cell.median("alive_after_hold")
@@ -41,5 +49,6 @@ def idle(bench, row):
             words.append(f"{name} {cell.median('rss_per_conn_b'):,.0f} B, {cell.median('conns_per_s'):,.0f} logins/s, "
                          f"{cell.median('broker_us_per_conn'):,.0f} us each, start {cell.median('rss_start_mb'):.1f} MB, "
                          f"idle {cell.median('idle_cores'):.3f} cores")
-    return Result(row, title, cells["Mainstay"].median("rss_per_conn_b"), bound, unit="B", noise=noise_of(cells),
-                  remark="; ".join(words), errors=errors, data={"cells": raw(cells)})
+    found = Result(row, title, cells["Mainstay"].median("rss_per_conn_b"), bound, unit="B", noise=noise_of(cells),
+                   remark="; ".join(words), errors=errors, data={"cells": raw(cells)})
+    return [found, *against_earlier(bench, row, cells, "rss_per_conn_b", unit="B")]

@@ -2,9 +2,12 @@
 
 Rows that compare Mainstay with itself (two nodes against one, registry space against broker space) are here too.
 """
+import dataclasses
+
 from .bench import Result, faults, noise_of, raw
 from .brokers import Mosquitto, login
 from .load import Target, ratios, rounds
+from .machine import Failed
 
 # Row: title, scenario, bound of the ratio Mainstay / mosquitto, seconds in units of --secs.
 PEERS = {
@@ -24,7 +27,7 @@ PEERS = {
 }
 COST = "broker_us_per_dlv"
 # What a message may cost more than with an earlier build.
-EARLIER = 1.15
+EARLIER = 1.05
 QOS1 = PEERS["q1"][1]
 # Devices of the row `rights`, one a pair; with the number of the pair their IDs have 20 characters.
 DEVICE, REGISTRY, PASSWORD = "arebenchdevice00000", "arebenchregistry0000", "Bench-password-1"
@@ -32,12 +35,14 @@ DEVICE, REGISTRY, PASSWORD = "arebenchdevice00000", "arebenchregistry0000", "Ben
 
 def peers(bench, row):
     """Mainstay against mosquitto, with the relay and earlier builds beside them."""
-    return beside(bench, row, bench.mosquitto, bench.relay, bench.single)
+    return beside(bench, row, *([bench.mosquitto, bench.relay] if bench.has_peers else []), bench.single)
 
 
 def qos2(bench, row):
     """Without the relay, which knows no QoS 2, and with a mosquitto that takes the whole window: it holds back what is
     above its bound of 20, and leaves it lying when the publisher ends."""
+    if not bench.has_peers:
+        return beside(bench, row, bench.single)
     with Mosquitto(inflight=64) as theirs:
         return beside(bench, row, theirs, bench.single)
 
@@ -47,8 +52,10 @@ def beside(bench, row, *brokers):
     targets = [Target(broker.name, broker, broker.options()) for broker in [*brokers, *bench.others]]
     targets += [Target(name, broker, broker.options()) for name, broker in bench.earlier.items()]
     cells = rounds(bench, [*scenario, "--secs", str(bench.secs * times)], targets)
-    return [result(row, title, cells, "Mainstay", "mosquitto", bound), *against_earlier(bench, row, cells, COST),
-            *against_others(bench, row, cells)]
+    found = result(row, title, cells, "Mainstay", "mosquitto", bound)
+    if not bench.has_peers:
+        found = dataclasses.replace(found, figure=cells["Mainstay"].median(COST), bound=None, unit="us")
+    return [found, *against_earlier(bench, row, cells, COST), *against_others(bench, row, cells)]
 
 
 def against_others(bench, row, cells):
@@ -57,13 +64,13 @@ def against_others(bench, row, cells):
                    "Mainstay", name, None) for name in (other.name for other in bench.others)]
 
 
-def against_earlier(bench, row, cells, cost):
-    """The same cells, this build against each earlier one: what it may cost more at most."""
+def against_earlier(bench, row, cells, cost, ours="Mainstay", unit="us"):
+    """The same cells, this build (the cell `ours`) against each earlier one: what it may cost more at most."""
     found = []
     for name in bench.before:
-        ratio = ratios(cells, cost, "Mainstay", name)
-        now, before = (cells[of].median(cost) for of in ("Mainstay", name))
-        remark = f"{now:.3f} us, {before:.3f} us; range {ratio[1]:.2f} to {ratio[2]:.2f}" if ratio else ""
+        ratio = ratios(cells, cost, ours, name)
+        now, before = (cells[of].median(cost) for of in (ours, name))
+        remark = f"{now:,.3f} {unit}, {before:,.3f} {unit}; range {ratio[1]:.2f} to {ratio[2]:.2f}" if ratio else ""
         found.append(Result(f"{row} / {name}", f"{row}: this build / {name}", ratio and ratio[0], EARLIER,
                             noise=noise_of(cells), remark=remark))
     return found
@@ -73,10 +80,11 @@ def nodes(bench, row):
     """Publishers and subscribers on two nodes of three, against both on one; CPU of all three processes."""
     cluster = bench.cluster
     targets = [Target("one node", cluster, cluster.options(0, 0)), Target("two nodes", cluster, cluster.options(0, 1))]
+    targets += [Target(name, broker, broker.options(0, 1)) for name, broker in bench.earlier_clusters.items()]
     cells = rounds(bench, [*QOS1, "--secs", str(bench.secs)], targets)
     found = result(row, "three nodes, QoS 1, window 64: two nodes / one node", cells, "two nodes", "one node", 2.5)
     found.remark += f"; the leader is {cluster.leader()}"
-    return found
+    return [found, *against_earlier(bench, row, cells, COST, "two nodes")]
 
 
 def rights(bench, row):
@@ -86,27 +94,30 @@ def rights(bench, row):
     for number in range(10):
         seed += (f'[[registry.device]]\nid = "{DEVICE}{number}"\nname = "bench-{number}"\n'
                  f'password = "{PASSWORD}"\n')
-    single.seed(seed)
     as_device = login({"id": DEVICE + "{i}", "password": PASSWORD})
     as_registry = ["--sub-user", REGISTRY, "--sub-password", PASSWORD]
-    where = single.options()[:-len(single.login)]
-    targets = [
-        Target("broker space", single, single.options()),
-        Target("registry space", single,
-               [*where, *as_device, *as_registry, "--topic", "$devices/" + DEVICE + "{i}/events/{run}"]),
-    ]
+    targets = [Target("broker space", single, single.options())]
+    for name, broker in {"registry space": single, **bench.earlier}.items():
+        broker.seed(seed)
+        where = broker.options()[:-len(broker.login)]
+        targets.append(Target(name, broker,
+                              [*where, *as_device, *as_registry, "--topic", "$devices/" + DEVICE + "{i}/events/{run}"]))
     cells = rounds(bench, [*QOS1, "--secs", str(bench.secs)], targets)
-    return result(row, "QoS 1, window 64: registry space / broker space", cells, "registry space", "broker space", None)
+    found = result(row, "QoS 1, window 64: registry space / broker space", cells, "registry space", "broker space", None)
+    return [found, *against_earlier(bench, row, cells, COST, "registry space")]
 
 
 def websocket(bench, row):
     """The row `q1` over WebSocket and over TCP alone."""
     single = bench.single
-    options = single.options()
-    framed = ["--addr", single.websocket, *options[2:], "--ws", "/mqtt"]
-    targets = [Target("TCP", single, options), Target("WebSocket", single, framed)]
+    targets = [Target("TCP", single, single.options())]
+    for name, broker in {"WebSocket": single, **bench.earlier}.items():
+        if not broker.websocket:
+            raise Failed(f"{name} has no WebSocket listener")
+        targets.append(Target(name, broker, ["--addr", broker.websocket, *broker.options()[2:], "--ws", "/mqtt"]))
     cells = rounds(bench, [*QOS1, "--secs", str(bench.secs)], targets)
-    return result(row, "QoS 1, window 64: over WebSocket / over TCP", cells, "WebSocket", "TCP", None)
+    found = result(row, "QoS 1, window 64: over WebSocket / over TCP", cells, "WebSocket", "TCP", None)
+    return [found, *against_earlier(bench, row, cells, COST, "WebSocket")]
 
 
 def result(row, title, cells, over, under, bound):

@@ -5,7 +5,7 @@
 //! find its session and its messages, all of them, once and in order, and leaves).
 
 use crate::args::{fill, Args};
-use crate::codec::{self, Frame};
+use crate::codec::{self, Frame, Protocol};
 use crate::engine::*;
 use crate::hist::Hist;
 use crate::procfs;
@@ -82,6 +82,9 @@ pub fn take(a: &Args) -> Result<Value, String> {
 
 fn turns(a: &Args, name: &str, messages: Option<u64>) -> Result<Value, String> {
     let cx = Cx::new(a)?;
+    if cx.protocol != Protocol::V3 {
+        return Err("make and take speak only MQTT 3.1.1".into());
+    }
     let (n, step): (u64, u64) = (a.num("n", 1000)?, a.num("every", 1u64)?.max(1));
     let concurrency: usize = a.num("concurrency", 256)?;
     let limit: f64 = a.num("timeout", 300.0)?;
@@ -163,7 +166,8 @@ impl Turns<'_> {
         sock.set_nonblocking(true).map_err(|e| e.to_string())?;
         let mut sock = TcpStream::from_std(sock);
         poll.registry().register(&mut sock, Token(slot), Interest::READABLE).map_err(|e| e.to_string())?;
-        let hello = codec::connect(&spec.id, spec.user.as_deref(), spec.pass.as_deref(), spec.keepalive, false);
+        let (user, pass) = (spec.user.as_deref(), spec.pass.as_deref());
+        let hello = codec::connect(Protocol::V3, &spec.id, user, pass, spec.keepalive, false);
         // into an empty buffer of the kernel: what a client here says at once always fits
         sock.write_all(&hello).map_err(|e| e.to_string())?;
         self.clients[slot] =
@@ -224,7 +228,7 @@ impl Turns<'_> {
                 client.at = match self.messages {
                     None => {
                         let filter = fill(self.cx.a.get("filter").unwrap_or(TOPIC), 0, client.session, "c", &self.cx.run);
-                        codec::subscribe(out, 1, &[filter], 1);
+                        codec::subscribe(Protocol::V3, out, 1, &[filter], 1);
                         At::Suback
                     }
                     Some(_) => At::Messages,

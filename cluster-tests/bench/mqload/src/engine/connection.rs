@@ -38,6 +38,7 @@ pub enum St {
 }
 
 pub struct Spec {
+    pub protocol: codec::Protocol,
     pub addr: SocketAddr,
     pub src: Option<IpAddr>,
     pub id: String,
@@ -50,6 +51,7 @@ pub struct Spec {
 }
 
 pub struct Conn {
+    pub(super) protocol: codec::Protocol,
     pub(super) sock: TcpStream,
     pub(super) tls: Option<Box<ClientConnection>>,
     pub(super) ws: Option<Box<Ws>>,
@@ -65,7 +67,7 @@ pub struct Conn {
 }
 
 impl Engine {
-    pub(super) fn open_conn(&mut self, spec: Spec) -> std::io::Result<()> {
+    pub(super) fn open_conn(&mut self, mut spec: Spec) -> std::io::Result<()> {
         use socket2::{Domain, Protocol, Socket, Type};
         let s = Socket::new(Domain::for_address(spec.addr), Type::STREAM, Some(Protocol::TCP))?;
         s.set_nonblocking(true)?;
@@ -96,18 +98,22 @@ impl Engine {
             }
             None => None,
         };
-        if let Some(p) = &spec.publ {
+        if let Some(p) = &mut spec.publ {
+            p.protocol = spec.protocol;
+            p.encode();
             if let Some(x) = self.local_pub.get_mut(p.id as usize) {
                 *x = ci as u32;
             }
             self.pubs.push(ci);
         }
+        let (user, pass) = (spec.user.as_deref(), spec.pass.as_deref());
         self.conns.push(Conn {
+            protocol: spec.protocol,
             sock,
             tls,
             ws: self.ws.as_ref().map(|path| Box::new(Ws::new(&spec.addr.to_string(), path, ci as u32))),
             st: St::Tcp,
-            hello: codec::connect(&spec.id, spec.user.as_deref(), spec.pass.as_deref(), spec.keepalive, spec.clean),
+            hello: codec::connect(spec.protocol, &spec.id, user, pass, spec.keepalive, spec.clean),
             wbuf: Vec::new(),
             wpos: 0,
             rest: Vec::new(),

@@ -59,6 +59,10 @@ pub struct Engine {
     pub lag: Hist,
     pub connect_lat: Hist,
     pub suback_fail: u64,
+    /// the lowest that a CONNACK named
+    pub receive_maximum: u16,
+    /// deliveries whose properties were not as long as those published
+    pub wrong_properties: u64,
     pub subscribed: u64,
     pub up: usize,
     pub dead: usize,
@@ -99,6 +103,8 @@ impl Engine {
             lag: Hist::new(),
             connect_lat: Hist::new(),
             suback_fail: 0,
+            receive_maximum: u16::MAX,
+            wrong_properties: 0,
             subscribed: 0,
             up: 0,
             dead: 0,

@@ -30,6 +30,7 @@ pub struct PubState {
     pub on_delivery: bool,
     pub sent: u64,
     pub acked: u64,
+    pub(super) protocol: codec::Protocol,
     pub(super) tmpl: Vec<u8>,
     pub(super) po: usize,
     pub(super) yo: usize,
@@ -53,6 +54,7 @@ impl PubState {
             on_delivery: true,
             sent: 0,
             acked: 0,
+            protocol: codec::Protocol::V3,
             tmpl: vec![],
             po: 0,
             yo: 0,
@@ -67,7 +69,8 @@ impl PubState {
     pub fn encode(&mut self) {
         self.tmpl.clear();
         let pay: Vec<u8> = (0..self.size).map(|i| (i.wrapping_mul(31) & 0xff) as u8).collect();
-        let (po, yo) = codec::publish(&mut self.tmpl, self.topic.as_bytes(), self.qos, self.retain, 1, &pay);
+        let (po, yo) =
+            codec::publish(self.protocol, &mut self.tmpl, self.topic.as_bytes(), self.qos, self.retain, 1, &pay);
         self.po = po;
         self.yo = yo;
     }

@@ -1,7 +1,7 @@
 //! What an engine receives: it answers, measures delays, and tells publishers what was delivered.
 
 use super::*;
-use crate::codec::{self, Frame};
+use crate::codec::{self, Frame, Protocol};
 use std::io::{ErrorKind, Read};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -151,6 +151,7 @@ impl Engine {
     pub(super) fn packets(&mut self, ci: usize, b: &[u8]) -> Option<usize> {
         let now = self.shared.now();
         let measure = self.shared.phase.load(Relaxed) == MEASURE;
+        let protocol = self.conns[ci].protocol;
         let mut at = 0;
         let mut run_pub = u32::MAX;
         let mut run_n = 0u64;
@@ -197,10 +198,17 @@ impl Engine {
                         self.first_recv = now;
                     }
                     self.last_recv = now;
-                    if self.retained_only || body.len() < p + MIN_PAYLOAD {
+                    let Some((properties, y)) = body.get(p..).and_then(|b| codec::take_properties(protocol, b)) else {
+                        self.kill(ci, "malformed PUBLISH");
+                        return None;
+                    };
+                    // by length, since a broker may reorder properties of different kinds
+                    if matches!(protocol, Protocol::V5(sent) if sent.len() != properties.len()) {
+                        self.wrong_properties += 1;
+                    }
+                    if self.retained_only || y.len() < MIN_PAYLOAD {
                         continue;
                     }
-                    let y = &body[p..];
                     let ts = u64::from_le_bytes(y[..8].try_into().unwrap());
                     let id = u32::from_le_bytes(y[8..12].try_into().unwrap());
                     let seq = u32::from_le_bytes(y[12..16].try_into().unwrap());
@@ -241,6 +249,14 @@ impl Engine {
                         run_n += 1;
                     }
                 }
+                4..=7 if body.len() > 2 && body[2] >= 0x80 => {
+                    self.kill(ci, &format!("acknowledgement with reason code {:#04x}", body[2]));
+                    return None;
+                }
+                14 => {
+                    self.kill(ci, &format!("DISCONNECT with reason code {:#04x}", body.first().unwrap_or(&0)));
+                    return None;
+                }
                 5 | 6 if body.len() >= 2 => {
                     let pid = u16::from_be_bytes([body[0], body[1]]);
                     let c = &mut self.conns[ci];
@@ -267,7 +283,16 @@ impl Engine {
                         self.kill(ci, &format!("CONNACK code {:?}", body.get(1)));
                         return None;
                     }
+                    let properties = codec::take_properties(protocol, &body[2..]);
+                    let Some(most) = properties.and_then(|(properties, _)| codec::receive_maximum(properties)) else {
+                        self.kill(ci, "malformed CONNACK");
+                        return None;
+                    };
+                    self.receive_maximum = self.receive_maximum.min(most);
                     let c = &mut self.conns[ci];
+                    if let Some(p) = c.publ.as_mut().filter(|p| p.qos > 0) {
+                        p.window = p.window.min(most.into());
+                    }
                     if c.st == St::Connack {
                         c.st = St::Up;
                         self.up += 1;
@@ -281,8 +306,12 @@ impl Engine {
                     }
                 }
                 9 => {
-                    let fails = body.iter().skip(2).filter(|x| **x == 0x80).count() as u64;
-                    let n = body.len().saturating_sub(2);
+                    let Some((_, codes)) = body.get(2..).and_then(|b| codec::take_properties(protocol, b)) else {
+                        self.kill(ci, "malformed SUBACK");
+                        return None;
+                    };
+                    let fails = codes.iter().filter(|x| **x >= 0x80).count() as u64;
+                    let n = codes.len();
                     self.suback_fail += fails;
                     self.subscribed += n as u64 - fails;
                     let s = self.conns[ci].sub.as_mut()?;

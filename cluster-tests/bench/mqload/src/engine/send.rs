@@ -86,7 +86,7 @@ impl Engine {
         while s.inflight < s.sub_window.max(1) && s.next_filter < s.filters.len() {
             let e = (s.next_filter + s.per_packet.max(1)).min(s.filters.len());
             s.pid = if s.pid == 65535 { 1 } else { s.pid + 1 };
-            codec::subscribe(&mut c.wbuf, s.pid, &s.filters[s.next_filter..e], s.qos);
+            codec::subscribe(c.protocol, &mut c.wbuf, s.pid, &s.filters[s.next_filter..e], s.qos);
             s.next_filter = e;
             s.inflight += 1;
             any = true;

@@ -10,6 +10,7 @@ pub struct Cx<'a> {
     pub pids: Vec<u32>,
     pub run: String,
     pub tls: Option<Arc<ClientConfig>>,
+    pub protocol: Protocol,
     src: Option<(Ipv4Addr, u32)>,
 }
 
@@ -69,7 +70,14 @@ impl<'a> Cx<'a> {
             Some(s) => Some((s.parse().map_err(|_| format!("--src: {s:?}"))?, a.num("src-count", 1)?)),
             None => None,
         };
-        Ok(Cx { a, addr, sub_addr, pids, run, tls, src })
+        let protocol = match (a.get("mqtt").unwrap_or("3.1.1"), a.flag("properties")) {
+            ("3.1.1", false) => Protocol::V3,
+            ("3.1.1", true) => return Err("--properties needs --mqtt 5".into()),
+            ("5", false) => Protocol::V5(&[]),
+            ("5", true) => Protocol::V5(THREE_PROPERTIES),
+            (other, _) => return Err(format!("--mqtt: expected 3.1.1 or 5, got {other:?}")),
+        };
+        Ok(Cx { a, addr, sub_addr, pids, run, tls, protocol, src })
     }
 
     pub fn spec(&self, role: &str, i: u64, serial: u64) -> Result<Spec, String> {
@@ -79,6 +87,7 @@ impl<'a> Cx<'a> {
         let pass = self.a.get(if sub { "sub-password" } else { "password" }).or(self.a.get("password"));
         let id = self.a.get("client-id").unwrap_or("mq-{run}-{role}{i}");
         Ok(Spec {
+            protocol: self.protocol,
             addr: list[i as usize % list.len()],
             src: self.src.map(|(ip, n)| IpAddr::V4(Ipv4Addr::from(u32::from(ip) + (serial % n.max(1) as u64) as u32))),
             id: fill(id, i, 0, role, &self.run),
@@ -97,6 +106,10 @@ impl<'a> Cx<'a> {
             m.insert("label".into(), json!(l));
         }
         m.insert("scenario".into(), json!(scenario));
+        if let Protocol::V5(properties) = self.protocol {
+            m.insert("mqtt".into(), json!(5));
+            m.insert("property_bytes".into(), json!(properties.len()));
+        }
         m
     }
 }

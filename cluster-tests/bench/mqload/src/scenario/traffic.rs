@@ -135,10 +135,13 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     sh.phase.store(EXIT, Relaxed);
     let (mut lat, mut lag) = (Hist::new(), Hist::new());
     let mut last_error = None;
+    let (mut receive_maximum, mut wrong_properties) = (u16::MAX, 0);
     for h in handles {
         let e = h.join().map_err(|_| "worker panicked")?;
         lat.merge(&e.lat);
         lag.merge(&e.lag);
+        receive_maximum = receive_maximum.min(e.receive_maximum);
+        wrong_properties += e.wrong_properties;
         last_error = last_error.or(e.last_error.clone());
     }
     let dt = (m1.t - m0.t).as_secs_f64();
@@ -178,6 +181,10 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     put("lost", json!((sent * fan) as i64 - (recv - dup) as i64));
     put("dup", json!(dup));
     put("out_of_order", json!(sh.sum(|s| &s.ooo)));
+    if cx.protocol != Protocol::V3 {
+        put("receive_maximum", json!(receive_maximum));
+        put("wrong_properties", json!(wrong_properties));
+    }
     put("lat_p50_us", json!(us(lat.q(0.5))));
     put("lat_p99_us", json!(us(lat.q(0.99))));
     put("lat_p999_us", json!(us(lat.q(0.999))));
