@@ -127,12 +127,15 @@ pub struct ClockEstimate {
     pub time: ClusterTime,
     /// When the estimate was `time`.
     pub at: Moment,
+    /// The estimate stands still from here on: a suspended machine must not count the time that it slept.
+    pub until: Moment,
 }
 
 impl ClockEstimate {
     #[inline]
     pub fn read(self, now: Moment) -> ClusterTime {
-        ClusterTime(self.time.0.saturating_add(now.0.saturating_sub(self.at.0)))
+        let passed = now.min(self.until).0.saturating_sub(self.at.0);
+        ClusterTime(self.time.0.saturating_add(passed))
     }
 }
 

@@ -171,13 +171,15 @@ impl LeaderDuties {
             self.request_step(context.state, Duration::ZERO);
         }
         let time = stepped + Duration::from_millis(self.served.since(stepped));
-        if self
-            .estimate
-            .is_none_or(|known| known.read(context.now) != time)
-        {
+        let lasts = context.config.timing.fence_after;
+        let is_outdated = |known: ClockEstimate| {
+            known.read(context.now) != time || context.now.since(known.at) >= lasts / 2
+        };
+        if self.estimate.is_none_or(is_outdated) {
             let estimate = ClockEstimate {
                 time,
                 at: context.now,
+                until: context.now + lasts,
             };
             self.estimate = Some(estimate);
             context.send_to_all_shards(&ShardEvent::Clock(estimate));
