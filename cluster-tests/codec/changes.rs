@@ -105,7 +105,7 @@ fn change(rng: &mut Rng, packet: &mut Vec<u8>, corpus: &[Vec<u8>]) {
 }
 
 /// Makes the remaining length what it should be (section 2.2.3).
-fn mend(packet: &mut Vec<u8>) {
+pub(crate) fn mend(packet: &mut Vec<u8>) {
     let digits = packet.iter().skip(1).take(4);
     let more = digits.take_while(|digit| **digit & 0x80 != 0).count();
     let head = (2 + more.min(3)).min(packet.len());

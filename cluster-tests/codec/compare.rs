@@ -59,13 +59,29 @@ fn length_digits(packet: &[u8]) -> usize {
     1 + digits.take_while(|digit| **digit & 0x80 != 0).count()
 }
 
-/// Whether the packet ends the connection.
+/// Whether it is a CONNECT of a known protocol other than this one, which is given by its name and level.
+pub(crate) fn is_of_other_version(frame: Frame<'_>, own: &[u8]) -> bool {
+    let known: [&[u8]; 5] = [
+        b"\0\x06MQIsdp\x03",
+        b"\0\x06MQIsdp\x83",
+        b"\0\x04MQTT\x04",
+        b"\0\x04MQTT\x84",
+        b"\0\x04MQTT\x05",
+    ];
+    frame.first_byte >> 4 == 1
+        && known
+            .iter()
+            .any(|other| *other != own && frame.body.starts_with(other))
+}
+
+/// Whether the packet ends the comparison.
 fn compare_packet(
     frame: Frame<'_>,
     read: Result<v4::Packet, mqttbytes::Error>,
     met: &mut Vec<&'static str>,
 ) -> Result<bool, String> {
     match (codec::decode(frame.first_byte, frame.body), read) {
+        _ if is_of_other_version(frame, b"\0\x04MQTT\x04") => Ok(true),
         (Ok(ours), Ok(theirs)) => {
             let seen = Seen::new(frame, &theirs);
             if let Some(difference) = differences::broken(&seen).next() {

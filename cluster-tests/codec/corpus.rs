@@ -2,6 +2,7 @@
 //!
 //! A line is a packet: bytes in hex, text in quotes, `*9` behind either repeats it; `#` begins a comment. In
 //! `packets/` each line stands alone; in `sequences/` a file is a conversation, with lines for what is no packet.
+//! `packets5/` and `sequences5/` are the same for MQTT 5.
 
 use std::{fs, path::PathBuf};
 
@@ -28,17 +29,17 @@ const WORDS: [(&str, Step); 4] = [
 ];
 
 /// All packets, in the order of the files.
-pub(crate) fn packets() -> Vec<Vec<u8>> {
-    let files = files("packets");
+pub(crate) fn packets(folder: &str) -> Vec<Vec<u8>> {
+    let files = files(folder);
     let lines = files.iter().flat_map(|(_, text)| text.lines());
     let packets = lines.map(bytes).filter(|packet| !packet.is_empty());
     packets.collect()
 }
 
 /// All conversations with their names.
-pub(crate) fn sequences() -> Vec<(String, Vec<Step>)> {
+pub(crate) fn sequences(folder: &str) -> Vec<(String, Vec<Step>)> {
     let read = |(name, text): (String, String)| (name, text.lines().filter_map(step).collect());
-    files("sequences").into_iter().map(read).collect()
+    files(folder).into_iter().map(read).collect()
 }
 
 /// A packet as a line.
@@ -134,10 +135,10 @@ fn bytes(line: &str) -> Vec<u8> {
 
 #[test]
 fn what_is_printed_can_be_kept() {
-    for packet in packets() {
+    for packet in packets("packets") {
         assert_eq!(bytes(&line(&packet)), packet);
     }
-    for (name, steps) in sequences() {
+    for (name, steps) in sequences("sequences") {
         let again: Vec<Step> = text(&steps).lines().filter_map(step).collect();
         assert_eq!(again, steps, "{name}");
     }

@@ -4,7 +4,7 @@
 //! of these rules, and by a rule that it breaks; and no other that the other one takes.
 
 use mainstay_core::protocol::codec::Frame;
-use mqttbytes::{Protocol, QoS, v4};
+use mqttbytes::{QoS, v4};
 
 /// A packet that the other codec took.
 pub(crate) struct Seen<'a> {
@@ -185,14 +185,6 @@ pub(crate) const ALL: &[Difference] = &[
         rule: "MQTT-2.3.1-1",
         what: "a packet identifier of zero",
         is_broken: |seen| seen.has_no_packet_id(),
-    },
-    Difference {
-        rule: "MQTT-3.1.2-2",
-        what: "another protocol level",
-        is_broken: |seen| match seen.packet {
-            v4::Packet::Connect(connect) => connect.protocol != Protocol::V4,
-            _ => false,
-        },
     },
     Difference {
         rule: "MQTT-3.1.2-3",

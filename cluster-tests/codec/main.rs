@@ -8,6 +8,7 @@ mod changes;
 mod compare;
 mod corpus;
 mod differences;
+mod mqtt5;
 mod node;
 mod other;
 mod random_packet;
@@ -37,7 +38,7 @@ const REASONS: [CloseReason; 8] = [
 #[test]
 fn the_corpus_is_read_alike_cut_anywhere() {
     let mut met = Vec::new();
-    for packet in corpus::packets() {
+    for packet in corpus::packets("packets") {
         for cut in (0..=packet.len()).rev().take(600) {
             let found = compare::compare(&packet[..cut], compare::UNBOUNDED, &mut met);
             assert_eq!(found, Ok(()), "{}", corpus::line(&packet[..cut]));
@@ -51,7 +52,7 @@ fn the_corpus_is_read_alike_cut_anywhere() {
 
 #[test]
 fn changed_packets_are_read_alike() {
-    let corpus = corpus::packets();
+    let corpus = corpus::packets("packets");
     let mut met = Vec::new();
     let runs = Runs::new("changed_packets", 300_000, 200_000_000);
     runs.each(
@@ -81,7 +82,7 @@ fn what_one_writes_the_other_reads() {
 #[test]
 fn the_sequences_of_the_corpus_go_as_they_should() {
     let mut reasons = Vec::new();
-    for (name, steps) in corpus::sequences() {
+    for (name, steps) in corpus::sequences("sequences") {
         match story::try_all_cuts(&mut Rng::new(1), &steps) {
             Ok(ends) => reasons.extend(ends),
             Err(what) => panic!("{name}: {what}"),
@@ -94,8 +95,11 @@ fn the_sequences_of_the_corpus_go_as_they_should() {
 
 #[test]
 fn changed_conversations_end_alike_however_they_are_cut() {
-    let packets = corpus::packets();
-    let sequences: Vec<Vec<Step>> = corpus::sequences().into_iter().map(|(_, s)| s).collect();
+    let packets = corpus::packets("packets");
+    let sequences: Vec<Vec<Step>> = corpus::sequences("sequences")
+        .into_iter()
+        .map(|(_, s)| s)
+        .collect();
     let runs = Runs::new("changed_conversations", 4_000, 600_000);
     runs.each(
         |rng| changes::conversation(rng, &sequences, &packets),

@@ -13,22 +13,23 @@ use mainstay_core::{
         Actor, ClientId, Incarnation, Index, LogPosition, NodeId, Principal, ResourceId, ShardId,
         SpaceId,
     },
-    limits::{CLIENT_ID_BYTES, Limits, TOPIC_BYTES},
+    limits::{CLIENT_ID_BYTES, Limits, PROPERTY_BYTES, TOPIC_BYTES},
     protocol::{
-        codec::{self, Connect, Packet},
+        codec::{self, Connect, Packet, PropertyId, Version},
         reason::CloseReason,
     },
-    shard::{ClientActivity, Login, LoginWill, ProtocolViolation, Shard},
+    shard::{ClientActivity, ConnectOptions, Login, LoginWill, ProtocolViolation, Shard},
     state::{
         catalog::{Credential, Password, Resource},
         persistent_sessions::SessionLimits,
-        replica::{Command, Entry, Lane, Replica},
+        replica::{Command, Entry, FeatureLevel, Lane, Replica},
     },
     time::{Moment, Timing},
 };
 
 /// The largest packet that a shard takes, and so what a socket may hold of one that is not whole.
 const MAX_PACKET: usize = 5 + 2 + TOPIC_BYTES + 2 + MAX_PAYLOAD;
+const MAX_PACKET_5: usize = MAX_PACKET + 4 + PROPERTY_BYTES;
 const MAX_PAYLOAD: usize = 8 * 1024;
 /// Steps of the node until it rests. A conversation has some hundred packets with a few answers each.
 const MOST_STEPS: usize = 100_000;
@@ -53,6 +54,7 @@ fn limits() -> Limits {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Client {
     slot: u32,
+    pub(crate) options: ConnectOptions,
     /// Came and was not handled.
     unread: Vec<u8>,
     /// What the node wrote.
@@ -81,7 +83,7 @@ impl Node {
             timing,
             space_limits: mainstay_core::state::replica::SpaceLimits::UNLIMITED,
             session_limits: SessionLimits::of(&limits()),
-            rises_to: mainstay_core::state::replica::FeatureLevel::NEWEST,
+            rises_to: FeatureLevel::NEWEST,
         };
         let mut node = Self {
             now: Moment(10_000),
@@ -115,11 +117,14 @@ impl Node {
             node: seeder,
             incarnation,
         };
+        let levels = (2..=FeatureLevel::NEWEST.0)
+            .map(FeatureLevel)
+            .map(|level| Command::RaiseLevel { level });
         let batch = Entry::Batch {
             incarnation,
             lane: Lane::Work,
             first: 1,
-            commands: vec![Command::create(broker), end],
+            commands: levels.chain([Command::create(broker), end]).collect(),
         };
         self.replica.apply(Index(1), &up);
         self.replica.apply(Index(2), &batch);
@@ -128,13 +133,14 @@ impl Node {
     /// A client whose login was right. `None`: its CONNECT is refused before any shard knows of it, as the listener does.
     pub(crate) fn connect(&mut self, bytes: &[u8]) -> Option<usize> {
         let frame = codec::frame(bytes, MAX_PACKET).ok()??;
-        let Ok(Packet::Connect(connect)) = codec::decode(frame.first_byte, frame.body) else {
+        let Ok(Packet::Connect(connect)) = frame.decode(Connect::version_of(frame.body)?) else {
             return None;
         };
         let login = self.login(&connect)?;
         let conn = self.shard.handle_login(self.now, login).ok()?;
         self.clients.push(Client {
             slot: conn.slot,
+            options: ConnectOptions::of(&connect),
             unread: bytes[frame.len..].to_vec(),
             ..Client::default()
         });
@@ -144,7 +150,15 @@ impl Node {
 
     fn login(&self, connect: &Connect<'_>) -> Option<Login> {
         let is_nameless = connect.client_id.is_empty();
-        let is_refused = (is_nameless && !connect.clean_session)
+        let may_be_nameless = match connect.version {
+            Version::V3_1 => false,
+            Version::V3_1_1 => connect.clean_session,
+            Version::V5 => true,
+        };
+        let is_refused = (is_nameless && !may_be_nameless)
+            || connect
+                .properties
+                .has_any(PropertyId::AuthenticationMethod.bit())
             || connect.client_id.len() > CLIENT_ID_BYTES
             || connect
                 .will
@@ -156,12 +170,6 @@ impl Node {
             true => format!("auto-{}", self.clients.len()).into(),
             false => Arc::from(connect.client_id),
         };
-        let will = connect.will.map(|will| LoginWill {
-            topic: will.topic.to_owned(),
-            payload: will.payload.to_vec().into(),
-            qos: will.qos,
-            retain: will.retain,
-        });
         Some(Login {
             principal: Principal {
                 space: SpaceId::Broker(broker()),
@@ -170,7 +178,8 @@ impl Node {
             credential: Credential::Password(id(3)),
             client_id: ClientId(client_id),
             keep_alive: Duration::from_secs(connect.keep_alive.into()),
-            will,
+            will: connect.will.as_ref().map(LoginWill::from),
+            options: ConnectOptions::of(connect),
             is_clean: connect.clean_session,
         })
     }
@@ -351,7 +360,12 @@ impl Node {
             let Some((why, breach)) = client.end else {
                 open += 1;
                 let unread = client.unread.len();
-                let is_whole = !matches!(codec::frame(&client.unread, MAX_PACKET), Ok(None));
+                let max = if client.options.is_mqtt5() {
+                    MAX_PACKET_5
+                } else {
+                    MAX_PACKET
+                };
+                let is_whole = !matches!(codec::frame(&client.unread, max), Ok(None));
                 let is_read = self.shard.wants_input(client.slot);
                 assert!(!is_read || !is_whole, "{unread} bytes are forgotten");
                 continue;

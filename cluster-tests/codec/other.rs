@@ -45,6 +45,9 @@ pub(crate) fn translate(packet: &Packet<'_>) -> v4::Packet {
         Packet::Pingreq => v4::Packet::PingReq,
         Packet::Pingresp => v4::Packet::PingResp,
         Packet::Disconnect => v4::Packet::Disconnect,
+        Packet::Connack5(_) | Packet::NegativeAck(_) | Packet::Disconnect5(_) => {
+            panic!("{packet:?} in MQTT 3.1.1")
+        }
     }
 }
 
@@ -94,6 +97,7 @@ fn suback_code(code: SubackCode) -> v4::SubscribeReasonCode {
     match code {
         SubackCode::Granted(granted) => v4::SubscribeReasonCode::Success(qos(granted)),
         SubackCode::Failure => v4::SubscribeReasonCode::Failure,
+        SubackCode::Refused(code) => panic!("{code} in MQTT 3.1.1"),
     }
 }
 
@@ -158,10 +162,12 @@ fn write_connect(out: &mut Vec<u8>, connect: &v4::Connect) {
             payload: &will.message,
             qos: our_qos(will.qos),
             retain: will.retain,
+            ..codec::Will::default()
         }),
         username: login.map(|login| login.username.as_str()),
         // What the other writes for an empty one is nothing.
         password: password.filter(|password| !password.is_empty()),
+        ..Connect::default()
     };
     codec::encode_connect(out, &connect).expect("it fits");
 }
@@ -177,6 +183,7 @@ fn write_publish(out: &mut Vec<u8>, publish: &v4::Publish) {
         retain: publish.retain,
         topic: &[first, second],
         packet_id: None,
+        properties: None,
     };
     let at = codec::encode_publish(out, &head, &publish.payload).expect("it fits");
     if let (Some(at), Some(id)) = (at, PacketId::new(publish.pkid)) {

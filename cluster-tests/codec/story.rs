@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 use mainstay_core::{
     protocol::{
         codec::{
-            self, Connect, MAX_PACKET, Packet, PacketId, PublishHead, QoS, encode_connect,
-            encode_publish, encode_subscribe,
+            self, Connect, MAX_PACKET, Packet, PacketId, PropertyId, PublishHead, QoS,
+            encode_connect, encode_publish, encode_subscribe,
         },
         reason::CloseReason,
     },
@@ -18,7 +18,8 @@ use mainstay_core::{
 
 use crate::{
     corpus::{self, Step},
-    node::Node,
+    mqtt5::grammar,
+    node::{Client, Node},
     rng::Rng,
 };
 
@@ -143,12 +144,34 @@ fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
     for name in names {
         resume(&mut node, &name);
     }
+    node.clients.iter().try_for_each(check_output)?;
     let told = node.clients.into_iter().map(|client| {
         let (got, end) = (client.got, client.end);
         let told = Told { got, end };
         if has_kept { told.by_kind() } else { told }
     });
     Ok(told.collect())
+}
+
+/// What an MQTT 5 client got is valid, within its Maximum Packet Size, and ends with a DISCONNECT if it has one.
+fn check_output(client: &Client) -> Result<(), String> {
+    let mut rest = &client.got[..];
+    while client.options.is_mqtt5() && !rest.is_empty() {
+        let frame = codec::frame(rest, client.options.maximum_packet_size as usize)
+            .ok()
+            .flatten();
+        let packet = frame.and_then(|frame| rest.split_off(..frame.len));
+        if !packet.is_some_and(|packet| {
+            grammar::read(packet).is_some() && (packet[0] != 0xe0 || rest.is_empty())
+        }) {
+            return Err(format!(
+                "{:?} gets {}",
+                client.options,
+                corpus::line(&client.got)
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// What a client sends without waiting, in one piece; the CONNECT apart.
@@ -180,7 +203,10 @@ fn runs(steps: &[Step]) -> Vec<Run<'_>> {
 fn name(bytes: &[u8]) -> Option<String> {
     let frame = codec::frame(bytes, MAX_PACKET).ok()??;
     match codec::decode(frame.first_byte, frame.body) {
-        Ok(Packet::Connect(connect)) if !connect.clean_session => {
+        Ok(Packet::Connect(connect))
+            if !connect.clean_session
+                || connect.properties.has_any(PropertyId::SessionExpiry.bit()) =>
+        {
             Some(connect.client_id.to_owned())
         }
         _ => None,
@@ -191,11 +217,8 @@ fn connect(client_id: &str, clean_session: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let connect = Connect {
         clean_session,
-        keep_alive: 0,
         client_id,
-        will: None,
-        username: None,
-        password: None,
+        ..Connect::default()
     };
     encode_connect(&mut bytes, &connect).expect("it fits");
     bytes
@@ -226,6 +249,7 @@ fn check_health(node: &mut Node) -> Result<(), String> {
             retain: false,
             topic: &["health/x"],
             packet_id: PacketId::new(id as u16 + 1),
+            properties: None,
         };
         encode_publish(&mut bytes, &head, b"well").expect("it fits");
     }
