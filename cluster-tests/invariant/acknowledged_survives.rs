@@ -22,7 +22,8 @@ impl Simulation {
             };
             let (of, topic) = (self.pubs[message].space, &self.pubs[message].topic);
             let space = client.key.principal.space;
-            let is_entitled = self.conns[last].is_entitled(of, space, topic, sent);
+            let is_entitled =
+                self.conns[last].is_entitled(of, space, (topic, self.is_own(last, message)), sent);
             if is_entitled && !kept.got.contains(&message) && !kept.held_or_got(message) {
                 self.counts.add("acknowledged for a persistent session");
                 if let Some(kept) = &mut self.clients[c].kept {
@@ -34,9 +35,12 @@ impl Simulation {
 
     /// A copy above QoS 0 came, no stored value.
     pub(crate) fn check_kept(&mut self, c: ClientNo, no: PubNo, publish: &Publish<'_>) {
+        self.excuse_expired_of_session(c);
+        self.check_not_skipped(c, no);
         let record = &self.pubs[no];
         let (of, is_will) = (record.conn, record.is_will);
         let key = (of, is_will, record.topic.clone(), record.qos.bits());
+        let is_revived = publish.dup && self.may_have_expired(no);
         let Some(kept) = &mut self.clients[c].kept else {
             return;
         };
@@ -56,6 +60,10 @@ impl Simulation {
             return;
         }
         self.counts.add("message for a persistent session");
+        if is_revived {
+            // The last connection may have skipped it, which this one cannot know.
+            return self.counts.add("expired message sent as a possible repeat");
+        }
         let last = kept.order.insert(key.clone(), no);
         let skipped = kept.owed.iter().copied().find(|owed| *owed < no);
         if let Some(last) = last.filter(|last| *last >= no) {
@@ -93,7 +101,7 @@ impl Simulation {
                 && record.is_accepted
                 && record.began < sent
                 && !has_left
-                && record.is_subscribed_since(&topic, sent)
+                && record.is_subscribed_since((&topic, self.is_own(conn, message)), sent)
             {
                 self.conns[conn].through.insert(message);
                 self.counts

@@ -44,8 +44,17 @@ impl Simulation {
                 }
                 Effect::Gap { .. } => self.counts.add("gap in a lane"),
                 Effect::Deliver(delivery) => {
-                    if let Some(message) = pub_of(&delivery.payload) {
+                    if let Some(message) = pub_of(&delivery.body.payload) {
+                        self.note_logged(message);
                         self.delivered_by_log(message, (index.0 << 16) | ordinal as u64);
+                    }
+                }
+                Effect::MessageQueued(message) => {
+                    if let Some(message) = message
+                        .content()
+                        .and_then(|content| pub_of(&content.body.payload))
+                    {
+                        self.note_logged(message);
                     }
                 }
                 Effect::SessionLost { .. } => self.counts.add("takeover"),
@@ -65,7 +74,7 @@ impl Simulation {
                 Effect::Interest { .. }
                 | Effect::Catalog { revoked: None }
                 | Effect::QueuedFilter(_)
-                | Effect::MessageQueued(_)
+                | Effect::DeadlineStored
                 | Effect::SlowSubscriber { .. }
                 | Effect::PathChanged { .. }
                 | Effect::QueueChanged { .. } => {}
@@ -90,15 +99,20 @@ impl Simulation {
     }
 
     /// The open connections that a message of this order must reach.
-    pub(crate) fn entitled(&self, message: PubNo, order: u64) -> Vec<ConnNo> {
-        let message = &self.pubs[message];
+    pub(crate) fn entitled(&self, no: PubNo, order: u64) -> Vec<ConnNo> {
+        let message = &self.pubs[no];
         self.open_conns()
             .filter(|conn| {
                 let record = &self.conns[*conn];
                 let space = self.clients[record.client].key.principal.space;
                 record.is_accepted
                     && self.clients[record.client].kept.is_none()
-                    && record.is_entitled(message.space, space, &message.topic, order)
+                    && record.is_entitled(
+                        message.space,
+                        space,
+                        (&message.topic, self.is_own(*conn, no)),
+                        order,
+                    )
             })
             .collect()
     }

@@ -4,15 +4,19 @@
 use std::fmt;
 
 mod acknowledged_survives;
+pub(crate) mod clock_error;
 mod log;
 mod members;
 mod memory_is_bounded;
+mod message_expiry;
+mod negotiated;
 mod nothing_uncounted;
 mod one_owner;
 mod order;
 mod puback_means_taken;
 mod retained_linearizable;
 pub(crate) mod revocation_complete;
+pub(crate) mod session_expiry;
 mod silent_without_lease;
 mod suback_is_barrier;
 pub(crate) mod time;
@@ -32,6 +36,9 @@ pub(crate) enum Promise {
     SilentWithoutLease,
     NothingUncounted,
     MemoryIsBounded,
+    MessageExpiry,
+    SessionExpiry,
+    Negotiated,
 }
 
 impl fmt::Display for Promise {
@@ -50,6 +57,9 @@ impl fmt::Display for Promise {
             Self::SilentWithoutLease => "a node without a lease sends no messages",
             Self::NothingUncounted => "nothing is lost uncounted",
             Self::MemoryIsBounded => "memory is bounded",
+            Self::MessageExpiry => "messages expire on time",
+            Self::SessionExpiry => "sessions end and delayed wills are published on time",
+            Self::Negotiated => "negotiated terms hold",
         })
     }
 }

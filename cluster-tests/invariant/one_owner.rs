@@ -1,7 +1,7 @@
 //! A session has one owner; the older connection ends when its node learns of the newer, at the latest at
 //! its fence. Nothing of an ended incarnation takes effect.
 
-use mainstay_core::{ids::Incarnation, protocol::codec::ConnackCode};
+use mainstay_core::ids::Incarnation;
 
 use crate::{
     conn::{ConnNo, PubNo},
@@ -23,8 +23,8 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn connack_left(&mut self, conn: ConnNo, code: ConnackCode) {
-        if code != ConnackCode::Accepted {
+    pub(crate) fn connack_left(&mut self, conn: ConnNo, is_accepted: bool) {
+        if !is_accepted {
             self.conns[conn].is_refused = true;
             return;
         }

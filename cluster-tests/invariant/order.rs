@@ -8,6 +8,7 @@ use crate::{
 
 impl Simulation {
     pub(crate) fn check_order(&mut self, conn: ConnNo, message: PubNo) {
+        self.excuse_expired(conn);
         let key = |no: PubNo| {
             let record = &self.pubs[no];
             (

@@ -17,6 +17,8 @@ pub(crate) struct Passed {
     was_open: bool,
     /// The end of the leases, once the leader has lost its majority.
     leased_until: u64,
+    /// When the step was committed, by [`Simulation::awake`].
+    pub(super) stepped: u64,
 }
 
 impl Passed {
@@ -57,6 +59,8 @@ impl Simulation {
             self.violate("time", &text);
         }
         self.passed.open = 0;
+        self.passed.stepped = self.awake();
+        self.note_clock(after.unwrap_or_default());
         self.counts.add(match before {
             Some(_) => "step of the cluster's clock",
             None => "the cluster has a clock",

@@ -1,6 +1,11 @@
 //! A will fires once: never twice, and not at all only if its client said goodbye or its credential is gone.
+//! A delayed one is also cancelled by a resume.
 
-use crate::{conn::PubNo, invariant::Promise, simulation::Simulation};
+use crate::{
+    conn::{ConnNo, PubNo},
+    invariant::Promise,
+    simulation::Simulation,
+};
 
 impl Simulation {
     /// The log delivered a message.
@@ -23,6 +28,15 @@ impl Simulation {
         }
     }
 
+    /// Whether the will of a connection must be published once it has lost its session.
+    pub(super) fn is_will_owed(&self, conn: ConnNo) -> bool {
+        let record = &self.conns[conn];
+        record.connack_left.is_some()
+            && (!record.sent_disconnect || record.keeps_will)
+            && !record.is_will_cancelled()
+            && !self.was_revoked(conn)
+    }
+
     /// At the end: every ownership that a client held and lost without a DISCONNECT has fired its will.
     pub(crate) fn check_wills(&mut self) {
         for conn in 0..self.conns.len() {
@@ -40,15 +54,13 @@ impl Simulation {
                     Promise::WillOnce,
                     &format!("the will p{will} of the live conn {conn} fired"),
                 );
-            } else if !owns
-                && fired == 0
-                && !self.conns[conn].sent_disconnect
-                && !self.was_revoked(conn)
-            {
+            } else if !owns && fired == 0 && self.is_will_owed(conn) {
                 self.violate(
                     Promise::WillOnce,
                     &format!("the will p{will} of conn {conn} never fired"),
                 );
+            } else if fired == 0 && record.is_will_cancelled() {
+                self.counts.add("delayed will cancelled by a resume");
             } else if fired == 0 {
                 self.counts
                     .add("will not fired after a DISCONNECT or revocation");

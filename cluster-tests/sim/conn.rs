@@ -9,16 +9,20 @@ use std::{
 
 use mainstay_core::{
     cluster::shard_messages::ShardEvent,
-    ids::{ConnId, Epoch, SpaceId},
+    ids::{ConnId, Epoch, Incarnation, SpaceId},
     protocol::{
-        codec::{self, ConnackCode, MAX_PACKET, Packet, QoS},
+        codec::{self, ConnackCode, Kind, MAX_PACKET, Packet, QoS, ReasonCode, Version},
         reason::CloseReason,
         topic::TopicFilter,
     },
 };
 
 use crate::{
-    agenda::Ev, client::ClientNo, invariant::Promise, node::NodeNo, simulation::Simulation,
+    agenda::Ev,
+    client::{ClientNo, Metadata, Terms},
+    invariant::{Promise, session_expiry::Tenure},
+    node::NodeNo,
+    simulation::Simulation,
     trace::note,
 };
 
@@ -43,6 +47,13 @@ pub(crate) struct Pub {
     /// How often the log delivered it.
     pub(crate) fired: u32,
     pub(crate) is_acked: bool,
+    pub(crate) metadata: Metadata,
+    /// Its expiry starts no earlier, by [`Simulation::awake`].
+    pub(crate) sent_at: u64,
+    /// The time and the order at which the log first had it.
+    pub(crate) logged: Option<(u64, u64)>,
+    /// By how much later its expiry may start, because the log did not know the time.
+    pub(crate) undated: u64,
 }
 
 /// A subscription as its client sees it.
@@ -54,6 +65,7 @@ pub(crate) struct Sub {
     /// What its node wants for its sake.
     pub(crate) interest: Vec<TopicFilter>,
     pub(crate) qos: QoS,
+    pub(crate) no_local: bool,
     pub(crate) packet: u16,
     /// What was acknowledged of the stored topics when it was asked for.
     pub(crate) floor: BTreeMap<Rc<str>, u64>,
@@ -72,6 +84,11 @@ impl Sub {
     pub(crate) fn matches(&self, topic: &str) -> bool {
         self.canonical.iter().any(|filter| filter.matches(topic))
     }
+
+    /// Whether it takes a live message, which may be the client's own.
+    pub(crate) fn takes(&self, topic: &str, is_own: bool) -> bool {
+        !(is_own && self.no_local) && self.matches(topic)
+    }
 }
 
 /// A connection, from the client's CONNECT to its end on both sides.
@@ -81,6 +98,11 @@ pub(crate) struct Conn {
     pub(crate) node: NodeNo,
     pub(crate) life: u64,
     pub(crate) shard: usize,
+    pub(crate) terms: Terms,
+    /// By [`Simulation::awake`].
+    pub(crate) opened: u64,
+    pub(crate) incarnation: Option<Incarnation>,
+    pub(crate) tenure: Tenure,
     pub(crate) id: Option<ConnId>,
     pub(crate) epoch: Option<Epoch>,
     pub(crate) will: Option<PubNo>,
@@ -103,6 +125,16 @@ pub(crate) struct Conn {
     /// A CONNACK that refuses has left.
     pub(crate) is_refused: bool,
     pub(crate) sent_disconnect: bool,
+    /// Its DISCONNECT asks for the will.
+    pub(crate) keeps_will: bool,
+    /// The node's DISCONNECT has left.
+    is_disconnected: bool,
+    /// What is in the node's write buffer came there no earlier, by [`Simulation::awake`].
+    pub(crate) output_since: Option<u64>,
+    /// The topic aliases that the node has set.
+    pub(crate) aliases: BTreeMap<u32, String>,
+    /// Identifiers of messages that left the node, and whose last acknowledgement the client has not sent.
+    pub(crate) in_flight: BTreeSet<u16>,
     pub(crate) closed_by_client: Option<u64>,
     pub(crate) closed_by_node: Option<u64>,
     pub(crate) has_end_arrived: bool,
@@ -131,6 +163,29 @@ pub(crate) struct Conn {
     pub(crate) expects: BTreeMap<Rc<str>, u64>,
 }
 
+/// Why a node may disconnect a client that breaks no rule.
+const DISCONNECTS: [ReasonCode; 6] = [
+    ReasonCode::KEEP_ALIVE_TIMEOUT,
+    ReasonCode::SESSION_TAKEN_OVER,
+    ReasonCode::SERVER_SHUTTING_DOWN,
+    ReasonCode::SERVER_BUSY,
+    ReasonCode::NOT_AUTHORIZED,
+    ReasonCode::QUOTA_EXCEEDED,
+];
+
+/// The Session Present flag of a CONNACK that accepts.
+pub(crate) fn acceptance(packet: &Packet<'_>) -> Option<bool> {
+    match packet {
+        Packet::Connack(connack) if connack.code == ConnackCode::Accepted => {
+            Some(connack.session_present)
+        }
+        Packet::Connack5(connack) if !connack.reason.code.is_failure() => {
+            Some(connack.session_present)
+        }
+        _ => None,
+    }
+}
+
 /// The message that a payload names.
 pub(crate) fn pub_of(payload: &[u8]) -> Option<PubNo> {
     let text = std::str::from_utf8(payload).ok()?;
@@ -138,12 +193,23 @@ pub(crate) fn pub_of(payload: &[u8]) -> Option<PubNo> {
 }
 
 impl Conn {
-    pub(crate) fn new(client: ClientNo, node: NodeNo, life: u64, shard: usize) -> Self {
+    pub(crate) fn new(
+        client: ClientNo,
+        node: NodeNo,
+        life: u64,
+        shard: usize,
+        terms: Terms,
+        opened: u64,
+    ) -> Self {
         Self {
             client,
             node,
             life,
             shard,
+            terms,
+            opened,
+            incarnation: None,
+            tenure: Tenure::default(),
             id: None,
             epoch: None,
             will: None,
@@ -160,6 +226,11 @@ impl Conn {
             is_accepted: false,
             is_refused: false,
             sent_disconnect: false,
+            keeps_will: false,
+            is_disconnected: false,
+            output_since: None,
+            aliases: BTreeMap::new(),
+            in_flight: BTreeSet::new(),
             closed_by_client: None,
             closed_by_node: None,
             has_end_arrived: false,
@@ -176,6 +247,18 @@ impl Conn {
             left_names: BTreeSet::new(),
             expects: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.terms.options.version
+    }
+
+    pub(crate) fn is_mqtt5(&self) -> bool {
+        self.terms.options.is_mqtt5()
+    }
+
+    pub(crate) fn is_will_cancelled(&self) -> bool {
+        self.terms.will_delay > 0 && self.tenure.is_resumed
     }
 
     /// Bytes that the socket takes now.
@@ -198,26 +281,32 @@ impl Conn {
     }
 
     /// The subscription above QoS 0 that entitled it to a message sent after `since`.
-    pub(crate) fn is_entitled(&self, space: SpaceId, of: SpaceId, topic: &str, since: u64) -> bool {
+    pub(crate) fn is_entitled(
+        &self,
+        space: SpaceId,
+        of: SpaceId,
+        (topic, is_own): (&str, bool),
+        since: u64,
+    ) -> bool {
         space == of
             && self.subs.iter().any(|sub| {
                 sub.qos >= QoS::AtLeastOnce
                     && !sub.has_ended
                     && sub.granted.is_some_and(|granted| granted < since)
-                    && sub.matches(topic)
+                    && sub.takes(topic, is_own)
             })
     }
 }
 
 impl Conn {
     /// Whether one filter has matched a topic since before `since`, at whatever QoS: asked for again it stays.
-    pub(crate) fn is_subscribed_since(&self, topic: &str, since: u64) -> bool {
+    pub(crate) fn is_subscribed_since(&self, (topic, is_own): (&str, bool), since: u64) -> bool {
         let is_before = |sub: &Sub| sub.granted.is_some_and(|granted| granted < since);
         let matching = self.subs.iter().enumerate();
         let mut first = matching.filter(|(_, sub)| is_before(sub) && sub.matches(topic));
         first.any(|(at, first)| {
             let mut same = self.subs[at..].iter().filter(|sub| sub.text == first.text);
-            same.all(|sub| !sub.has_ended || sub.is_replaced)
+            same.all(|sub| (!sub.has_ended || sub.is_replaced) && !(is_own && sub.no_local))
         })
     }
 }
@@ -267,7 +356,11 @@ impl Simulation {
     }
 
     pub(crate) fn logged_in(&mut self, conn: ConnNo, id: ConnId) {
-        self.conns[conn].id = Some(id);
+        let record = &mut self.conns[conn];
+        record.id = Some(id);
+        record.incarnation = self.nodes[record.node].shards[record.shard]
+            .core
+            .incarnation();
         self.counts.add("login");
     }
 
@@ -277,11 +370,13 @@ impl Simulation {
         self.check_lease(n, "client bytes");
         let mut left = std::mem::take(&mut self.conns[conn].left);
         left.extend_from_slice(&bytes);
+        // A connection that has lost its session is told so, and nothing else.
+        let is_disconnect = left.first() == Some(&((Kind::Disconnect as u8) << 4));
         let mut used = 0;
         loop {
             match codec::frame(&left[used..], MAX_PACKET) {
                 Ok(Some(frame)) => {
-                    match codec::decode(frame.first_byte, frame.body) {
+                    match frame.decode(self.conns[conn].version()) {
                         Ok(packet) => self.packet_left(conn, &packet),
                         Err(error) => self.violate("codec", &format!("a node sent: {error}")),
                     }
@@ -297,7 +392,9 @@ impl Simulation {
                 break;
             }
         }
-        self.check_owner(conn);
+        if !is_disconnect {
+            self.check_owner(conn);
+        }
         left.drain(..used);
         self.conns[conn].left = left;
         self.send_down(conn, bytes);
@@ -316,14 +413,27 @@ impl Simulation {
     fn packet_left(&mut self, conn: ConnNo, packet: &Packet<'_>) {
         note!(self, "conn {conn} <- n{} {packet:?}", self.conns[conn].node);
         self.check_served(conn, packet);
+        if self.conns[conn].is_disconnected {
+            self.violate("codec", &format!("a node sent {packet:?} after DISCONNECT"));
+        }
         match packet {
-            Packet::Connack(connack) => {
-                self.connack_left(conn, connack.code);
-                if connack.code == ConnackCode::Accepted {
+            Packet::Connack(_) | Packet::Connack5(_) => {
+                let session_present = acceptance(packet);
+                self.connack_left(conn, session_present.is_some());
+                if let Some(session_present) = session_present {
                     self.conns[conn].began = self.order();
-                    self.take_up(conn, connack.session_present);
+                    self.take_up(conn, session_present);
                 }
             }
+            Packet::Disconnect5(disconnect)
+                if DISCONNECTS.contains(&disconnect.reason.code)
+                    && self.conns[conn].connack_left.is_some() =>
+            {
+                self.conns[conn].is_disconnected = true;
+                self.counts.add("DISCONNECT sent by a node");
+            }
+            // A repeated PUBLISH gets two PUBRECs, and the client answers both.
+            Packet::NegativeAck(ack) if ack.kind == Kind::Pubcomp => {}
             Packet::Puback(id) => {
                 let acked = self.conns[conn].unacked.get(&id.value()).copied();
                 match acked {
@@ -350,7 +460,10 @@ impl Simulation {
                 let message = pub_of(publish.payload);
                 match message {
                     Some(message) => {
-                        self.publish_left(conn, message, publish.topic, publish.retain);
+                        let topic = self.resolve_topic(conn, publish);
+                        self.check_negotiated(conn, message, publish);
+                        self.check_expiry(conn, message, publish);
+                        self.publish_left(conn, message, &topic, publish.retain);
                     }
                     None => self.violate("codec", "a message that nobody sent"),
                 }
@@ -427,7 +540,7 @@ impl Simulation {
         let mut used = 0;
         while let Ok(Some(frame)) = codec::frame(&bytes[used..], MAX_PACKET) {
             used += frame.len;
-            if let (true, Ok(packet)) = (is_mine, codec::decode(frame.first_byte, frame.body)) {
+            if let (true, Ok(packet)) = (is_mine, frame.decode(self.conns[conn].version())) {
                 self.client_got(client, conn, &packet);
             }
         }
@@ -457,6 +570,11 @@ impl Simulation {
                 if let Some(conn) = self.conn_of(n, shard, *id) {
                     self.conns[conn].epoch = Some(*epoch);
                 }
+            }
+            ShardEvent::AdoptTable(table) => self.nodes[n].shards[shard].level = table.level,
+            ShardEvent::Clock(estimate) => {
+                self.nodes[n].shards[shard].clock = Some(*estimate);
+                self.note_shard_clock(n, shard);
             }
             ShardEvent::SessionLost { conn: id, .. } => {
                 if let Some(conn) = self.conn_of(n, shard, *id) {

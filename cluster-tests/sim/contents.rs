@@ -113,6 +113,7 @@ impl Simulation {
             |(position, message): (u64, Arc<Message>)| Some((position, message.read().ok()?));
         let contents = fetch.messages.into_iter().filter_map(read).collect();
         self.counts.add("contents read back");
+        self.begin_input(n, shard);
         let core = &mut self.nodes[n].shards[shard].core;
         core.handle_fetched(Moment(self.now), fetch.conn, contents);
         self.wake_soon(n, Part::Shard(shard));

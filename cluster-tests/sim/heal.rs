@@ -134,6 +134,7 @@ impl Simulation {
                         self.clients
                             .iter_mut()
                             .for_each(|client| client.is_quiet = true);
+                        self.abandon_brief_sessions();
                         self.go_on(Stage::Quiet);
                     }
                     Some(c) if spent > CLIENTS => {
@@ -157,6 +158,17 @@ impl Simulation {
                 }
                 Some(_) => {}
             },
+        }
+    }
+
+    /// Clients whose sessions expire soon leave for good, so that their wills and sessions must end.
+    fn abandon_brief_sessions(&mut self) {
+        for conn in self.open_conns().collect::<Vec<_>>() {
+            let (record, c) = (&self.conns[conn], self.conns[conn].client);
+            if self.clients[c].is_brief && record.is_mqtt5() && record.is_accepted {
+                self.clients[c].is_away = true;
+                self.client_closes(c, conn, false);
+            }
         }
     }
 
@@ -250,6 +262,12 @@ impl Simulation {
         if let Some(c) = busy {
             return Some(format!("client {c} waits, conn {:?}", self.clients[c].conn));
         }
+        if let Some(c) =
+            (0..self.clients.len()).find(|c| self.clients[*c].is_away && self.has_session(*c))
+        {
+            return Some(format!("the session of client {c} does not expire"));
+        }
+        self.excuse_all_expired();
         let in_queues = self.truth().persistent_sessions().counts().present();
         if in_queues > 0 {
             return Some(format!("{in_queues} messages are in queues"));

@@ -8,6 +8,8 @@ use crate::rng::Rng;
 
 /// Shards of each node.
 pub(crate) const SHARDS: u8 = 2;
+/// A send window above the default one of persistent sessions.
+pub(crate) const LARGE_WINDOW: u16 = 400;
 
 /// The parameters of one run. Times are virtual milliseconds.
 #[derive(Clone, Debug)]
@@ -52,6 +54,8 @@ pub(crate) struct Params {
     pub(crate) max_voters: usize,
     /// Whether the cluster is at the newest feature level from the beginning.
     pub(crate) is_finalized: bool,
+    /// Whether clients use MQTT 5 too, once the feature level allows it.
+    pub(crate) mqtt5: bool,
 }
 
 impl Params {
@@ -89,11 +93,20 @@ impl Params {
             restores: rng.chance(1, 3),
             max_voters: *rng.pick(&[3, 3, 5]),
             is_finalized: rng.chance(3, 4),
+            mqtt5: rng.chance(3, 4),
         };
+        if calm && rng.chance(1, 2) {
+            params.members_every = 0;
+        }
         if holds {
             params.limits.queue_messages = 24;
         }
         params
+    }
+
+    /// Whether nothing disturbs the cluster clock: no fault, no change of members, and quick commits.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.fault_every == 0 && self.members_every == 0 && self.delay <= 5
     }
 }
 
@@ -103,6 +116,7 @@ fn limits(rng: &mut Rng) -> Limits {
         max_payload: 8 * 1024,
         max_inbound_inflight: *rng.pick(&[2, 4, 16]),
         send_window: *rng.pick(&[2, 4, 16]),
+        backend_send_window: *rng.pick(&[None, None, Some(8), Some(LARGE_WINDOW)]),
         soft_messages: *rng.pick(&[4, 16]),
         soft_bytes: *rng.pick(&[2 * 1024, 16 * 1024]),
         hard_messages: 400,

@@ -53,10 +53,16 @@ pub(crate) enum Plant {
     RemovedComesBack,
     /// A new node gets the slot of one whose interest is not swept.
     SlotBeforeSweep,
+    /// A delayed will is published again when its session ends.
+    DelayedWillTwice,
+    /// A queued message is sent although it has expired.
+    ExpiredDelivered,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 24] = [
+    pub(crate) const ALL: [(&'static str, Self); 26] = [
+        ("delayed-will-twice", Self::DelayedWillTwice),
+        ("expired-delivered", Self::ExpiredDelivered),
         ("lease-by-old-answer", Self::LeaseByOldAnswer),
         ("lease-before-plan", Self::LeaseBeforePlan),
         ("unconfirmed-leader", Self::UnconfirmedLeader),
@@ -117,6 +123,7 @@ impl Plant {
             Self::IdentifiersAnew => Some(Core::IdentifiersAnew),
             Self::PassedWhileFetched => Some(Core::PassedWhileFetched),
             Self::WayByTables => Some(Core::WayByTables),
+            Self::ExpiredDelivered => Some(Core::ExpiredDelivered),
             _ => None,
         }
     }
@@ -134,6 +141,7 @@ impl Plant {
             Self::StepCountedTwice => Some(Core::StepCountedTwice),
             Self::RemovedComesBack => Some(Core::RemovedComesBack),
             Self::SlotBeforeSweep => Some(Core::SlotBeforeSweep),
+            Self::DelayedWillTwice => Some(Core::DelayedWillTwice),
             _ => None,
         }
     }

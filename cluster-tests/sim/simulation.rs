@@ -21,10 +21,10 @@ use mainstay_core::{
 use crate::{
     agenda::{Agenda, Ev},
     client::Client,
-    conn::{Conn, Pub},
+    conn::{Conn, ConnNo, Pub},
     counts::Counts,
     heal::Healing,
-    invariant::{revocation_complete::Revocation, time::Passed},
+    invariant::{clock_error::ClockError, revocation_complete::Revocation, time::Passed},
     link::{Stream, StreamNo},
     net::Net,
     node::Node,
@@ -68,6 +68,9 @@ pub(crate) struct Simulation {
     /// Since when each node has no lease though it could act.
     pub(crate) closed_since: Vec<Option<u64>>,
     pub(crate) passed: Passed,
+    pub(crate) clock_error: ClockError,
+    /// The connection with the last claim in the log, by session.
+    pub(crate) claimants: BTreeMap<SessionKey, ConnNo>,
     /// How long all machines were suspended together.
     pub(crate) slept: u64,
     order: u64,
@@ -99,7 +102,7 @@ pub(crate) fn run(seed: u64, plant: Option<Plant>, trace: Trace) -> Outcome {
         simulation.now = at;
         simulation.happen(ev);
     }
-    let awake = simulation.now - simulation.slept;
+    let awake = simulation.awake();
     simulation.counts.add_many("virtual seconds", awake / 1_000);
     let lines = simulation.trace.lines().map(str::to_owned).collect();
     Outcome {
@@ -134,6 +137,8 @@ impl Simulation {
             hurt_until: vec![0; p.nodes],
             closed_since: vec![None; p.nodes],
             passed: Passed::default(),
+            clock_error: ClockError::default(),
+            claimants: BTreeMap::new(),
             slept: 0,
             order: 0,
             is_healing: false,
@@ -213,6 +218,7 @@ impl Simulation {
         self.watch_streams();
         self.look_at_leases();
         self.look_at_bounds();
+        self.look_at_deadlines();
         self.tell_members();
         if self.is_healing {
             self.look_at_healing();
@@ -363,6 +369,7 @@ impl Simulation {
             kept(back_end, 10, "keeper", &down, &up),
             kept(all, 13, "keeper", &["a", "b/1"], &["b/+", "#", "a"]),
             kept(all, 13, "keeper-2", &["b/2", "k"], &["b/1", "k", "+"]),
+            kept(all, 13, "brief", &["a", "c/x/y"], &["+", "c/#", "b/+"]).brief(),
         ];
         let topics = ["a", "b/1", "b/2", "c/x/y"];
         let filters = ["b/+", "#", "a", "b/1", "c/#", "+/x/y"];

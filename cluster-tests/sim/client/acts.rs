@@ -6,14 +6,15 @@ use mainstay_core::{
     access,
     ids::Actor,
     protocol::{
-        codec::{self, PublishHead, QoS},
+        codec::{self, PublishHead, QoS, SubscriptionOptions},
         topic::TopicFilter,
     },
 };
 
 use crate::{
-    client::{ClientNo, canonical, payload},
+    client::{ClientNo, canonical, mqtt5::publish_properties, payload},
     conn::{ConnNo, Pub, PubNo, Sub},
+    params::LARGE_WINDOW,
     simulation::Simulation,
     trace::note,
 };
@@ -42,6 +43,7 @@ impl Simulation {
             }
         };
         let sent = self.order();
+        let metadata = self.draw_metadata(conn, self.pubs.len());
         self.pubs.push(Pub {
             conn,
             space: principal.space,
@@ -53,6 +55,10 @@ impl Simulation {
             version: None,
             fired: 0,
             is_acked: false,
+            metadata,
+            sent_at: self.awake(),
+            logged: None,
+            undated: 0,
         });
         self.pubs.len() - 1
     }
@@ -87,8 +93,12 @@ impl Simulation {
         };
         let topic = self.rng.pick(&self.clients[c].topics).clone();
         let mut bytes = Vec::new();
+        let version = self.conns[conn].version();
         for _ in 0..burst {
             let qos = self.draw_qos(3);
+            if qos != QoS::AtMostOnce && !self.has_send_quota(conn) {
+                break;
+            }
             let retain = self.rng.chance(1, 4);
             let no = self.new_pub(conn, &topic, qos, retain, false);
             let packet_id = (qos != QoS::AtMostOnce).then(|| self.clients[c].packet());
@@ -102,6 +112,7 @@ impl Simulation {
                 retain,
                 topic: &parts,
                 packet_id,
+                properties: publish_properties(version, &self.pubs[no].metadata.sent),
             };
             let padding = if self.rng.chance(1, 20) {
                 self.rng.place(5_000)
@@ -115,13 +126,15 @@ impl Simulation {
             }
             if let (QoS::ExactlyOnce, Some(id)) = (qos, packet_id) {
                 if let Some(kept) = &mut self.clients[c].kept {
-                    kept.unanswered.insert(id.value(), bytes[start..].to_vec());
+                    kept.unanswered
+                        .insert(id.value(), (version, bytes[start..].to_vec()));
                 }
                 self.conns[conn].again = Some((id.value(), bytes[start..].to_vec()));
             }
             note!(
                 self,
-                "client {c} publishes p{no} {topic} {qos:?} retain {retain} on conn {conn}"
+                "client {c} publishes p{no} {topic} {qos:?} retain {retain} on conn {conn}, expiry {:?}",
+                self.pubs[no].metadata.expiry
             );
             self.counts.add(match (self.pubs[no].stores, qos) {
                 (true, QoS::AtMostOnce) => "published by the log, QoS 0",
@@ -132,7 +145,9 @@ impl Simulation {
                 (false, QoS::ExactlyOnce) => "published by links, QoS 2",
             });
         }
-        self.client_sends(c, conn, bytes);
+        if !bytes.is_empty() {
+            self.client_sends(c, conn, bytes);
+        }
     }
 
     pub(crate) fn client_subscribes(&mut self, c: ClientNo, conn: ConnNo) {
@@ -176,11 +191,13 @@ impl Simulation {
         let interest = granted.canonical.iter().chain(&granted.aliased);
         let interest = interest.cloned().collect();
         let packet = self.clients[c].packet();
+        let no_local = self.conns[conn].terms.no_local;
         let mut sub = Sub {
             text: text.to_owned(),
             canonical: matched.canonical,
             interest,
             qos,
+            no_local,
             packet: packet.value(),
             floor: Default::default(),
             granted: None,
@@ -197,7 +214,18 @@ impl Simulation {
         self.end_sub(conn, text, true);
         self.conns[conn].subs.push(sub);
         let mut bytes = Vec::new();
-        if let Err(error) = codec::encode_subscribe(&mut bytes, packet, &[(text, qos)]) {
+        let options = SubscriptionOptions {
+            no_local,
+            ..SubscriptionOptions::default()
+        };
+        let encoded = match self.conns[conn].is_mqtt5() {
+            true => codec::encode_subscribe5(&mut bytes, packet, &[(text, qos)], options),
+            false => codec::encode_subscribe(&mut bytes, packet, &[(text, qos)]),
+        };
+        if no_local {
+            self.counts.add("subscribe with No Local");
+        }
+        if let Err(error) = encoded {
             self.violate("codec", &format!("a client cannot subscribe: {error}"));
         }
         note!(
@@ -233,7 +261,11 @@ impl Simulation {
         self.end_sub(conn, &text, false);
         let packet = self.clients[c].packet();
         let mut bytes = Vec::new();
-        if let Err(error) = codec::encode_unsubscribe(&mut bytes, packet, &[&text]) {
+        let encode = match self.conns[conn].is_mqtt5() {
+            true => codec::encode_unsubscribe5,
+            false => codec::encode_unsubscribe,
+        };
+        if let Err(error) = encode(&mut bytes, packet, &[&text]) {
             self.violate("codec", &format!("a client cannot unsubscribe: {error}"));
         }
         note!(self, "client {c} unsubscribes from {text} on conn {conn}");
@@ -258,17 +290,18 @@ impl Simulation {
         }
         let owed = std::mem::take(&mut record.owed);
         let expects = std::mem::take(&mut record.expects);
+        let record = &self.conns[conn];
         let (pubs, subs) = (&self.pubs, &record.subs);
         let live = || {
             subs.iter()
                 .filter(|sub| !sub.has_ended && sub.has_suback_left)
         };
-        let is_owed =
-            |topic: &str| live().any(|sub| sub.qos >= QoS::AtLeastOnce && sub.matches(topic));
-        let owed = owed
-            .into_iter()
-            .filter(|no| is_owed(&pubs[*no].topic))
-            .collect();
+        let is_owed = |no: PubNo| {
+            live().any(|sub| {
+                sub.qos >= QoS::AtLeastOnce && sub.takes(&pubs[no].topic, self.is_own(conn, no))
+            })
+        };
+        let owed = owed.into_iter().filter(|no| is_owed(*no)).collect();
         // The others were promised only what was acknowledged when they were asked for.
         let promised = |topic: &Rc<str>| live().filter_map(|sub| sub.floor.get(topic)).max();
         let last = |topic: &Rc<str>| record.last_version.get(topic);
@@ -284,8 +317,7 @@ impl Simulation {
 
     pub(crate) fn client_closes(&mut self, c: ClientNo, conn: ConnNo, politely: bool) {
         if politely && self.conns[conn].is_accepted {
-            let mut bytes = Vec::new();
-            codec::encode_disconnect(&mut bytes);
+            let bytes = self.draw_disconnect(c, conn);
             self.conns[conn].sent_disconnect = true;
             self.send_up(conn, bytes);
             self.counts.add("client disconnects");
@@ -297,6 +329,16 @@ impl Simulation {
         self.conns[conn].closed_by_client = Some(self.now);
         self.conns[conn].owed.clear();
         self.clients[c].conn = None;
+        // Long enough for intervals to run out, or for a queue to outgrow the default window.
+        let client = &mut self.clients[c];
+        let (one_in, longest) = match self.p.limits.backend_send_window {
+            _ if client.is_brief => (2, 4_000),
+            Some(LARGE_WINDOW) => (2, 12_000),
+            _ => (6, 4_000),
+        };
+        if client.kept.is_some() && self.rng.chance(1, one_in) {
+            client.returns_at = self.now + self.rng.within(500, longest);
+        }
     }
 
     /// The connection ended at the node.

@@ -6,12 +6,12 @@ use std::{
 };
 
 use mainstay_core::{
-    protocol::codec::{self, PacketId, Publish, QoS},
+    protocol::codec::{self, PacketId, Publish, QoS, Version},
     state::persistent_sessions,
 };
 
 use crate::{
-    client::ClientNo,
+    client::{ClientNo, mqtt5::resend},
     conn::{ConnNo, PubNo, Sub, pub_of},
     invariant::Promise,
     simulation::Simulation,
@@ -20,8 +20,11 @@ use crate::{
 /// What such a client remembers. Its messages are followed by [`crate::invariant::acknowledged_survives`].
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
-    /// The last connection that a node accepted; it has the subscriptions.
-    last: Option<ConnNo>,
+    /// How many of its sessions the log has ended, and whether it has one now.
+    pub(crate) session: u32,
+    pub(crate) is_present: bool,
+    /// The last connection that a node accepted, and its session; it has the subscriptions.
+    last: Option<(ConnNo, u32)>,
     /// The last whose acceptance came here; it has what was published.
     publisher: Option<ConnNo>,
     /// Messages of QoS 2 that it has and that are not released, by packet identifier.
@@ -34,13 +37,21 @@ pub(crate) struct Kept {
     /// Messages that were acknowledged to their publisher and must still come.
     pub(crate) owed: BTreeSet<PubNo>,
     /// Its own PUBLISHes of QoS 2 without PUBREC.
-    pub(super) unanswered: BTreeMap<u16, Vec<u8>>,
+    pub(super) unanswered: BTreeMap<u16, (Version, Vec<u8>)>,
 }
 
 impl Kept {
     /// The connection that has the subscriptions.
     pub(crate) fn last_conn(&self) -> Option<ConnNo> {
         self.last
+            .filter(|(_, session)| *session == self.session)
+            .map(|(conn, _)| conn)
+    }
+
+    /// The session has expired, or the client has asked for a new one.
+    pub(crate) fn end_session(&mut self) {
+        self.session += u32::from(std::mem::take(&mut self.is_present));
+        self.owed.clear();
     }
 
     /// Whether a message is here at QoS 2.
@@ -56,14 +67,26 @@ impl Simulation {
         let Some(kept) = &mut self.clients[c].kept else {
             return;
         };
-        let Some(last) = kept.last.replace(conn) else {
+        let tenure = self.conns[conn].tenure;
+        if is_present != tenure.is_present {
+            let text = format!("client {c} is told Session Present {is_present} on conn {conn}");
+            return self.violate(Promise::AcknowledgedSurvives, &text);
+        }
+        let last = kept.last.filter(|(_, session)| *session == tenure.session);
+        let has_ended = tenure.session != kept.session;
+        if !has_ended {
+            kept.last = Some((conn, tenure.session));
+        }
+        let Some((last, _)) = last else { return };
+        if has_ended {
+            // Its node does not know that yet, and sends what was in the queue.
+            self.conns[conn].subs = self.conns[last]
+                .subs
+                .iter()
+                .cloned()
+                .map(Sub::ended)
+                .collect();
             return;
-        };
-        if !is_present {
-            return self.violate(
-                Promise::AcknowledgedSurvives,
-                &format!("the session of client {c} is gone"),
-            );
         }
         self.counts.add("persistent session taken up");
         let key = &self.clients[c].key;
@@ -103,6 +126,7 @@ impl Simulation {
             canonical: one.canonical,
             interest,
             qos: one.qos,
+            no_local: one.options.no_local,
             packet: 0,
             floor: BTreeMap::new(),
             granted: known.and_then(|sub| sub.granted),
@@ -120,6 +144,13 @@ impl Simulation {
         let Some(last) = kept.and_then(|kept| kept.publisher.replace(conn)) else {
             return;
         };
+        if self.conns[last].tenure.session != self.conns[conn].tenure.session {
+            if let Some(kept) = &mut self.clients[c].kept {
+                kept.held.clear();
+                kept.unanswered.clear();
+            }
+            return;
+        }
         let unacked = self.conns[last].unacked.clone();
         let unreleased = self.conns[last].unreleased.clone();
         let mut bytes = Vec::new();
@@ -131,8 +162,7 @@ impl Simulation {
         for (no, id) in again {
             let kept = self.clients[c].kept.as_ref();
             if let Some(publish) = kept.and_then(|kept| kept.unanswered.get(&id)) {
-                bytes.push(publish[0] | 0x08);
-                bytes.extend_from_slice(&publish[1..]);
+                resend(&mut bytes, publish, self.conns[conn].version());
                 self.conns[conn].unacked.insert(id, no);
                 self.counts
                     .add("message of QoS 2 sent again by another connection");
@@ -142,6 +172,24 @@ impl Simulation {
         if !bytes.is_empty() {
             self.client_sends(c, conn, bytes);
         }
+    }
+
+    /// The version that the client needs to send its messages again, if only one will do.
+    pub(super) fn version_to_resend(&self, c: ClientNo) -> Option<Version> {
+        let kept = self.clients[c].kept.as_ref()?;
+        let last = &self.conns[kept.publisher?];
+        let again = last
+            .unacked
+            .iter()
+            .filter(|(id, _)| kept.unanswered.contains_key(id));
+        let again: Vec<PubNo> = again.map(|(_, no)| *no).collect();
+        if again.len() + last.unreleased.len() > self.p.limits.max_inbound_inflight.into() {
+            return Some(Version::V3_1_1);
+        }
+        again
+            .iter()
+            .any(|no| !self.pubs[*no].metadata.sent.is_empty())
+            .then_some(Version::V5)
     }
 
     /// A message came for a persistent session.

@@ -2,22 +2,25 @@
 
 mod acts;
 mod kept;
+mod mqtt5;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use mainstay_core::{
     ids::{Actor, ClientId, Principal, SessionKey},
-    protocol::codec::{self, ConnackCode, Packet, PacketId, QoS, SubackCode},
+    protocol::codec::{
+        self, Kind, MAX_PACKET, NegativeAck, Packet, PacketId, Properties, QoS, SubackCode, Will,
+    },
     shard::{Login, LoginWill},
     state::catalog::Credential,
 };
 
 pub(crate) use kept::Kept;
+pub(crate) use mqtt5::{LONG, Metadata, Terms};
 
 use crate::{
     agenda::Ev,
-    conn::{Conn, ConnNo, PubNo},
+    conn::{Conn, ConnNo, PubNo, acceptance},
     invariant::Promise,
     node::NodeNo,
     params::SHARDS,
@@ -42,6 +45,10 @@ pub(crate) struct Client {
     pub(crate) is_slow: bool,
     /// There if its session is persistent.
     pub(crate) kept: Option<Box<Kept>>,
+    /// In MQTT 5 its session expires within seconds, and it often stays away that long.
+    pub(crate) is_brief: bool,
+    /// It does not connect before this time.
+    returns_at: u64,
     /// It does nothing any more but keep its connection.
     pub(crate) is_quiet: bool,
     pub(crate) is_away: bool,
@@ -71,6 +78,8 @@ impl Client {
             conn: None,
             is_slow: false,
             kept: None,
+            is_brief: false,
+            returns_at: 0,
             is_quiet: false,
             is_away: false,
             next_packet: 0,
@@ -86,6 +95,11 @@ impl Client {
     /// As [`Client::new`], with a persistent session.
     pub(crate) fn persistent(mut self) -> Self {
         self.kept = Some(Box::default());
+        self
+    }
+
+    pub(crate) fn brief(mut self) -> Self {
+        self.is_brief = true;
         self
     }
 
@@ -126,7 +140,9 @@ impl Simulation {
         }
         let Some(conn) = self.clients[c].conn else {
             let rival = self.rival_is_connected(c);
-            if self.rng.chance(1, if rival { 40 } else { 3 }) {
+            if self.now >= self.clients[c].returns_at
+                && self.rng.chance(1, if rival { 40 } else { 3 })
+            {
                 let n = self.some_address();
                 self.client_connects(c, n);
             }
@@ -152,6 +168,7 @@ impl Simulation {
             83..=84 => self.clients[c].is_slow = false,
             85 => self.clients[c].is_lazy = !self.clients[c].is_lazy,
             86..=87 => self.client_repeats(c, conn),
+            draw @ 88..=92 if self.clients[c].is_brief => self.client_closes(c, conn, draw > 90),
             _ => {}
         }
         if let Some(conn) = self.clients[c].conn {
@@ -187,8 +204,13 @@ impl Simulation {
         }
         let shard = self.rng.place(usize::from(SHARDS));
         let no = self.conns.len();
-        self.conns.push(Conn::new(c, n, node.life, shard));
-        if self.rng.chance(1, 2) && !self.is_healing {
+        let life = node.life;
+        let Some(terms) = self.draw_terms(c, n, shard) else {
+            return;
+        };
+        self.conns
+            .push(Conn::new(c, n, life, shard, terms, self.awake()));
+        if self.clients[c].is_brief || (self.rng.chance(1, 2) && !self.is_healing) {
             let qos = self.draw_qos(3);
             let retain = self.rng.chance(1, 4);
             let topic = self.rng.pick(&self.clients[c].topics).clone();
@@ -208,8 +230,15 @@ impl Simulation {
                 message.topic, message.qos
             )
         });
-        note!(self, "client {c} connects to n{n} as conn {no}{will}");
-        self.counts.add("connect");
+        note!(
+            self,
+            "client {c} connects to n{n} as conn {no}{will}, {terms:?}"
+        );
+        self.counts.add(if terms.options.is_mqtt5() {
+            "connect in MQTT 5"
+        } else {
+            "connect"
+        });
         self.give(n, shard, Item::Login(no));
         if self.rng.chance(1, 4) && self.clients[c].kept.is_none() {
             // Not waiting for the CONNACK is allowed (section 3.1.4).
@@ -220,11 +249,15 @@ impl Simulation {
     /// What the front of a node hands to a shard.
     pub(crate) fn login_of(&self, conn: ConnNo) -> Login {
         let client = &self.clients[self.conns[conn].client];
-        let will = self.conns[conn].will.map(|will| LoginWill {
-            topic: self.pubs[will].topic.to_string(),
-            payload: Bytes::from(payload(will, 0)),
-            qos: self.pubs[will].qos,
-            retain: self.pubs[will].stores,
+        let will = self.conns[conn].will.map(|will| {
+            LoginWill::from(&Will {
+                properties: Properties::parse_will(&self.will_properties(will))
+                    .expect("the client encoded them"),
+                topic: &self.pubs[will].topic,
+                payload: &payload(will, 0),
+                qos: self.pubs[will].qos,
+                retain: self.pubs[will].stores,
+            })
         });
         Login {
             principal: client.key.principal,
@@ -232,12 +265,22 @@ impl Simulation {
             client_id: ClientId(client.key.client_id.0.clone()),
             keep_alive: Duration::from_secs(5),
             will,
-            is_clean: client.kept.is_none(),
+            is_clean: self.conns[conn].terms.is_clean,
+            options: self.conns[conn].terms.options,
         }
     }
 
     pub(crate) fn client_acks(&mut self, c: ClientNo, conn: ConnNo) {
         let acks = std::mem::take(&mut self.clients[c].owed_acks);
+        let mut rest = &acks[..];
+        while let Ok(Some(frame)) = codec::frame(rest, MAX_PACKET) {
+            if let Ok(Packet::Puback(id) | Packet::Pubcomp(id)) =
+                frame.decode(self.conns[conn].version())
+            {
+                self.conns[conn].in_flight.remove(&id.value());
+            }
+            rest = &rest[frame.len..];
+        }
         if !acks.is_empty() {
             self.client_sends(c, conn, acks);
         }
@@ -258,9 +301,9 @@ impl Simulation {
 
     pub(crate) fn client_got(&mut self, c: ClientNo, conn: ConnNo, packet: &Packet<'_>) {
         match packet {
-            Packet::Connack(connack) => {
-                self.conns[conn].is_accepted = connack.code == ConnackCode::Accepted;
-                if connack.code == ConnackCode::Accepted {
+            Packet::Connack(_) | Packet::Connack5(_) => {
+                self.conns[conn].is_accepted = acceptance(packet).is_some();
+                if self.conns[conn].is_accepted {
                     self.go_on_publishing(c, conn);
                 }
             }
@@ -292,7 +335,12 @@ impl Simulation {
                 }
                 self.client_owes(c, conn, codec::encode_pubrel, *id);
             }
-            Packet::Pubcomp(id) => {
+            Packet::Pubcomp(id)
+            | Packet::NegativeAck(NegativeAck {
+                kind: Kind::Pubcomp,
+                packet_id: id,
+                ..
+            }) => {
                 self.conns[conn].unreleased.remove(&id.value());
             }
             Packet::Puback(id) => {
@@ -302,7 +350,9 @@ impl Simulation {
             }
             Packet::Suback(suback) => {
                 let order = self.order();
-                let is_granted = suback.codes().all(|code| code != SubackCode::Failure);
+                let is_granted = suback
+                    .codes()
+                    .all(|code| matches!(code, SubackCode::Granted(_)));
                 let id = suback.packet_id.value();
                 if !is_granted && self.p.holds && self.clients[c].kept.is_some() {
                     return self.subscribe_again(c, conn, id);

@@ -275,7 +275,7 @@ impl Simulation {
         batch
             .iter()
             .flatten()
-            .map(|message| Arc::from(message.payload))
+            .map(|message| Arc::from(message.body.payload))
             .collect()
     }
 }

@@ -124,6 +124,7 @@ impl Simulation {
         self.check_clock(self.truth().time(), state.time());
         self.raft.states.push(state);
         self.note_entry(index, entry.as_deref());
+        self.follow_sessions(entry.as_deref(), &applied.effects);
         self.raft.log.push(CommittedEntry {
             entry,
             committed_at: self.now,

@@ -4,7 +4,7 @@
 
 mod sending;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use mainstay_core::{
     cluster::{
@@ -14,13 +14,17 @@ use mainstay_core::{
     },
     ids::{NodeSet, ShardId},
     limits::Limits,
-    protocol::reason::CloseReason,
+    protocol::{
+        codec::{self, MAX_PACKET, Packet, Version},
+        reason::CloseReason,
+    },
     shard::{Origin, Shard},
-    time::Moment,
+    state::replica::FeatureLevel,
+    time::{ClockEstimate, Moment},
 };
 
 use crate::{
-    conn::{ConnNo, PubNo},
+    conn::{ConnNo, PubNo, pub_of},
     node::{NodeNo, Part},
     plant::Plant,
     simulation::Simulation,
@@ -52,6 +56,7 @@ enum Phase {
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) conn: ConnNo,
+    version: Version,
     /// Came and was not handled.
     pub(crate) rest: Vec<u8>,
     pub(crate) has_ended: bool,
@@ -60,6 +65,20 @@ pub(crate) struct Socket {
     is_listed: bool,
     lost: Option<CloseReason>,
     lingers_until: Option<u64>,
+}
+
+impl Socket {
+    /// Removes the packets that the shard has handled, and reports the messages among them.
+    fn consume(&mut self, used: usize, mut published: impl FnMut(PubNo)) {
+        let mut handled = &self.rest[..used];
+        while let Ok(Some(frame)) = codec::frame(handled, MAX_PACKET) {
+            if let Ok(Packet::Publish(publish)) = frame.decode(self.version) {
+                pub_of(publish.payload).map(&mut published);
+            }
+            handled = &handled[frame.len..];
+        }
+        self.rest.drain(..used);
+    }
 }
 
 /// A shard and its driver.
@@ -76,8 +95,13 @@ pub(crate) struct ShardDriver {
     ended: Vec<u32>,
     lost: Vec<u32>,
     congested: NodeSet,
-    /// The messages that were given to this shard.
-    pub(crate) seen: BTreeSet<PubNo>,
+    /// The messages that were given to this shard, and when last. This time and the next are [`Simulation::awake`].
+    pub(crate) seen: BTreeMap<PubNo, u64>,
+    /// What is in the outbox was decided no earlier.
+    outbox_since: u64,
+    /// What control last told the shard.
+    pub(crate) level: FeatureLevel,
+    pub(crate) clock: Option<ClockEstimate>,
 }
 
 impl ShardDriver {
@@ -93,7 +117,10 @@ impl ShardDriver {
             ended: Vec::new(),
             lost: Vec::new(),
             congested: NodeSet::default(),
-            seen: BTreeSet::new(),
+            seen: BTreeMap::new(),
+            outbox_since: 0,
+            level: FeatureLevel::FIRST,
+            clock: None,
         }
     }
 
@@ -159,7 +186,18 @@ impl Simulation {
         }
     }
 
+    /// The shard is about to be called.
+    pub(crate) fn begin_input(&mut self, n: NodeNo, shard: usize) {
+        let now = self.awake();
+        let driver = &mut self.nodes[n].shards[shard];
+        if driver.phase == Phase::Inputs && driver.core.outbox().is_empty() {
+            driver.outbox_since = now;
+        }
+        self.note_shard_clock(n, shard);
+    }
+
     pub(crate) fn step_shard(&mut self, n: NodeNo, shard: usize) {
+        self.begin_input(n, shard);
         loop {
             let phase = self.nodes[n].shards[shard].phase;
             let next = match phase {
@@ -219,7 +257,7 @@ impl Simulation {
     }
 
     fn take_inputs(&mut self, n: NodeNo, shard: usize) {
-        let now = Moment(self.now);
+        let (now, awake) = (Moment(self.now), self.awake());
         let driver = &mut self.nodes[n].shards[shard];
         driver.was_open = driver.core.may_flush(now);
         let items = std::mem::take(&mut driver.mailbox);
@@ -235,7 +273,7 @@ impl Simulation {
                     let payloads = Self::payloads(&batch);
                     driver
                         .seen
-                        .extend(payloads.iter().filter_map(|p| crate::conn::pub_of(p)));
+                        .extend(payloads.iter().filter_map(|p| Some((pub_of(p)?, awake))));
                     driver.core.handle_batch(now, origin, &batch);
                 }
                 Item::Taken(origin, tokens) => driver.core.handle_taken(now, origin, &tokens),
@@ -253,11 +291,11 @@ impl Simulation {
             let Some(slot) = driver.ready.pop_front() else {
                 break;
             };
-            Self::read(driver, slot, now, self.p.limits.read_budget);
+            Self::read(driver, slot, (now, awake), self.p.limits.read_budget);
         }
     }
 
-    fn read(driver: &mut ShardDriver, slot: u32, now: Moment, budget: usize) {
+    fn read(driver: &mut ShardDriver, slot: u32, (now, awake): (Moment, u64), budget: usize) {
         let Some(socket) = driver.sockets.get_mut(&slot) else {
             return;
         };
@@ -270,12 +308,12 @@ impl Simulation {
         }
         let some = socket.rest.len().min(budget);
         let used = driver.core.handle_input(now, slot, &socket.rest[..some]);
-        socket.rest.drain(..used);
+        socket.consume(used, |message| _ = driver.seen.insert(message, awake));
         let is_stuck = used == 0 && some < budget;
         if used == 0 && some == budget && driver.core.wants_input(slot) {
             // One packet above the budget: all that is there.
             let used = driver.core.handle_input(now, slot, &socket.rest);
-            socket.rest.drain(..used);
+            socket.consume(used, |message| _ = driver.seen.insert(message, awake));
             if used > 0 {
                 driver.list(slot);
             }
@@ -297,6 +335,7 @@ impl Simulation {
             Ok(id) => {
                 let socket = Socket {
                     conn,
+                    version: self.conns[conn].version(),
                     rest: Vec::new(),
                     has_ended: false,
                     is_blocked: false,
@@ -307,6 +346,7 @@ impl Simulation {
                 };
                 self.nodes[n].shards[shard].sockets.insert(id.slot, socket);
                 self.logged_in(conn, id);
+                self.note_shard_clock(n, shard);
             }
             Err(_) => {
                 self.counts.add("connect refused");

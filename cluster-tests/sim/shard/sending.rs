@@ -1,6 +1,7 @@
 //! The second half of a shard's round: what leaves, under the lease, and what is closed after it.
 
 use mainstay_core::{
+    cluster::shard_messages::ControlRequest,
     ids::{NodeSet, ShardId},
     protocol::reason::CloseReason,
     shard::{Origin, OutgoingBatch},
@@ -28,6 +29,9 @@ impl Simulation {
         let requests = std::mem::take(&mut self.nodes[n].shards[shard].core.outbox().requests);
         let id = ShardId(u8::try_from(shard).unwrap_or_default());
         for request in requests {
+            if let ControlRequest::Release { epoch, .. } = request {
+                self.note_release(epoch, self.nodes[n].shards[shard].outbox_since);
+            }
             self.tell_control(n, ControlIn::Request(id, Box::new(request)));
         }
     }
@@ -83,6 +87,11 @@ impl Simulation {
         let driver = &mut self.nodes[n].shards[shard];
         let marked = std::mem::take(&mut driver.core.outbox().dirty);
         for slot in marked {
+            if let Some(socket) = driver.sockets.get(&slot) {
+                self.conns[socket.conn]
+                    .output_since
+                    .get_or_insert(driver.outbox_since);
+            }
             if driver
                 .sockets
                 .get(&slot)
@@ -142,6 +151,7 @@ impl Simulation {
                 return;
             };
             if output.is_empty() {
+                self.conns[conn].output_since = None;
                 return;
             }
             let waiting = output.len();
