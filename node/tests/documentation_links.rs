@@ -74,9 +74,10 @@ fn pages_that_the_product_cites_exist() {
 #[test]
 fn the_index_lists_every_page_and_no_page_is_long() {
     const MAX_WORDS: usize = 2_000;
-    const GENERATED: [&str; 4] = [
+    const GENERATED: [&str; 5] = [
         "chart-values.md",
         "configuration.md",
+        "conformance-mqtt5.md",
         "conformance.md",
         "metrics.md",
     ];

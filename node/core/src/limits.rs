@@ -71,7 +71,7 @@ pub const CLOCK_STEP_MOST: Duration = Duration::from_secs(120);
 pub const DEADLINE_RESOLUTION: Duration = Duration::from_millis(250);
 
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
-/// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/lifecycle.rs`.
+/// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/login.rs`.
 pub const TOPIC_BYTES: usize = 1024;
 
 // What follows can be changed in any release.

@@ -224,7 +224,6 @@ impl Node {
 
     pub(crate) fn connecting(&self, username: &str, password: &str, client_id: &str) -> Connecting {
         let login = Login {
-            options: Default::default(),
             username: username.to_owned(),
             password: password.to_owned(),
         };

@@ -316,6 +316,10 @@ impl QueueDelivery {
                 if entry.qos != QoS::AtMostOnce && self.sent.unacked() >= usize::from(self.window) {
                     break;
                 }
+                // A full queue cannot drop what was sent, so a large window must not cover all of it.
+                if self.sent.is_above(backlog.max_bytes() / 2) && position >= sent_before {
+                    break;
+                }
                 let content = entry.message.content();
                 let Some(content) = content.or_else(|| self.fetched.take(position)) else {
                     self.fetched.miss();
@@ -352,7 +356,7 @@ impl QueueDelivery {
                     }
                 }
             };
-            self.sent.push(position, awaits);
+            self.sent.push(position, entry.message.bytes(), awaits);
             self.next = position + 1;
         }
         // Without more to send, the old state of the queue is dropped: it would keep messages in memory that others

@@ -4,7 +4,10 @@
 
 use std::collections::VecDeque;
 
-use crate::protocol::codec::{PacketId, QoS};
+use crate::{
+    protocol::codec::{PacketId, QoS},
+    state::persistent_sessions::WINDOW,
+};
 
 /// An empty window keeps its memory if it has room for at most this many.
 const KEEP: usize = 16;
@@ -30,10 +33,19 @@ impl DeliveryStep {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    position: u64,
+    bytes: u32,
+    awaits: DeliveryStep,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SentWindow {
     /// In the order of their positions.
-    sent: VecDeque<(u64, DeliveryStep)>,
+    sent: VecDeque<Sent>,
+    /// Of all these messages.
+    bytes: u64,
     /// How many of them await anything.
     unacked: u32,
     /// How many await the log.
@@ -53,16 +65,27 @@ impl SentWindow {
         self.logging > 0
     }
 
-    pub(super) fn push(&mut self, position: u64, awaits: DeliveryStep) {
-        self.sent.push_back((position, DeliveryStep::Nothing));
+    /// Whether it has as many messages as the default window, and more than so many bytes.
+    pub(super) fn is_above(&self, bytes: u64) -> bool {
+        self.sent.len() as u64 >= WINDOW && self.bytes > bytes
+    }
+
+    pub(super) fn push(&mut self, position: u64, bytes: usize, awaits: DeliveryStep) {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.bytes += u64::from(bytes);
+        self.sent.push_back(Sent {
+            position,
+            bytes,
+            awaits: DeliveryStep::Nothing,
+        });
         self.set(self.sent.len() - 1, awaits);
     }
 
     /// The index of the message with an identifier. `id_of` gives that of a position.
     pub(super) fn find(&self, id: PacketId, id_of: impl Fn(u64) -> PacketId) -> Option<usize> {
-        let is_it = |(position, _): &(u64, DeliveryStep)| id_of(*position) == id;
+        let is_it = |sent: &Sent| id_of(sent.position) == id;
         // Identifiers count up with the positions, except across the gaps that a full queue leaves.
-        let first = id_of(self.sent.front()?.0);
+        let first = id_of(self.sent.front()?.position);
         let guess = (usize::from(id.value()) + 65_535 - usize::from(first.value())) % 65_535;
         if self.sent.get(guess).is_some_and(is_it) {
             return Some(guess);
@@ -72,11 +95,11 @@ impl SentWindow {
 
     /// The position and the next step of the message at an index that [`Self::find`] gave.
     pub(super) fn get(&self, at: usize) -> (u64, DeliveryStep) {
-        self.sent[at]
+        (self.sent[at].position, self.sent[at].awaits)
     }
 
     pub(super) fn set(&mut self, at: usize, to: DeliveryStep) {
-        let from = std::mem::replace(&mut self.sent[at].1, to);
+        let from = std::mem::replace(&mut self.sent[at].awaits, to);
         self.unacked += u32::from(to != DeliveryStep::Nothing);
         self.unacked -= u32::from(from != DeliveryStep::Nothing);
         self.logging += u32::from(to == DeliveryStep::Log);
@@ -86,7 +109,7 @@ impl SentWindow {
     /// Offers the messages that await the log to `release`, in order, until it declines one. The others then await PUBCOMP.
     pub(super) fn release(&mut self, mut release: impl FnMut(u64) -> bool) {
         for at in 0..self.sent.len() {
-            let (position, awaits) = self.sent[at];
+            let (position, awaits) = self.get(at);
             if self.logging == 0 || (awaits == DeliveryStep::Log && !release(position)) {
                 return;
             }
@@ -98,11 +121,8 @@ impl SentWindow {
 
     /// The log has removed everything below a position.
     pub(super) fn remove_below(&mut self, first: u64) {
-        while self
-            .sent
-            .front()
-            .is_some_and(|(position, _)| *position < first)
-        {
+        while let Some(sent) = self.sent.front().filter(|sent| sent.position < first) {
+            self.bytes -= u64::from(sent.bytes);
             self.set(0, DeliveryStep::Nothing);
             self.sent.pop_front();
         }
@@ -115,17 +135,14 @@ impl SentWindow {
         let open = self
             .sent
             .iter()
-            .find(|(_, awaits)| *awaits != DeliveryStep::Nothing);
-        open.map(|(position, _)| *position)
+            .find(|sent| sent.awaits != DeliveryStep::Nothing);
+        open.map(|sent| sent.position)
     }
 
     /// The positions that are acknowledged although one before them is not.
     pub(super) fn acked_behind_unacked(&self) -> Vec<u64> {
-        let is_done = |sent: &&(u64, DeliveryStep)| sent.1 == DeliveryStep::Nothing;
+        let is_done = |sent: &&Sent| sent.awaits == DeliveryStep::Nothing;
         let behind = self.sent.iter().skip_while(is_done);
-        behind
-            .filter(is_done)
-            .map(|(position, _)| *position)
-            .collect()
+        behind.filter(is_done).map(|sent| sent.position).collect()
     }
 }

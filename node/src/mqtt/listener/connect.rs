@@ -16,6 +16,10 @@ use crate::mqtt::listener::reject::Reject;
 
 /// The first byte of a CONNECT: its type, and flags that must be zero.
 const CONNECT_BYTE: u8 = 0x10;
+/// Bytes of an MQTT 5 CONNACK with the properties that it may not omit: session expiry and keep-alive.
+const SHORTEST_CONNACK: u32 = 5 + 5 + 3;
+/// What the identifier that [`client_id`] makes up adds to that.
+const ASSIGNED_ID_BYTES: u32 = 3 + 5 + 32;
 
 /// How much of the first packet is there.
 pub(super) enum ReceivedConnect<'a> {
@@ -151,6 +155,18 @@ pub(super) fn check_version(
         return Err((
             Reject::AuthenticationMethod,
             "enhanced authentication is not supported",
+        ));
+    }
+    let options = ConnectOptions::of(connect);
+    let assigned_id = if options.is_client_id_assigned {
+        ASSIGNED_ID_BYTES
+    } else {
+        0
+    };
+    if options.maximum_packet_size < SHORTEST_CONNACK + assigned_id {
+        return Err((
+            Reject::TooLarge,
+            "the Maximum Packet Size leaves no room for a CONNACK",
         ));
     }
     Ok(())

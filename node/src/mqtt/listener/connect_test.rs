@@ -67,7 +67,7 @@ fn mqtt_3_1_0_1_a_first_packet_that_is_no_connect_is_refused_at_its_first_byte()
 #[test]
 fn mqtt_3_1_2_2_another_level_is_answered() {
     let mut packet = bytes(&connect("a", true));
-    packet[8] = 5;
+    packet[8] = 6;
     assert_eq!(rejected(&packet), Reject::UnsupportedVersion);
     assert_eq!(
         Reject::UnsupportedVersion.connack().map(|code| code as u8),

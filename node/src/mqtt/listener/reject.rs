@@ -70,7 +70,9 @@ impl Reject {
                 ReasonCode::CLIENT_ID_INVALID.because("the client identifier exceeds 1024 bytes")
             }
             Self::BadCredential | Self::RateLimited => ReasonCode::BAD_USERNAME_OR_PASSWORD
-                .because("unknown user name, wrong password or unknown certificate"),
+                .because(
+                    "the credential is unknown or wrong, or there were too many failed logins",
+                ),
             Self::Disabled => ReasonCode::NOT_AUTHORIZED.because("the registry is disabled"),
             Self::Quota => ReasonCode::QUOTA_EXCEEDED.because("connection limit reached"),
             Self::Busy | Self::OpenFiles => {

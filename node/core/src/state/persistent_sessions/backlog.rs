@@ -43,6 +43,11 @@ impl Backlog {
         self.entry(position..end)
     }
 
+    /// The limit on the bytes of the queue.
+    pub fn max_bytes(&self) -> u64 {
+        self.queue.queue.limits.bytes
+    }
+
     /// The entry at a position.
     pub fn get(&self, position: u64) -> Option<QueueEntry> {
         let (_, entry) = self.entry(position..position.checked_add(1)?)?;
