@@ -2,22 +2,21 @@
 #   docker build -f deploy/Dockerfile -t mainstay .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock LICENSE .deny.toml ./
 COPY .cargo .cargo
 COPY proto proto
 COPY node node
 COPY cluster-tests cluster-tests
+COPY deploy/package deploy/notices deploy/
 # For `mainstay --version`: --build-arg MAINSTAY_COMMIT=$(git rev-parse --short HEAD)
 ARG MAINSTAY_COMMIT
 # glibc linked in, not musl: it is what is tested and measured, and since 2.34 its name resolution needs no file
 # of the system but resolv.conf and hosts. Only the last link takes the flag. jemalloc is built with cc and make.
-RUN cargo rustc --locked --release -p mainstay --bin mainstay -- -C target-feature=+crt-static \
- && ! readelf -l target/release/mainstay | grep INTERP \
- && mkdir -p /out/etc/mainstay /out/var/lib/mainstay /out/certs /out/tmp \
- && install -s target/release/mainstay /out/mainstay
+RUN deploy/package rootfs --out /out
 
+# `deploy/package image` makes the same image without Docker.
 FROM scratch
-COPY --from=build --chown=10001:10001 /out /
+COPY --from=build --chown=10001:10001 /out/rootfs /
 USER 10001:10001
 EXPOSE 8883 1883 8084 8083 8443 7400 9464
 ENTRYPOINT ["/mainstay"]

@@ -2,6 +2,7 @@
 
 What a container engine would do (build the image, start compose.yaml) is not tried here; the parts that
 can be seen without one are: the binary is static, and compose.yaml agrees with the other files.
+test_release.py covers the image.
 """
 
 import ipaddress
