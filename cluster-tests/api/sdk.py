@@ -43,6 +43,15 @@ from yandex.cloud.operation.operation_service_pb2_grpc import OperationServiceSt
 
 NODES = range(3)
 RECORDER = rig.Recorder()
+# The IDs under which each client looks for the services, from its source.
+COMMON_IDS = {"endpoint", "iam", "operation", "iot-devices"}
+SERVICE_IDS = {
+    "Python 0.413.0": COMMON_IDS,
+    "Java 2.14.0": COMMON_IDS | {"iot-data", "iot-broker"},
+    "Go v0.33.0": COMMON_IDS | {"iot-data", "iot-broker", "broker-data"},
+    "Go v2.142.0": COMMON_IDS - {"iot-devices"} | {"iotbroker", "broker-data"},
+    "Go v2.191.0": COMMON_IDS | {"iot-broker", "broker-data"},
+}
 
 
 @pytest.fixture(scope="session")
@@ -110,7 +119,7 @@ def test_descriptors_of_the_running_server(cluster):
 @pytest.mark.parametrize("node", NODES)
 def test_discovery_needs_no_token_and_leads_to_the_node(cluster, node):
     found = rig.endpoints(cluster, node)
-    ids = {"endpoint", "iam", "iot-broker", "iot-data", "iot-devices", "operation"}
+    ids = set().union(*SERVICE_IDS.values())
     assert found == dict.fromkeys(ids, cluster.apis[node].address)
     with rig.channel(cluster, node) as plain:
         stub = ApiEndpointServiceStub(grpc.intercept_channel(plain, RECORDER))
@@ -119,6 +128,15 @@ def test_discovery_needs_no_token_and_leads_to_the_node(cluster, node):
         assert (one.id, one.address) == ("iot-devices", cluster.apis[node].address)
         unknown = rig.failure(stub.Get, endpoint.GetApiEndpointRequest(api_endpoint_id="compute"))
         assert unknown.code() == grpc.StatusCode.NOT_FOUND
+
+
+@pytest.mark.parametrize("client", SERVICE_IDS)
+def test_each_client_finds_the_services_by_its_own_ids(cluster, client):
+    assert SERVICE_IDS[client] - rig.endpoints(cluster).keys() == set()
+    with rig.channel(cluster) as plain:
+        for service in SERVICE_IDS[client]:
+            found = ApiEndpointServiceStub(plain).Get(endpoint.GetApiEndpointRequest(api_endpoint_id=service))
+            assert (found.id, found.address) == (service, cluster.apis[0].address)
 
 
 def assertion(key, audience, life=3600, **headers):
