@@ -1,6 +1,7 @@
 """What `cluster-tests/run` runs."""
 
 import os
+from dataclasses import replace
 from pathlib import Path
 
 from runner.schedule import Job, Load
@@ -12,7 +13,7 @@ PYTEST = '"$PYTHON" -m pytest -q -rs -p no:cacheprovider'
 # The modules of cluster-tests/tests that are not LIGHT.
 PROCESS_LOADS = {
     **dict.fromkeys(["fence", "slow_links", "kills", "dev", "balancer", "slow_readers", "process"], TIMED),
-    **dict.fromkeys(["disk", "consistency", "upgrade", "restart_at_once", "linearizable", "open_files"], HEAVY),
+    **dict.fromkeys(["disk", "consistency", "upgrade", "restart_at_once", "linearizable", "open_files", "memory"], HEAVY),
     "everything": EXCLUSIVE,
 }
 # Those that need the binary of a release.
@@ -54,7 +55,7 @@ else echo 'SKIPPED: advisories: the RustSec database is not reachable'; fi
 def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
     """The variables that the commands and the tests use."""
     return {
-        "PATH": f"{target}/tools/bin:{os.environ['PATH']}:/usr/sbin:/sbin",
+        "PATH": f"{target}/tools/bin:{target}/tools-actionlint/bin:{os.environ['PATH']}:/usr/sbin:/sbin",
         "TARGET": str(target),
         "TOOLS": f"{target}/tools",
         "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
@@ -70,7 +71,7 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
-    jobs = [*builds(is_long), *process_tests(), *suites(), *static_checks(), *(long_checks() if is_long else []), *quick()]
+    jobs = [*builds(is_long), *process_tests(), *suites(), *static_checks(), *long_checks(), *quick()]
     return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, LIGHT, EXCLUSIVE].index(job.load))
 
 
@@ -79,15 +80,16 @@ def builds(is_long: bool) -> list[Job]:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
     releases = "\n".join(RELEASED_BINARY.format(version) for version in (["0.2.0", "0.1.0"] if is_long else ["0.2.0"]))
+    tools = ["packages", "python", "actionlint"]
     doc = "cargo doc $LOCKED --quiet --no-deps --document-private-items --workspace --exclude cluster-tests"
     return [
-        *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", BACKGROUND) for tool in ["packages", "python"]),
+        *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", BACKGROUND) for tool in tools),
         cargo("build", "build", BUILD_RELEASE),
+        cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("process-build", "process", f'{BUILD_TESTS} --test process >"$TARGET/process-tests.json"'),
         cargo("released-binary", "process", releases, "build", "packages"),
         cargo("clients-build", "clients", BUILD_CLIENTS),
         cargo("test-build", "test", f'{BUILD_TESTS} >"$TARGET/unit-tests.json"'),
-        cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("clippy", "clippy", CLIPPY),
         cargo("doc-links", "clippy", f"RUSTDOCFLAGS='-D rustdoc::broken_intra_doc_links' {doc} --exclude mainstay-proto"),
         cargo("test-doc", "test", "cargo test $LOCKED --quiet --workspace --doc", "test-build"),
@@ -99,6 +101,7 @@ def static_checks() -> list[Job]:
         Job("fmt", "fmt", "cargo fmt --all --check", BACKGROUND),
         Job("lint", "lint", '"$PYTHON" cluster-tests/runner/lint.py', BACKGROUND, ("python",), after=("packages",)),
         Job("deny", "lint", CARGO_DENY.format("check") + " licenses bans sources", BACKGROUND, ("cargo-deny",)),
+        Job("workflows", "lint", "actionlint .github/workflows/*.yml", BACKGROUND, ("actionlint",), after=("packages",)),
         Job("runner", "lint", f"{PYTEST} cluster-tests/runner", LIGHT, ("python",)),
     ]
 
@@ -125,7 +128,7 @@ def suites() -> list[Job]:
     return [
         Job("test", "test", f"{UNIT_TESTS} --skip {RAFT_SIMULATION}", HEAVY, ("test-build",), after=("packages",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
-        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT),
+        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT, "cargo-deny"),
         suite("api-server", "api", server, LIGHT, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
@@ -151,11 +154,15 @@ def released_data() -> dict[str, str]:
 
 def long_checks() -> list[Job]:
     plants = "cargo run $LOCKED --quiet --release -p cluster-tests --features plant --bin sim -- --plants"
-    return [
+    kubernetes = "cluster-tests/kubernetes/run"
+    jobs = [
+        Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
+        Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.
         Job("sim-plants", "sim", plants, BACKGROUND, ("sim",), uses_cargo=True),
     ]
+    return [replace(job, is_long=True) for job in jobs]
 
 
 def quick() -> list[Job]:

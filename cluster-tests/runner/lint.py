@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 EXEMPT = Path(__file__).with_name("lint-exempt.txt")
-TYPED = ["cluster-tests/runner", "cluster-tests/support"]
+TYPED = ["cluster-tests/kubernetes", "cluster-tests/runner", "cluster-tests/support"]
 GENERATED = {".git", ".venv", "node_modules", "target"}
 
 

@@ -20,8 +20,9 @@ def main() -> int:
     os.chdir(root)
     target = Path(os.environ.get("CARGO_TARGET_DIR") or "target").resolve()
     is_ci = bool(os.environ.get("CI"))
-    everything = jobs.all_jobs(is_long=os.environ.get("MAINSTAY_LONG", "0") != "0")
-    selected = select(everything, parse_arguments(everything), is_built(target / "release"))
+    is_long = os.environ.get("MAINSTAY_LONG", "0") != "0"
+    everything = jobs.all_jobs(is_long)
+    selected = select(everything, parse_arguments(everything), is_built(target / "release"), is_long)
     os.environ.update(jobs.environment(root, target, is_ci))
     logs = target / "test-logs"
     logs.mkdir(parents=True, exist_ok=True)
@@ -50,7 +51,7 @@ def parse_arguments(everything: list[Job]) -> list[str]:
     names: list[str] = parser.parse_args().names
     for name in set(names) - set(parts) - {job.name for job in everything}:
         parser.error(f"no part '{name}'; there are: {' '.join(parts)} (--help also lists the jobs)")
-    return names or [part for part in parts if part != jobs.QUICK]
+    return names
 
 
 def is_built(release: Path) -> bool:
@@ -59,10 +60,11 @@ def is_built(release: Path) -> bool:
     return broker.exists() and stamp.exists() and broker.stat().st_mtime_ns == stamp.stat().st_mtime_ns
 
 
-def select(everything: list[Job], names: list[str], has_binary: bool) -> list[Job]:
+def select(everything: list[Job], names: list[str], has_binary: bool, is_long: bool = False) -> list[Job]:
     """The named jobs with all that they need. The binaries of an earlier run will do unless `build` is named."""
     by_name = {job.name: job for job in everything}
-    pending = [job for job in everything if job.part in names or job.name in names]
+    names_or_all = names or {job.part for job in everything} - {jobs.QUICK}
+    pending = [job for job in everything if job.name in names or (job.part in names_or_all and (is_long or not job.is_long))]
     wanted = set()
     while pending:
         job = pending.pop()

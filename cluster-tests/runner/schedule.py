@@ -54,6 +54,8 @@ class Job:
     uses_cargo: bool = False
     # These run first, and may fail: they install tools that only some of the job's tests need.
     after: tuple[str, ...] = ()
+    # Runs only in the long form, or when it is named.
+    is_long: bool = False
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,21 @@
+"""Which jobs a command line selects."""
+
+from runner.jobs import all_jobs
+from runner.main import select
+
+LONG_JOBS = {"kubernetes", "api-go", "advisories", "sim-plants"}
+
+
+def selected(*names: str, is_long: bool = False) -> set[str]:
+    return {job.name for job in select(all_jobs(is_long), list(names), has_binary=True, is_long=is_long)}
+
+
+def test_the_long_form_adds_the_long_jobs() -> None:
+    assert selected(is_long=True) - selected() == LONG_JOBS
+    assert selected("api", is_long=True) - selected("api") == {"api-go"}
+    assert {"build", "workflows"} <= selected() and "quick-test" not in selected()
+
+
+def test_a_long_job_runs_when_it_is_named() -> None:
+    for name in LONG_JOBS:
+        assert selected(name) & LONG_JOBS == {name}
