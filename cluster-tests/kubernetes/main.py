@@ -1,0 +1,62 @@
+"""Runs the chart on a real Kubernetes by the commands of the manual, and prints a table of the steps."""
+
+import argparse
+import os
+import sys
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from release import Release, Step
+from scenarios import SCENARIOS
+
+
+def run(name: str, helm: int, logs: Path) -> tuple[list[Step], bool]:
+    log = logs / f"kubernetes-{name}-helm{helm}.log"
+    with Release(name, helm, log) as release:
+        try:
+            release.create_namespace()
+            SCENARIOS[name](release)
+        except Exception:
+            print(f"FAILED: {name} with Helm {helm}; see {log}\n{traceback.format_exc()}")
+            release.log_state()
+            return release.steps, False
+        return release.steps, True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="cluster-tests/kubernetes/run", description=__doc__)
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
+    parser.add_argument("--helm", type=int, choices=[3, 4], action="append", help="major version of Helm (default: both)")
+    parser.add_argument("--jobs", type=int, default=4, help="scenarios that run at once (default: 4)")
+    parser.add_argument("--check-arguments", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if unknown := set(options.scenarios) - SCENARIOS.keys():
+        parser.error(f"no scenario {', '.join(sorted(unknown))}; expected {', '.join(SCENARIOS)}")
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if options.check_arguments:
+        return 0
+
+    logs = Path(os.environ["TARGET"], "test-logs")
+    logs.mkdir(exist_ok=True)
+    cases = [(name, helm) for name in dict.fromkeys(options.scenarios or SCENARIOS) for helm in set(options.helm or [3, 4])]
+    with ThreadPoolExecutor(options.jobs) as pool:
+        results = list(pool.map(lambda case: run(case[0], case[1], logs), cases))
+
+    print("\n| scenario | Helm | step | seconds | acknowledged | lost | longest wait for a PUBACK, s |")
+    print("| --- | ---: | --- | ---: | ---: | ---: | ---: |")
+    for (name, helm), (steps, has_passed) in zip(cases, results, strict=True):
+        for step in steps:
+            counts = f"{step.acknowledged} | {step.lost} | {step.longest_wait:.1f}" if step.acknowledged else "| |"
+            print(f"| {name} | {helm} | {step.name} | {step.seconds:.0f} | {counts} |")
+        if not has_passed:
+            print(f"| {name} | {helm} | **FAILED** | | | | |")
+    every = [step for steps, _ in results for step in steps]
+    acknowledged, lost = sum(step.acknowledged for step in every), sum(step.lost for step in every)
+    print(f"\n{len(every)} steps, {acknowledged} acknowledged messages, {lost} lost")
+    return int(not all(has_passed for _, has_passed in results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

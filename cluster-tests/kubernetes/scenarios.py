@@ -1,0 +1,344 @@
+"""What operators do with the chart. Their commands come from the manual; those written here inject faults or check results."""
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import Iterator
+
+from ledger import INTERRUPTED
+from release import ROOT, Release, blocks, replaced
+from support import packets
+from support.ports import free_port
+
+README = ROOT / "helm/mainstay/README.md"
+OPERATION, UPGRADE, BACKUP, RECOVERY = (
+    ROOT / f"node/docs/kubernetes{name}.md" for name in ["", "-upgrade", "-backup", "-recovery"]
+)
+RELEASED, RELEASED_COMMIT = "0.2.0", "33f51d88db6f6696e0c8a4df8e4492b457a28d01"
+# Small requests let the pods of all scenarios fit one machine.
+REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
+HELM_UPGRADE = "helm upgrade mainstay ./helm/mainstay --reuse-values"
+
+
+def install_chart(release: Release, replicas: int = 3) -> None:
+    (commands,) = blocks(README, "Install")
+    assert len(commands.replace("\\\n", "").splitlines()) == 3
+    count = "" if replicas == 3 else f",replicaCount={replicas}"
+    with release.step(f"install {replicas} in three commands, up to the first message"):
+        output = release.run(replaced(commands, "=REGISTRY", REGISTRY + count))
+        assert "message: arrived" in output
+    # The notes have commands to paste, and those must work as well.
+    (save_ca,) = re.findall(r"^ +(kubectl .* > ca\.crt)$", output, re.M)
+    (check,) = re.findall(r"^ +(kubectl .* iot mqtt check .*)$", output, re.M)
+    assert "message: arrived" in release.run(check)
+    release.start_ledger(release.run(f"{save_ca}; cat ca.crt; rm ca.crt"))
+
+
+def wait_for_members(release: Release, count: int) -> None:
+    def is_complete() -> bool:
+        members = release.status()["members"]
+        voters = [member for member in members if member["role"] != "learner"]
+        names = sorted(member["name"] for member in members)
+        return names == [f"mainstay-{ordinal}" for ordinal in range(count)] and len(voters) == min(count, 3)
+
+    release.wait(f"the cluster has {count} members", is_complete)
+
+
+def pods(release: Release) -> dict[str, str]:
+    """The UID of each node's pod, by name."""
+    found = release.get("pods -l app.kubernetes.io/name=mainstay")["items"]
+    return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in found}
+
+
+def scaling_commands(count: int) -> list[str]:
+    """By Helm, by kubectl, and the wait."""
+    return [re.sub(r"=5\b", f"={count}", block) for block in blocks(OPERATION, "Scaling")]
+
+
+def scale_to(release: Release, count: int, tool: str) -> None:
+    by_helm, by_kubectl, wait = scaling_commands(count)
+    with release.step(f"scale to {count} with {tool}"):
+        release.run({"helm": by_helm, "kubectl": by_kubectl}[tool] + wait)
+        assert len(pods(release)) == count
+        wait_for_members(release, count)
+
+
+def advice(release: Release, ordinal: int) -> str:
+    return release.attempt(f"kubectl exec mainstay-{ordinal} -- /mainstay cluster status --data /var/lib/mainstay")
+
+
+def certificates(release: Release) -> dict[str, str]:
+    return {name: release.secret(name, "tls.crt") for name in ["mainstay-tls", "mainstay-peer-tls"]}
+
+
+def install(release: Release) -> None:
+    install_chart(release)
+    with release.step("the first device, with Mosquitto's clients"):
+        create, forward, subscribe, publish = blocks(README, "The first device")
+        port = free_port()
+        ids = release.run(f"{create}declare -p REGISTRY_ID DEVICE_ID")
+        with release.background(replaced(forward, " 8883", f" {port}:8883") + "wait") as forwarder:
+            assert forwarder.stdout and "Forwarding" in forwarder.stdout.readline()
+            with release.background(ids + replaced(subscribe, "8883", str(port)) + "wait") as subscriber:
+
+                def has_arrived() -> bool:
+                    release.run(ids + replaced(publish, "8883", str(port)))
+                    return subscriber.poll() is not None
+
+                release.wait("the subscriber gets the message", has_arrived)
+                output, errors = subscriber.communicate()
+                assert output == "hello\n", output + errors
+    with release.step("helm test --logs, twice"):
+        token, test = blocks(README, "Test the installation")
+        assert release.run(token + test + test).count("message: arrived") == 2
+    before, started = certificates(release), pods(release)
+    with release.step("an upgrade keeps the certificates; a new name keeps the CA"):
+        ca = release.secret("mainstay-tls", "ca.crt")
+        release.run(f"{HELM_UPGRADE} --wait")
+        assert certificates(release) == before
+        release.run(f"{HELM_UPGRADE} --set 'tls.extraNames={{mqtt.example.org,192.0.2.1}}' --wait")
+        after = certificates(release)
+        (release.directory / "first-ca.crt").write_text(ca)
+        verify = "openssl verify -CAfile first-ca.crt -verify_hostname mqtt.example.org -verify_ip 192.0.2.1"
+        release.run(verify, after["mainstay-tls"])
+        assert after["mainstay-peer-tls"] == before["mainstay-peer-tls"] and pods(release) == started
+    with release.step("uninstall, and install over the kept volumes and certificates"):
+        release.run("helm get values mainstay -o yaml > values.yaml; helm uninstall mainstay --wait")
+        release.wait("the pods are gone", lambda: not pods(release))
+        release.run("helm install mainstay ./helm/mainstay -f values.yaml --wait")
+        assert certificates(release) == after
+
+
+@contextlib.contextmanager
+def api_server_cut_off(release: Release) -> Iterator[None]:
+    """Drops the packets of the release's pods to the API server, in the network namespace of the rig."""
+    addresses = ",".join(pod["status"]["podIP"] for pod in release.get("pods")["items"])
+    rule = f"INPUT --source {addresses} --protocol tcp --dport 6443 --jump DROP"
+    release.run(f"iptables --wait --insert {rule}")
+    try:
+        yield
+    finally:
+        release.run(f"iptables --wait --delete {rule}")
+
+
+def scale(release: Release) -> None:
+    install_chart(release, replicas=1)
+    first = pods(release)
+    scale_to(release, 3, "helm")
+    scale_to(release, 5, "kubectl")
+    scale_to(release, 3, "helm")
+    with release.step("scaling in while the pods lose their Role is refused"):
+        assert "scale in first" in release.attempt(f"{HELM_UPGRADE} --set replicaCount=1,scaling.enabled=false $FORCE")
+    scale_to(release, 1, "helm")
+    assert pods(release) == first
+    if not os.environ.get("MAINSTAY_IN_RIG"):
+        print(f"SKIPPED: {release.title}: the API server is cut off only in a cluster of the test's own")
+        return
+    _, scale_in, wait = scaling_commands(1)
+    scale_to(release, 3, "kubectl")
+    with release.step("scale to 1, API server cut off for 45 s"):
+        with api_server_cut_off(release):
+            release.run(scale_in)
+            time.sleep(45)
+        release.run(wait)
+        wait_for_members(release, 1)
+    scale_to(release, 3, "kubectl")
+    with release.step("scale to 1, API server cut off until the pods are gone; scale to 3 as the status advises"):
+        with api_server_cut_off(release):
+            release.run(scale_in)
+            release.wait("the surplus pods are gone", lambda: len(pods(release)) == 1)
+        release.wait("the status advises to scale up", lambda: "scale it up again" in advice(release, 0))
+        release.run("".join(scaling_commands(3)[1:]))
+        wait_for_members(release, 3)
+
+
+def upgrade(release: Release) -> None:
+    def expect_versions(*versions: str) -> None:
+        """No waiting: the manual's commands must have done that."""
+        found = release.get("pods -l app.kubernetes.io/name=mainstay")["items"]
+        assert [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in found] == list(versions)
+        assert all(pod["status"]["containerStatuses"][0]["ready"] and "deletionTimestamp" not in pod["metadata"] for pod in found)
+        wait_for_members(release, len(versions))
+
+    ((new, newest_level),) = re.findall(r"mainstay (\S+)\nfeature levels 1 to (\d+)", release.run("mainstay --version"))
+    release.run(f"mkdir released; git -C '{ROOT}' archive {RELEASED_COMMIT} helm | tar -x -C released")
+    release.check_out(release.directory / "released")
+    with release.step(f"install {RELEASED} by its README, with own Secrets"):
+        _, secrets, commands = blocks(release.directory / "helm/mainstay/README.md", "Install")
+        release.run(replaced(secrets, "NAMESPACE", release.namespace) + replaced(commands, "=REGISTRY", REGISTRY))
+    release.start_ledger(release.run("cat certs/server/ca.crt"))
+    level = release.status()["feature_level"]
+    release.check_out(ROOT)
+    scale_to(release, 4, "kubectl")
+    with release.step(f"upgrade from {RELEASED}, with manual finalization"):
+        release.run(*blocks(UPGRADE, "Upgrade"))
+        expect_versions(new, new, new)
+    scale_to(release, 4, "kubectl")
+    with release.step(f"roll back to {RELEASED}"):
+        assert release.status()["feature_level"] == level
+        release.run(*blocks(UPGRADE, "Roll back"))
+        expect_versions(RELEASED, RELEASED, RELEASED)
+    hold, finish = blocks(UPGRADE, "Keep one pod on the old release")
+    with release.step("upgrade all pods but the first"):
+        release.run(hold)
+        expect_versions(RELEASED, new, new)
+    with release.step("upgrade the first pod, finalize and verify"):
+        release.run(finish)
+        expect_versions(new, new, new)
+        assert release.status()["feature_level"] == level
+        release.run(*blocks(UPGRADE, "Finalize"))
+        release.wait("the feature level rises", lambda: release.status()["feature_level"] == int(newest_level))
+        release.run("kubectl exec mainstay-0 -- /mainstay cluster verify --data /var/lib/mainstay")
+    with release.step("tls.generate leaves own Secrets alone"):
+        before = certificates(release)
+        release.run(f"{HELM_UPGRADE} --set tls.generate=true")
+        assert certificates(release) == before
+
+
+def backup(release: Release) -> None:
+    install_chart(release)
+    token, _ = blocks(README, "Test the installation")
+    enable, run_now = blocks(BACKUP, "Schedule backups")
+    browse, fetch, close = blocks(BACKUP, "List and fetch backups")
+    empty, create_ca, begin, restore, start = blocks(BACKUP, "Restore")
+
+    def restore_and_start() -> None:
+        release.run(begin)
+        assert "truncated" in release.attempt("head -c -20 mainstay.backup > cut; " + replaced(restore, "mainstay.backup", "cut"))
+        assert "restored" in release.run(restore)
+        release.run(start)
+        wait_for_members(release, 3)
+
+    with release.step("enable backups with --wait"):
+        release.run(token + enable)
+        release.run(*blocks(BACKUP, "Save the settings"))
+    with release.step("a restore beside the volumes of a running cluster is refused"):
+        assert "needs empty volumes" in release.attempt(begin)
+    with release.step("back up to a local file, and restore in place"):
+        release.ledger.pause()
+        former = release.status()["cluster_id"]
+        release.run(*blocks(BACKUP, "Save a backup to your machine"))
+        release.run(empty)
+        release.ledger.resume()
+        restore_and_start()
+        assert release.status()["cluster_id"] != former
+    with release.step("back up by the CronJob, list, fetch, delete the namespace, and restore in another"):
+        release.ledger.pause()
+        release.run(f"rm mainstay.backup\n{run_now}")
+        (listed,) = re.findall(r"^/backups/\S+\.backup", release.run(browse), re.M)
+        release.run(replaced(fetch, "/backups", listed) + "mv mainstay.backup named.backup")
+        release.run(f"{fetch}cmp mainstay.backup named.backup\n{close}")
+        release.run(f"kubectl delete namespace {release.namespace}")
+        release.namespace += "-new"
+        release.create_namespace()
+        release.ledger.address = release.expose()
+        release.ledger.resume()
+        release.run(create_ca)
+        restore_and_start()
+    with release.step("the restored cluster is backed up"):
+        release.run(token + run_now)
+
+
+def recovery(release: Release) -> None:
+    install_chart(release)
+    stop, compare, recover, keep, drop, start, renew = blocks(RECOVERY, "Recover in Kubernetes")
+    # These leave volumes behind, and a conflict for Helm 4.
+    scale_to(release, 5, "kubectl")
+    scale_to(release, 3, "kubectl")
+    former = release.status()["cluster_id"]
+
+    def inspect(volumes: int) -> list[tuple[str, str]]:
+        def listed() -> list[tuple[str, str]] | None:
+            found = re.findall(r"^cluster (\w+), as (\S+) has it\nlast entry: ", release.attempt(compare), re.M)
+            return found if len(found) == volumes else None
+
+        release.run(stop)
+        release.wait("the nodes are gone", lambda: not pods(release))
+        return release.wait(f"{volumes} volumes are listed", listed)
+
+    def asks_for_id() -> bool:
+        log = release.attempt("kubectl logs mainstay-recovery-2")
+        return "type the ID" in log and "not the ID" not in log
+
+    with release.step("begin a recovery although no volume is lost, and skip to step 6"):
+        inspect(3)
+        release.run(start)
+        assert release.status()["cluster_id"] == former
+    with release.step("lose two of three volumes, and recover"):
+        # What only the two others have would be lost for good.
+        release.ledger.pause()
+        release.wait("all nodes have all", lambda: all(member["lag"] == 0 for member in release.status()["members"]))
+        release.run("kubectl delete pvc data-mainstay-{0,1} --wait=false; kubectl delete pod mainstay-{0,1} --grace-period=1")
+        release.ledger.resume()
+        release.wait("the status names the page", lambda: "Recover in Kubernetes" in advice(release, 2))
+        assert inspect(1) == [(former, "mainstay-2")]
+        release.wait("a new volume is reported", lambda: "is empty" in release.attempt("kubectl logs mainstay-recovery-0"))
+        release.wait("the pod asks for the ID", asks_for_id)
+        assert not re.search("mainstay-[3-8]", release.run("kubectl logs mainstay-recovery-2"))
+        assert "not the ID" in release.attempt(recover, "yes\n")
+        release.wait("the pod asks again", asks_for_id)
+        (step,) = re.findall(r'recovered: .* step (\d) of "Recover in Kubernetes"', release.run(recover, f"{former}\n"), re.S)
+        assert f"\n{step}. Keep the volumes of all other pods" in RECOVERY.read_text()
+        volumes = " ".join(claim["spec"]["volumeName"] for claim in release.get("pvc data-mainstay-{0,1}")["items"])
+        release.run(keep + drop + start)
+        wait_for_members(release, 3)
+        assert release.status()["cluster_id"] != former
+        assert [volume["status"]["phase"] for volume in release.get(f"pv {volumes}")["items"]] == ["Released"] * 2
+        release.run(f"""kubectl patch pv {volumes} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Delete"}}}}'""")
+    with release.step("replace the recovered volume"):
+        release.wait("all nodes have all", lambda: all(member["lag"] == 0 for member in release.status()["members"]))
+        release.run(renew + "kubectl rollout status statefulset/mainstay")
+        wait_for_members(release, 3)
+    scale_to(release, 5, "helm")
+
+
+def memory(release: Release) -> None:
+    limit, payload, window = 512 << 20, bytes(4096), 100
+    install_chart(release)
+    with release.step("set a memory limit of 512 MiB"):
+        (set_limit,) = blocks(OPERATION, "Memory limit")
+        release.run(replaced(set_limit, "4Gi", "512Mi") + "kubectl rollout status statefulset/mainstay")
+    started = pods(release)
+
+    def metric(name: str) -> float:
+        page = release.run(f"kubectl get --raw /api/v1/namespaces/{release.namespace}/pods/mainstay-0:9464/proxy/metrics")
+        return float(re.findall(rf"^mainstay_memory_{name} (\S+)$", page, re.M)[0])
+
+    def retain(topics: range, content: bytes) -> int:
+        """How many of the messages are acknowledged before the connection fails."""
+        count = 0
+        with contextlib.suppress(*INTERRUPTED), release.ledger.client("retains", seconds=30) as client:
+            for first in range(0, len(topics), window):
+                ids = [client.publish(f"kept/{n}", content, retain=True, wait=False) for n in topics[first : first + window]]
+                for packet_id in ids:
+                    client.expect_id(packets.PUBACK, packet_id)
+                    count += 1
+        return count
+
+    assert metric("limit_bytes") == limit
+    with release.step("publish retained messages until they are refused; delete half; publish again"):
+        stored, most = 0, limit // len(payload)
+        # Refusals can stop for a moment when buffers are freed.
+        while (more := retain(range(stored, most), payload)) or not metric("full"):
+            stored += more
+            assert stored < most, "a whole limit of messages was accepted"
+            assert more or retain(range(stored, stored + 1), payload) or metric("full"), "refused, but not for lack of memory"
+        assert release.status()["low_memory"] and stored * len(payload) > limit // 8
+        print(f"{release.title}: refused after {stored} retained messages of {len(payload)} bytes")
+        half = stored // 2
+        assert retain(range(half), b"") == half
+        release.wait("memory has room again", lambda: not metric("full"))
+        assert retain(range(stored, stored + 1000), payload) == 1000
+    with release.step("read all retained messages; no node was killed"):
+        missing = {f"kept/{n}" for n in range(half, stored + 1000)}
+        with release.ledger.client("reads", seconds=30) as client:
+            client.subscribe("kept/#")
+            while missing:
+                missing.discard(client.message().topic)
+        found = release.get("pods")["items"]
+        assert pods(release) == started and [pod["status"]["containerStatuses"][0]["restartCount"] for pod in found] == [0] * 3
+
+
+# The longest first.
+SCENARIOS = {scenario.__name__: scenario for scenario in [upgrade, scale, recovery, backup, memory, install]}
