@@ -5,20 +5,24 @@ Tests run beside one another on the same nodes. Names keep them apart; where a f
 """
 
 import itertools
+import ssl
 
 from support.client import Client
 from support.framed import Framed
 from support.packets import Login, Will
+from support.polling import until
 
 PASSWORD = "Conformance-Passw0rd"
 # Far beyond what anything takes; a test that fails may wait so long.
 WAIT = 20.0
+TRANSPORTS = ["mqtt", "mqtts", "ws", "wss"]
 
 
 class Case:
     """One run of one test. `near` is the index of the node under test, `far` another one where there is one."""
 
     numbers = itertools.count(1)
+    plain, framed = Client, Framed
 
     def __init__(self, cluster, near):
         self.cluster, self.near, self.far = cluster, near, (near + 1) % cluster.count
@@ -33,21 +37,22 @@ class Case:
     def topic(self, name="topic"):
         return f"case{self.number}/{name}"
 
-    def dial(self, far=False, login=None):
+    def dial(self, far=False, login=None, transport="mqtt", **websocket):
         """A client that has not sent anything."""
-        client = Client(self.cluster.nodes[self.far if far else self.near]["mqtt"], login or self.login, seconds=WAIT)
+        address = self.cluster.nodes[self.far if far else self.near][transport]
+        context = ssl.create_default_context(cafile=self.cluster.ca) if transport in ("mqtts", "wss") else None
+        kind = self.framed if transport in ("ws", "wss") else self.plain
+        client = kind(address, login or self.login, context, WAIT, **websocket)
         self.clients.append(client)
         return client
 
     def dial_websocket(self, protocols="mqtt"):
         """The same, after the WebSocket handshake."""
-        client = Framed(self.cluster.nodes[self.near]["ws"], self.login, seconds=WAIT, protocols=protocols)
-        self.clients.append(client)
-        return client
+        return self.dial(transport="ws", protocols=protocols)
 
-    def client(self, client_id=None, far=False, login=None, **fields):
+    def client(self, client_id=None, far=False, login=None, transport="mqtt", **fields):
         """A client that is logged in."""
-        client = self.dial(far, login)
+        client = self.dial(far, login, transport)
         client.connect(client_id or self.id(), **fields)
         return client
 
@@ -55,7 +60,7 @@ class Case:
         """A client with these subscriptions, and one to what `heard` ends with."""
         client = self.client(**fields)
         codes = client.subscribe(*filters, (self.topic("end"), 1), qos=qos)
-        assert 0x80 not in codes, codes
+        assert max(codes) < 0x80, codes
         return client
 
     def heard(self, subscriber, publisher):
@@ -68,11 +73,23 @@ class Case:
         will = Will(self.topic("will"), **will)
         return will, self.subscriber(will.topic, far=True, qos=2)
 
-    def space(self):
+    def space(self, **fields):
         """The login of a new broker, whose topics nobody else sees."""
         name = f"case-{self.number}-{next(self.names)}"
-        made = self.api.broker(self.cluster.dev["folder_id"], name, password=PASSWORD)
+        made = self.api.broker(self.cluster.dev["folder_id"], name, password=PASSWORD, **fields)
         return Login(made["id"], PASSWORD)
+
+    def device(self):
+        """The login of a new device in the registry of `account`."""
+        name = f"case-{self.number}-{next(self.names)}"
+        return Login(self.api.device(self.account("registry").user, name, password=PASSWORD)["id"], PASSWORD)
+
+    def logged(self, login, word):
+        """The lines of a login's connection log that contain the word, once there is one."""
+        def lines():
+            return [line["message"] for line in self.api.get(f"/mainstay/v1/logs/{login.user}").get("lines", [])]
+
+        return until(lambda: f"{word!r} is in {lines()}", lambda: [line for line in lines() if word in line], WAIT, 0.1)
 
     def account(self, name):
         """The login of the registry or the device."""

@@ -1,4 +1,4 @@
-"""Writes the table "statement, test" into `node/docs/conformance.md`, from the docstrings of the tests.
+"""Writes the table "statement, test" into the conformance pages in `node/docs`, from the docstrings of the tests.
 
     python cluster-tests/mqtt/table.py            writes it
     python cluster-tests/mqtt/table.py --check    says whether it is as it should be
@@ -8,18 +8,33 @@ import ast
 import pathlib
 import re
 import sys
+from typing import NamedTuple
 
-from statements import STATEMENTS, UNTESTED
+import statements
+import statements5
 
 HERE = pathlib.Path(__file__).resolve().parent
-PAGE = HERE.parent.parent / "node" / "docs" / "conformance.md"
+DOCS = HERE.parent.parent / "node" / "docs"
 BEGIN, END = "<!-- written by cluster-tests/mqtt/table.py: begin -->\n", "<!-- end -->\n"
 
 
-def tests():
+class Standard(NamedTuple):
+    folder: pathlib.Path
+    page: pathlib.Path
+    statements: dict
+    untested: dict
+
+
+STANDARDS = {
+    "3.1.1": Standard(HERE, DOCS / "conformance.md", statements.STATEMENTS, statements.UNTESTED),
+    "5": Standard(HERE / "v5", DOCS / "conformance-mqtt5.md", statements5.STATEMENTS, statements5.UNTESTED),
+}
+
+
+def tests(standard):
     """Statement by statement, the tests that name it: file and function."""
     found = {}
-    for path in sorted(HERE.glob("test_*.py")):
+    for path in sorted(standard.folder.glob("test_*.py")):
         for node in ast.parse(path.read_text()).body:
             if isinstance(node, ast.FunctionDef) and node.name.startswith("test_"):
                 for number in re.findall(r"\[MQTT-([\d.]+-\d+)\]", ast.get_docstring(node) or ""):
@@ -27,25 +42,25 @@ def tests():
     return found
 
 
-def problems(found):
+def problems(standard, found):
     """What keeps the table from being whole."""
     for number in found:
-        if number not in STATEMENTS:
+        if number not in standard.statements:
             yield f"{found[number]}: the standard has no {number}"
-    for number in STATEMENTS:
-        if (number in found) == (number in UNTESTED):
+    for number in standard.statements:
+        if (number in found) == (number in standard.untested):
             yield f"{number} needs a test or a reason, and not both"
 
 
-def block(found):
+def block(standard, found):
     """The table. Beside each statement stand its tests, by file."""
     lines = ["| statement | what it says | tests |", "| --- | --- | --- |"]
-    for number, words in STATEMENTS.items():
+    for number, words in standard.statements.items():
         files = {}
         for file, test in found.get(number, []):
             files.setdefault(file, []).append(f"`{test.removeprefix('test_')}`")
         shown = "; ".join(f"`{file}`: {', '.join(names)}" for file, names in files.items())
-        lines.append(f"| {number} | {words} | {shown or 'none: ' + UNTESTED[number]} |")
+        lines.append(f"| {number} | {words} | {shown or 'none: ' + standard.untested[number]} |")
     return "\n".join(lines) + "\n"
 
 
@@ -57,14 +72,16 @@ def split(page):
 
 
 def main():
-    found = tests()
-    wrong = list(problems(found))
-    if wrong:
-        sys.exit("\n".join(wrong))
-    before, within, after = split(PAGE.read_text())
-    if "--check" in sys.argv:
-        sys.exit(within != block(found) and f"{PAGE} is not as this would write it")
-    PAGE.write_text(before + BEGIN + block(found) + END + after)
+    for standard in STANDARDS.values():
+        found = tests(standard)
+        wrong = list(problems(standard, found))
+        if wrong:
+            sys.exit("\n".join(wrong))
+        before, within, after = split(standard.page.read_text())
+        if "--check" not in sys.argv:
+            standard.page.write_text(before + BEGIN + block(standard, found) + END + after)
+        elif within != block(standard, found):
+            sys.exit(f"{standard.page} is not as this would write it")
 
 
 if __name__ == "__main__":

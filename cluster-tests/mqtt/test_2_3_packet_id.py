@@ -7,7 +7,7 @@ from support.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, UN
 
 IDS = [1, 255, 256, 0x8000, 65_535]
 # Messages that a client may have without a PUBACK: setting `send_window`.
-WINDOW = 128
+WINDOW = 1_024
 
 
 @pytest.mark.parametrize("wrong", [

@@ -5,7 +5,7 @@ import pytest
 from support import packets
 from support.packets import PING, PUBACK, PUBLISH, packet
 
-MAX_PAYLOAD = 262_144
+MAX_PAYLOAD = 1_048_576
 
 
 @pytest.mark.parametrize("dup", [False, True])

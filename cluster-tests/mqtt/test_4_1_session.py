@@ -102,8 +102,8 @@ def test_what_would_come_at_qos_0_is_not_kept(case, sent, asked):
 
 @BOTH
 def test_more_than_may_be_under_way_is_kept(case, far):
-    """300, with a window of 128. [MQTT-3.1.2-5] [MQTT-4.6.0-6]"""
-    stayer, publisher, count = Stayer(case, case.topic()), case.client(), 300
+    """1,200, with a window of 1,024. [MQTT-3.1.2-5] [MQTT-4.6.0-6]"""
+    stayer, publisher, count = Stayer(case, case.topic()), case.client(), 1_200
     stayer.leave()
     publisher.send(*[packets.publish(case.topic(), b"%d" % at, 1, at + 1) for at in range(count)])
     for at in range(count):

@@ -64,7 +64,7 @@ def test_an_id_may_be_used_again_after_an_error(case):
     (packets.unsubscribe(1, "a+"), "protocol error"),
     (packets.answer(packets.UNSUBACK, 1), "protocol error"),
     (packets.publish("x" * 1_025, b"m"), "message too large"),
-    (packets.publish("a", b"x" * 262_145), "message too large"),
+    (packets.publish("a", b"x" * 1_048_577), "message too large"),
     (b"\x30\xff\xff\xff\x7f", "message too large"),
     (packets.publish("$SYS/a", b"m"), 'publish to topic "$SYS/a" not allowed'),
     (packets.BYE, "client disconnected"),

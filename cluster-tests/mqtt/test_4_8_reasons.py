@@ -18,7 +18,7 @@ def refusals(login):
     """First packets that let nobody in."""
     connect = lambda client_id="c", **fields: packets.connect(client_id, login, **fields)  # noqa: E731
     return [
-        ("another protocol name", connect(name="MQIsdp"), "protocol_error"),
+        ("another protocol name", connect(name="mqtt"), "protocol_error"),
         ("another protocol level", connect(level=3), "unsupported_version"),
         ("another packet", packets.PING, "protocol_error"),
         ("a CONNECT that is too long", packets.packet(packets.CONNECT, bytes(80_000)), "too_large"),
@@ -37,7 +37,7 @@ CLOSES = [
     ("a second CONNECT", packets.connect("again"), "protocol_error"),
     ("a packet of a server", packets.answer(packets.UNSUBACK, 1), "protocol_error"),
     ("a packet above the longest PUBLISH", b"\x30\xff\xff\xff\x7f", "too_large"),
-    ("a long payload", packets.publish("a", bytes(262_145)), "too_large"),
+    ("a long payload", packets.publish("a", bytes(1_048_577)), "too_large"),
     ("a long topic", packets.publish("x" * 1_025), "too_large"),
     ("a topic without a right", packets.publish("$SYS/a"), "not_authorized"),
     ("text that is none", packets.publish(b"\xff"), "protocol_error"),
