@@ -8,7 +8,7 @@ use crate::{
     limits::{COPY_BYTES, TOPIC_ALIASES},
     protocol::{
         body::{BodyRef, Expiry},
-        codec::{self, PacketId, PropertyId, PublishHead, PublishProperties, QoS, ReasonCode},
+        codec::{self, EncodedHead, PacketId, PublishHead, PublishProperties, QoS, ReasonCode},
     },
     session::{ConnectOptions, ControlPacket, OutBuf, Pool, TopicAliases},
 };
@@ -256,14 +256,15 @@ impl PacketWriter {
             negotiated.options.is_mqtt5()
                 && (expiry.is_some() || negotiated.options.topic_alias_maximum > 0)
         });
+        let rewritten = rewriting.and_then(|negotiated| negotiated.rewrite(packet, expiry));
         self.out.append(pool, |buffer| {
+            if let Some(head) = rewritten {
+                return head.write(buffer, id, packet.shared_len());
+            }
             let start = buffer.len();
             buffer.extend_from_slice(packet.head);
             if let (Some(id), Some(copy)) = (id, buffer.get_mut(start..)) {
                 codec::patch_packet_id(copy, packet.id_at, id);
-            }
-            if let Some(negotiated) = rewriting {
-                negotiated.rewrite(buffer, start, packet.shared_len(), expiry);
             }
         });
         self.append_payload(packet.payload);
@@ -278,49 +279,28 @@ impl PacketWriter {
 }
 
 impl Negotiated {
-    /// Encodes the PUBLISH at `start` again, with a topic alias if there is one, and with another expiry. `shared_len` bytes
-    /// of payload will follow it.
+    /// The packet with a topic alias, if there is one, and with another expiry.
     #[inline(never)]
-    fn rewrite(
+    fn rewrite<'a>(
         &mut self,
-        buffer: &mut Vec<u8>,
-        start: usize,
-        shared_len: usize,
+        packet: &EncodedPublish<'a>,
         expiry: Option<u32>,
-    ) {
-        let original = buffer[start..].to_vec();
-        let Some(publish) = codec::decode_publish_head(&original) else {
-            return;
-        };
-        let (mut topic, mut topic_alias) = (publish.topic, None);
+    ) -> Option<EncodedHead<'a>> {
+        let mut head = EncodedHead::split(packet.head)?;
+        head.expiry = expiry;
         // Where there is no room for the property, the topic alone must do.
-        if original.len() + shared_len + ALIAS_BYTES <= self.options.maximum_packet_size as usize {
-            topic_alias = self.outgoing_aliases.find(topic);
+        if packet.head.len() + packet.shared_len() + ALIAS_BYTES
+            <= self.options.maximum_packet_size as usize
+        {
+            head.topic_alias = self.outgoing_aliases.find(head.topic);
             let next = self.outgoing_aliases.next_alias();
-            if topic_alias.is_some() {
-                topic = "";
+            if head.topic_alias.is_some() {
+                head.topic = "";
             } else if next <= self.options.topic_alias_maximum.min(TOPIC_ALIASES) {
-                self.outgoing_aliases.set(next, Some(topic));
-                topic_alias = Some(next);
+                self.outgoing_aliases.set(next, Some(head.topic));
+                head.topic_alias = Some(next);
             }
         }
-        let replaced = expiry.map_or(0, |_| PropertyId::MessageExpiry.bit());
-        let mut scratch = Vec::new();
-        let head = PublishHead {
-            dup: publish.dup,
-            qos: publish.qos,
-            retain: publish.retain,
-            topic: &[topic],
-            packet_id: publish.packet_id,
-            properties: Some(PublishProperties {
-                encoded: publish.properties.without(replaced, &mut scratch),
-                expiry,
-                topic_alias,
-                subscription_ids: &[],
-            }),
-        };
-        buffer.truncate(start);
-        let _ = codec::encode_publish_head(buffer, &head, publish.payload.len() + shared_len);
-        buffer.extend_from_slice(publish.payload);
+        Some(head)
     }
 }

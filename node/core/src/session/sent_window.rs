@@ -50,6 +50,8 @@ pub(super) struct SentWindow {
     unacked: u32,
     /// How many await the log.
     logging: u32,
+    /// None below this position does.
+    logging_from: u64,
 }
 
 impl SentWindow {
@@ -100,6 +102,11 @@ impl SentWindow {
 
     pub(super) fn set(&mut self, at: usize, to: DeliveryStep) {
         let from = std::mem::replace(&mut self.sent[at].awaits, to);
+        if to == DeliveryStep::Log
+            && (self.logging == 0 || self.sent[at].position < self.logging_from)
+        {
+            self.logging_from = self.sent[at].position;
+        }
         self.unacked += u32::from(to != DeliveryStep::Nothing);
         self.unacked -= u32::from(from != DeliveryStep::Nothing);
         self.logging += u32::from(to == DeliveryStep::Log);
@@ -108,8 +115,15 @@ impl SentWindow {
 
     /// Offers the messages that await the log to `release`, in order, until it declines one. The others then await PUBCOMP.
     pub(super) fn release(&mut self, mut release: impl FnMut(u64) -> bool) {
-        for at in 0..self.sent.len() {
+        if self.logging == 0 {
+            return;
+        }
+        let from = self
+            .sent
+            .partition_point(|sent| sent.position < self.logging_from);
+        for at in from..self.sent.len() {
             let (position, awaits) = self.get(at);
+            self.logging_from = position;
             if self.logging == 0 || (awaits == DeliveryStep::Log && !release(position)) {
                 return;
             }

@@ -17,6 +17,8 @@ pub(super) enum PendingRequest {
     Subscribe(ConnectionRef),
     /// A PUBLISH that goes by the log alone; its number in its connection.
     Publish(ConnectionRef, u32),
+    /// A refused PUBLISH at QoS 2, whose identifier the log releases; its number in its connection.
+    RefusedPublish(ConnectionRef, u32),
     /// A message that goes by the links too; its key in [`super::confirmations`].
     Enqueue(u64),
     /// The packet that the UNSUBACK answers.

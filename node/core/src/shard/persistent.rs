@@ -155,6 +155,14 @@ impl Shard {
                 Outcome::Refused(_) => (of, id),
             },
             Some(PendingRequest::ReleasePacketId(of, id)) => (of, id),
+            Some(PendingRequest::RefusedPublish(of, number)) => {
+                return match (outcome, self.connections.find(of)) {
+                    (Outcome::Refused(refusal), Some(_)) => {
+                        self.close_refused(now, of.slot, refusal)
+                    }
+                    _ => self.notify(now, Some(Requester::Publish(of, number))),
+                };
+            }
             Some(PendingRequest::Disconnect(of)) if self.connections.find(of).is_some() => {
                 return self.close_without_output(of.slot);
             }

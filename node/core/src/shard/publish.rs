@@ -22,13 +22,18 @@ use crate::{
     },
     session::{ControlPacket, PublishRefusal, PublishWait, Reply},
     shard::{
-        ClientActivity, ProtocolViolation, Shard, cluster_view::RemoteReceivers,
-        confirmations::Requester, connection::ReadPause, input::PacketOutcome, paths::PublishPath,
-        pending_requests::PendingRequest, send_to_receivers::LinkPublish,
+        ClientActivity, ProtocolViolation, Shard,
+        cluster_view::RemoteReceivers,
+        confirmations::Requester,
+        connection::{Connection, ReadPause},
+        input::PacketOutcome,
+        paths::PublishPath,
+        pending_requests::PendingRequest,
+        send_to_receivers::LinkPublish,
     },
     state::{
         catalog::Catalog,
-        replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal},
+        replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal, SessionUpdate},
     },
     time::Moment,
 };
@@ -57,6 +62,11 @@ impl<'a> IncomingPublish<'a> {
     #[inline]
     fn reply(&self) -> Reply {
         Reply::to(self.qos, self.packet_id)
+    }
+
+    /// Whether a reason code can refuse it.
+    fn can_be_refused(&self, publisher: &Connection) -> bool {
+        self.qos != QoS::AtMostOnce && publisher.outbound.writer.is_mqtt5()
     }
 }
 
@@ -218,10 +228,10 @@ impl Shard {
             .settings
             .max_payload(&connection.key.principal.space, self.cluster.has_mqtt5());
         let body = &publish.body;
-        if body.payload.len() > max
+        let is_large = body.payload.len() > max
             || publish.topic.len() > TOPIC_BYTES
-            || body.properties.len() > PROPERTY_BYTES
-        {
+            || body.properties.len() > PROPERTY_BYTES;
+        if is_large && !publish.can_be_refused(connection) {
             return Err(self.refuse_large(now, slot, publish, max));
         }
         if publish.qos == QoS::ExactlyOnce
@@ -259,6 +269,11 @@ impl Shard {
             self.schedule.timers.arm(now, slot, until);
             self.pause(now, slot, ReadPause::Rate);
             return Err(PacketOutcome::Stop);
+        }
+        if is_large {
+            // The connection stays, so the message counts towards its rate limit.
+            self.note_publish(now, slot, body.bytes());
+            return Err(self.refuse_large(now, slot, publish, max));
         }
         Ok(())
     }
@@ -331,21 +346,31 @@ impl Shard {
         why: PublishRefusal,
     ) -> bool {
         let connection = self.connections.get(slot);
-        if publish.qos == QoS::AtMostOnce
-            || !connection.is_some_and(|connection| connection.outbound.writer.is_mqtt5())
-        {
+        let Some(connection) = connection.filter(|connection| publish.can_be_refused(connection))
+        else {
             return false;
+        };
+        let mut state = PublishWait::EarlierAnswers;
+        if let (Reply::Pubrec(packet_id, _), Some(_)) = (publish.reply(), &connection.persistent) {
+            // An earlier connection may have published it. No PUBREL will follow, so its identifier is released now.
+            let (epoch, number) = (connection.epoch, connection.unanswered.next_number());
+            let id = self.requests.add(PendingRequest::RefusedPublish(
+                self.connections.reference(slot),
+                number,
+            ));
+            let update = SessionUpdate::ReleasePacketId(packet_id);
+            self.request(ControlRequest::UpdateSession {
+                id: Some(id),
+                epoch,
+                update,
+            });
+            state = PublishWait::Log(id.0);
         }
         let topic = publish.topic.to_owned();
         self.outbox
             .notes
             .push(ClientActivity::PublishRefused { slot, topic, why });
-        self.answer_in_order(
-            now,
-            slot,
-            publish.reply().refused(why),
-            PublishWait::EarlierAnswers,
-        );
+        self.answer_in_order(now, slot, publish.reply().refused(why), state);
         true
     }
 

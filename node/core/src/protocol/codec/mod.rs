@@ -44,8 +44,8 @@ pub use frame::{Frame, MAX_PACKET, frame};
 pub use packet_id::PacketId;
 pub use properties::{Properties, Property, PropertyId, Value, encode_properties};
 pub use publish::{
-    Publish, PublishHead, PublishProperties, decode_publish_head, encode_publish,
-    encode_publish_head, patch_packet_id,
+    EncodedHead, Publish, PublishHead, PublishProperties, encode_publish, encode_publish_head,
+    patch_packet_id,
 };
 pub use qos::QoS;
 pub use reason_code::{Reason, ReasonCode};

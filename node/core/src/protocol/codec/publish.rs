@@ -12,7 +12,10 @@ use super::{
 };
 
 const DUP: u8 = 0x08;
+const QOS: u8 = 0x06;
 const RETAIN: u8 = 0x01;
+/// The Message Expiry Interval with its identifier.
+const EXPIRY_BYTES: usize = 5;
 
 /// A PUBLISH as it lies in the read buffer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +122,10 @@ impl PublishProperties<'_> {
     fn len(&self) -> usize {
         let ids = self.subscription_ids.iter();
         let ids: usize = ids.map(|id| 1 + write::varint_len(*id as usize)).sum();
-        self.encoded.len() + self.expiry.map_or(0, |_| 5) + self.topic_alias.map_or(0, |_| 3) + ids
+        self.encoded.len()
+            + self.expiry.map_or(0, |_| EXPIRY_BYTES)
+            + self.topic_alias.map_or(0, |_| 3)
+            + ids
     }
 
     #[inline]
@@ -132,6 +138,7 @@ impl PublishProperties<'_> {
             write_number(out, PropertyId::TopicAlias, alias.into());
         }
         out.extend_from_slice(self.encoded);
+        // Last, where `EncodedHead` expects it.
         if let Some(seconds) = self.expiry {
             write_number(out, PropertyId::MessageExpiry, seconds);
         }
@@ -194,13 +201,62 @@ pub fn encode_publish_head(
     Ok(packet_id_at)
 }
 
-/// Reads back an MQTT 5 PUBLISH that [`encode_publish`] or [`encode_publish_head`] wrote, with a packet identifier at
-/// QoS 1 and 2.
-pub fn decode_publish_head(packet: &[u8]) -> Option<Publish<'_>> {
-    let mut reader = Reader::new(packet);
-    let flags = reader.byte(Field::Topic).ok()? & 0x0f;
-    reader.varint(Field::RemainingLength).ok()?;
-    Publish::decode(Version::V5, flags, reader.rest()).ok()
+/// The parts of an MQTT 5 PUBLISH that [`encode_publish`] or [`encode_publish_head`] wrote, to be changed for one receiver
+/// without validating them again.
+#[derive(Debug, Clone, Copy)]
+pub struct EncodedHead<'a> {
+    first_byte: u8,
+    /// Empty to send only the alias.
+    pub topic: &'a str,
+    pub topic_alias: Option<u16>,
+    /// Replaces the interval of a packet that has one.
+    pub expiry: Option<u32>,
+    properties: &'a [u8],
+    /// What there is of the payload.
+    payload: &'a [u8],
+}
+
+impl<'a> EncodedHead<'a> {
+    pub fn split(head: &'a [u8]) -> Option<Self> {
+        let (mut reader, field) = (Reader::new(head), Field::Properties);
+        let first_byte = reader.byte(field).ok()?;
+        reader.varint(field).ok()?;
+        let topic = std::str::from_utf8(reader.bytes(field).ok()?).ok()?;
+        if first_byte & QOS != 0 {
+            reader.u16(field).ok()?;
+        }
+        let len = reader.varint(field).ok()?;
+        let properties = reader.take(len as usize, field).ok()?;
+        Some(Self {
+            first_byte,
+            topic,
+            topic_alias: None,
+            expiry: None,
+            properties,
+            payload: reader.rest(),
+        })
+    }
+
+    /// Appends the packet; the caller sends `shared_len` more bytes of payload behind it.
+    pub fn write(&self, out: &mut Vec<u8>, packet_id: Option<PacketId>, shared_len: usize) {
+        let replaced = self.expiry.map_or(0, |_| EXPIRY_BYTES);
+        let head = PublishHead {
+            dup: self.first_byte & DUP != 0,
+            qos: QoS::from_bits((self.first_byte & QOS) >> 1).unwrap_or_default(),
+            retain: self.first_byte & RETAIN != 0,
+            topic: &[self.topic],
+            packet_id,
+            properties: Some(PublishProperties {
+                encoded: &self.properties[..self.properties.len().saturating_sub(replaced)],
+                expiry: self.expiry,
+                topic_alias: self.topic_alias,
+                subscription_ids: &[],
+            }),
+        };
+        // It was encoded before, and callers stay far below what the format can express.
+        let _ = encode_publish_head(out, &head, self.payload.len() + shared_len);
+        out.extend_from_slice(self.payload);
+    }
 }
 
 /// Writes a receiver's own packet identifier into its copy of a shared PUBLISH. `packet` begins at

@@ -9,7 +9,7 @@ use crate::{
     protocol::{codec::QoS, topic::TopicName},
     state::{
         persistent_sessions::{Match, SessionNumber},
-        replica::{LoggedPublish, Replica},
+        replica::{LoggedPublish, Publisher, Replica},
     },
 };
 
@@ -19,12 +19,18 @@ impl Replica {
         if message.qos == QoS::AtMostOnce || !self.catalog.holds_publishers(&message.space) {
             return None;
         }
+        let publisher = match message.publisher {
+            Publisher::Session(epoch) => self
+                .nodes()
+                .find_map(|node| self.owners.owned(node.incarnation?, epoch)),
+            Publisher::Api(_) => None,
+        };
         let receivers = self.receivers(
             message.space,
             &message.topic,
             message.qos,
             message.path.as_of(),
-            None,
+            publisher,
         );
         let bytes = (message.topic.as_str().len() + message.body.bytes()) as u64;
         let mut receivers = receivers.iter();

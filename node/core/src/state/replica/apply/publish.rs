@@ -10,8 +10,8 @@ use crate::{
     protocol::topic::TopicName,
     state::{
         replica::{
-            ApplyBug, Delivery, DeliveryPath, Effect, LoggedPublish, Outcome, Publisher, Refusal,
-            Replica, apply::CommandContext,
+            ApplyBug, Delivery, DeliveryPath, Effect, FeatureLevel, LoggedPublish, Outcome,
+            Publisher, Refusal, Replica, apply::CommandContext,
         },
         retained::RetainedMessage,
     },
@@ -61,6 +61,16 @@ impl Replica {
         }
         if !self.has_owner(*space, topic) {
             return Outcome::Refused(Refusal::CredentialGone);
+        }
+        // From level 7 on, a repetition is never refused: the client would take the identifier for free.
+        if self.level >= FeatureLevel::MQTT5
+            && let Some((session, id)) = exactly_once
+            && self
+                .persistent_sessions
+                .get(session)
+                .is_some_and(|session| session.received.contains(&id))
+        {
+            return Outcome::Unchanged;
         }
         let receivers = self.receivers(
             *space,
