@@ -15,8 +15,8 @@ jobs:
     timeout-minutes: 90
     container:
       image: rust:1.95-bookworm
-      # The tests create network and mount namespaces.
-      options: --privileged --init
+      # The tests create network and mount namespaces, and cgroups beside their own.
+      options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5
         with:
