@@ -3,7 +3,8 @@
     MAINSTAY_BIN=... clients.py [client...]
 
 The cases are written once, for sessions of `adapters.py`; clients run side by side. They speak in the broker space of
-`mainstay dev`, which is plain MQTT 3.1.1. A client that cannot be had is named and left out.
+`mainstay dev`, which is plain MQTT. A client that cannot be had is named and left out. The cases here run at every protocol
+level; `mqtt5.py` has those of MQTT 5, and `defaults.py` those of programs that choose the level themselves.
 """
 
 import itertools
@@ -11,14 +12,16 @@ import subprocess
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from adapters import CLIENTS, WITHOUT_WEBSOCKET, Client, Missing, Session
-from support.cluster import Cluster
+import defaults
+import mqtt5
+from adapters import CLIENTS, VERSIONS, WITHOUT_WEBSOCKET, Broker, Client, Missing, Session
+from support.cluster import LONG, Cluster
 
 PAYLOADS = {"empty": b"", "text": "21.5 °C".encode(), "100 KB": bytes(range(256)) * 400}
 
@@ -48,20 +51,6 @@ class Cases:
         with self.counting:
             self.failed += 1
         say(f"FAILED: {name}: {error or type(error).__name__}"[:1500])
-
-
-class Broker:
-    """The doors of a cluster and the login of its broker space."""
-
-    def __init__(self, cluster):
-        self.nodes, self.ca = cluster.nodes, cluster.ca
-        self.login = {"username": cluster.dev["broker"]["id"], "password": cluster.dev["broker"]["password"]}
-
-    def door(self, kind, node=0):
-        """`mqtt`, `mqtts`, `ws` or `wss`."""
-        host, port = self.nodes[node][kind].rsplit(":", 1)
-        ca = self.ca if kind in ("mqtts", "wss") else None
-        return {"host": host, "port": int(port), "ca": ca, "websocket": kind in ("ws", "wss")}
 
 
 def to_itself(client, broker, door, qos):
@@ -121,6 +110,9 @@ def will(client, broker):
             Session(dying, door, broker.login, f"{client.name}-will-{number}", [f"{client.name}/dying"], will=one)
         polite = {"topic": f"{base}/polite", "payload": b"never", "qos": 1, "retain": False}
         Session(dying, door, broker.login, f"{client.name}-polite", [f"{client.name}/dying"], will=polite).close()
+        if client.name == "mosquitto-v5":
+            # On a signal, mosquitto_sub disconnects with reason code 0x04, which asks for the will.
+            watcher.expect((polite["topic"], b"never", 1, False))
         dying.kill()
         watcher.expect(*((f"{base}/{qos}", b"gone", qos, False) for qos in (0, 1, 2)))
     watcher.close()
@@ -143,7 +135,8 @@ def offline(client, broker):
         other.publish(name, payload, qos)
     # Without a filter: the session has its own.
     session = Session(client, door, broker.login, id, clean=False)
-    assert session.present is not False, "the session was not present"
+    # The CONNACK of MQTT 3.1 has no such flag.
+    assert session.present in (None, client.version != 3), f"session present is {session.present}"
     session.expect(*kept)
     other.publish(f"{topic}/end", b"still subscribed", 1)
     for one in session, other:
@@ -159,23 +152,23 @@ def offline(client, broker):
 
 
 def wrong_password(client, broker):
-    """3.2.2.3: return code 4, and the client understands it."""
+    """3.2.2.3: return code 4 (0x86 in MQTT 5), and the client understands it."""
     login = {**broker.login, "password": "Not-The-Passw0rd"}
     session = Session(client, broker.door("mqtt"), login, f"{client.name}-stranger", ["#"])
-    assert session.code == 4, f"CONNACK {session.code}"
+    assert session.code == (0x86 if client.version == 5 else 4), f"CONNACK {session.code}"
 
 
 def alone(cases, client, broker):
     """All that a client does without the others."""
-    doors = ["mqtt"] if client.name in WITHOUT_WEBSOCKET else ["mqtt", "ws", "wss"]
+    doors = ["mqtt"] if client.library in WITHOUT_WEBSOCKET else ["mqtt", "ws", "wss"]
     for door, qos in itertools.product(doors, (0, 1, 2)):
         cases.run(f"{client.name} to itself over {door}, QoS {qos}", to_itself, client, broker, door, qos)
-    for case in wildcards, retained, will, offline, wrong_password:
+    for case in wildcards, retained, will, offline, wrong_password, *mqtt5.cases_of(client):
         cases.run(f"{client.name}, {case.__name__.replace('_', ' ')}", case, client, broker)
 
 
 def pair(publisher, subscriber, broker, nodes):
-    """From one client to another over TLS, at every QoS."""
+    """From one client to another over TLS, at every QoS. Properties arrive if both speak MQTT 5."""
     name = f"{publisher.name}-to-{subscriber.name}"
     topics = [f"pairs/{len(nodes)}/{name}/{qos}" for qos in (0, 1, 2)]
     listening = Session(subscriber, broker.door("mqtts", nodes[-1]), broker.login, f"{name}-sub", topics, 2)
@@ -185,6 +178,11 @@ def pair(publisher, subscriber, broker, nodes):
     for topic, payload, qos, _ in sent:
         speaking.publish(topic, payload, qos)
     listening.expect(*sent)
+    if publisher.version == 5:
+        for qos, topic in enumerate(topics):
+            speaking.publish(topic, b"{}", qos, properties=mqtt5.PROPERTIES)
+        arriving = mqtt5.DELIVERED if subscriber.version == 5 else {}
+        listening.expect(*((topic, b"{}", qos, False, arriving) for qos, topic in enumerate(topics)))
     speaking.close()
     listening.close()
 
@@ -207,6 +205,18 @@ def ready(names, cases):
     return found
 
 
+def rounds_of_pairs(clients):
+    """Lists of (publisher, subscriber) that can run at once.
+
+    Each client publishes to one client of each protocol level; within 3.1.1, and in the long form, to all of them.
+    """
+    levels = [[client for client in clients if client.version == version] for version in VERSIONS]
+    for publishers, subscribers in itertools.product(filter(None, levels), repeat=2):
+        is_complete = LONG or publishers[0].version == subscribers[0].version == 4
+        for shift in range(len(subscribers)) if is_complete else [1]:
+            yield [(publisher, subscribers[(at + shift) % len(subscribers)]) for at, publisher in enumerate(publishers)]
+
+
 def main():
     unknown = [name for name in sys.argv[1:] if name not in CLIENTS]
     if unknown:
@@ -215,17 +225,21 @@ def main():
     found = ready(sys.argv[1:] or CLIENTS, cases)
     begun = time.monotonic()
     with Cluster(1) as one, Cluster(3) as three, ExitStack() as stack, ThreadPoolExecutor(len(CLIENTS)) as pool:
-        clients = [stack.enter_context(Client(*client, one.folder)) for client in found]
+        clients = [stack.enter_context(Client(*client, one.folder, version))
+                   for version, libraries in VERSIONS.items() for client in found if client[0] in libraries]
+        beside = [pool.submit(cases.run, *case) for case in defaults.cases_of(clients, Broker(one))]
         list(pool.map(lambda client: alone(cases, client, Broker(one)), clients))
-        # In each round every client publishes once and subscribes once.
-        for shift in range(len(clients)):
-            subscribers = clients[shift:] + clients[:shift]
+        for pairs in rounds_of_pairs(clients):
             together = lambda a, b: cases.run(f"{a.name} to {b.name}", pair, a, b, Broker(one), [0])
-            list(pool.map(together, clients, subscribers))
+            list(pool.map(together, *zip(*pairs)))
+        modern = [client for client in clients if client.version == 5]
+        asking = lambda a, b: cases.run(f"{a.name} asks {b.name}", mqtt5.request_response, a, b, Broker(three))
+        list(pool.map(asking, modern, modern[1:] + modern[:1]))
         nodes = [(number % 3, (number + 1) % 3) for number in range(len(clients))]
         apart = lambda a, b, nodes: cases.run(f"{a.name} on node {nodes[0]} to {b.name} on node {nodes[1]}", pair, a, b,
                                               Broker(three), nodes)
         list(pool.map(apart, clients, clients[1:] + clients[:1], nodes))
+        wait(beside)
         for cluster in one, three:
             cases.run("the nodes", healthy, cluster)
     say(f"{time.monotonic() - begun:.1f} s")

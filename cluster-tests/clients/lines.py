@@ -1,7 +1,8 @@
 """The side of the line protocol that a client in Python has: reads commands, answers each, tells of messages.
 
 `adapters.py` has the protocol. A `with_*.py` gives `serve` a class for one session: `open`, `publish` and `close`,
-plain or async, and `tell`, which it calls for every message that arrives.
+plain or async, and `tell`, which it calls for every message that arrives. It calls its attribute
+`disconnected` with the reason code of a server's DISCONNECT.
 """
 
 import asyncio
@@ -29,6 +30,7 @@ async def _serve(session):
         name, do = command.pop("session"), command.pop("do")
         if do == "open":
             sessions[name] = session(functools.partial(_tell, name))
+            sessions[name].disconnected = lambda code, name=name: _write({"session": name, "disconnect": code})
         try:
             answer = getattr(sessions[name], do)(**_with_bytes(command))
             if inspect.isawaitable(answer):
@@ -47,8 +49,8 @@ def _with_bytes(command):
     return command
 
 
-def _tell(session, topic, payload, qos, retain):
-    message = {"topic": topic, "payload": payload.hex(), "qos": qos, "retain": bool(retain)}
+def _tell(session, topic, payload, qos, retain, **properties):
+    message = {"topic": topic, "payload": payload.hex(), "qos": qos, "retain": bool(retain), "properties": properties}
     _write({"session": session, "message": message})
 
 

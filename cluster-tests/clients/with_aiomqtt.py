@@ -14,9 +14,10 @@ class Session:
     def __init__(self, tell):
         self.tell, self.client, self.reader = tell, None, None
 
-    async def open(self, host, port, ca, websocket, username, password, id, clean, will, filters, qos):
+    async def open(self, version, host, port, ca, websocket, username, password, id, clean, will, filters, qos):
         self.client = aiomqtt.Client(
             host, port, username=username, password=password, identifier=id, clean_session=clean,
+            protocol=aiomqtt.ProtocolVersion(version),
             will=aiomqtt.Will(**will) if will else None,
             tls_params=aiomqtt.TLSParameters(ca_certs=ca) if ca else None,
             transport="websockets" if websocket else "tcp",

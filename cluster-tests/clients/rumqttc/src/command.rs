@@ -1,7 +1,7 @@
 //! What is asked of this client, as `../../adapters.py` writes it.
 
 use rumqttc::{LastWill, QoS};
-use serde::{Deserialize, Deserializer, de::Error};
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
 #[derive(Deserialize)]
 pub(crate) struct Command {
@@ -13,13 +13,14 @@ pub(crate) struct Command {
 #[derive(Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
 pub(crate) enum Action {
-    Open(Options),
+    Open(Box<Options>),
     Publish(Message),
     Close,
 }
 
 #[derive(Deserialize)]
 pub(crate) struct Options {
+    pub(crate) version: u8,
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) ca: Option<String>,
@@ -32,6 +33,31 @@ pub(crate) struct Options {
     pub(crate) filters: Vec<String>,
     #[serde(deserialize_with = "qos")]
     pub(crate) qos: QoS,
+    pub(crate) expiry: Option<u32>,
+    #[serde(default, rename = "options")]
+    pub(crate) subscription: Subscription,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Subscription {
+    pub(crate) id: Option<usize>,
+    pub(crate) no_local: bool,
+    pub(crate) retain_as_published: bool,
+    pub(crate) retain_handling: u8,
+}
+
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Properties {
+    pub(crate) payload_format: Option<u8>,
+    pub(crate) expiry: Option<u32>,
+    pub(crate) content_type: Option<String>,
+    pub(crate) response_topic: Option<String>,
+    pub(crate) correlation: Option<String>,
+    pub(crate) user: Vec<(String, String)>,
+    pub(crate) subscription_ids: Vec<usize>,
+    pub(crate) delay: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -42,6 +68,8 @@ pub(crate) struct Message {
     #[serde(deserialize_with = "qos")]
     pub(crate) qos: QoS,
     pub(crate) retain: bool,
+    #[serde(default)]
+    pub(crate) properties: Properties,
 }
 
 impl Message {

@@ -2,6 +2,8 @@
 
 mod command;
 mod session;
+mod v4;
+mod v5;
 
 use std::{
     collections::HashMap,
@@ -40,7 +42,7 @@ fn carry_out(
     }
     let session = sessions.get(&name).ok_or("there is no such session")?;
     match action {
-        Action::Publish(message) => session.publish(message)?,
+        Action::Publish(message) => return Ok(session.publish(message)?.into()),
         Action::Close => session.close()?,
         Action::Open(_) => unreachable!("handled above"),
     }
