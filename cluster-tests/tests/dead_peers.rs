@@ -103,43 +103,40 @@ fn log_in(stream: &mut TcpStream, login: &Login, keep_alive: u16, topic: &str) {
     stream.read_exact(&mut [0; 4 + 5]).expect("both come");
 }
 
-/// How many of the node's client connections have a timer for TCP probes, and how many have no timer.
-fn timers(node: &SingleNode) -> (usize, usize) {
+/// The minutes until the first TCP probe of each of the node's client connections, rounded up and sorted.
+fn minutes_to_probe(node: &SingleNode) -> Vec<u64> {
+    const TICKS_PER_MINUTE: u64 = 60 * 100;
     let address: std::net::SocketAddr = node.mqtt().parse().expect("it is an address");
     let local = format!(":{:04X}", address.port());
     let table = std::fs::read_to_string("/proc/net/tcp").expect("it is Linux");
-    let count = |timer| {
-        let matches = |line: &&str| {
-            let fields: Vec<_> = line.split_whitespace().collect();
-            fields[1].ends_with(&local) && fields[3] == "01" && fields[5].starts_with(timer)
-        };
-        table.lines().filter(matches).count()
-    };
-    (count("02:"), count("00:"))
+    let minutes = table.lines().filter_map(|line| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let is_client = fields[1].ends_with(&local) && fields[3] == "01";
+        let ticks = fields[5].strip_prefix("02:").filter(|_| is_client)?;
+        let ticks = u64::from_str_radix(ticks, 16).expect("it is a number");
+        Some(ticks.div_ceil(TICKS_PER_MINUTE))
+    });
+    let mut minutes: Vec<_> = minutes.collect();
+    minutes.sort_unstable();
+    minutes
 }
 
 #[test]
-fn only_clients_without_a_keep_alive_get_tcp_probes() {
+fn tcp_probes_begin_when_the_keep_alive_has_run_out() {
     run_test(Duration::from_secs(120), async {
         let node = SingleNode::new("probes", "[limits]\nmax_keep_alive_seconds = 600");
         let _process = Process::start(&mut node.serve(), &node.file("log"));
         node.ready().await;
         let (address, login) = (node.mqtt(), node.broker());
-        let has = async |expected| {
-            let found = || std::future::ready((timers(&node) == expected).then_some(()));
-            let what = format!("timers {expected:?}");
-            until(&what, Duration::from_secs(10), found).await;
-        };
         let without = Connecting::new(&address, &login, "without").open().await;
         let _without = without.expect("a CONNACK");
-        has((1, 0)).await;
-        let with = Connecting::new(&address, &login, "with").keep_alive(u16::MAX);
-        let _with = with.open().await.expect("a CONNACK");
-        has((1, 1)).await;
         // It asks for none, and gets the Server Keep Alive.
         let assigned = Client5::connect(&address, &login, "assigned").await;
         let _assigned = assigned.expect("a CONNACK");
-        has((1, 2)).await;
+        let with = Connecting::new(&address, &login, "with").keep_alive(1_200);
+        let _with = with.open().await.expect("a CONNACK");
+        let found = || std::future::ready((minutes_to_probe(&node) == [1, 15, 30]).then_some(()));
+        until("the timers are set", Duration::from_secs(10), found).await;
     });
 }
 

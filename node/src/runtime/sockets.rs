@@ -19,8 +19,10 @@ use crate::config::ListenAddress;
 /// Connections that the kernel holds until they are accepted: a reconnect storm of a fleet.
 const BACKLOG: i32 = 4096;
 
-/// Silence after which the peer's system is asked whether it is there, unless it has an MQTT keep-alive.
+/// Silence after which the peer's system is asked whether it is there; longer for a client with an MQTT keep-alive.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// The most that Linux accepts as idle time or interval.
+const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
 /// Between two such questions.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
@@ -95,7 +97,7 @@ pub fn set_options(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Sets when TCP gives up on an MQTT client. One with a keep-alive may be unreachable until that runs out, as a sleeping modem
-/// is: it gets no probes, and what is sent to it is retransmitted until the node closes the connection.
+/// is, so TCP gives up only later. It still has to: the keep-alive is not enforced while the node does not read from a client.
 ///
 /// # Errors
 /// As [`set_options`].
@@ -103,7 +105,16 @@ pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Resu
     if keep_alive.is_zero() {
         return detect_dead_peer(stream);
     }
-    SockRef::from(stream).set_tcp_user_timeout(Some(keep_alive * 3 / 2 + USER_TIMEOUT))
+    let idle = (keep_alive * 3 / 2).max(KEEPALIVE_IDLE);
+    let (first, interval) = match idle <= KEEPALIVE_MAX {
+        true => (idle, KEEPALIVE_INTERVAL),
+        // These probes begin too early, so they are rare.
+        false => (KEEPALIVE_MAX, KEEPALIVE_MAX),
+    };
+    let socket = SockRef::from(stream);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(first).with_interval(interval))?;
+    // Linux closes by this, however many probes were lost, and retransmits for as long.
+    socket.set_tcp_user_timeout(Some(idle + USER_TIMEOUT))
 }
 
 /// To be called before the node closes a client that may be unreachable. The kernel would otherwise keep the closed socket and
@@ -188,12 +199,14 @@ mod tests {
     #[test]
     fn tcp_never_gives_up_on_a_client_before_its_keep_alive_does() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        for seconds in [0, 1, 1_200, u16::MAX] {
+        for seconds in [0, 1, 1_200, 21_844, 21_846, u16::MAX] {
             let keep_alive = Duration::from_secs(seconds.into());
             let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             set_client_timeouts(&stream, keep_alive).unwrap();
             let socket = SockRef::from(&stream);
-            assert_eq!(socket.keepalive().unwrap(), seconds == 0, "{seconds}");
+            assert!(socket.keepalive().unwrap(), "{seconds}");
+            let first_probe = socket.tcp_keepalive_time().unwrap();
+            assert!(first_probe >= (keep_alive * 3 / 2).min(KEEPALIVE_MAX));
             assert!(socket.tcp_user_timeout().unwrap() > Some(keep_alive * 3 / 2));
             shorten_timeout(&stream);
             assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));

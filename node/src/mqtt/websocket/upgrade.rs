@@ -14,7 +14,8 @@ use tungstenite::{
 /// The longest request: as much as web servers commonly take, since a browser sends its cookies along.
 const REQUEST_BYTES: usize = 8 * 1024;
 /// The sub-protocol that a client must offer [MQTT-6.0.0-3] and the answer must name [MQTT-6.0.0-4].
-const PROTOCOL: &str = "mqtt";
+/// Clients of MQTT 3.1 offer only the second.
+const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// What is at the start of the bytes.
 #[derive(Debug)]
@@ -61,11 +62,11 @@ pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
         Ok(response) => response,
         Err(error) => return refuse_for(&error),
     };
-    if !offers_mqtt(&request) {
+    let Some(protocol) = PROTOCOLS.into_iter().find(|name| offers(&request, name)) else {
         let cause = "sub-protocol mqtt not offered (header Sec-WebSocket-Protocol)";
         return refuse(StatusCode::BAD_REQUEST, &cause);
-    }
-    let protocol = HeaderValue::from_static(PROTOCOL);
+    };
+    let protocol = HeaderValue::from_static(protocol);
     response
         .headers_mut()
         .insert(SEC_WEBSOCKET_PROTOCOL, protocol);
@@ -76,12 +77,12 @@ pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
     }
 }
 
-fn offers_mqtt(request: &Request) -> bool {
+fn offers(request: &Request, protocol: &str) -> bool {
     let offers = request.headers().get_all(SEC_WEBSOCKET_PROTOCOL);
     let names = offers.iter().filter_map(|offer| offer.to_str().ok());
     names
         .flat_map(|names| names.split(','))
-        .any(|name| name.trim() == PROTOCOL)
+        .any(|name| name.trim() == protocol)
 }
 
 fn status(rule: &ProtocolError) -> StatusCode {
@@ -169,8 +170,18 @@ mod tests {
     }
 
     #[test]
+    fn a_client_of_mqtt_3_1_gets_its_own_sub_protocol() {
+        let request = GOOD.replace("mqttv3.1, mqtt", "mqttv3.1");
+        let Ok(Upgrade::Granted { answer, .. }) = read_upgrade(request.as_bytes(), "/mqtt") else {
+            panic!()
+        };
+        let answer = String::from_utf8(answer).unwrap().to_lowercase();
+        assert!(answer.contains("protocol: mqttv3.1\r\n"), "{answer}");
+    }
+
+    #[test]
     fn mqtt_6_0_0_3_a_request_without_the_sub_protocol_mqtt_is_refused() {
-        for offer in ["mqttv3.1", "MQTT", "mqtt5", ""] {
+        for offer in ["mqttv3", "MQTT", "mqtt5", ""] {
             let request = GOOD.replace("mqttv3.1, mqtt", offer);
             assert_eq!(refused(&request), "HTTP/1.1 400 Bad Request", "{offer}");
         }
