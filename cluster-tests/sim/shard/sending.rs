@@ -16,6 +16,11 @@ use crate::{
     simulation::Simulation,
 };
 
+/// Whether a socket is closed without waiting for its last bytes. A revocation must be complete when it is answered.
+fn closes_at_once(why: CloseReason) -> bool {
+    matches!(why, CloseReason::Fence | CloseReason::AuthRevoked)
+}
+
 impl Simulation {
     /// Requests may go without a lease; control decides what they are worth.
     pub(super) fn send_requests(&mut self, n: NodeNo, shard: usize) {
@@ -120,7 +125,7 @@ impl Simulation {
                 for slot in driver.dirty.iter().copied() {
                     let waits = driver.core.output(slot).is_some_and(|out| !out.is_empty());
                     let why = driver.core.closing(slot);
-                    if why.is_some_and(|why| why == CloseReason::Fence || !waits) {
+                    if why.is_some_and(|why| closes_at_once(why) || !waits) {
                         driver.ended.push(slot);
                     }
                 }
@@ -201,7 +206,7 @@ impl Simulation {
                 .core
                 .output(slot)
                 .is_some_and(|output| !output.is_empty());
-            if !waits || why == CloseReason::Fence {
+            if !waits || closes_at_once(why) {
                 self.finish(n, shard, slot);
             } else if let Some(socket) = driver.sockets.get_mut(&slot) {
                 socket.lingers_until.get_or_insert(self.now + LINGER);
