@@ -58,3 +58,10 @@ def test_a_device_logs_in_and_its_log_shows_it(case):
     assert client.expect(CONNACK) == b"\0\0"
     client.publish("$me/device/events", b"m")
     assert len(case.logged(login, "connected")) == 1
+
+
+def test_websocket_accepts_the_subprotocol_of_3_1(case):
+    """mqtt.js offers no other for this version."""
+    client = case.dial_websocket(protocols="mqttv3.1")
+    assert (client.status, client.headers.get("sec-websocket-protocol")) == (101, "mqttv3.1")
+    client.connect(case.id(), **V3_1)

@@ -199,9 +199,10 @@ class Client5(Client):
             self.complete(packet_id)
         return packet_id
 
-    def try_publish(self, topic: Text, payload: Text = b"", qos: int = 1, retain: bool = False, **properties: Any) -> int:
+    def try_publish(self, topic: Text, payload: Text = b"", qos: int = 1, retain: bool = False, dup: bool = False,
+                    **properties: Any) -> int:
         """The reason code of the PUBACK or PUBREC. Sends no PUBREL."""
-        packet_id = self.publish(topic, payload, qos, retain, False, False, **properties)
+        packet_id = self.publish(topic, payload, qos, retain, dup, False, **properties)
         return self.expect_response(PUBACK if qos == 1 else PUBREC, packet_id).codes[0]
 
     def complete(self, packet_id: int) -> None:

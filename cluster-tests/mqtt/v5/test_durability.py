@@ -134,7 +134,8 @@ def test_state_survives_backup_and_restore(case):
     cluster.local("backup", "create", backup)
     cluster.kill()
     shutil.rmtree(data)
-    subprocess.run([cluster.program, "backup", "restore", backup, "--data", data], check=True, timeout=3 * WAIT)
+    subprocess.run([cluster.program, "backup", "restore", backup, "--data", data], check=True, timeout=3 * WAIT,
+                   stdout=subprocess.DEVNULL)
     cluster.start()
     stored.check()
 

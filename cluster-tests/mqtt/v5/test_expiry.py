@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from case5 import PERSISTENT, SESSIONS
+from case5 import PERSISTENT, PROPERTIES, SESSIONS
 from support import packets
 from support.packets import PUBCOMP, PUBREC, PUBREL
 
@@ -57,6 +57,27 @@ def test_messages_age_behind_receive_maximum(case, session):
     case.outlast(2)
     subscriber.answer(first)
     check(case.heard(subscriber, publisher))
+
+
+@SESSIONS
+def test_a_waiting_message_gets_its_alias_identifier_and_remaining_interval(case, session):
+    """With small payloads, which the server copies, and large ones, which it shares."""
+    subscriber, publisher = case.client(receive_maximum=1, topic_alias_maximum=2, **session), case.client(far=True)
+    subscriber.subscribe(case.topic("a/+"), subscription_id=300)
+    publisher.publish(case.topic("a/first"), b"first")
+    first, begun = subscriber.take_message(), time.monotonic()
+    aliases = {"a/first": {"topic_alias": 1}, "a/second": {"topic_alias": 2}, "a/third": {}}
+    sent = [(name, bytes(range(256)) * count) for count in (20, 1) for name in aliases]
+    for name, payload in sent:
+        publisher.publish(case.topic(name), payload, message_expiry=100, **PROPERTIES)
+    case.outlast(2)
+    subscriber.answer(first)
+    for name, payload in sent:
+        message = subscriber.message()
+        assert 100 - (time.monotonic() - begun) - 1 <= message.properties.pop("message_expiry") <= 98
+        assert (message.topic, message.payload) == (case.topic(name), payload)
+        assert message.properties == {**PROPERTIES, "subscription_id": [300], **aliases[name]}
+    assert subscriber.abbreviated == 3
 
 
 @SESSIONS

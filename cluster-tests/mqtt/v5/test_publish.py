@@ -129,6 +129,22 @@ def test_a_packet_id_is_free_once_its_flow_has_ended(case, session):
     assert [(m.qos, m.dup) for m in case.heard(subscriber, client)] == [(2, False), (2, False), (1, False), (1, False)]
 
 
+@pytest.mark.parametrize("topic, code", [("$SYS/a", Code.NOT_AUTHORIZED), ("x" * 1_025, Code.TOPIC_NAME_INVALID)],
+                         ids=["permission", "size"])
+def test_a_refused_repeat_frees_the_packet_id_of_a_resumed_session(case, topic, code):
+    """The client missed the first PUBREC, and sends no PUBREL after the second. [MQTT-4.3.3-9]"""
+    name, subscriber = case.id(), case.subscriber(case.topic())
+    client = case.client(name, **PERSISTENT)
+    assert client.try_publish(case.topic(), b"first", 2) == Code.SUCCESS
+    client.disconnect()
+    assert subscriber.message().payload == b"first"
+    client = case.resume(name)
+    assert client.try_publish(topic, b"first", 2, dup=True) == code
+    client.send(packets.publish(case.topic(), b"second", 2, 1, properties={}))
+    client.complete(1)
+    assert case.payloads(subscriber, client) == [b"second"]
+
+
 @SESSIONS
 def test_a_repeated_qos_2_publish_is_delivered_once(case, session):
     """[MQTT-4.3.3-10]"""

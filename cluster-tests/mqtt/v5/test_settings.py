@@ -119,6 +119,44 @@ def test_expired_retained_messages_free_their_quota_without_a_subscriber(case):
     client.publish("b", b"m", retain=True)
 
 
+@pytest.mark.own_cluster("one", limits_space_retained_topics=1)
+def test_a_repeat_of_an_accepted_qos_2_message_is_not_refused_for_the_retained_quota(case):
+    name, subscriber, other = case.id(), case.subscriber("a"), case.client()
+    client = case.client(name, **PERSISTENT)
+    assert client.try_publish("a", b"first", 2, retain=True) == Code.SUCCESS
+    client.disconnect()
+    other.publish("a", b"", retain=True)
+    other.publish("b", b"m", retain=True)
+    client = case.resume(name)
+    client.publish("a", b"first", 2, retain=True, dup=True)
+    client.send(packets.publish("a", b"second", 2, 1, properties={}))
+    client.complete(1)
+    assert case.payloads(subscriber, client) == [b"first", b"", b"second"]
+
+
+@pytest.mark.own_cluster("one", limits_max_payload_bytes=1_000, limits_space_bytes_per_second=100_000)
+def test_refused_messages_count_towards_the_rate_limit(case):
+    """The first four exceed the burst by 1.4 s."""
+    client, begun = case.client(), time.monotonic()
+    assert [client.try_publish("a", bytes(60_000)) for _ in range(5)] == [Code.QUOTA_EXCEEDED] * 5
+    assert time.monotonic() - begun >= 1
+    until("the pauses are counted", lambda: counted(case.cluster.nodes[0], "mainstay_rate_limited_total", "scope"), WAIT, 0.1)
+
+
+@pytest.mark.own_cluster("one", limits_session_queue_messages=1_000)
+def test_a_full_queue_does_not_hold_its_own_publisher_under_no_local(case):
+    login = case.space(labels={"mainstay-full-queue": "hold"})
+    client, other = case.client(login=login, receive_maximum=1, **PERSISTENT), case.client(login=login)
+    client.subscribe("a", qos=1 | packets.NO_LOCAL)
+    for packet_id in [other.publish("a", b"m", wait=False) for _ in range(1_000)]:
+        other.expect_success(packets.PUBACK, packet_id)
+    held = other.publish("a", b"held", wait=False)
+    client.publish("a", b"own")
+    other.expect_quiet()
+    assert len(client.until(b"held")) == 1_000
+    other.expect_success(packets.PUBACK, held)
+
+
 @pytest.mark.own_cluster("one", limits_space_retained_bytes=1_048_576)
 def test_properties_count_towards_byte_quotas(case):
     case.offline("a/+")
