@@ -113,7 +113,7 @@ fn refusals_are_reported_with_code_and_reason() {
             ..login
         };
         let printed = error(command(&node, &wrong, "publish --mqtt5 -t t -m x"));
-        let expected = "bad user name or password (0x86): \"unknown user name";
+        let expected = "bad user name or password (0x86): \"the credential is unknown";
         assert!(printed.contains(expected), "{printed}");
 
         let (node, _process) = start("[login]\nmqtt5 = false").await;
