@@ -169,7 +169,13 @@ impl<'a> Properties<'a> {
     fn validate(bytes: &'a [u8], kind: Kind, excluded: u64) -> Result<Self, Error> {
         let (mut reader, mut present) = (Reader::new(bytes), 0);
         while !reader.is_empty() {
-            let (id, _) = next(&mut reader)?;
+            let id = match skip_plain(reader.rest()) {
+                Some((id, rest)) => {
+                    reader = Reader::new(rest);
+                    id
+                }
+                None => next(&mut reader)?.0,
+            };
             if !id.is_allowed_in(kind) || id.bit() & excluded != 0 {
                 return Err(Error::PropertyNotAllowed { id });
             }
@@ -249,6 +255,34 @@ impl fmt::Debug for Properties<'_> {
             .entries(self.iter().map(|(id, _)| id))
             .finish()
     }
+}
+
+/// Skips a property whose texts are plain ASCII, which needs no further validation.
+/// Returns its identifier and what follows; `None` for any other, valid or not.
+#[inline]
+fn skip_plain(bytes: &[u8]) -> Option<(PropertyId, &[u8])> {
+    let (&byte, rest) = bytes.split_first()?;
+    let id = PropertyId::from_byte(byte)?;
+    let is_text = |byte: u8| byte.wrapping_sub(1) < 0x7f;
+    let rest = match id.encoding() {
+        Encoding::Text => skip_text(rest, is_text)?,
+        Encoding::Pair => skip_text(skip_text(rest, is_text)?, is_text)?,
+        Encoding::Topic if !rest.starts_with(&[0, 0]) => {
+            skip_text(rest, |byte| is_text(byte) & (byte != b'+') & (byte != b'#'))?
+        }
+        _ => return None,
+    };
+    Some((id, rest))
+}
+
+#[inline]
+fn skip_text(bytes: &[u8], is_plain: impl Fn(u8) -> bool) -> Option<&[u8]> {
+    let (len, rest) = bytes.split_first_chunk()?;
+    let (text, rest) = rest.split_at_checked(u16::from_be_bytes(*len).into())?;
+    // No early exit, so that the compiler can use vector instructions.
+    text.iter()
+        .fold(true, |all, byte| all & is_plain(*byte))
+        .then_some(rest)
 }
 
 #[inline]
