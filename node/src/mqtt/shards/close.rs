@@ -56,7 +56,8 @@ impl Driver {
         };
         // Records that wait hold what is in core's buffer too, as long as that is to be sent at all.
         let waits = self.core.output(slot).is_some_and(|out| !out.is_empty());
-        if !waits || why == CloseReason::Fence {
+        // A revocation is complete only once the socket is closed, so its DISCONNECT gets one attempt.
+        if !waits || matches!(why, CloseReason::Fence | CloseReason::AuthRevoked) {
             self.finish(slot, why);
         } else if !conn.state.lingering {
             conn.state.lingering = true;
