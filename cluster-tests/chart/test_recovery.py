@@ -1,8 +1,11 @@
 """The pods of `recovery.enabled`. cluster-tests/kubernetes runs the commands of the manual on them."""
 
+import re
+import subprocess
+
 import pytest
 
-from test_chart import KUBERNETES, check_strictly, kind, one, parse, pods_of, render
+from test_chart import KUBERNETES, MOST_PODS, ROOT, check_strictly, kind, one, parse, pods_of, render
 
 
 def recovery_pods(objects: list[dict]) -> list[dict]:
@@ -43,3 +46,13 @@ def test_each_volume_has_a_pod_that_is_like_its_node(values):
         (peers,) = [rule["from"] for rule in policy["spec"]["ingress"] if rule["ports"] == [{"port": "peer"}]]
         assert any(peer["podSelector"]["matchLabels"].items() <= pods[0]["metadata"]["labels"].items() for peer in peers)
     assert len(pods_of(parse(render(values)))) == len(pods_of(objects)) - len(pods)
+
+
+@pytest.mark.parametrize("kept", [0, 2, 4])
+def test_the_page_retains_and_deletes_all_claims_but_the_recovered_one(kept):
+    page = (ROOT / "node/docs/kubernetes-recovery.md").read_text()
+    script = "".join(block for block in re.findall(r"```sh\n(.*?)```", page, re.S) if "KEEP" in block)
+    recorder = 'kubectl() { if [ "$1" = get ]; then echo "volume-of-$3"; else echo "$@"; fi; }\n'
+    said = subprocess.check_output(["bash", "-ec", recorder + script.replace("KEEP=2", f"KEEP={kept}")], text=True)
+    others = [f"data-mainstay-{n}" for n in range(MOST_PODS) if n != kept]
+    assert re.findall(r"patch pv volume-of-(\S+)", said) == re.findall(r"delete pvc (\S+)", said) == others

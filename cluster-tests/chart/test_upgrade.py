@@ -354,6 +354,8 @@ UPGRADES = [
     ({"replicaCount": 2, "scaling": {"enabled": False}}, {"replicaCount": 1}, "upgrade with config.cluster.max_voters=1 first"),
     ({}, {"replicaCount": 1, "scaling": {"enabled": False}}, "scale in first"),
     ({}, {"replicaCount": 2, "serviceAccount": {"name": "other"}}, "scale in first"),
+    ({}, {"replicaCount": 1, "scaling": {"createRole": False}}, "scale in first"),
+    ({}, {"replicaCount": 1, "serviceAccount": {"create": False, "name": "mainstay"}}, "scale in first"),
 ]
 
 
@@ -379,6 +381,7 @@ def test_an_earlier_release_is_upgraded_before_it_is_scaled(cluster):
         ({"persistence": {"size": "1.5Gi", "storageClass": "-"}}, {"persistence": {"size": "1536Mi", "storageClass": "-"}}),
         ({"persistence": {"enabled": False}}, {"persistence": {"enabled": False}}),
         ({}, {"scaling": {"enabled": False}}),
+        ({"scaling": {"createRole": False}}, {"replicaCount": 1, "scaling": {"createRole": False}}),
         ({"replicaCount": 2, "scaling": {"enabled": False}, "config": {"cluster": {"max_voters": 1}}}, {"replicaCount": 1}),
     ],
 )

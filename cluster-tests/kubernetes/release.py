@@ -50,7 +50,7 @@ class Release:
     """A context manager, which deletes the namespace at its end."""
 
     def __init__(self, scenario: str, helm: int, log: Path) -> None:
-        self.title = f"{scenario}, Helm {helm}"
+        self.helm, self.title = helm, f"{scenario}, Helm {helm}"
         self.namespace = f"mainstay-test-{scenario}-{helm}-{secrets.token_hex(2)}"
         self.directory = Path(tempfile.mkdtemp(prefix="mainstay-kubernetes-"))
         self.steps: list[Step] = []

@@ -95,6 +95,7 @@ def install(release: Release) -> None:
     before, started = certificates(release), pods(release)
     with release.step("an upgrade keeps the certificates; a new name keeps the CA"):
         ca = release.secret("mainstay-tls", "ca.crt")
+        assert "set clusterDomain back" in release.attempt(f"{HELM_UPGRADE} --set clusterDomain=other.test")
         release.run(f"{HELM_UPGRADE} --wait")
         assert certificates(release) == before
         release.run(f"{HELM_UPGRADE} --set 'tls.extraNames={{mqtt.example.org,192.0.2.1}}' --wait")
@@ -169,6 +170,8 @@ def upgrade(release: Release) -> None:
         release.run(replaced(secrets, "NAMESPACE", release.namespace) + replaced(commands, "=REGISTRY", REGISTRY))
     release.start_ledger(release.run("cat certs/server/ca.crt"))
     level = release.status()["feature_level"]
+    if level == int(newest_level):
+        print(f"SKIPPED: {release.title}: finalization raises nothing, since both releases have feature level {level}")
     release.check_out(ROOT)
     scale_to(release, 4, "kubectl")
     with release.step(f"upgrade from {RELEASED}, with manual finalization"):
@@ -280,11 +283,11 @@ def recovery(release: Release) -> None:
         release.wait("the pod asks again", asks_for_id)
         (step,) = re.findall(r'recovered: .* step (\d) of "Recover in Kubernetes"', release.run(recover, f"{former}\n"), re.S)
         assert f"\n{step}. Keep the volumes of all other pods" in RECOVERY.read_text()
-        volumes = " ".join(claim["spec"]["volumeName"] for claim in release.get("pvc data-mainstay-{0,1}")["items"])
+        volumes = " ".join(claim["spec"]["volumeName"] for claim in release.get("pvc data-mainstay-{0,1,3,4}")["items"])
         release.run(keep + drop + start)
         wait_for_members(release, 3)
         assert release.status()["cluster_id"] != former
-        assert [volume["status"]["phase"] for volume in release.get(f"pv {volumes}")["items"]] == ["Released"] * 2
+        assert [volume["status"]["phase"] for volume in release.get(f"pv {volumes}")["items"]] == ["Released"] * 4
         release.run(f"""kubectl patch pv {volumes} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Delete"}}}}'""")
     with release.step("replace the recovered volume"):
         release.wait("all nodes have all", lambda: all(member["lag"] == 0 for member in release.status()["members"]))
@@ -294,7 +297,8 @@ def recovery(release: Release) -> None:
 
 
 def memory(release: Release) -> None:
-    limit, payload, window = 512 << 20, bytes(4096), 100
+    # Helm has no part in the outcome, so its versions share the sizes. Small messages cost mostly overhead.
+    limit, payload, window = 512 << 20, bytes({3: 4096, 4: 200}[release.helm]), 500
     install_chart(release)
     with release.step("set a memory limit of 512 MiB"):
         (set_limit,) = blocks(OPERATION, "Memory limit")
@@ -317,14 +321,14 @@ def memory(release: Release) -> None:
         return count
 
     assert metric("limit_bytes") == limit
-    with release.step("publish retained messages until they are refused; delete half; publish again"):
+    with release.step(f"retain messages of {len(payload)} bytes until they are refused; delete half; publish again"):
         stored, most = 0, limit // len(payload)
         # Refusals can stop for a moment when buffers are freed.
         while (more := retain(range(stored, most), payload)) or not metric("full"):
             stored += more
             assert stored < most, "a whole limit of messages was accepted"
             assert more or retain(range(stored, stored + 1), payload) or metric("full"), "refused, but not for lack of memory"
-        assert release.status()["low_memory"] and stored * len(payload) > limit // 8
+        assert release.status()["low_memory"] and stored * (len(payload) + 500) > limit // 8
         print(f"{release.title}: refused after {stored} retained messages of {len(payload)} bytes")
         half = stored // 2
         assert retain(range(half), b"") == half

@@ -466,8 +466,10 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- /* Helm changes the Role and its binding before the surplus pods ask whether they must leave. */ -}}
 {{- $keepsAccount := eq (dig "spec" "template" "spec" "serviceAccountName" "" .) (include "mainstay.serviceAccountName" $) -}}
+{{- $created := dig "metadata" "annotations" "mainstay/creates" "" . | splitList "," | compact -}}
+{{- range $created }}{{ if not (contains . (include "mainstay.creates" $)) }}{{ $keepsAccount = false }}{{ end }}{{ end -}}
 {{- if and $canLeave (lt $wanted $had) (not (and $.Values.scaling.enabled $keepsAccount)) -}}
-{{- fail (printf "replicaCount is %d, and there are %d pods, which need their permissions to leave the cluster: scale in first, and change scaling.enabled or serviceAccount in another upgrade" $wanted $had) -}}
+{{- fail (printf "replicaCount is %d, and there are %d pods, which need their permissions to leave the cluster: scale in first, and change scaling or serviceAccount in another upgrade" $wanted $had) -}}
 {{- end -}}
 {{- end -}}
 {{- $claims := dig "spec" "volumeClaimTemplates" list . -}}
@@ -490,6 +492,12 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- end }}
+
+{{/* Which of the pods' permissions the release owns. The StatefulSet records it, since not every installer may read Roles. */}}
+{{- define "mainstay.creates" -}}
+{{- $role := and .Values.scaling.enabled .Values.scaling.createRole -}}
+{{- list (and $role "Role") (and .Values.serviceAccount.create "ServiceAccount") | compact | join "," -}}
 {{- end }}
 
 {{/* "true" while no node may run. */}}

@@ -43,6 +43,10 @@
 {{- if include "mainstay.generates" (list . "peer") }}
 {{- $name := include "mainstay.peerName" . }}
 {{- $peer := lookup "v1" "Secret" .Release.Namespace (include "mainstay.peerSecret" .) }}
+{{- $had := dig "metadata" "annotations" $mark "" $peer }}
+{{- if and $had (ne $had $name) }}
+{{- fail (printf "the generated peer certificate is for %s, but the pods need %s: set clusterDomain back, or scale to zero, delete the Secret %s and upgrade again" $had $name $peer.metadata.name) }}
+{{- end }}
 {{- $data := $peer.data }}
 {{- if not $peer }}
 {{- /* A CA of its own, whose key is discarded: any certificate from it would authenticate a node. */}}
@@ -50,7 +54,7 @@
 {{- $new := genSignedCert $fullname list (list $name) $days $ca }}
 {{- $data = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
 {{- end }}
-{{- if or (not $peer) (dig "metadata" "annotations" $mark "" $peer) }}
+{{- if or (not $peer) $had }}
 {{- $_ := set $secrets (include "mainstay.peerSecret" .) (dict "for" $name "data" $data) }}
 {{- end }}
 {{- end }}

@@ -16,6 +16,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "mainstay.labels" . | nindent 4 }}
+  annotations:
+    mainstay/creates: {{ include "mainstay.creates" . | quote }}
 spec:
   replicas: {{ include "mainstay.isStopped" . | empty | ternary (int .Values.replicaCount) 0 }}
   serviceName: {{ include "mainstay.headless" . }}
