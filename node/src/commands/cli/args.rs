@@ -67,6 +67,7 @@ impl Arguments {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "parsed once per process")]
 pub(super) enum Command {
     /// Run a local development cluster with generated certificates and credentials.
     #[command(after_help = "Examples:
