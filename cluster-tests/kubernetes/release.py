@@ -121,9 +121,9 @@ class Release:
         assert status == 0, f"status {status} of:\n{script}\n{output}{errors}"
         return output
 
-    def attempt(self, script: str, typed: str = "") -> str:
+    def attempt(self, script: str) -> str:
         """Both outputs of commands that may fail."""
-        return "".join(self._finish(script, typed)[1:])
+        return "".join(self._finish(script, "")[1:])
 
     def get(self, what: str) -> Any:
         return json.loads(self.run(f"kubectl get {what} -o json"))

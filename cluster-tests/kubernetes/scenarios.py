@@ -264,6 +264,14 @@ def recovery(release: Release) -> None:
         log = release.attempt("kubectl logs mainstay-recovery-2")
         return "type the ID" in log and "not the ID" not in log
 
+    def answer(line: str) -> str:
+        """The input stays open, as in a terminal: closing it would detach before the response."""
+        with release.background(recover) as attached:
+            assert attached.stdin
+            print(line, file=attached.stdin, flush=True)
+            attached.wait(120)
+            return "".join(attached.communicate())
+
     with release.step("begin a recovery although no volume is lost, and skip to step 6"):
         inspect(3)
         release.run(start)
@@ -278,10 +286,11 @@ def recovery(release: Release) -> None:
         assert inspect(1) == [(former, "mainstay-2")]
         release.wait("a new volume is reported", lambda: "is empty" in release.attempt("kubectl logs mainstay-recovery-0"))
         release.wait("the pod asks for the ID", asks_for_id)
-        assert not re.search("mainstay-[3-8]", release.run("kubectl logs mainstay-recovery-2"))
-        assert "not the ID" in release.attempt(recover, "yes\n")
+        # All that have been members, and none of the other seeds.
+        assert re.findall(r"^mainstay-(\d) at ", release.run("kubectl logs mainstay-recovery-2"), re.M) == list("0134")
+        assert "not the ID" in answer("yes")
         release.wait("the pod asks again", asks_for_id)
-        (step,) = re.findall(r'recovered: .* step (\d) of "Recover in Kubernetes"', release.run(recover, f"{former}\n"), re.S)
+        (step,) = re.findall(r'recovered: .* step (\d) of "Recover in Kubernetes"', answer(former), re.S)
         assert f"\n{step}. Keep the volumes of all other pods" in RECOVERY.read_text()
         volumes = " ".join(claim["spec"]["volumeName"] for claim in release.get("pvc data-mainstay-{0,1,3,4}")["items"])
         release.run(keep + drop + start)
