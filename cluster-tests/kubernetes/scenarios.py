@@ -80,15 +80,12 @@ def install(release: Release) -> None:
         ids = release.run(f"{create}declare -p REGISTRY_ID DEVICE_ID")
         with release.background(replaced(forward, " 8883", f" {port}:8883") + "wait") as forwarder:
             assert forwarder.stdout and "Forwarding" in forwarder.stdout.readline()
-            with release.background(ids + replaced(subscribe, "8883", str(port)) + "wait") as subscriber:
-
-                def has_arrived() -> bool:
-                    release.run(ids + replaced(publish, "8883", str(port)))
-                    return subscriber.poll() is not None
-
-                release.wait("the subscriber gets the message", has_arrived)
-                output, errors = subscriber.communicate()
-                assert output == "hello\n", output + errors
+            # Its debug output shows the SUBACK. Publishing is not repeated, since a disconnect can stop the port forward.
+            verbose = replaced(subscribe, "mosquitto_sub", "timeout 60 stdbuf -oL mosquitto_sub -d")
+            with release.background(ids + replaced(verbose, "8883", str(port)) + "wait") as subscriber:
+                assert subscriber.stdout and any(line.startswith("Subscribed") for line in subscriber.stdout)
+                release.run(ids + replaced(publish, "8883", str(port)))
+                assert "hello\n" in subscriber.stdout
     with release.step("helm test --logs, twice"):
         token, test = blocks(README, "Test the installation")
         assert release.run(token + test + test).count("message: arrived") == 2
