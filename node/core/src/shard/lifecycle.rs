@@ -149,7 +149,6 @@ impl Shard {
             return;
         };
         let (key, epoch) = (connection.key.clone(), connection.epoch);
-        let was_accepted = connection.is_accepted();
         let terms = connection
             .outbound
             .writer
@@ -157,7 +156,6 @@ impl Shard {
             .map(|mqtt5| ReleaseTerms {
                 at: self.cluster.clock.read(now),
                 expiry_secs: mqtt5.last_session_expiry,
-                was_accepted,
             });
         let mut sent = 0;
         if let Some(persistent) = &mut connection.persistent {

@@ -213,7 +213,6 @@ impl Shard {
             let terms = self.cluster.has_mqtt5().then(|| ReleaseTerms {
                 at: self.cluster.clock.read(now),
                 expiry_secs: None,
-                was_accepted: false,
             });
             self.request(ControlRequest::Release {
                 id: None,

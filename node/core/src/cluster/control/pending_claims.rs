@@ -14,10 +14,8 @@ use crate::{
     },
     ids::{ConnId, Epoch, LogPosition, SessionKey},
     protocol::reason::CloseReason,
-    state::replica::{
-        Claim, Command, Lane, Outcome, Refusal, ReleaseTerms, Replica, SessionRequest,
-    },
-    time::{ClusterTime, Moment},
+    state::replica::{Claim, Command, Lane, Outcome, Refusal, Replica},
+    time::Moment,
 };
 
 /// The claims without an answer, by the number of their [`ReplyTarget::Claim`]; the proposer's bounds are theirs too.
@@ -32,18 +30,12 @@ pub(super) struct PendingClaims {
 struct WaitingClaim {
     conn: ConnId,
     key: SessionKey,
-    /// Of a claim of feature level 7.
-    claimed_at: Option<ClusterTime>,
     has_failed: bool,
 }
 
 impl PendingClaims {
     pub(super) fn add(&mut self, context: &mut Context<'_>, claim: Claim) {
         let (conn, key) = (claim.conn, claim.key.clone());
-        let claimed_at = match &claim.session {
-            SessionRequest::Negotiated(terms) => Some(terms.at),
-            _ => None,
-        };
         let id = self.next;
         // On a full disk, clients may still come back to sessions that exist, to consume their messages.
         let is_new = claim.session.is_persistent()
@@ -68,7 +60,6 @@ impl PendingClaims {
             WaitingClaim {
                 conn,
                 key,
-                claimed_at,
                 has_failed: false,
             },
         );
@@ -89,7 +80,6 @@ impl PendingClaims {
         let Some(WaitingClaim {
             conn,
             key,
-            claimed_at,
             has_failed,
         }) = self.waiting.remove(&id)
         else {
@@ -98,12 +88,12 @@ impl PendingClaims {
         let why = match outcome {
             Outcome::Done(position) if has_failed => {
                 // The client was told that its CONNECT failed, so its will must not be published.
-                let terms = claimed_at.map(|at| ReleaseTerms {
-                    at,
-                    expiry_secs: None,
-                    was_accepted: false,
-                });
-                let command = Command::release(key, Epoch(position), false, 0, terms);
+                let command = Command::Release {
+                    key,
+                    epoch: Epoch(position),
+                    publishes_will: false,
+                    sent: 0,
+                };
                 return context.propose_required(Lane::Work, command, ReplyTarget::Nobody);
             }
             Outcome::Done(position) => {

@@ -166,7 +166,21 @@ impl RunningIncarnation {
                 terms,
             } => {
                 self.blocked_publishes.remove_connection(context, epoch);
-                let command = Command::release(key, epoch, publishes_will, sent, terms);
+                let command = match terms {
+                    None => Command::Release {
+                        key,
+                        epoch,
+                        publishes_will,
+                        sent,
+                    },
+                    Some(terms) => Command::ReleaseAt {
+                        key,
+                        epoch,
+                        publishes_will,
+                        sent,
+                        terms,
+                    },
+                };
                 let target = id.map_or(ReplyTarget::Nobody, |id| ReplyTarget::SessionUpdate {
                     shard,
                     id,

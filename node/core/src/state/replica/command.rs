@@ -157,8 +157,6 @@ pub struct ReleaseTerms {
     pub at: ClusterTime,
     /// The Session Expiry Interval of the client's DISCONNECT.
     pub expiry_secs: Option<u32>,
-    /// Whether the client got a successful CONNACK. If not, it will try again, and its session must not end at once.
-    pub was_accepted: bool,
 }
 
 /// What a connection changes in its persistent session.
@@ -186,31 +184,6 @@ impl Command {
             Self::Change(change) => change.edit.grows(),
             Self::Publish(store) => store.grows(),
             _ => false,
-        }
-    }
-
-    /// [`Self::ReleaseAt`] if there are terms, else [`Self::Release`].
-    pub fn release(
-        key: SessionKey,
-        epoch: Epoch,
-        publishes_will: bool,
-        sent: u64,
-        terms: Option<ReleaseTerms>,
-    ) -> Self {
-        match terms {
-            None => Self::Release {
-                key,
-                epoch,
-                publishes_will,
-                sent,
-            },
-            Some(terms) => Self::ReleaseAt {
-                key,
-                epoch,
-                publishes_will,
-                sent,
-                terms,
-            },
         }
     }
 

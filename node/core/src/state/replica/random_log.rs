@@ -224,7 +224,6 @@ impl PlanResult {
                     },
                     Some(expiry_secs) => {
                         let terms = ReleaseTerms {
-                            was_accepted: epoch.0.0 % 4 != 0,
                             at: now,
                             expiry_secs,
                         };

@@ -142,11 +142,8 @@ impl Replica {
         }
         let owner = self.owners.remove(key);
         let now = self.time_of(terms.map(|terms| terms.at));
-        if let Some(terms) = terms
+        if let Some(seconds) = terms.and_then(|terms| terms.expiry_secs)
             && let Some(number) = self.persistent_sessions.number(key)
-            && let is_spared = !terms.was_accepted
-            && self.ends_with_connection(number)
-            && let Some(seconds) = terms.expiry_secs.or(is_spared.then_some(u32::MAX))
         {
             self.persistent_sessions
                 .set_expiry_secs(number, Some(seconds));
