@@ -229,9 +229,10 @@ fn citations(text: &str) -> impl Iterator<Item = &str> {
 
 /// The targets of `[text](target)` that are not of another site.
 fn links(page: &str) -> Vec<String> {
-    let targets = page
-        .split("](")
-        .skip(1)
+    // Go's generic functions look like links.
+    let prose = page.split("```").step_by(2);
+    let targets = prose
+        .flat_map(|text| text.split("](").skip(1))
         .filter_map(|rest| rest.split_once(')'));
     let own = targets
         .map(|(target, _)| target)

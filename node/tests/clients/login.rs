@@ -42,7 +42,7 @@ async fn wrong_credentials_are_answered_with_4_and_right_ones_with_0() {
 async fn mqtt_3_1_2_2_another_version_is_answered_with_1() {
     let node = Node::start(1);
     let mut packet = node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c");
-    packet[8] = 5;
+    packet[8] = 6;
     let mut client = node.open(Way::Plain).await;
     client.send(&packet).await;
     assert_eq!(client.connack().await, 1);

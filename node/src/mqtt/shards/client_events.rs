@@ -1,6 +1,6 @@
 //! What core notes of connections: lines for their logs, times of devices' activity, monitoring messages.
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc};
 
 use mainstay_core::{
     ids::Principal,
@@ -18,20 +18,12 @@ use crate::{
     cluster::monitoring::Activity,
     mqtt::websocket::End,
     runtime::{
-        logging::{self, ThrottleDecision, ThrottlePolicy},
+        logging::{self, ThrottleDecision},
         tasks::clock,
     },
     storage::connection_log::{
         ClientIdText, CredentialUsed, DisconnectCause, EventKind, RefusedFilters, TopicText,
     },
-};
-
-/// An MQTT 5 client stays connected when its messages are refused, and may repeat them at any rate.
-pub(super) const REFUSED_PUBLISH_LINES: ThrottlePolicy = ThrottlePolicy {
-    lines: 1,
-    window: Duration::from_secs(60),
-    max_backoff: None,
-    keys: 4_096,
 };
 
 impl Driver {

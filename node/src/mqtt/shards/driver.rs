@@ -23,7 +23,6 @@ use tokio::sync::mpsc;
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover,
-    client_events::REFUSED_PUBLISH_LINES,
     conn::{ClientInfo, Conn, State, write_bytes},
     fetch::Fetcher,
     layers::Layers,
@@ -54,6 +53,14 @@ const READ_BUFFER: usize = 64 * 1024;
 pub(super) const ROUND_BYTES: usize = 1024 * 1024;
 /// Between looks at something that wakes nobody when it changes: a full channel or mailbox, or a lease.
 const RETRY: Duration = Duration::from_millis(2);
+
+/// An MQTT 5 client stays connected when its messages are refused, and may repeat them at any rate.
+const REFUSED_PUBLISH_LINES: logging::ThrottlePolicy = logging::ThrottlePolicy {
+    lines: 1,
+    window: Duration::from_secs(60),
+    max_backoff: None,
+    keys: 4_096,
+};
 
 /// What a driver is made of.
 pub(super) struct Parts {

@@ -2,6 +2,7 @@
 //!
 //! In MQTT 3.1.1 each is only a packet identifier. MQTT 5 uses the same bytes for a success, except in UNSUBACK.
 
+use super::properties::write_packet;
 use super::read::Reader;
 use super::{
     EncodeError, Error, Field, Kind, Packet, PacketId, Properties, Reason, ReasonCode, Version,
@@ -110,7 +111,7 @@ pub fn encode_unsuback5(
     codes: &[ReasonCode],
 ) -> Result<(), EncodeError> {
     let codes: Vec<u8> = codes.iter().map(|code| code.0).collect();
-    write::with_properties(out, Kind::Unsuback, &id.value().to_be_bytes(), None, &codes)
+    write_packet(out, Kind::Unsuback, &id.value().to_be_bytes(), None, &codes)
 }
 
 /// Appends an acknowledgement of MQTT 5 that reports a failure.
@@ -126,5 +127,5 @@ pub fn encode_negative_ack(out: &mut Vec<u8>, ack: &NegativeAck<'_>) -> Result<(
         out.extend_from_slice(&head);
         return Ok(());
     }
-    write::with_properties(out, ack.kind, &head, ack.reason.property(), &[])
+    write_packet(out, ack.kind, &head, ack.reason.property(), &[])
 }

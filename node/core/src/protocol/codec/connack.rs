@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::properties::write_packet;
 use super::read::Reader;
-use super::{EncodeError, Error, Field, Kind, Properties, Property, Reason, ReasonCode, write};
+use super::{EncodeError, Error, Field, Kind, Properties, Property, Reason, ReasonCode};
 
 /// The answer to a CONNECT, table 3.1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -119,5 +120,5 @@ pub fn encode_connack5<'a>(
     properties: impl IntoIterator<Item = Property<'a>>,
 ) -> Result<(), EncodeError> {
     let head = [u8::from(session_present && !code.is_failure()), code.0];
-    write::with_properties(out, Kind::Connack, &head, properties, &[])
+    write_packet(out, Kind::Connack, &head, properties, &[])
 }

@@ -1,8 +1,9 @@
 //! DISCONNECT, section 3.14. Before MQTT 5 it has no body, and only clients send it.
 
+use super::properties::write_packet;
 use super::read::Reader;
 use super::{
-    EncodeError, Error, Kind, Packet, Properties, Property, Reason, ReasonCode, Version, ack, write,
+    EncodeError, Error, Kind, Packet, Properties, Property, Reason, ReasonCode, Version, ack,
 };
 
 /// A DISCONNECT of MQTT 5 with a reason code.
@@ -37,5 +38,5 @@ pub fn encode_disconnect5<'a>(
     code: ReasonCode,
     properties: impl IntoIterator<Item = Property<'a>>,
 ) -> Result<(), EncodeError> {
-    write::with_properties(out, Kind::Disconnect, &[code.0], properties, &[])
+    write_packet(out, Kind::Disconnect, &[code.0], properties, &[])
 }

@@ -7,10 +7,7 @@ use super::{Error, Field, Packet, Version, decode_as, write};
 
 /// The longest packet that the format can express, in bytes: five bytes of fixed header and
 /// 268,435,455 of body (section 2.2.3).
-pub const MAX_PACKET: usize = 5 + MAX_REMAINING;
-
-/// The largest remaining length, in bytes: four digits to the base 128.
-pub(super) const MAX_REMAINING: usize = 268_435_455;
+pub const MAX_PACKET: usize = 5 + write::MAX_REMAINING;
 
 /// One whole packet at the start of a read buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +117,7 @@ mod tests {
             (&[0x80, 0x80, 0x01], 16_384),
             (&[0xff, 0xff, 0x7f], 2_097_151),
             (&[0x80, 0x80, 0x80, 0x01], 2_097_152),
-            (&[0xff, 0xff, 0xff, 0x7f], MAX_REMAINING),
+            (&[0xff, 0xff, 0xff, 0x7f], write::MAX_REMAINING),
         ] {
             let mut bytes = vec![0x30];
             bytes.extend_from_slice(digits);

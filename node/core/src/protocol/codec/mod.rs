@@ -14,8 +14,10 @@ mod disconnect;
 mod empty;
 mod error;
 mod frame;
+mod kind;
 mod packet_id;
 mod properties;
+mod property_id;
 mod publish;
 mod qos;
 mod read;
@@ -39,10 +41,12 @@ pub use connack::{Connack, Connack5, ConnackCode, encode_connack, encode_connack
 pub use connect::{Connect, Will, encode_connect};
 pub use disconnect::{Disconnect5, encode_disconnect, encode_disconnect5};
 pub use empty::{encode_pingreq, encode_pingresp};
-pub use error::{EncodeError, Error, Field, Kind};
+pub use error::{EncodeError, Error, Field};
 pub use frame::{Frame, MAX_PACKET, frame};
+pub use kind::Kind;
 pub use packet_id::PacketId;
-pub use properties::{Properties, Property, PropertyId, Value, encode_properties};
+pub use properties::{Properties, Property, Value, encode_properties};
+pub use property_id::PropertyId;
 pub use publish::{
     EncodedHead, Publish, PublishHead, PublishProperties, encode_publish, encode_publish_head,
     patch_packet_id,

@@ -4,107 +4,11 @@
 
 use std::fmt;
 
+use super::property_id::Encoding;
 use super::read::Reader;
-use super::{EncodeError, Error, Field, Kind, write};
-
-/// How a value is encoded, and which values are valid.
-#[derive(Clone, Copy)]
-enum Encoding {
-    /// A byte that is 0 or 1.
-    Flag,
-    U16,
-    NonZeroU16,
-    U32,
-    NonZeroU32,
-    NonZeroVarint,
-    Text,
-    Topic,
-    Binary,
-    Pair,
-}
-
-/// Defines each property with its encoding and the packets that may carry it (table 2-4).
-macro_rules! property_ids {
-    ($($variant:ident = $value:literal, $name:literal, $encoding:ident, $($kind:ident)|+;)+) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[repr(u8)]
-        pub enum PropertyId {
-            $($variant = $value,)+
-        }
-
-        impl PropertyId {
-            #[inline]
-            fn from_byte(byte: u8) -> Option<Self> {
-                match byte {
-                    $($value => Some(Self::$variant),)+
-                    _ => None,
-                }
-            }
-
-            #[inline]
-            fn encoding(self) -> Encoding {
-                match self {
-                    $(Self::$variant => Encoding::$encoding,)+
-                }
-            }
-
-            #[inline]
-            fn is_allowed_in(self, kind: Kind) -> bool {
-                match self {
-                    $(Self::$variant => matches!(kind, $(Kind::$kind)|+),)+
-                }
-            }
-        }
-
-        impl fmt::Display for PropertyId {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(match self {
-                    $(Self::$variant => $name,)+
-                })
-            }
-        }
-    };
-}
-
-// A will counts as a PUBLISH; `Properties::read_will` handles the differences.
-property_ids! {
-    PayloadFormat = 0x01, "Payload Format Indicator", Flag, Publish;
-    MessageExpiry = 0x02, "Message Expiry Interval", U32, Publish;
-    ContentType = 0x03, "Content Type", Text, Publish;
-    ResponseTopic = 0x08, "Response Topic", Topic, Publish;
-    CorrelationData = 0x09, "Correlation Data", Binary, Publish;
-    SubscriptionId = 0x0B, "Subscription Identifier", NonZeroVarint, Publish | Subscribe;
-    SessionExpiry = 0x11, "Session Expiry Interval", U32, Connect | Connack | Disconnect;
-    AssignedClientId = 0x12, "Assigned Client Identifier", Text, Connack;
-    ServerKeepAlive = 0x13, "Server Keep Alive", U16, Connack;
-    AuthenticationMethod = 0x15, "Authentication Method", Text, Connect | Connack;
-    AuthenticationData = 0x16, "Authentication Data", Binary, Connect | Connack;
-    RequestProblemInformation = 0x17, "Request Problem Information", Flag, Connect;
-    WillDelay = 0x18, "Will Delay Interval", U32, Publish;
-    RequestResponseInformation = 0x19, "Request Response Information", Flag, Connect;
-    ResponseInformation = 0x1A, "Response Information", Text, Connack;
-    ServerReference = 0x1C, "Server Reference", Text, Connack | Disconnect;
-    ReasonString = 0x1F, "Reason String", Text, Connack | Puback | Pubrec | Pubrel | Pubcomp | Suback | Unsuback | Disconnect;
-    ReceiveMaximum = 0x21, "Receive Maximum", NonZeroU16, Connect | Connack;
-    TopicAliasMaximum = 0x22, "Topic Alias Maximum", U16, Connect | Connack;
-    TopicAlias = 0x23, "Topic Alias", U16, Publish;
-    MaximumQos = 0x24, "Maximum QoS", Flag, Connack;
-    RetainAvailable = 0x25, "Retain Available", Flag, Connack;
-    UserProperty = 0x26, "User Property", Pair,
-        Connect | Connack | Publish | Puback | Pubrec | Pubrel | Pubcomp | Subscribe | Suback | Unsubscribe | Unsuback | Disconnect;
-    MaximumPacketSize = 0x27, "Maximum Packet Size", NonZeroU32, Connect | Connack;
-    WildcardsAvailable = 0x28, "Wildcard Subscription Available", Flag, Connack;
-    SubscriptionIdsAvailable = 0x29, "Subscription Identifier Available", Flag, Connack;
-    SharedSubscriptionsAvailable = 0x2A, "Shared Subscription Available", Flag, Connack;
-}
+use super::{EncodeError, Error, Field, Kind, PropertyId, Reason, ReasonCode, write};
 
 impl PropertyId {
-    /// Its bit in a set of properties.
-    #[inline]
-    pub const fn bit(self) -> u64 {
-        1 << self as u8
-    }
-
     /// The property with a numeric value.
     pub fn number(self, value: impl Into<u32>) -> Property<'static> {
         (self, Value::Number(value.into()))
@@ -348,4 +252,36 @@ pub(super) fn write_number(out: &mut Vec<u8>, id: PropertyId, number: u32) {
         Encoding::NonZeroVarint => write::varint(out, number as usize),
         _ => out.extend_from_slice(&bytes),
     }
+}
+
+impl<'a> Reason<'a> {
+    pub(super) fn read(code: ReasonCode, properties: Properties<'a>) -> Self {
+        code.because(
+            properties
+                .text(PropertyId::ReasonString)
+                .unwrap_or_default(),
+        )
+    }
+
+    /// The Reason String as a property.
+    pub fn property(self) -> Option<Property<'a>> {
+        (!self.text.is_empty()).then_some((PropertyId::ReasonString, Value::Text(self.text)))
+    }
+}
+
+/// Appends an MQTT 5 packet of a variable header, properties and a payload.
+pub(super) fn write_packet<'a>(
+    out: &mut Vec<u8>,
+    kind: Kind,
+    head: &[u8],
+    list: impl IntoIterator<Item = Property<'a>>,
+    payload: &[u8],
+) -> Result<(), EncodeError> {
+    let encoded = encode_properties(list)?;
+    let len = head.len() + write::properties_len(Some(&encoded)) + payload.len();
+    write::header(out, kind.first_byte(), write::body_len(len)?);
+    out.extend_from_slice(head);
+    write::properties(out, Some(&encoded));
+    out.extend_from_slice(payload);
+    Ok(())
 }

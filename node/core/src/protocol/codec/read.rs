@@ -3,7 +3,7 @@
 //! Used by the decoders in this folder. Every read is bounded by the body, so that nothing
 //! past the packet is ever looked at.
 
-use super::{Error, Field, Kind, PacketId};
+use super::{Error, Field, Kind, PacketId, ReasonCode};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reader<'a> {
@@ -141,4 +141,13 @@ fn check_topic(bytes: &[u8], field: Field) -> Result<(), Error> {
         return Err(Error::TopicWildcard { field });
     }
     Ok(())
+}
+
+impl ReasonCode {
+    pub(super) fn read(value: u8, kind: Kind) -> Result<Self, Error> {
+        let code = Self(value);
+        code.is_allowed_in(kind)
+            .then_some(code)
+            .ok_or(Error::ReasonCode { kind, value })
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Error, Kind, Properties, Property, PropertyId, Value};
+use super::Kind;
 
 /// The result of an operation; 0x80 and above is a failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -21,7 +21,7 @@ macro_rules! reason_codes {
                 }
             }
 
-            fn is_allowed_in(self, kind: Kind) -> bool {
+            pub(super) fn is_allowed_in(self, kind: Kind) -> bool {
                 match self.0 {
                     $($value => matches!(kind, $(Kind::$kind)|+),)+
                     _ => false,
@@ -76,13 +76,6 @@ reason_codes! {
 }
 
 impl ReasonCode {
-    pub(super) fn read(value: u8, kind: Kind) -> Result<Self, Error> {
-        let code = Self(value);
-        code.is_allowed_in(kind)
-            .then_some(code)
-            .ok_or(Error::ReasonCode { kind, value })
-    }
-
     pub const fn is_failure(self) -> bool {
         self.0 >= 0x80
     }
@@ -103,19 +96,4 @@ impl fmt::Display for ReasonCode {
 pub struct Reason<'a> {
     pub code: ReasonCode,
     pub text: &'a str,
-}
-
-impl<'a> Reason<'a> {
-    pub(super) fn read(code: ReasonCode, properties: Properties<'a>) -> Self {
-        code.because(
-            properties
-                .text(PropertyId::ReasonString)
-                .unwrap_or_default(),
-        )
-    }
-
-    /// The Reason String as a property.
-    pub fn property(self) -> Option<Property<'a>> {
-        (!self.text.is_empty()).then_some((PropertyId::ReasonString, Value::Text(self.text)))
-    }
 }

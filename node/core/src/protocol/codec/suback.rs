@@ -1,5 +1,6 @@
 //! SUBACK, section 3.9.
 
+use super::properties::write_packet;
 use super::read::Reader;
 use super::{
     EncodeError, Error, Kind, PacketId, Properties, Property, QoS, ReasonCode, Version, write,
@@ -134,7 +135,7 @@ pub fn encode_suback5<'a>(
     properties: impl IntoIterator<Item = Property<'a>>,
 ) -> Result<(), EncodeError> {
     let codes: Vec<u8> = codes.iter().map(|code| code.reason_code().0).collect();
-    write::with_properties(
+    write_packet(
         out,
         Kind::Suback,
         &packet_id.value().to_be_bytes(),

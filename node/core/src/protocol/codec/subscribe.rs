@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
+use super::properties::write_packet;
 use super::read::Reader;
 use super::{
     EncodeError, Error, Field, Kind, PacketId, Properties, PropertyId, QoS, Version, write,
@@ -209,7 +210,7 @@ pub fn encode_subscribe5(
         entries.push(flags | qos.bits());
     }
     let id = options.id.map(|id| PropertyId::SubscriptionId.number(id));
-    write::with_properties(
+    write_packet(
         out,
         Kind::Subscribe,
         &packet_id.value().to_be_bytes(),

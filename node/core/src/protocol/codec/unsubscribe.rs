@@ -1,5 +1,6 @@
 //! UNSUBSCRIBE, section 3.10.
 
+use super::properties::write_packet;
 use super::read::Reader;
 use super::{EncodeError, Error, Field, Kind, PacketId, Properties, Version, write};
 
@@ -109,7 +110,7 @@ pub fn encode_unsubscribe5(
         write::field_len(filter.len(), Field::Filter)?;
         write::bytes(&mut entries, filter.as_bytes());
     }
-    write::with_properties(
+    write_packet(
         out,
         Kind::Unsubscribe,
         &packet_id.value().to_be_bytes(),

@@ -3,8 +3,10 @@
 //! All lengths are checked before the first byte is appended, so that a refused packet leaves the
 //! write buffer as it was.
 
-use super::frame::MAX_REMAINING;
-use super::{EncodeError, Field, Kind, PacketId, Property, encode_properties};
+use super::{EncodeError, Field, Kind, PacketId};
+
+/// The largest remaining length, in bytes: four digits to the base 128.
+pub(super) const MAX_REMAINING: usize = 268_435_455;
 
 /// Appends the fixed header. `remaining` comes from [`body_len`], so it fits four digits.
 #[inline]
@@ -93,21 +95,4 @@ pub(super) fn properties(out: &mut Vec<u8>, properties: Option<&[u8]>) {
         varint(out, bytes.len());
         out.extend_from_slice(bytes);
     }
-}
-
-/// Appends an MQTT 5 packet of a variable header, properties and a payload.
-pub(super) fn with_properties<'a>(
-    out: &mut Vec<u8>,
-    kind: Kind,
-    head: &[u8],
-    list: impl IntoIterator<Item = Property<'a>>,
-    payload: &[u8],
-) -> Result<(), EncodeError> {
-    let encoded = encode_properties(list)?;
-    let len = head.len() + properties_len(Some(&encoded)) + payload.len();
-    header(out, kind.first_byte(), body_len(len)?);
-    out.extend_from_slice(head);
-    properties(out, Some(&encoded));
-    out.extend_from_slice(payload);
-    Ok(())
 }
