@@ -13,6 +13,9 @@ pub(super) const HEARTBEAT: Duration = Duration::from_millis(250);
 /// Without a heartbeat for the longer of these (the leader's lease) and then a time between them, a voter starts an election.
 pub(super) const ELECTION: (Duration, Duration) =
     (Duration::from_millis(400), Duration::from_millis(600));
+/// Replaces the shorter of [`ELECTION`] where `timing.scale` is raised. Round trips are long there, and candidates that start
+/// within one of each other split the vote.
+const SCALED_ELECTION_MIN: Duration = Duration::from_millis(300);
 /// A follower gets one append per round trip, so this has to be large; `network` limits the bytes.
 const APPEND_ENTRIES: u64 = 1_024;
 
@@ -91,7 +94,10 @@ impl Settings {
             cluster_name: "mainstay".to_owned(),
             heartbeat_interval: millis(HEARTBEAT),
             heartbeat_min_interval: Some(0),
-            election_timeout_min: millis(ELECTION.0),
+            election_timeout_min: millis(match self.timing_scale {
+                1 => ELECTION.0,
+                _ => SCALED_ELECTION_MIN,
+            }),
             election_timeout_max: millis(ELECTION.1),
             enable_tick: true,
             enable_heartbeat: true,
