@@ -70,6 +70,12 @@ pub const CLOCK_STEP_MOST: Duration = Duration::from_secs(120);
 /// Session and will deadlines of MQTT 5 are rounded up to this, so that many share one step of the cluster clock.
 pub const DEADLINE_RESOLUTION: Duration = Duration::from_millis(250);
 
+/// The size at which the blocks of a spool are sealed into a chunk. A consumer holds one chunk in memory.
+pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
+/// Memory for the blocks of all spools. Above it, smaller chunks are sealed.
+pub const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
+/// Groups of shared subscriptions in one space. Each stores its own copy of a message. Never lower it.
+pub const SPACE_GROUPS: usize = 1_000;
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
 /// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/login.rs`.
 pub const TOPIC_BYTES: usize = 1024;
@@ -85,6 +91,10 @@ pub const SLOW_READER_DELAY: Duration = Duration::from_millis(1_700);
 /// An answer is held back for so long at most because the queue of a connected persistent session is long. A publisher
 /// that waits longer would take the message for lost and send it again.
 pub const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
+
+/// A member of a group is closed when the oldest of its group messages has been the oldest for this long, so that
+/// another member gets them.
+pub const MEMBER_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bounds that a node is given when it starts.
 ///

@@ -10,7 +10,9 @@ use crate::{
     protocol::topic::{TopicFilter, Trie},
     state::{
         catalog::{Catalog, RevokedAccess},
+        groups::Groups,
         replica::FeatureLevel,
+        spools::{HeldPartitions, SpoolId},
     },
 };
 
@@ -116,8 +118,17 @@ pub struct RoutingTable {
     /// The slots of `peers`.
     pub up: NodeSet,
     pub routes: Routes,
+    pub groups: Groups,
+    pub held_partitions: HeldPartitions,
     /// Needed for rights and aliases.
     pub catalog: Catalog,
     /// What was revoked since the last table. The shards close these connections when they adopt this one.
     pub revoked: Vec<RevokedAccess>,
+}
+
+impl RoutingTable {
+    /// Whether publishers have to wait for room in a spool.
+    pub fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
+        self.held_partitions.contains(&spool.partition()) && self.catalog.holds_publishers(space)
+    }
 }

@@ -3,7 +3,7 @@
 //! Each shard has an ordered channel to control and one back; the node, or the simulation, carries and bounds them.
 //! Messages that go from shard to shard never pass here: see [`crate::cluster::link`].
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use crate::{
     cluster::routing_table::RoutingTable,
@@ -13,9 +13,13 @@ use crate::{
         topic::TopicFilter,
     },
     state::{
+        groups::{Group, GroupSubscription},
         persistent_sessions::{Backlog, PersistentSubscription},
-        replica::{Claim, Delivery, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate},
+        replica::{
+            Claim, Delivery, GroupJoin, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate,
+        },
         retained::RetainedMatches,
+        spools::{Block, Partition, PartitionId},
     },
     time::ClockEstimate,
 };
@@ -54,6 +58,23 @@ pub enum ControlRequest {
         filters: Vec<TopicFilter>,
         /// What a persistent session keeps of them.
         keep: Option<KeptSubscriptions>,
+        /// Its shared subscriptions.
+        joins: Vec<GroupJoin>,
+    },
+    /// A shared subscription has ended while its session goes on. Not answered.
+    LeaveGroup { epoch: Epoch, asked: TopicFilter },
+    /// Appends records to a spool. Answered by `AppendResult`.
+    Append {
+        id: RequestId,
+        partition: PartitionId,
+        block: Block,
+        /// All records are at QoS 0. Nothing slows their publishers, so they are refused before the log is overloaded.
+        is_optional: bool,
+    },
+    /// A consumer is done with these records. `Consume` follows.
+    Progress {
+        partition: PartitionId,
+        done: Vec<Range<u64>>,
     },
     /// One subscription of each filter has ended. Not answered.
     ReleaseFilters {
@@ -96,6 +117,8 @@ pub struct ResumedSession {
     pub session_present: bool,
     /// The shard has to ask for these again: control does not route to this connection yet.
     pub subscriptions: Vec<PersistentSubscription>,
+    /// The connection has to join these groups again.
+    pub groups: Vec<GroupSubscription>,
     pub backlog: Backlog,
     /// Seconds for which the session outlasts this connection.
     pub expiry_secs: u32,
@@ -148,6 +171,13 @@ pub enum ShardEvent {
         conn: ConnId,
         epoch: Epoch,
         why: CloseReason,
+    },
+    /// The outcome of an `Append`. Only control refuses one, so a refusal comes before the answers to later requests.
+    AppendResult { id: RequestId, outcome: Outcome },
+    /// The shard is the consumer of a partition; this is the newest state of it and of its group. `None`: the group has ended.
+    Consume {
+        partition: PartitionId,
+        state: Option<(Arc<Group>, Arc<Partition>)>,
     },
     /// The answer to `WaitForAllNodes`.
     AllNodesReached { id: RequestId },

@@ -113,6 +113,9 @@ pub enum DropReason {
     Expired,
     /// The packet would exceed the receiver's Maximum Packet Size [MQTT-3.1.2-25].
     TooLarge,
+    /// A spool was at a limit: one of its oldest messages, or one that cannot wait. Also a QoS 0 message for a spool while
+    /// the log is overloaded or the disks are full.
+    SpoolFull,
 }
 
 impl DropReason {
@@ -126,5 +129,6 @@ impl DropReason {
         QueueFull => "queue_full",
             Expired => "expired",
             TooLarge => "too_large",
+        SpoolFull => "spool_full",
     }
 }

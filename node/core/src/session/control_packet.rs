@@ -174,7 +174,6 @@ impl Acceptance<'_> {
             PropertyId::ReceiveMaximum.number(self.receive_maximum),
             PropertyId::MaximumPacketSize.number(self.maximum_packet_size),
             PropertyId::TopicAliasMaximum.number(TOPIC_ALIASES),
-            PropertyId::SharedSubscriptionsAvailable.number(false),
         ];
         let properties = required
             .into_iter()

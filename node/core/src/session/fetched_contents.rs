@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use crate::{
-    session::outbound::PUMP_BYTES,
+    session::packet_writer::PUMP_BYTES,
     state::persistent_sessions::{Content, Message},
 };
 

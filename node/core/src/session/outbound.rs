@@ -10,17 +10,18 @@ use bytes::Bytes;
 
 use crate::{
     limits::Limits,
-    protocol::{body::Expiry, codec::QoS},
+    protocol::{
+        body::Expiry,
+        codec::{PacketId, QoS},
+    },
     session::{
-        ConnectOptions, Cursor, EncodedPublish, OutgoingPublish, PacketWriter, Pool, SkippedCounts,
-        UnackedMessages, retained_cursor::NextMatch,
+        ConnectOptions, Cursor, EncodedPublish, OutgoingPublish, PacketWriter, Pool, QueueDelivery,
+        SkippedCounts, UnackedMessages, packet_writer::PUMP_BYTES, retained_cursor::NextMatch,
     },
     state::catalog::Catalog,
     time::ClusterTime,
 };
 
-/// Waiting messages are moved into the write buffer while it has less than this many bytes.
-pub(super) const PUMP_BYTES: usize = 64 * 1024;
 /// An empty queue keeps its memory if it has room for at most this many packets.
 const KEEP: usize = 64;
 
@@ -164,6 +165,42 @@ impl Outbound {
             expiry: packet.expiry,
         });
         SendOutcome::Waiting
+    }
+
+    /// For [`QueueDelivery::pump`].
+    pub fn writer_and_unacked(&mut self) -> (&mut PacketWriter, &UnackedMessages) {
+        (&mut self.writer, &self.unacked)
+    }
+
+    /// Whether [`Self::write_shared`] can write now. `queue` is that of a persistent session.
+    #[inline]
+    pub fn prepare_shared(&mut self, qos: QoS, queue: Option<&QueueDelivery>) -> bool {
+        self.writer.len() < PUMP_BYTES
+            && match queue {
+                _ if qos == QoS::AtMostOnce => true,
+                None => self.unacked.has_room(),
+                Some(queue) => {
+                    queue.has_room(&self.unacked)
+                        && self.unacked.skip_reserved(|id| queue.reserves(id))
+                }
+            }
+    }
+
+    /// Writes a message of a group, and returns its identifier if it has one. `None` if it exceeds the client's Maximum Packet
+    /// Size. `large` is its payload, if that is too large to be copied.
+    pub fn write_shared(
+        &mut self,
+        message: &OutgoingPublish<'_>,
+        large: &Bytes,
+        pool: &mut Pool,
+    ) -> Option<Option<PacketId>> {
+        let mut id = None;
+        let take_id = || {
+            id = (message.qos != QoS::AtMostOnce).then(|| self.unacked.take(message.qos))?;
+            id
+        };
+        let fits = self.writer.write_message(pool, message, large, take_id);
+        fits.then_some(id)
     }
 
     /// Adds the retained messages for a subscription.

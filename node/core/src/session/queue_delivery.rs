@@ -9,9 +9,9 @@ use crate::{
     protocol::codec::{PacketId, QoS, ReasonCode},
     session::{
         Contents, ControlPacket, MissingContents, OutgoingPublish, PacketWriter, Pool, SessionBug,
-        SkippedCounts, Subscription,
+        SkippedCounts, Subscription, UnackedMessages,
         fetched_contents::FetchedContents,
-        outbound::PUMP_BYTES,
+        packet_writer::PUMP_BYTES,
         sent_window::{DeliveryStep, SentWindow},
     },
     state::{
@@ -128,6 +128,18 @@ impl QueueDelivery {
     /// How many messages the client has not acknowledged.
     pub fn unacked(&self) -> usize {
         self.sent.unacked()
+    }
+
+    /// Whether the window has room, beside the unacknowledged messages of groups.
+    #[inline]
+    pub(super) fn has_room(&self, shared: &UnackedMessages) -> bool {
+        self.sent.unacked() + shared.len() < usize::from(self.window)
+    }
+
+    /// Whether a message of the queue has this identifier, or had it on an earlier connection and is not acknowledged.
+    pub(super) fn reserves(&self, id: PacketId) -> bool {
+        u64::from(Backlog::packet_id(self.consumed).steps_to(id))
+            < self.sent_below().saturating_sub(self.consumed)
     }
 
     /// Whether the queue has no room for more.
@@ -272,10 +284,10 @@ impl QueueDelivery {
     }
 
     /// Writes as many messages as the send window and the buffer allow. `live` are the subscriptions that have their
-    /// SUBACK.
+    /// SUBACK. `shared` are the messages of groups, which count towards the window too.
     pub fn pump(
         &mut self,
-        writer: &mut PacketWriter,
+        (writer, shared): (&mut PacketWriter, &UnackedMessages),
         pool: &mut Pool,
         live: &[Subscription],
         time: ClusterTime,
@@ -313,7 +325,9 @@ impl QueueDelivery {
             } else if is_over(self.queued_before, position, &entry) {
                 DeliveryStep::Nothing
             } else {
-                if entry.qos != QoS::AtMostOnce && self.sent.unacked() >= usize::from(self.window) {
+                if entry.qos != QoS::AtMostOnce
+                    && (!self.has_room(shared) || shared.may_contain(id_of(position)))
+                {
                     break;
                 }
                 // A full queue cannot drop what was sent, so a large window must not cover all of it.

@@ -88,7 +88,7 @@ impl SentWindow {
         let is_it = |sent: &Sent| id_of(sent.position) == id;
         // Identifiers count up with the positions, except across the gaps that a full queue leaves.
         let first = id_of(self.sent.front()?.position);
-        let guess = (usize::from(id.value()) + 65_535 - usize::from(first.value())) % 65_535;
+        let guess = first.steps_to(id) as usize;
         if self.sent.get(guess).is_some_and(is_it) {
             return Some(guess);
         }

@@ -1,4 +1,4 @@
-//! Bugs of [`super::QueueDelivery`] that tests can switch on, to see that their checks find them.
+//! Bugs in the delivery from queues and spools that tests can switch on, to see that their checks find them.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionBug {
@@ -16,4 +16,8 @@ pub enum SessionBug {
     WayByTables,
     /// A queued message is sent although it has expired.
     ExpiredDelivered,
+    /// What a member of a group leaves unacknowledged counts as done.
+    DepartedMemberLoses,
+    /// A group's progress covers all offsets up to the last acknowledged one.
+    ProgressPastUnacked,
 }

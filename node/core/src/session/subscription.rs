@@ -1,11 +1,13 @@
 //! The subscriptions of a connected session, and SUBSCRIBEs that wait for their SUBACK.
 
+use std::sync::Arc;
+
 use crate::{
     protocol::{
         codec::{PacketId, QoS, SubackCode, SubscriptionOptions},
         topic::{Handle, TopicFilter},
     },
-    state::catalog::TopicForm,
+    state::{catalog::TopicForm, groups::GroupName},
 };
 
 /// One canonical filter of a subscription.
@@ -55,6 +57,8 @@ pub struct PendingFilter {
     pub canonical: Vec<TopicFilter>,
     /// What it may read through aliases; empty if it does not cover those.
     pub aliased: Vec<TopicFilter>,
+    /// Of a shared subscription. Its messages come from the group, so the two lists above are empty.
+    pub group: Option<Arc<GroupName>>,
     /// Its place in the SUBACK.
     pub at: usize,
     /// There was no such subscription when it was asked for.

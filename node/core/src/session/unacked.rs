@@ -3,7 +3,10 @@
 
 use std::collections::VecDeque;
 
-use crate::protocol::codec::{PacketId, QoS};
+use crate::{
+    ids::Epoch,
+    protocol::codec::{PacketId, QoS},
+};
 
 /// An empty list keeps its memory if it has room for at most this many.
 const KEEP: usize = 128;
@@ -99,6 +102,38 @@ impl UnackedMessages {
         self.sent.push_back(Sent { id, awaits });
         self.next = id.next();
         Some(id)
+    }
+
+    pub fn window(&self) -> u16 {
+        self.window
+    }
+
+    /// Makes the identifiers differ from those of the session's last connection. A worker may still acknowledge a message
+    /// of that one, which must not count for a message that it has not processed.
+    pub fn vary_ids(&mut self, epoch: Epoch) {
+        let number = epoch.0.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48;
+        if self.sent.is_empty() {
+            self.next = PacketId::new(number as u16).unwrap_or(PacketId::MIN);
+        }
+    }
+
+    /// Skips the identifiers that are in use elsewhere. Returns whether [`Self::take`] then has one.
+    pub(super) fn skip_reserved(&mut self, is_reserved: impl Fn(PacketId) -> bool) -> bool {
+        for _ in 0..u16::MAX {
+            if !self.has_room() || !is_reserved(self.next) {
+                return self.has_room();
+            }
+            self.next = self.next.next();
+        }
+        false
+    }
+
+    /// Whether an identifier lies between the oldest one in use and the next.
+    #[inline]
+    pub(super) fn may_contain(&self, id: PacketId) -> bool {
+        self.sent.front().is_some_and(|oldest| {
+            oldest.id == self.next || oldest.id.steps_to(id) < oldest.id.steps_to(self.next)
+        })
     }
 
     /// The client has a message of QoS 2; whether that was news.

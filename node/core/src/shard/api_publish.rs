@@ -1,12 +1,12 @@
 //! Publishes messages for the API, in the name of principals that need no connection.
 //!
 //! Rights and paths are those of a client's PUBLISH, and the answer is due when a PUBACK would be. But a message that would
-//! have to wait for room, in a full link, a full queue or on the disks, is refused.
+//! have to wait for room, in a full link, a full queue or spool, or on the disks, is refused.
 
 use bytes::Bytes;
 
 use crate::{
-    cluster::{link::Message, shard_messages::ControlRequest},
+    cluster::link::Message,
     ids::Principal,
     limits::TOPIC_BYTES,
     protocol::{codec::QoS, topic::TopicName},
@@ -94,7 +94,7 @@ impl Shard {
             }
             Some(_) if !self.charge_submission(now, submission) => Err(ApiPublishError::OverQuota),
             Some(permit) if permit.is_retained(false) => {
-                self.submit_by_log(number, submission, permit.topic())
+                self.submit_by_log(now, number, submission, permit.topic())
             }
             Some(permit) => self.submit_by_links(now, number, submission, permit.topic()),
         };
@@ -118,11 +118,16 @@ impl Shard {
 
     fn submit_by_log(
         &mut self,
+        now: Moment,
         number: u64,
         submission: &Submission,
         topic: &str,
     ) -> Result<(), ApiPublishError> {
         let qos = qos(submission);
+        let groups = self.cluster.groups(&submission.principal.space, topic);
+        if groups.holds(qos) {
+            return Err(ApiPublishError::Overloaded);
+        }
         let message = LoggedPublish {
             space: submission.principal.space,
             publisher: Publisher::Api(submission.principal),
@@ -133,8 +138,7 @@ impl Shard {
             packet_id: None,
         };
         let id = self.requests.add(PendingRequest::ApiPublish(number));
-        self.request(ControlRequest::Publish { id, message });
-        self.counters.received[usize::from(qos.bits())] += 1;
+        self.send_by_log(now, id, (None, groups), message);
         Ok(())
     }
 
@@ -148,7 +152,9 @@ impl Shard {
         let space = submission.principal.space;
         let receivers = self.cluster.receivers(&space, topic);
         let receivers = self.cluster.exclude_congested(receivers);
-        if !receivers.congested.is_empty() && submission.confirmed {
+        if !receivers.congested.is_empty() && submission.confirmed
+            || receivers.groups.holds(qos(submission))
+        {
             return Err(ApiPublishError::Overloaded);
         }
         let publish = LinkPublish {

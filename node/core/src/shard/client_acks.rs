@@ -21,15 +21,19 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
-        let is_known = match &mut connection.persistent {
-            None => connection.outbound.unacked().handle_last(id, awaits),
+        let is_queued = match &mut connection.persistent {
+            None => false,
             Some(persistent) if awaits == AwaitedAck::Puback => persistent.handle_puback(id),
             Some(persistent) if awaits == AwaitedAck::Pubrec => persistent.handle_refusal(id),
             Some(persistent) => persistent.handle_pubcomp(id),
         };
-        if is_known {
+        // A persistent session has only the messages of its groups there.
+        if is_queued || connection.outbound.unacked().handle_last(id, awaits) {
             self.counters.inflight_out -= 1;
             connection.handle_acknowledged(now);
+            if connection.is_member && !is_queued {
+                self.handle_member_puback(now, slot, id);
+            }
             self.fill_output(now, slot);
         }
     }

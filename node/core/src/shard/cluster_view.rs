@@ -12,6 +12,7 @@ use crate::{
         routing_table::{Peer, RoutingTable},
     },
     ids::{Incarnation, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
+    protocol::codec::QoS,
     state::{catalog::Catalog, replica::FeatureLevel},
     time::{ClockEstimate, Moment},
 };
@@ -25,6 +26,23 @@ pub(super) struct RemoteReceivers {
     pub(super) congested: NodeSet,
     /// Persistent sessions take it at QoS 1 and 2, through the log.
     pub(super) is_queued: bool,
+    pub(super) groups: GroupMatch,
+}
+
+/// Whether groups of shared subscriptions take a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GroupMatch {
+    #[default]
+    None,
+    Open,
+    /// The spool of one of them is full and holds publishers.
+    Held,
+}
+
+impl GroupMatch {
+    pub(super) fn holds(self, qos: QoS) -> bool {
+        self == Self::Held && qos != QoS::AtMostOnce
+    }
 }
 
 impl RemoteReceivers {
@@ -103,6 +121,11 @@ impl ClusterView {
             .is_some_and(|table| table.level >= FeatureLevel::MQTT5)
     }
 
+    /// As [`Self::is_serving`], but also while the lease of a single node has lapsed.
+    pub(super) fn takes_work(&self) -> bool {
+        self.service == Service::Serving
+    }
+
     pub(super) fn is_draining(&self) -> bool {
         self.service == Service::Draining
     }
@@ -140,7 +163,24 @@ impl ClusterView {
             nodes: NodeSet(wanted.nodes.0 & self.other_nodes().0),
             congested: NodeSet::default(),
             is_queued: wanted.is_queued,
+            groups: self.groups(space, topic),
         }
+    }
+
+    #[inline]
+    pub(super) fn groups(&self, space: &SpaceId, topic: &str) -> GroupMatch {
+        let mut found = GroupMatch::None;
+        if let Some(table) = self.table.as_ref().filter(|table| !table.groups.is_empty()) {
+            table
+                .groups
+                .find(space, topic, &table.catalog, |spool, _, _| {
+                    found = found.max(match table.holds(space, spool) {
+                        true => GroupMatch::Held,
+                        false => GroupMatch::Open,
+                    });
+                });
+        }
+        found
     }
 
     /// The other nodes that are up.
@@ -160,6 +200,22 @@ impl ClusterView {
     pub(super) fn is_running(&self, slot: NodeSlot, incarnation: Incarnation) -> bool {
         self.peer(slot)
             .is_some_and(|peer| peer.incarnation == incarnation)
+    }
+
+    /// As [`Self::is_running`], for this node too.
+    pub(super) fn runs(&self, slot: NodeSlot, incarnation: Incarnation) -> bool {
+        self.table
+            .as_ref()
+            .is_some_and(|table| table.incarnation == incarnation)
+            || self.is_running(slot, incarnation)
+    }
+
+    /// An incarnation that is newer than the table neither runs nor has ended.
+    pub(super) fn has_ended(&self, slot: NodeSlot, incarnation: Incarnation) -> bool {
+        self.table
+            .as_ref()
+            .is_none_or(|table| table.index >= incarnation.0.index())
+            && !self.runs(slot, incarnation)
     }
 
     #[inline]

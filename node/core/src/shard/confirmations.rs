@@ -38,11 +38,17 @@ struct UnconfirmedMessage {
     nodes: NodeSet,
     /// The request that puts the message into the queues of persistent sessions.
     log: Option<RequestId>,
+    /// How many spools.
+    appends: u32,
 }
 
 impl UnconfirmedMessage {
     fn is_complete(&self) -> bool {
-        self.sessions == 0 && self.log.is_none() && self.shards.is_empty() && self.nodes.is_empty()
+        self.sessions == 0
+            && self.appends == 0
+            && self.log.is_none()
+            && self.shards.is_empty()
+            && self.nodes.is_empty()
     }
 }
 
@@ -83,6 +89,18 @@ impl Confirmations {
         if let Some(message) = self.messages.get_mut(key) {
             message.log = Some(request);
         }
+    }
+
+    /// Waits for spools too.
+    pub(super) fn expect_appends(&mut self, key: u64, appends: u32) {
+        if let Some(message) = self.messages.get_mut(key) {
+            message.appends = appends;
+        }
+    }
+
+    /// One spool has the message.
+    pub(super) fn confirm_append(&mut self, key: u64) -> Option<Requester> {
+        self.update(key, |message| message.appends -= 1)
     }
 
     /// A shard or node has taken a message.

@@ -33,6 +33,8 @@ pub struct Counters {
     pub denied_subscribe: u64,
     /// Filters refused to clients with as many subscriptions as they may have.
     pub beyond_subscriptions: u64,
+    /// Messages of groups that a departed member left unacknowledged.
+    pub redelivered: u64,
     /// Messages that had to wait for a quota, in the order of [`Scope::ALL`].
     pub rate_limited: [u64; Scope::ALL.len()],
     /// How many there are now, those that wait for their session included; read by tests. The metric is counted by `Meter` in

@@ -32,12 +32,13 @@ impl Shard {
             self.fill_output(now, slot);
         }
         self.close_slow_consumers(now);
+        self.finish_round(now);
     }
 
     /// Arms the slot's timer for the nearest of its deadlines.
     pub(super) fn arm_timer(&mut self, now: Moment, slot: u32) {
         if let Some(connection) = self.connections.get(slot)
-            && let Some((deadline, _)) = self.deadline(connection)
+            && let Some((deadline, _)) = self.deadline(slot, connection)
         {
             self.schedule.timers.arm(now, slot, deadline);
         }
@@ -59,7 +60,7 @@ impl Shard {
         let Some(connection) = self.connections.get(slot) else {
             return;
         };
-        match self.deadline(connection) {
+        match self.deadline(slot, connection) {
             Some((deadline, why)) if deadline <= now => {
                 if connection.is_closing() {
                     self.close_without_output(slot);
@@ -74,7 +75,7 @@ impl Shard {
 
     /// The nearest deadline of a connection, and why it is closed then. One that waits for its session has none:
     /// control answers in any case.
-    fn deadline(&self, connection: &Connection) -> Option<(Moment, CloseReason)> {
+    fn deadline(&self, slot: u32, connection: &Connection) -> Option<(Moment, CloseReason)> {
         let silent = match connection.phase {
             Phase::Live if connection.max_silence_ms == ANY_SILENCE => None,
             Phase::Live => {
@@ -106,9 +107,13 @@ impl Shard {
             let deadline = since + self.settings.limits.no_progress_timeout;
             (deadline, CloseReason::Overload)
         });
+        let stalled = self
+            .member_deadline(slot)
+            .map(|deadline| (deadline, CloseReason::SlowConsumer));
         silent
             .into_iter()
             .chain(slow)
+            .chain(stalled)
             .chain(passed_over)
             .min_by_key(|(deadline, _)| *deadline)
     }

@@ -31,6 +31,10 @@ impl Shard {
         let mut last: Option<Route<'_>> = None;
         for message in batch.iter() {
             let Ok(message) = message else { break };
+            if message.is_envelope() {
+                self.handle_envelope(now, message.body.payload);
+                continue;
+            }
             let route = match &mut last {
                 Some(route) if route.space == message.space => route,
                 _ => last.insert(Route {

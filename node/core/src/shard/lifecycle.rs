@@ -177,6 +177,8 @@ impl Shard {
         }
         let id = (why == CloseReason::ClientDisconnect)
             .then(|| self.requests.add(PendingRequest::Disconnect(of)));
+        // Its last messages must reach their spools before its will.
+        self.flush_appends();
         self.request(ControlRequest::Release {
             id,
             key,
@@ -236,6 +238,7 @@ impl Shard {
             }
         }
         self.unsubscribe_all(slot);
+        self.end_membership(slot);
         self.counters.dropped(DropReason::SessionEnded, lost);
         self.counters.closed(why);
         self.counters.connections -= 1;

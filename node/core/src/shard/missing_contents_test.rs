@@ -118,7 +118,12 @@ fn a_message_that_is_brought_back_before_it_is_asked_for_is_asked_for_all_the_sa
     let message = Arc::clone(&backlog.get(0).unwrap().message);
     let mut session = QueueDelivery::new(backlog, false, u16::MAX, InjectedBug::default());
     let (mut out, mut pool) = (PacketWriter::default(), Pool::default());
-    session.pump(&mut out, &mut pool, &[], Default::default());
+    session.pump(
+        (&mut out, &crate::session::UnackedMessages::new(1)),
+        &mut pool,
+        &[],
+        Default::default(),
+    );
     message.bring_back().unwrap();
     let wanted = session.poll_fetch().expect("the missed one is wanted");
     assert_eq!(wanted[0].0, 0);

@@ -19,6 +19,7 @@ mod counters;
 mod deadlines;
 mod delay;
 mod delivery;
+mod groups;
 mod incoming_batch;
 mod input;
 mod lifecycle;
@@ -126,6 +127,7 @@ pub use crate::session::{
 use cluster_view::ClusterView;
 use confirmations::Confirmations;
 use connection::Connections;
+use groups::ShardGroups;
 use message_encoder::MessageEncoder;
 use pending_requests::PendingRequests;
 use publish::LastPublish;
@@ -137,8 +139,8 @@ use unread_output::ShardUnreadBytes;
 /// One shard of a node.
 ///
 /// In each round the driver calls `handle_event` and `handle_batch` for what came, `handle_input` for each readable
-/// socket, and `handle_tick`; then [`Shard::may_flush`]; then it empties the outbox and the write buffers of the dirty
-/// slots.
+/// socket, and `handle_tick`; then [`Shard::finish_round`] and [`Shard::may_flush`]; then it empties the outbox and the
+/// write buffers of the dirty slots.
 ///
 /// Each field has its own invariants, in the file of its type. Between any two calls it also holds that
 /// - each token of a batch that was handled is confirmed, or will be by `confirmations`;
@@ -152,6 +154,7 @@ pub struct Shard {
     subscriptions: SubscriptionIndex,
     confirmations: Confirmations,
     requests: PendingRequests,
+    groups: ShardGroups,
     unread: ShardUnreadBytes,
     buffers: Pool,
     encoder: MessageEncoder,
@@ -182,6 +185,7 @@ impl Shard {
             schedule: Schedule::new(),
             confirmations: Confirmations::default(),
             requests: PendingRequests::new(hash),
+            groups: ShardGroups::default(),
             unread: ShardUnreadBytes::new(id, NodeUnreadBytes::default()),
             buffers: Pool::default(),
             encoder: MessageEncoder::default(),
@@ -240,7 +244,8 @@ impl Shard {
         if !self.outbox.is_empty() {
             return Some(Moment(0));
         }
-        self.schedule.next_deadline(!self.connections.is_empty())
+        let own = self.schedule.next_deadline(!self.connections.is_empty());
+        own.into_iter().chain(self.groups.next_deadline()).min()
     }
 
     pub fn handle_event(&mut self, now: Moment, event: ShardEvent) {
@@ -270,6 +275,8 @@ impl Shard {
                 self.handle_session_updated(now, id, outcome)
             }
             ShardEvent::Backlog { conn, backlog } => self.handle_backlog(now, conn, backlog),
+            ShardEvent::AppendResult { id, outcome } => self.handle_append_result(now, id, outcome),
+            ShardEvent::Consume { partition, state } => self.handle_consume(partition, state),
             ShardEvent::AllNodesReached { id } => self.handle_barrier_reached(now, id),
             ShardEvent::MessagesDropped { reason, copies } => self.counters.dropped(reason, copies),
         }

@@ -4,7 +4,7 @@ use crate::{
     cluster::link::Message,
     ids::{Actor, Principal},
     protocol::{codec::QoS, reason::DropReason},
-    shard::{Shard, delivery::LocalDelivery},
+    shard::{Shard, cluster_view::GroupMatch, delivery::LocalDelivery, groups::GroupPublish},
     time::Moment,
 };
 
@@ -26,7 +26,8 @@ impl Shard {
         let number = self.subscriptions.space_number(&space);
         let is_read_here =
             number.is_some_and(|number| self.subscriptions.has_subscriber(number, &topic));
-        if receivers.is_empty() && !is_read_here {
+        let has_groups = receivers.groups != GroupMatch::None;
+        if receivers.is_empty() && !is_read_here && !has_groups {
             return;
         }
         let receivers = self.cluster.exclude_congested(receivers);
@@ -43,6 +44,17 @@ impl Shard {
             token: None,
             as_of: self.cluster.as_of(),
         };
+        if has_groups {
+            let shared = GroupPublish {
+                space,
+                topic: &topic,
+                body: message.body,
+                qos: message.qos,
+                is_retained: false,
+                publisher: None,
+            };
+            self.append(now, &shared, None);
+        }
         if let Some(number) = number {
             let mut here = LocalDelivery {
                 now,

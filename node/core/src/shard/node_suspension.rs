@@ -17,6 +17,7 @@ impl Shard {
         if span < SUSPENDED {
             return;
         }
+        self.allow_members_for_suspension(now, span);
         for slot in self.connections.slots() {
             if let Some(connection) = self.connections.get_mut(slot) {
                 connection.handle_suspension(now, span);

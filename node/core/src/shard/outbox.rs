@@ -1,5 +1,7 @@
 //! What the driver of a shard has to carry out. The shard fills it in each call, the driver empties it.
 
+use std::sync::Arc;
+
 use crate::{
     cluster::{
         link::{Batch, ConfirmationToken, Message},
@@ -12,7 +14,7 @@ use crate::{
         cluster_view::{ClusterView, Origin, RemoteReceivers},
         connection::Connection,
     },
-    state::replica::SessionUpdate,
+    state::{replica::SessionUpdate, spools::Chunk},
 };
 
 /// What goes to one other shard or node: messages, and confirmations of its own messages.
@@ -52,6 +54,8 @@ pub struct Outbox {
     pub requests: Vec<ControlRequest>,
     /// At most one for each connection, until that has its contents.
     pub fetches: Vec<Fetch>,
+    /// To be read on another thread and handed to [`super::Shard::handle_chunk_read`]; one at a time for each partition.
+    pub chunk_reads: Vec<Arc<Chunk>>,
     /// For the other shards of this node, by number; the shard's own stays empty.
     pub siblings: Vec<OutgoingBatch>,
     /// For other nodes. A batch for an incarnation that has ended is dropped; a broken connection loses nothing.
@@ -74,6 +78,7 @@ impl Outbox {
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
             && self.fetches.is_empty()
+            && self.chunk_reads.is_empty()
             && self.dirty.is_empty()
             && self.resume.is_empty()
             && self.published.is_empty()
@@ -135,7 +140,7 @@ impl Outbox {
         self.peers.clear();
     }
 
-    fn peer(&mut self, slot: NodeSlot, incarnation: Incarnation) -> &mut OutgoingBatch {
+    pub(super) fn peer(&mut self, slot: NodeSlot, incarnation: Incarnation) -> &mut OutgoingBatch {
         let at = self
             .peers
             .iter()

@@ -21,6 +21,7 @@ use crate::{
         pending_requests::PendingRequest,
     },
     state::{
+        groups::GroupSubscription,
         persistent_sessions::{self, Backlog},
         replica::{Outcome, SessionUpdate},
     },
@@ -57,11 +58,26 @@ impl Shard {
             options: kept.options,
             canonical: kept.canonical,
             aliased: kept.aliased,
+            group: None,
             at,
             is_new: true,
             ended: false,
         });
-        let asks: Vec<_> = asks.collect();
+        let mut asks: Vec<_> = asks.collect();
+        for GroupSubscription { name, qos, options } in resumed.groups {
+            asks.push(PendingFilter {
+                asked: name.asked.clone(),
+                form: name.form,
+                qos,
+                options,
+                canonical: Vec::new(),
+                aliased: Vec::new(),
+                group: Some(name),
+                at: asks.len(),
+                is_new: true,
+                ended: false,
+            });
+        }
         let codes = vec![SubackCode::Failure; asks.len()];
         self.request_filters(now, conn.slot, None, (codes, ""), asks);
     }
@@ -84,16 +100,16 @@ impl Shard {
     ) -> Option<KeptSubscriptions> {
         let connection = self.connections.get(slot)?;
         connection.persistent.as_ref()?;
-        let subscriptions = asks
-            .iter()
-            .map(|ask| persistent_sessions::PersistentSubscription {
+        let subscriptions = asks.iter().filter(|ask| ask.group.is_none()).map(|ask| {
+            persistent_sessions::PersistentSubscription {
                 asked: ask.asked.clone(),
                 form: ask.form,
                 qos: ask.qos,
                 options: ask.options,
                 canonical: ask.canonical.clone(),
                 aliased: ask.aliased.clone(),
-            });
+            }
+        });
         Some(KeptSubscriptions {
             epoch: connection.epoch,
             subscriptions: subscriptions.collect(),
@@ -256,11 +272,11 @@ impl Shard {
         }
         let idle = connection.outbound.is_idle();
         let live = &connection.subscriptions;
-        let (writer, time) = (
-            &mut connection.outbound.writer,
+        let (output, time) = (
+            connection.outbound.writer_and_unacked(),
             self.cluster.clock.read(now),
         );
-        let pumped = persistent.pump(writer, &mut self.buffers, live, time);
+        let pumped = persistent.pump(output, &mut self.buffers, live, time);
         self.counters.skipped(pumped.skipped);
         let wanted = persistent.poll_fetch();
         for (qos, messages) in pumped.published.into_iter().enumerate() {

@@ -83,6 +83,7 @@ impl Home {
         let resumed = ResumedSession {
             session_present,
             subscriptions: session.subscriptions.to_vec(),
+            groups: Vec::new(),
             backlog: self.queues.backlog(self.number).unwrap(),
             expiry_secs: 60,
         };

@@ -42,6 +42,8 @@ pub enum ProtocolViolation {
     ReceiveMaximum(u16),
     #[error("a Session Expiry Interval in DISCONNECT after 0 in CONNECT")]
     LateSessionExpiry,
+    #[error("No Local on a shared subscription")]
+    SharedNoLocal,
 }
 
 impl ProtocolViolation {
@@ -57,6 +59,7 @@ impl ProtocolViolation {
             Self::SubscriptionId => "MQTT 5, section 3.3.4",
             Self::ReceiveMaximum(_) => "MQTT 5, section 4.9",
             Self::LateSessionExpiry => "MQTT 5, section 3.14.2.2.2",
+            Self::SharedNoLocal => "MQTT 5, section 3.8.3.1",
         }
     }
 
@@ -73,6 +76,7 @@ impl ProtocolViolation {
             | Self::Direction(_)
             | Self::TopicAliasUnknown(_)
             | Self::SubscriptionId
+            | Self::SharedNoLocal
             | Self::LateSessionExpiry => ReasonCode::PROTOCOL_ERROR,
         }
     }

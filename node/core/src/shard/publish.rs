@@ -412,6 +412,9 @@ impl Shard {
             self.pause(now, slot, ReadPause::Link);
             return PacketOutcome::Stop;
         }
+        if let Err(outcome) = self.await_spools(now, slot, receivers.groups, publish.qos) {
+            return outcome;
+        }
         if permit.retention() == Retention::IfRetain {
             if let Err(outcome) = self.await_path_change(now, slot, topic, PublishPath::Links) {
                 return outcome;
@@ -456,6 +459,13 @@ impl Shard {
         publish: &IncomingPublish<'_>,
         path: DeliveryPath,
     ) -> PacketOutcome {
+        let space = self.connections.get(slot).map(Connection::space_id);
+        let groups = space
+            .map(|space| self.cluster.groups(&space, permit.topic()))
+            .unwrap_or_default();
+        if let Err(outcome) = self.await_spools(now, slot, groups, publish.qos) {
+            return outcome;
+        }
         let changes_path = permit.retention() == Retention::IfRetain;
         if changes_path
             && let Err(outcome) =
@@ -489,8 +499,7 @@ impl Shard {
                 .filter(|_| publish.qos == QoS::ExactlyOnce),
         };
         let id = self.requests.add(PendingRequest::Publish(of, number));
-        self.request(ControlRequest::Publish { id, message });
-        self.counters.received[usize::from(publish.qos.bits())] += 1;
+        self.send_by_log(now, id, (Some(slot), groups), message);
         self.answer_in_order(now, slot, publish.reply(), PublishWait::Log(id.0));
         PacketOutcome::Done
     }

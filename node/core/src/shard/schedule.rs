@@ -22,7 +22,7 @@ pub(super) struct Schedule {
     pub(super) activity: VecDeque<(Moment, ConnectionRef)>,
     /// Connections that are to get more retained messages.
     pub(super) reading_retained: Vec<u32>,
-    /// Connections whose next publish needs a link that takes no more.
+    /// Connections whose next publish needs a link or a spool that takes no more.
     pub(super) waiting_for_link: Vec<u32>,
     /// Connections with messages that wait until this node knows more of the log.
     pub(super) delayed_messages: Vec<u32>,

@@ -1,12 +1,12 @@
 //! A message that goes by the links: to the sessions of this shard, to other shards and nodes, and through the log to
-//! the queues of persistent sessions. Used for clients and for the API.
+//! the queues of persistent sessions and the spools of groups. Used for clients and for the API.
 
 use bytes::Bytes;
 
 use crate::{
     cluster::{
         link::{ConfirmationToken, Message},
-        shard_messages::ControlRequest,
+        shard_messages::{ControlRequest, RequestId},
     },
     protocol::{
         codec::QoS,
@@ -14,8 +14,13 @@ use crate::{
         topic::{self, TopicName},
     },
     shard::{
-        Shard, cluster_view::RemoteReceivers, confirmations::Requester, connection::MessageSource,
-        delivery::LocalDelivery, pending_requests::PendingRequest,
+        Shard,
+        cluster_view::{GroupMatch, RemoteReceivers},
+        confirmations::Requester,
+        connection::MessageSource,
+        delivery::LocalDelivery,
+        groups::{AppendWaiter, GroupPublish},
+        pending_requests::PendingRequest,
     },
     state::replica::{DeliveryPath, LoggedPublish, Publisher},
     time::Moment,
@@ -77,11 +82,15 @@ impl Shard {
         if let Some(space) = space {
             self.deliver(space, message, &mut here);
         }
-        let has_other_receivers = !receivers.is_empty() || queued_topic.is_some();
+        let has_groups = receivers.groups != GroupMatch::None;
+        let has_other_receivers = !receivers.is_empty() || queued_topic.is_some() || has_groups;
         if here.sessions == 0 && !has_other_receivers && congested == 0 {
             self.counters.dropped(DropReason::NoSubscriber, 1);
         }
         if !is_confirmed || (!has_other_receivers && here.held.is_none()) {
+            if has_groups {
+                self.send_to_groups(now, None, publish);
+            }
             self.outbox.send(&self.cluster, receivers, message);
             return Ok(None);
         }
@@ -89,6 +98,9 @@ impl Shard {
         let key = self
             .confirmations
             .expect(here.held, publish.requester, receivers);
+        if has_groups {
+            self.send_to_groups(now, Some(key), publish);
+        }
         if let Some(topic) = queued_topic {
             self.send_to_queues(now, key, topic, publish);
         }
@@ -96,6 +108,58 @@ impl Shard {
         let message = Message { token, ..*message };
         self.outbox.send(&self.cluster, receivers, &message);
         Ok(Some(key))
+    }
+
+    /// `key`: that of its confirmation, above QoS 0.
+    #[inline(never)]
+    fn send_to_groups(&mut self, now: Moment, key: Option<u64>, publish: &LinkPublish<'_>) {
+        let Message {
+            space,
+            topic,
+            body,
+            qos,
+            ..
+        } = publish.message;
+        let publisher = match publish.requester {
+            Requester::Publish(of, _) => Some(of.slot),
+            _ => None,
+        };
+        let message = GroupPublish {
+            space,
+            topic,
+            body,
+            qos,
+            is_retained: false,
+            publisher,
+        };
+        let appends = self.append(now, &message, key.map(AppendWaiter::Confirmation));
+        if let Some(key) = key {
+            self.confirmations.expect_appends(key, appends);
+        }
+    }
+
+    /// Sends a message by the log alone. Its groups get it from their spools, so it is appended first.
+    pub(super) fn send_by_log(
+        &mut self,
+        now: Moment,
+        id: RequestId,
+        (publisher, groups): (Option<u32>, GroupMatch),
+        message: LoggedPublish,
+    ) {
+        if groups != GroupMatch::None {
+            let shared = GroupPublish {
+                space: message.space,
+                topic: message.topic.as_str(),
+                body: message.body.at(self.cluster.clock.read(now)),
+                qos: message.qos,
+                is_retained: message.path == DeliveryPath::Retain,
+                publisher,
+            };
+            self.append(now, &shared, Some(AppendWaiter::Request(id)));
+            self.flush_appends();
+        }
+        self.counters.received[usize::from(message.qos.bits())] += 1;
+        self.request(ControlRequest::Publish { id, message });
     }
 
     /// Puts a message into the log for persistent sessions.

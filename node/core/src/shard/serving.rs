@@ -25,7 +25,17 @@ impl Shard {
     }
 
     pub(super) fn adopt(&mut self, now: Moment, table: &Arc<RoutingTable>) {
+        let old = self.cluster.table.as_deref();
+        let has_new_peers = old.is_none_or(|old| old.peers != table.peers);
+        let may_have_room = old.is_some_and(|old| {
+            !old.held_partitions.is_empty()
+                && !(old.held_partitions.ptr_eq(&table.held_partitions)
+                    && old.catalog.is_same(&table.catalog))
+        });
         let ended = self.cluster.adopt(table);
+        if has_new_peers {
+            self.handle_group_nodes();
+        }
         let cluster = &self.cluster;
         self.outbox.peers.retain(|(slot, incarnation, batch)| {
             !batch.is_empty() || cluster.is_running(*slot, *incarnation)
@@ -37,6 +47,8 @@ impl Shard {
             for requester in self.confirmations.forget_nodes(ended) {
                 self.notify(now, Some(requester));
             }
+        }
+        if !ended.is_empty() || may_have_room {
             self.resume_link_waiters(now);
         }
         self.deliver_all_delayed(now);
@@ -84,6 +96,7 @@ impl Shard {
     /// answers.
     pub(super) fn drain(&mut self, now: Moment) {
         self.cluster.drain();
+        self.drain_consumers(now);
         for slot in self.connections.slots() {
             self.close_in_order(now, slot, CloseReason::Drain);
         }
@@ -100,6 +113,7 @@ impl Shard {
                 && connection.outbound.is_idle()
                 && connection.outbound.is_acknowledged()
                 && connection.delayed_messages.is_none()
+                && self.member_deadline(slot).is_none()
                 && persistent.is_none_or(|persistent| persistent.is_drained())
         })
     }
@@ -141,7 +155,8 @@ impl Shard {
 
     /// Tells control when a shard that shuts down has no connection left.
     pub(super) fn report_if_empty(&mut self) {
-        if self.cluster.is_draining() && self.connections.is_empty() {
+        if self.cluster.is_draining() && self.connections.is_empty() && !self.groups.delays_drain()
+        {
             self.cluster.stop();
             self.request(ControlRequest::ConnectionsClosed);
         }
@@ -167,10 +182,11 @@ impl Shard {
                 self.outbox.requests.truncate(requests);
             }
         }
+        self.groups.clear();
         self.request(ControlRequest::ConnectionsClosed);
     }
 
-    fn resume_link_waiters(&mut self, now: Moment) {
+    pub(super) fn resume_link_waiters(&mut self, now: Moment) {
         for slot in std::mem::take(&mut self.schedule.waiting_for_link) {
             self.resume(now, slot, ReadPause::Link);
         }

@@ -7,6 +7,8 @@
 //! Control counts each filter of each request. So the shard releases each exactly once: when its subscription ends or
 //! is replaced, before control's answer or after it.
 
+use std::sync::Arc;
+
 use crate::{
     access,
     cluster::shard_messages::{ControlRequest, RequestId},
@@ -27,7 +29,7 @@ use crate::{
         input::PacketOutcome,
         pending_requests::PendingRequest,
     },
-    state::{catalog::TopicForm, retained::RetainedMatches},
+    state::{catalog::TopicForm, groups::GroupName, retained::RetainedMatches},
     time::Moment,
 };
 
@@ -39,7 +41,10 @@ const SUBSCRIBES_IN_FLIGHT: usize = 16;
 #[derive(Clone, Copy)]
 enum Ungranted {
     NoRight,
-    Shared,
+    /// Before feature level 7.
+    SharedUnavailable,
+    MalformedShare,
+    TooManyGroups,
     TooLong,
     /// The client has as many subscriptions as it may.
     TooMany,
@@ -55,8 +60,12 @@ impl Ungranted {
             Self::NoRight => {
                 ReasonCode::NOT_AUTHORIZED.because("no permission to subscribe to this filter")
             }
-            Self::Shared => ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED
-                .because("shared subscriptions are not supported"),
+            Self::SharedUnavailable => ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED
+                .because("shared subscriptions need a finalized upgrade"),
+            Self::MalformedShare => ReasonCode::TOPIC_FILTER_INVALID
+                .because("expected $share/GROUP/FILTER, without wildcards in GROUP"),
+            Self::TooManyGroups => ReasonCode::QUOTA_EXCEEDED
+                .because("the registry or broker has 1000 shared subscription groups"),
             Self::TooLong => {
                 ReasonCode::TOPIC_FILTER_INVALID.because("the filter exceeds 1024 bytes")
             }
@@ -96,25 +105,35 @@ impl Shard {
         let is_bridge = options.is_some_and(|options| options.is_bridge);
         let mut reason_string = "";
         for (at, (text, qos, mut options)) in packet.entries().enumerate() {
-            options.no_local |= is_bridge;
+            let is_shared = text.starts_with(GroupName::PREFIX);
+            if is_shared && options.no_local {
+                return self.refuse(slot, ProtocolViolation::SharedNoLocal);
+            }
+            options.no_local |= is_bridge && !is_shared;
             options.retain_as_published |= is_bridge;
             let granted = match TopicFilter::new(text) {
                 Ok(asked) => self.grant(slot, &asks, asked, (qos, options), at),
                 Err(topic::Error::TooLong { .. }) => Err(Ungranted::TooLong),
+                Err(_) if is_shared => Err(Ungranted::MalformedShare),
                 Err(error) => return self.refuse(slot, ProtocolViolation::Topic(error)),
             };
             let why = match granted {
                 Ok(ask) => {
-                    codes.push(SubackCode::Granted(qos));
+                    codes.push(SubackCode::Granted(ask.qos));
                     asks.push(ask);
                     continue;
                 }
                 Err(why) => why,
             };
             match why {
-                Ungranted::NoRight | Ungranted::Shared => denied.push(text.to_owned()),
+                Ungranted::NoRight | Ungranted::SharedUnavailable | Ungranted::MalformedShare => {
+                    denied.push(text.to_owned())
+                }
                 Ungranted::TooMany => beyond.push(text.to_owned()),
-                Ungranted::TooLong | Ungranted::NoRoom | Ungranted::Gone => {}
+                Ungranted::TooManyGroups
+                | Ungranted::TooLong
+                | Ungranted::NoRoom
+                | Ungranted::Gone => {}
             }
             codes.push(SubackCode::Refused(why.reason().code));
             if reason_string.is_empty() {
@@ -158,14 +177,13 @@ impl Shard {
         let connection = self.connections.get(slot).ok_or(Ungranted::Gone)?;
         let catalog = self.cluster.catalog().ok_or(Ungranted::Gone)?;
         let principal = &connection.key.principal;
-        let Ok(granted) = access::subscribe(principal, &asked, catalog) else {
-            let is_shared = asked.as_str().starts_with("$share/");
-            return Err(if is_shared {
-                Ungranted::Shared
-            } else {
-                Ungranted::NoRight
-            });
+        let shared = match asked.as_str().starts_with(GroupName::PREFIX) {
+            true if !self.cluster.has_mqtt5() => return Err(Ungranted::SharedUnavailable),
+            true => Some(GroupName::filter_of(asked.as_str()).ok_or(Ungranted::MalformedShare)?),
+            false => None,
         };
+        let mut granted = access::subscribe(principal, shared.as_ref().unwrap_or(&asked), catalog)
+            .map_err(|_| Ungranted::NoRight)?;
         let limits = &self.settings.limits;
         let mut live = connection.subscriptions.iter();
         let is_new = !live.any(|live| live.asked == asked);
@@ -176,10 +194,26 @@ impl Shard {
         if asks.len() >= max.max(live) || (is_new && new() + live >= max) {
             return Err(Ungranted::TooMany);
         }
+        let group = shared.map(|filter| {
+            Arc::new(GroupName {
+                asked: asked.clone(),
+                filter,
+                form: granted.form,
+                canonical: std::mem::take(&mut granted.canonical),
+                aliased: std::mem::take(&mut granted.aliased),
+            })
+        });
+        // A message at QoS 2 could not move to another member [MQTT-4.8.2-4].
+        let qos = if group.is_some() {
+            qos.min(QoS::AtLeastOnce)
+        } else {
+            qos
+        };
         Ok(PendingFilter {
             asked,
             form: granted.form,
             qos,
+            group,
             options,
             canonical: granted.canonical,
             aliased: granted.aliased,
@@ -205,7 +239,8 @@ impl Shard {
             .collect();
         let of = self.connections.reference(slot);
         let keep = packet_id.and_then(|_| self.subscriptions_to_keep(slot, &asks));
-        let waits = !filters.is_empty();
+        let joins = self.join_groups(slot, &asks);
+        let waits = !filters.is_empty() || !joins.is_empty();
         let id = if waits {
             self.requests.add(PendingRequest::Subscribe(of))
         } else {
@@ -235,6 +270,7 @@ impl Shard {
                 space,
                 filters,
                 keep,
+                joins,
             });
         } else {
             self.finish_subscribe(now, slot, subscribing, Vec::new());
@@ -262,10 +298,13 @@ impl Shard {
         let Some((of, mut refused)) = self.take_subscribing(id) else {
             return;
         };
-        let asks = std::mem::take(&mut refused.asks).into_iter();
-        let live = asks.filter(|ask| !ask.ended);
-        let filters = live.flat_map(|ask| ask.interest().cloned().collect::<Vec<_>>());
+        let mut live = std::mem::take(&mut refused.asks);
+        live.retain(|ask| !ask.ended);
+        let filters = live.iter().flat_map(|ask| ask.interest().cloned());
         self.release_filters(of.slot, filters.collect());
+        for ask in live.iter().filter(|ask| ask.is_new) {
+            self.leave_group(of.slot, ask.asked.as_str());
+        }
         let reason = Ungranted::NoRoom.reason();
         refused.codes.fill(SubackCode::Refused(reason.code));
         refused.reason_string = reason.text;
@@ -309,7 +348,7 @@ impl Shard {
         subscribing: UnansweredSubscribe,
         views: Vec<RetainedMatches>,
     ) {
-        let mut codes = subscribing.codes;
+        let (mut codes, mut reason_string) = (subscribing.codes, subscribing.reason_string);
         let mut views = views.into_iter();
         let mut cursors = Vec::new();
         let mut released = Vec::new();
@@ -319,6 +358,12 @@ impl Shard {
                 continue;
             }
             let at = ask.at;
+            if ask.group.is_some() && !self.finish_join(slot, &ask) {
+                let reason = Ungranted::TooManyGroups.reason();
+                (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
+                self.unsubscribe_one(slot, ask.asked.as_str(), &mut released);
+                continue;
+            }
             match self.install_subscription(slot, &ask, &mut cursors, &mut released) {
                 Some((subscription, true)) => {
                     self.add_cursors(slot, subscription, ask, own, &mut cursors)
@@ -334,7 +379,7 @@ impl Shard {
         self.send_packet(
             now,
             slot,
-            &ControlPacket::Suback(packet_id, &codes, subscribing.reason_string),
+            &ControlPacket::Suback(packet_id, &codes, reason_string),
         );
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
@@ -342,7 +387,7 @@ impl Shard {
         match &mut connection.persistent {
             Some(persistent) if connection.subscribing.is_empty() => persistent.release_new(),
             Some(_) => {}
-            None if cursors.is_empty() => return,
+            None if cursors.is_empty() && !connection.is_member => return,
             None => {}
         }
         for cursor in cursors {
@@ -464,9 +509,10 @@ impl Shard {
             self.pause(now, slot, ReadPause::Subscribe);
             return PacketOutcome::Stop;
         }
-        // A filter that is too long was never granted.
+        // A filter that is too long, or a malformed shared one, was refused alone.
         let malformed = packet
             .filters()
+            .filter(|text| !text.starts_with(GroupName::PREFIX))
             .filter_map(|text| TopicFilter::new(text).err())
             .find(|error| !matches!(error, topic::Error::TooLong { .. }));
         if let Some(error) = malformed {
@@ -497,6 +543,7 @@ impl Shard {
 
     /// Returns whether there was such a subscription.
     fn unsubscribe_one(&mut self, slot: u32, text: &str, released: &mut Vec<TopicFilter>) -> bool {
+        self.leave_group(slot, text);
         let Some(connection) = self.connections.get_mut(slot) else {
             return false;
         };

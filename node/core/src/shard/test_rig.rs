@@ -107,6 +107,8 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         peers,
         up,
         routes,
+        groups: Default::default(),
+        held_partitions: Default::default(),
         catalog: catalog(),
         revoked: Vec::new(),
         level: crate::state::replica::FeatureLevel::NEWEST,

@@ -13,4 +13,8 @@ pub mod retained;
 
 pub mod persistent_sessions;
 
+pub mod spools;
+
+pub mod groups;
+
 pub mod replica;

@@ -46,6 +46,9 @@ impl Control {
         if let Some((running, mut context, _)) = self.running_with_context(now) {
             running.changed_queues.send(&mut context);
             running.dropped_messages.send(&mut context);
+            running
+                .spools
+                .send_changes(&mut context, running.incarnation);
         }
         if is_install {
             self.installing = None;
@@ -438,6 +441,12 @@ impl Control {
                 reason,
                 copies,
             } if *incarnation == own => running.dropped_messages.add(*reason, *copies),
+            Effect::GroupChanged(spool) => {
+                running.spools.handle_changed(*spool);
+                running.handle_routes_changed(index);
+            }
+            Effect::SpoolChanged(spool) => running.spools.handle_changed(*spool),
+            Effect::HeldSpoolsChanged => running.routing.mark_log_changes(),
             Effect::DeadlineStored => running.duties.handle_deadline_stored(context.state),
             Effect::Catalog { revoked } => {
                 if let Some(revoked) = revoked {
@@ -449,8 +458,8 @@ impl Control {
             Effect::Gap { .. } | Effect::SessionLost { .. } | Effect::MessagesDropped { .. } => {}
             // They were handled above.
             Effect::NodeUp { .. } | Effect::NodeDown { .. } => {}
-            // It is for who stores the contents of messages.
-            Effect::MessageQueued(_) => {}
+            // They are for the storage of messages.
+            Effect::MessageQueued(_) | Effect::ChunkSealed(_) => {}
         }
     }
 

@@ -103,6 +103,10 @@ impl LeaderDuties {
         Ok(())
     }
 
+    pub(super) fn estimate(&self) -> Option<ClockEstimate> {
+        self.estimate
+    }
+
     /// The command of a duty is applied: it can be proposed again if there is more to do.
     pub(super) fn handle_done(&mut self, duty: Duty) {
         self.proposed.remove(&duty);

@@ -26,6 +26,7 @@ mod reply_target;
 mod routing;
 mod running_incarnation;
 mod separation;
+mod spool_work;
 
 #[cfg(test)]
 mod alone_test;
@@ -77,8 +78,9 @@ use crate::{
         injected_bug::InjectedBug,
         persistent_sessions::SessionLimits,
         replica::{FeatureLevel, Replica, SpaceLimits},
+        spools::SpoolLimits,
     },
-    time::{Moment, Timing, WallTime},
+    time::{ClusterTime, Moment, Timing, WallTime},
 };
 
 /// The settings that control needs.
@@ -93,6 +95,7 @@ pub struct Config {
     pub space_limits: SpaceLimits,
     /// What this node has in its settings for persistent sessions.
     pub session_limits: SessionLimits,
+    pub spool_limits: SpoolLimits,
     /// The newest feature level to which the cluster may rise by itself, as far as this node is concerned.
     pub rises_to: FeatureLevel,
 }
@@ -258,6 +261,11 @@ impl Control {
             return Index(0);
         };
         running.routing.adopted_index(&context)
+    }
+
+    /// This node's estimate of the cluster clock; `None` without an incarnation, and before feature level 7.
+    pub fn cluster_time(&self, now: Moment) -> Option<ClusterTime> {
+        Some(self.running()?.duties.estimate()?.read(now))
     }
 
     /// Commands that wait for their answer.

@@ -152,6 +152,7 @@ fn resumed(state: &Replica, key: &SessionKey, claimed: LogPosition) -> Option<Bo
         // A session has the number of the claim that began it.
         session_present: number.0 != claimed,
         subscriptions: session.subscriptions.to_vec(),
+        groups: state.groups().subscriptions(key),
         backlog: state.persistent_sessions().backlog(number)?,
         expiry_secs: state.persistent_sessions().expiry_secs(number),
     }))

@@ -22,6 +22,11 @@ pub(super) enum ReplyTarget {
         shard: ShardId,
         id: RequestId,
     },
+    /// The shard that appends to a spool.
+    Append {
+        shard: ShardId,
+        id: RequestId,
+    },
     /// The shard of a connection that changed its persistent session, or gave its session up.
     SessionUpdate {
         shard: ShardId,

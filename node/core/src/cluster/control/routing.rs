@@ -170,6 +170,8 @@ impl Routing {
                 peers: list,
                 up,
                 routes: self.routes.clone(),
+                groups: context.state.groups().clone(),
+                held_partitions: context.state.spools().held().clone(),
                 catalog: context.state.catalog().clone(),
                 revoked: std::mem::take(&mut self.revoked),
             });

@@ -22,6 +22,7 @@ use crate::{
             read_indexes::ReadIndexes,
             reply_target::ReplyTarget,
             routing::Routing,
+            spool_work::{self, SpoolWork},
         },
         proposer::ProposerFull,
         shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ShardEvent},
@@ -30,7 +31,7 @@ use crate::{
     protocol::reason::CloseReason,
     state::{
         persistent_sessions::SessionNumber,
-        replica::{Command, Delivery, FeatureLevel, Lane, Outcome, SessionUpdate},
+        replica::{Command, Delivery, FeatureLevel, GroupJoin, Lane, Outcome, SessionUpdate},
     },
     time::{Moment, Timing},
 };
@@ -86,6 +87,7 @@ pub(super) struct RunningIncarnation {
     /// A session with a long queue that got the message whose answer comes next.
     pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
+    pub(super) spools: SpoolWork,
     claims: PendingClaims,
     report_waiters: BTreeSet<(Index, ReportWaiter)>,
     reported: Index,
@@ -114,6 +116,7 @@ impl RunningIncarnation {
             delayed_answers: DelayedAnswers::default(),
             slow_subscriber: None,
             blocked_publishes: BlockedPublishes::default(),
+            spools: SpoolWork::default(),
             claims: PendingClaims::default(),
             report_waiters: BTreeSet::new(),
             reported: Index(0),
@@ -210,6 +213,7 @@ impl RunningIncarnation {
                 space,
                 filters,
                 keep,
+                joins,
             } => self.subscribe(
                 context,
                 SubscribeRequest {
@@ -219,6 +223,31 @@ impl RunningIncarnation {
                     filters,
                 },
                 keep,
+                joins,
+            ),
+            ControlRequest::LeaveGroup { epoch, asked } => context.propose_required(
+                Lane::Work,
+                Command::LeaveGroup { epoch, asked },
+                ReplyTarget::Nobody,
+            ),
+            ControlRequest::Append {
+                id,
+                partition,
+                block,
+                is_optional,
+            } => {
+                spool_work::propose_append(
+                    context,
+                    (shard, id),
+                    Command::Append { partition, block },
+                    is_optional,
+                );
+                Ok(())
+            }
+            ControlRequest::Progress { partition, done } => context.propose_required(
+                Lane::Work,
+                Command::Progress { partition, done },
+                ReplyTarget::Nobody,
             ),
             ControlRequest::ReleaseFilters { space, filters } => {
                 filters.iter().try_for_each(|filter| {
@@ -261,6 +290,9 @@ impl RunningIncarnation {
                     .add(context, session, (shard, id, outcome)),
                 None => context.send_to_shard(shard, ShardEvent::PublishResult { id, outcome }),
             },
+            ReplyTarget::Append { shard, id } => {
+                context.send_to_shard(shard, ShardEvent::AppendResult { id, outcome })
+            }
             ReplyTarget::SessionUpdate { shard, id } => {
                 context.send_to_shard(shard, ShardEvent::SessionUpdateResult { id, outcome })
             }
@@ -334,6 +366,9 @@ impl RunningIncarnation {
         }
         self.claims.fail_late(context);
         self.propose_session_limits(context);
+        if self.stage == IncarnationStage::Serving {
+            self.spools.propose_limits(context);
+        }
         self.report(context, adopted);
         self.propose_own_end(context);
     }
@@ -366,6 +401,7 @@ impl RunningIncarnation {
         context: &mut Context<'_>,
         asked: SubscribeRequest,
         keep: Option<KeptSubscriptions>,
+        joins: Vec<GroupJoin>,
     ) -> Result<(), ProposerFull> {
         let mut interest = Vec::with_capacity(asked.filters.len());
         for filter in &asked.filters {
@@ -397,6 +433,15 @@ impl RunningIncarnation {
             context.propose_required(
                 Lane::Work,
                 Command::UpdateSession { epoch, update },
+                ReplyTarget::Interest(number),
+            )?;
+            interest.push(InterestState::Proposed(number));
+        }
+        for join in joins {
+            let number = self.local_interest.next_number();
+            context.propose_required(
+                Lane::Work,
+                Command::JoinGroup(Box::new(join)),
                 ReplyTarget::Interest(number),
             )?;
             interest.push(InterestState::Proposed(number));

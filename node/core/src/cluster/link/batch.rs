@@ -4,7 +4,7 @@
 //! unless it is of the same space as the message before it, place of the log (u64) unless it is the same too, token
 //! (u64, if any), topic unless it is that of the message before it, expiry in seconds (u32, if any), length of the
 //! properties (u32) and properties (if any), payload; integers little-endian. Expiry and properties are used from feature
-//! level 7 on. A message without a topic is a marker. The first message of a batch always names all of them, so that batches can be put one after
+//! level 7 on. A message without a topic is a marker or, without a token, an envelope. The first message of a batch always names all of them, so that batches can be put one after
 //! another.
 
 use std::ops::Range;
@@ -49,7 +49,24 @@ pub struct Message<'a> {
     pub as_of: LogPosition,
 }
 
-impl Message<'_> {
+impl<'a> Message<'a> {
+    /// Carries bytes between the consumer of a group and the shard of a member. From feature level 7 on.
+    pub fn envelope(bytes: &'a [u8]) -> Self {
+        Self {
+            space: SpaceId::Broker(ResourceId::LOWEST),
+            topic: "",
+            body: bytes.into(),
+            qos: QoS::AtMostOnce,
+            token: None,
+            as_of: LogPosition::default(),
+        }
+    }
+
+    #[inline]
+    pub fn is_envelope(&self) -> bool {
+        self.topic.is_empty() && self.token.is_none()
+    }
+
     /// A message that nobody gets. Its token comes back when all that was sent before it is in the queues of its
     /// receivers. It has an empty topic, which no client can use [MQTT-4.7.3-1].
     pub fn marker(space: SpaceId, token: ConfirmationToken) -> Self {

@@ -25,9 +25,22 @@ pub(super) fn of(command: &Command) -> usize {
             | Command::AdvanceClock { .. }
             | Command::LimitSpaces(_)
             | Command::LimitSessions(_)
+            | Command::LimitSpools { .. }
             | Command::RemoveMember { .. }
             | Command::ForgetNode { .. } => 0,
             Command::UpdateSession { update, .. } => of_update(update),
+            Command::JoinGroup(join) => {
+                let name = &join.subscription.name;
+                let filters = name
+                    .canonical
+                    .iter()
+                    .chain(&name.aliased)
+                    .chain([&name.asked, &name.filter]);
+                filters.map(|filter| filter.as_str().len() + 8).sum()
+            }
+            Command::LeaveGroup { asked, .. } => asked.as_str().len(),
+            Command::Append { block, .. } => block.data.len(),
+            Command::Progress { done, .. } => done.len() * 20,
         }
 }
 

@@ -38,6 +38,12 @@ impl PacketId {
             None => Self::MIN,
         }
     }
+
+    /// How often [`Self::next`] leads from this one to `other`.
+    #[must_use]
+    pub fn steps_to(self, other: Self) -> u32 {
+        (u32::from(other.value()) + 65_535 - u32::from(self.value())) % 65_535
+    }
 }
 
 impl From<NonZeroU16> for PacketId {

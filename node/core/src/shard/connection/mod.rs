@@ -63,7 +63,7 @@ pub(super) enum ReadPause {
     None,
     /// It has as many unanswered publishes as it may.
     Inflight,
-    /// Its next publish needs a link that is above its bound.
+    /// Its next publish needs a link that is above its bound, or a spool that takes no more.
     Link,
     /// Its next publish takes another path than earlier ones on the same topic, by links in place of the log or the other way
     /// round, and those have not arrived everywhere yet.
@@ -93,6 +93,8 @@ pub(super) struct Connection {
     pub(super) pause: ReadPause,
     /// Whether it is in [`super::Outbox::dirty`].
     pub(super) dirty: bool,
+    /// Whether it has had a shared subscription; see [`super::groups`].
+    pub(super) is_member: bool,
     /// How long the client may be silent: one and a half keep-alives, or [`ANY_SILENCE`].
     pub(super) max_silence_ms: u32,
     pub(super) last_input: Moment,
@@ -133,6 +135,7 @@ impl Connection {
             phase: Phase::Claiming,
             pause: ReadPause::None,
             dirty: false,
+            is_member: false,
             max_silence_ms,
             last_input: now,
             last_progress: now,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crate::{
     ids::{Actor, FolderId, Principal, ResourceId, SpaceId},
     state::catalog::{
-        Alias, AliasedTopic, Catalog, Credential, FULL_QUEUE_LABEL, Fingerprint, HOLD_PUBLISHERS,
-        Password, Resource, ResourceParent, Status,
+        Alias, AliasedTopic, Catalog, Credential, FULL_QUEUE_LABEL, Fingerprint, GROUP_ORDER_LABEL,
+        HOLD_PUBLISHERS, Password, Resource, ResourceParent, Status,
     },
     time::WallTime,
 };
@@ -94,6 +94,18 @@ impl Catalog {
             let value = resource.settings.labels.get(FULL_QUEUE_LABEL);
             value.is_some_and(|value| &**value == HOLD_PUBLISHERS)
         })
+    }
+
+    /// Whether the groups of this space keep the messages of one device, or one publisher, in order across their members.
+    pub fn orders_groups(&self, space: &SpaceId) -> bool {
+        let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
+        let resource = self.resources.get(id);
+        let label = resource.and_then(|resource| resource.settings.labels.get(GROUP_ORDER_LABEL));
+        match label.map(|value| &**value) {
+            Some("device") => true,
+            Some("none") => false,
+            _ => matches!(space, SpaceId::Registry(_)),
+        }
     }
 
     /// Whether the device belongs to the registry.

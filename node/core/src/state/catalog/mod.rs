@@ -41,6 +41,8 @@ pub use topic_form::TopicForm;
 pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
 /// Its value for [`Catalog::holds_publishers`]; with any other the oldest messages go.
 pub const HOLD_PUBLISHERS: &str = "hold";
+/// The label of a registry or broker for [`Catalog::orders_groups`]: `device` or `none`.
+pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
 
 /// The kinds of topics that a device has: the part behind its ID.
 pub(crate) const EVENTS: &str = "events";

@@ -3,7 +3,7 @@
 //! The encoding is postcard behind a version byte: new variants go to the end of an enum, a changed struct
 //! is a new variant. So each release can read what the one before it wrote.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +16,10 @@ use crate::{
     },
     state::{
         catalog::{Change, Credential, Edit, Resource},
+        groups::GroupSubscription,
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{FeatureLevel, SpaceLimits},
+        spools::{Block, PartitionId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -148,6 +150,39 @@ pub enum Command {
         sent: u64,
         terms: ReleaseTerms,
     },
+    /// A connection joins a group, or changes its subscription there. A command of level 7, as the next four.
+    JoinGroup(Box<GroupJoin>),
+    /// A session leaves the group that it joined by this filter.
+    LeaveGroup {
+        epoch: Epoch,
+        asked: TopicFilter,
+    },
+    Append {
+        partition: PartitionId,
+        block: Block,
+    },
+    /// These records were acknowledged. Progress only adds, so it is right whichever consumer reports it, and when.
+    Progress {
+        partition: PartitionId,
+        done: Vec<Range<u64>>,
+    },
+    /// What a node has in its settings for spools.
+    LimitSpools {
+        node: NodeId,
+        limits: SpoolLimits,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupJoin {
+    /// Refused if the connection has lost its session meanwhile.
+    pub epoch: Epoch,
+    pub conn: ConnId,
+    pub subscription: GroupSubscription,
+    /// The connection's number for the subscription.
+    pub number: u32,
+    /// How many messages the connection may leave unacknowledged.
+    pub window: u16,
 }
 
 /// How an MQTT 5 connection ended.
@@ -183,6 +218,7 @@ impl Command {
         match self {
             Self::Change(change) => change.edit.grows(),
             Self::Publish(store) => store.grows(),
+            Self::Append { .. } => true,
             _ => false,
         }
     }

@@ -16,6 +16,7 @@ use crate::{
         catalog::{Conflict, RevokedAccess},
         persistent_sessions::{Message, QueuedFilter, SessionNumber},
         replica::Lane,
+        spools::{Chunk, SpoolId},
     },
 };
 
@@ -152,6 +153,14 @@ pub enum Effect {
         reason: DropReason,
         copies: u64,
     },
+    /// A group was created or has ended, or its members or its consumer changed.
+    GroupChanged(SpoolId),
+    /// A spool got records or progress.
+    SpoolChanged(SpoolId),
+    /// A spool began or ceased to hold its publishers.
+    HeldSpoolsChanged,
+    /// The node may move the chunk's data to a file.
+    ChunkSealed(Arc<Chunk>),
     /// The queue of a persistent session with a connection changed.
     QueueChanged {
         incarnation: Incarnation,

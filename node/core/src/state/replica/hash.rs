@@ -4,8 +4,8 @@ use std::io;
 
 use crate::state::{
     catalog::Operations,
-    persistent_sessions::ContentReadError,
     replica::{FeatureLevel, Replica},
+    spools::ChunkData,
 };
 
 /// A hash of the whole state. Two nodes can compare theirs only if both write the same version of snapshots.
@@ -37,11 +37,11 @@ impl Replica {
     pub fn hash(&self) -> StateHash {
         // FNV-1a: the same in every build, which the standard library's hasher does not promise
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-        self.pieces(|piece| {
+        self.pieces(ChunkData::Omitted, |piece| {
             for byte in piece {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
             }
-            Ok::<_, ContentReadError>(())
+            Ok(())
         })
         .expect("contents can be read back");
         StateHash(hash)

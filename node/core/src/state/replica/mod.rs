@@ -59,7 +59,7 @@ mod testing;
 
 pub use apply_bug::ApplyBug;
 pub use command::{
-    Claim, Command, DeliveryPath, Entry, Lane, LoggedPublish, Publisher, ReleaseTerms,
+    Claim, Command, DeliveryPath, Entry, GroupJoin, Lane, LoggedPublish, Publisher, ReleaseTerms,
     SessionExpiry, SessionRequest, SessionTerms, SessionUpdate, StoredWill,
 };
 pub use decode_error::Error;

@@ -18,11 +18,13 @@ use crate::{
     },
     state::{
         catalog::{CertificateText, Operation, Resource, ServiceAccount, Token},
-        persistent_sessions::{self, ContentReadError, SessionNumber},
+        groups,
+        persistent_sessions::{self, SessionNumber},
         replica::{
             Departure, Error, FeatureLevel, Replica, SessionOwner, SpaceLimits, clock::Clock,
             delayed_wills::DelayedWill, session_limits::AgreedSessionLimits,
         },
+        spools::{self, Chunk, ChunkData},
         stored_qos::StoredQos,
     },
     time::{ClusterTime, WallTime},
@@ -98,29 +100,38 @@ enum Record {
     Departure(NodeId, Departure),
     /// Absent before [`FeatureLevel::MQTT5`].
     DelayedWill(SessionNumber, DelayedWill),
+    /// Both are absent before [`FeatureLevel::MQTT5`].
+    Spool(spools::Record),
+    Group(groups::Record),
 }
 
 impl Replica {
-    /// The state as bytes, all at once: for states whose contents are in memory.
+    /// The state as bytes, all at once and with the data of chunks: for states whose contents are in memory.
     ///
     /// # Panics
     /// If the content of a queued message was put away and cannot be read back.
     pub fn write_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.pieces(|piece| {
-            bytes.extend_from_slice(piece);
-            Ok::<_, ContentReadError>(())
-        })
-        .expect("contents can be read back");
+        self.write_backup_to(&mut bytes)
+            .expect("contents can be read back");
         bytes
     }
 
-    /// The state as bytes, in pieces of about 64 KiB. What was put away is read back piece by piece.
+    /// The state as bytes, in pieces of about 64 KiB. What was put away is read back piece by piece. The chunks of
+    /// spools are only named.
     ///
     /// # Errors
     /// The writer's first one, or that of a content that cannot be read back.
     pub fn write_snapshot_to(&self, writer: &mut impl io::Write) -> io::Result<()> {
-        self.pieces(|piece| writer.write_all(piece))
+        self.pieces(ChunkData::Omitted, |piece| writer.write_all(piece))
+    }
+
+    /// As [`Self::write_snapshot_to`], with the data of the chunks, which are read one at a time.
+    ///
+    /// # Errors
+    /// Also that of a chunk that cannot be read.
+    pub fn write_backup_to(&self, writer: &mut impl io::Write) -> io::Result<()> {
+        self.pieces(ChunkData::Included, |piece| writer.write_all(piece))
     }
 
     /// Reads what [`Replica::write_snapshot`] wrote.
@@ -138,8 +149,20 @@ impl Replica {
     /// # Errors
     /// As [`Self::read_snapshot`], and those of the two.
     pub fn read_snapshot_from<E: From<Error>>(
+        next: impl FnMut() -> Result<Option<Vec<u8>>, E>,
+        keep: impl FnMut(&Arc<persistent_sessions::Message>) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        Self::read_backup_from(next, keep, |_| Ok(()))
+    }
+
+    /// As [`Self::read_snapshot_from`]. `keep_chunk` gets each chunk that comes with its data, and may move that to a file.
+    ///
+    /// # Errors
+    /// As [`Self::read_snapshot`], and those of the three functions.
+    pub fn read_backup_from<E: From<Error>>(
         mut next: impl FnMut() -> Result<Option<Vec<u8>>, E>,
         mut keep: impl FnMut(&Arc<persistent_sessions::Message>) -> Result<(), E>,
+        mut keep_chunk: impl FnMut(&Arc<Chunk>) -> Result<(), E>,
     ) -> Result<Self, E> {
         let mut bytes = next()?.unwrap_or_default();
         if bytes.first() != Some(&VERSION) {
@@ -171,9 +194,12 @@ impl Replica {
                 level.check()?;
             }
             let last = matches!(record, Record::End);
-            replica
+            let chunk = replica
                 .read(&mut messages, record)
                 .map_err(|what| Error::SnapshotContradiction { offset, what })?;
+            if let Some(chunk) = chunk {
+                keep_chunk(&chunk)?;
+            }
             if let Some(message) = messages.take_newest() {
                 keep(&message)?;
             }
@@ -191,12 +217,13 @@ impl Replica {
         Ok(replica)
     }
 
-    pub(super) fn pieces<E: From<ContentReadError>>(
+    pub(super) fn pieces(
         &self,
-        mut sink: impl FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        data: ChunkData,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut piece = vec![VERSION];
-        for record in self.records() {
+        for record in self.records(data) {
             piece = postcard::to_extend(&record?, piece)
                 .expect("a Vec takes all bytes, and every length in a record is known");
             if piece.len() >= PIECE_BYTES {
@@ -207,7 +234,7 @@ impl Replica {
         sink(&piece)
     }
 
-    fn records(&self) -> impl Iterator<Item = Result<Record, ContentReadError>> {
+    fn records(&self, data: ChunkData) -> impl Iterator<Item = io::Result<Record>> {
         let resources = self.catalog.iter().flat_map(|resource| {
             let made = self.catalog.made_at(&resource.id);
             let made = made.map(|at| Record::Made(resource.id, at));
@@ -303,9 +330,15 @@ impl Replica {
             .chain(
                 self.persistent_sessions
                     .records()
-                    .map(|record| record.map(Record::Queue)),
+                    .map(|record| Ok(Record::Queue(record?))),
             )
             .chain(wills)
+            .chain(
+                self.spools
+                    .records(data)
+                    .map(|record| Ok(Record::Spool(record?))),
+            )
+            .chain(self.groups.records().map(Record::Group).map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     protocol::topic::TopicFilter,
     state::{
         catalog::{Catalog, Operations, Tokens},
+        groups::Groups,
         injected_bug::InjectedBug,
         interest::Interest,
         persistent_sessions::{PersistentSessions, PersistentSubscription, SessionLimits},
@@ -22,6 +23,7 @@ use crate::{
             session_owners::SessionOwners,
         },
         retained::{RetainedStore, SpaceRetained},
+        spools::Spools,
     },
     time::ClusterTime,
 };
@@ -45,6 +47,8 @@ pub struct Replica {
     pub(super) space_limits: SpaceLimits,
     pub(super) session_limits: AgreedSessionLimits,
     pub(super) persistent_sessions: PersistentSessions,
+    pub(super) groups: Groups,
+    pub(super) spools: Spools,
     pub(super) bug: InjectedBug<ApplyBug>,
 }
 
@@ -203,6 +207,14 @@ impl Replica {
     /// Persistent sessions and their queues.
     pub fn persistent_sessions(&self) -> &PersistentSessions {
         &self.persistent_sessions
+    }
+
+    pub fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    pub fn spools(&self) -> &Spools {
+        &self.spools
     }
 
     /// How many sessions have an owner; O(1).

@@ -8,6 +8,7 @@ mod catalog;
 mod clock;
 #[cfg(any(test, feature = "plant"))]
 mod ended_batches;
+mod groups;
 mod held_publishers;
 mod interest;
 mod limits;
@@ -15,6 +16,7 @@ mod nodes;
 mod publish;
 mod queues;
 mod sessions;
+mod spools;
 mod wills;
 
 use crate::{
@@ -31,6 +33,18 @@ struct CommandContext<'a> {
     incarnation: Incarnation,
     slot: NodeSlot,
     effects: &'a mut Vec<Effect>,
+}
+
+impl CommandContext<'_> {
+    fn count_dropped(&mut self, reason: DropReason, copies: u64) {
+        if copies > 0 {
+            self.effects.push(Effect::MessagesDropped {
+                incarnation: self.incarnation,
+                reason,
+                copies,
+            });
+        }
+    }
 }
 
 impl Replica {
@@ -123,13 +137,7 @@ impl Replica {
             let dropped = self.persistent_sessions.counts().dropped;
             let outcome = self.apply_command(&mut step, command);
             let copies = self.persistent_sessions.counts().dropped - dropped;
-            if copies > 0 {
-                effects.push(Effect::MessagesDropped {
-                    incarnation,
-                    reason: DropReason::QueueFull,
-                    copies,
-                });
-            }
+            step.count_dropped(DropReason::QueueFull, copies);
             effects.push(Effect::Answer {
                 incarnation,
                 lane,
@@ -177,6 +185,11 @@ impl Replica {
                 self.remove_member(step, *node, *may_return)
             }
             Command::ForgetNode { node } => self.forget_node(step, *node),
+            Command::JoinGroup(join) => self.join_group(step, join),
+            Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),
+            Command::Append { partition, block } => self.append(step, *partition, block),
+            Command::Progress { partition, done } => self.progress(step, *partition, done),
+            Command::LimitSpools { node, limits } => self.limit_spools(step, *node, Some(*limits)),
         }
     }
 }

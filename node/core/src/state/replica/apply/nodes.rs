@@ -96,7 +96,7 @@ impl Replica {
         Outcome::Done(step.position)
     }
 
-    pub(super) fn forget_node(&mut self, step: &CommandContext<'_>, id: NodeId) -> Outcome {
+    pub(super) fn forget_node(&mut self, step: &mut CommandContext<'_>, id: NodeId) -> Outcome {
         let is_running = self
             .nodes
             .get(id)
@@ -105,6 +105,7 @@ impl Replica {
             return Outcome::Unchanged;
         }
         self.forget_session_limits(id);
+        self.limit_spools(step, id, None);
         self.nodes.end_departure(id);
         let slot = self.nodes.remove(id);
         if self.bug.has(ApplyBug::SlotBeforeSweep)
@@ -168,6 +169,7 @@ impl Replica {
                 slot,
                 incarnation,
             });
+            self.move_consumers(incarnation, effects);
         }
     }
 }

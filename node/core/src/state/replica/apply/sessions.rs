@@ -48,6 +48,10 @@ impl Replica {
             Err(refusal) => return Outcome::Refused(refusal),
         };
 
+        match is_resumed {
+            true => self.disconnect_from_groups(step, &key),
+            false => self.leave_all_groups(step, &key),
+        }
         let owner = SessionOwner {
             incarnation: step.incarnation,
             epoch: Epoch(step.position),
@@ -168,12 +172,16 @@ impl Replica {
         sent: Option<u64>,
         now: ClusterTime,
     ) -> Option<SessionNumber> {
-        let number = self.persistent_sessions.number(key)?;
+        let Some(number) = self.persistent_sessions.number(key) else {
+            self.leave_all_groups(step, key);
+            return None;
+        };
         if self.ends_with_connection(number) {
             self.end_session(step, number, now);
             return None;
         }
         self.persistent_sessions.disconnect(number, sent);
+        self.disconnect_from_groups(step, key);
         Some(number)
     }
 
@@ -196,6 +204,9 @@ impl Replica {
         let mut routes = Vec::new();
         self.persistent_sessions.end(number, &mut routes);
         add_filter_effects(routes, step.effects);
+        if let Some(key) = &key {
+            self.leave_all_groups(step, key);
+        }
         if let (Some(key), Some(delayed)) = (key, self.delayed_wills.remove(number)) {
             self.publish_will(step, &key, delayed.credential, &delayed.will, now);
         }

@@ -104,11 +104,7 @@ impl Replica {
             {
                 self.retained.set(*space, topic, retained);
             } else {
-                step.effects.push(Effect::MessagesDropped {
-                    incarnation: step.incarnation,
-                    reason: DropReason::Quota,
-                    copies: 1,
-                });
+                step.count_dropped(DropReason::Quota, 1);
             }
         }
         let mut receivers = self.receivers(*space, topic, *qos, step.position, Some(key));
@@ -120,6 +116,7 @@ impl Replica {
             (*qos, will.is_retained),
             step.effects,
         );
+        self.append_will(step, key, &message, now);
         step.effects.push(Effect::Deliver(Arc::new(message)));
     }
 }

@@ -8,6 +8,7 @@ use crate::{
     ids::{Epoch, Incarnation, Index, NodeId, NodeSlot},
     protocol::body::Body,
     state::{
+        groups::Group,
         interest::InterestAddition,
         persistent_sessions,
         replica::{
@@ -17,16 +18,17 @@ use crate::{
             snapshot::Record,
         },
         retained::RetainedMessage,
+        spools::{Chunk, SpoolId},
     },
 };
 
 impl Replica {
-    /// Adds a record, or names the rule that it breaks.
+    /// Adds a record, or names the rule that it breaks. Returns a chunk that came with its data.
     pub(super) fn read(
         &mut self,
         messages: &mut persistent_sessions::Messages,
         record: Record,
-    ) -> Result<(), &'static str> {
+    ) -> Result<Option<Arc<Chunk>>, &'static str> {
         match record {
             Record::Applied(index) => {
                 check(self.applied == Index::default(), "the index comes once")?;
@@ -183,7 +185,21 @@ impl Replica {
                     "a delayed will is the only one of a session without a connection",
                 )?;
             }
+            Record::Spool(record) => return self.spools.restore(record),
+            Record::Group(record) => self.groups.restore(record)?,
             Record::End => {
+                check(
+                    self.spools.is_complete(),
+                    "a spool has all its pending records",
+                )?;
+                let has_spool = |(spool, group): (SpoolId, &Group)| {
+                    self.spools.space_of(spool.partition()) == Some(group.space)
+                        && !group.members.is_empty()
+                };
+                check(
+                    self.groups.iter().all(has_spool),
+                    "a group has a spool and a member",
+                )?;
                 let left = |(incarnation, _)| {
                     self.owners.has(incarnation) || self.interest.has(incarnation)
                 };
@@ -193,7 +209,7 @@ impl Replica {
                 )?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn read_node(

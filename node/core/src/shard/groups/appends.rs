@@ -1,0 +1,268 @@
+//! Encodes published messages into one block for each spool that takes them, and answers when the log has the block.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    cluster::shard_messages::{ControlRequest, RequestId},
+    ids::SpaceId,
+    limits::BATCH_BYTES,
+    protocol::{body::BodyRef, codec::QoS, reason::DropReason},
+    shard::{
+        Shard, cluster_view::GroupMatch, connection::ReadPause, input::PacketOutcome, slab::Slab,
+    },
+    state::{
+        replica::Outcome,
+        spools::{Block, PartitionId, SpoolRecord},
+    },
+    time::{ClusterTime, Moment},
+};
+
+/// A block is closed at this size, and a larger record is a block of its own.
+const BLOCK_BYTES: usize = BATCH_BYTES / 2;
+/// Publishers wait for the next round when this much was encoded: each group gets a copy of a message.
+const ROUND_BYTES: usize = 16 * 1024 * 1024;
+
+/// A message for the groups that take its topic.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) struct GroupPublish<'a> {
+    pub(in crate::shard) space: SpaceId,
+    /// Canonical.
+    pub(in crate::shard) topic: &'a str,
+    pub(in crate::shard) body: BodyRef<'a>,
+    pub(in crate::shard) qos: QoS,
+    pub(in crate::shard) is_retained: bool,
+    /// The slot of its connection, if it has one.
+    pub(in crate::shard) publisher: Option<u32>,
+}
+
+/// Who learns the outcome for a message at QoS 1 or 2.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) enum AppendWaiter {
+    /// Its key in [`crate::shard::confirmations`].
+    Confirmation(u64),
+    /// The message's own request to the log. That follows the append, so its success means that of both.
+    Request(RequestId),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Appends {
+    open: BTreeMap<PartitionId, OpenBlock>,
+    /// By the ID of their request.
+    unanswered: Slab<Waiters>,
+    round_bytes: usize,
+}
+
+#[derive(Debug)]
+struct OpenBlock {
+    data: Vec<u8>,
+    time: ClusterTime,
+    waiters: Waiters,
+}
+
+/// Of the records of one block.
+#[derive(Debug, Default)]
+struct Waiters {
+    confirmed: Vec<AppendWaiter>,
+    /// How many are at QoS 0.
+    unconfirmed: u32,
+}
+
+impl Waiters {
+    fn add(&mut self, waiter: Option<AppendWaiter>) {
+        match waiter {
+            Some(waiter) => self.confirmed.push(waiter),
+            None => self.unconfirmed += 1,
+        }
+    }
+}
+
+impl Appends {
+    pub(super) fn is_idle(&self) -> bool {
+        self.round_bytes == 0
+    }
+
+    fn push(
+        &mut self,
+        partition: PartitionId,
+        record: &SpoolRecord<'_>,
+        waiter: Option<AppendWaiter>,
+        requests: &mut Vec<ControlRequest>,
+    ) {
+        let block = self.open.entry(partition).or_insert_with(|| OpenBlock {
+            data: Vec::with_capacity(512),
+            time: record.time,
+            waiters: Waiters::default(),
+        });
+        let before = block.data.len();
+        record.encode(&mut block.data);
+        block.waiters.add(waiter);
+        self.round_bytes += block.data.len() - before;
+        if block.data.len() >= BLOCK_BYTES {
+            requests.extend(self.close(partition));
+        }
+    }
+
+    fn push_block(
+        &mut self,
+        partition: PartitionId,
+        block: Block,
+        waiter: Option<AppendWaiter>,
+        requests: &mut Vec<ControlRequest>,
+    ) {
+        requests.extend(self.close(partition));
+        let mut waiters = Waiters::default();
+        waiters.add(waiter);
+        requests.push(self.request(partition, block, waiters));
+    }
+
+    fn close(&mut self, partition: PartitionId) -> Option<ControlRequest> {
+        let open = self.open.remove(&partition)?;
+        let block = Block {
+            data: open.data.into(),
+            records: open.waiters.confirmed.len() as u32 + open.waiters.unconfirmed,
+            time: open.time,
+        };
+        Some(self.request(partition, block, open.waiters))
+    }
+
+    fn request(
+        &mut self,
+        partition: PartitionId,
+        block: Block,
+        waiters: Waiters,
+    ) -> ControlRequest {
+        ControlRequest::Append {
+            partition,
+            block,
+            is_optional: waiters.confirmed.is_empty(),
+            id: RequestId(self.unanswered.insert(waiters)),
+        }
+    }
+
+    /// Answers to the requests so far find nothing.
+    pub(super) fn clear(&mut self) {
+        self.open.clear();
+        self.unanswered.clear();
+        self.round_bytes = 0;
+    }
+}
+
+impl Shard {
+    /// Stops reading a client whose message a spool cannot take now. Nobody has got the message, so a client that
+    /// reconnects and repeats it causes no duplicate.
+    ///
+    /// # Errors
+    /// The message has to wait.
+    #[inline]
+    pub(in crate::shard) fn await_spools(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        groups: GroupMatch,
+        qos: QoS,
+    ) -> Result<(), PacketOutcome> {
+        if groups == GroupMatch::None
+            || !groups.holds(qos) && self.groups.appends.round_bytes < ROUND_BYTES
+        {
+            return Ok(());
+        }
+        self.schedule.waiting_for_link.push(slot);
+        self.pause(now, slot, ReadPause::Link);
+        Err(PacketOutcome::Stop)
+    }
+
+    /// Adds a message to the blocks of its groups. Returns to how many. `waiter` is ignored at QoS 0.
+    pub(in crate::shard) fn append(
+        &mut self,
+        now: Moment,
+        message: &GroupPublish<'_>,
+        waiter: Option<AppendWaiter>,
+    ) -> u32 {
+        let Some(table) = &self.cluster.table else {
+            return 0;
+        };
+        let GroupPublish {
+            space, topic, qos, ..
+        } = *message;
+        let waiter = waiter.filter(|_| qos != QoS::AtMostOnce);
+        let publisher = message
+            .publisher
+            .and_then(|slot| self.connections.get(slot));
+        let client_id = publisher.map_or("", |connection| &connection.key.client_id.0);
+        let mut record = SpoolRecord {
+            time: self.cluster.clock.read(now),
+            key: SpoolRecord::key_of(topic, client_id),
+            qos,
+            is_retained: message.is_retained,
+            topic: ["", ""],
+            body: message.body,
+        };
+        let (appends, requests) = (&mut self.groups.appends, &mut self.outbox.requests);
+        let (mut count, mut large) = (0, BTreeMap::new());
+        let (groups, catalog) = (&table.groups, &table.catalog);
+        groups.find(&space, topic, catalog, |spool, group, name| {
+            if qos == QoS::AtMostOnce && group.connected == 0 {
+                return self.counters.dropped(DropReason::NoSubscriber, 1);
+            }
+            if qos == QoS::AtMostOnce && table.holds(&space, spool) {
+                return self.counters.dropped(DropReason::SpoolFull, 1);
+            }
+            count += 1;
+            record.topic = name;
+            if record.body.bytes() < BLOCK_BYTES {
+                return appends.push(spool.partition(), &record, waiter, requests);
+            }
+            // Groups share the memory of a large record.
+            let block = large.entry(name).or_insert_with(|| record.to_block());
+            appends.push_block(spool.partition(), block.clone(), waiter, requests);
+        });
+        count
+    }
+
+    /// Sends the open blocks to control. Whatever else goes into the log and must follow them calls this first.
+    #[inline]
+    pub(in crate::shard) fn flush_appends(&mut self) {
+        let appends = &mut self.groups.appends;
+        while let Some((&partition, _)) = appends.open.first_key_value() {
+            self.outbox.requests.extend(appends.close(partition));
+        }
+    }
+
+    pub(super) fn finish_appends(&mut self, now: Moment) {
+        self.flush_appends();
+        if std::mem::take(&mut self.groups.appends.round_bytes) >= ROUND_BYTES {
+            self.resume_link_waiters(now);
+        }
+    }
+
+    pub(in crate::shard) fn handle_append_result(
+        &mut self,
+        now: Moment,
+        id: RequestId,
+        outcome: Outcome,
+    ) {
+        let Some(waiters) = self.groups.appends.unanswered.remove(id.0) else {
+            return;
+        };
+        let is_refused = matches!(outcome, Outcome::Refused(_));
+        if is_refused {
+            let dropped = waiters.unconfirmed.into();
+            self.counters.dropped(DropReason::SpoolFull, dropped);
+        }
+        for waiter in waiters.confirmed {
+            match waiter {
+                AppendWaiter::Confirmation(key) if is_refused => {
+                    self.handle_enqueue_result(now, key, outcome);
+                }
+                AppendWaiter::Confirmation(key) => {
+                    let requester = self.confirmations.confirm_append(key);
+                    self.notify(now, requester);
+                }
+                AppendWaiter::Request(id) if is_refused => {
+                    self.handle_publish_result(now, id, outcome);
+                }
+                AppendWaiter::Request(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,482 @@
+//! The consumer of a group's partition: it gives each record to one member, and collects the acknowledgements.
+//!
+//! - A record that was read is unacknowledged at one member, parked, or done.
+//! - A member's credit returns only when the log has its acknowledgements. So a new consumer, which starts from the
+//!   log's progress, repeats at most one window of each member.
+//! - Where order is kept, the unacknowledged records of one key are all at one member, and later ones are parked until
+//!   that member has credit or has none of the key left.
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    ops::Range,
+    sync::Arc,
+};
+
+use crate::{
+    protocol::{codec::QoS, reason::DropReason, topic::HashKey},
+    session::SessionBug,
+    shard::{
+        counters::Counters,
+        groups::{
+            envelope::{self, Channel, Header, Kind, ShardAddress},
+            spool_reader::SpoolReader,
+        },
+    },
+    state::{
+        groups::{Group, MemberAddress},
+        injected_bug::InjectedBug,
+        spools::{Partition, PartitionId, SpoolRecord},
+    },
+    time::{ClusterTime, Moment},
+};
+
+/// A member gets no more while this much is unacknowledged, however large its window is.
+const MEMBER_BYTES: usize = 4 * 1024 * 1024;
+/// How far the consumer reads past keys whose member has no credit.
+const PARKED_BYTES: usize = 16 * 1024 * 1024;
+/// An envelope is larger only if it has a single record.
+const ENVELOPE_BYTES: usize = 64 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    id: PartitionId,
+    address: ShardAddress,
+    pub(super) group: Arc<Group>,
+    pub(super) reader: SpoolReader,
+    /// An earlier consumer may have sent the records below this offset, so those at QoS 0 are dropped [MQTT-4.3.1-1].
+    inherited_below: u64,
+    /// An index stays while the member has outstanding records.
+    members: Vec<Recipient>,
+    /// Where the search for the next member starts.
+    turn: usize,
+    /// Parked records that may go to any member.
+    returned: BTreeMap<u64, Entry>,
+    keys: HashMap<u64, Key, HashKey>,
+    /// Keys with parked records and no holder.
+    free_keys: VecDeque<u64>,
+    parked_bytes: usize,
+    /// Offsets that the log has not been told of.
+    done: Vec<u64>,
+    /// An offset of the progress that the log has not applied yet. There is one at a time, so load makes them larger.
+    committing: Option<u64>,
+    bug: InjectedBug<SessionBug>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    offset: u64,
+    /// `None` where order is not kept.
+    key: Option<u64>,
+    record: Box<[u8]>,
+}
+
+#[derive(Debug, Default)]
+struct Key {
+    /// The member with unacknowledged records of this key, and how many.
+    holder: Option<(usize, u32)>,
+    /// In the order of their offsets.
+    parked: VecDeque<Entry>,
+}
+
+#[derive(Debug)]
+struct Recipient {
+    address: MemberAddress,
+    window: usize,
+    /// The group has it as connected.
+    is_listed: bool,
+    /// This shard knows its node to be running.
+    is_reachable: bool,
+    /// It has returned a record, which the log may not show yet.
+    has_left: bool,
+    unacked: VecDeque<Entry>,
+    unacked_bytes: usize,
+    /// Its acknowledgements in `done`, and in the progress that is being committed.
+    acked: usize,
+    committing: usize,
+    /// Keys that it holds, or held, and that have parked records.
+    blocked_keys: VecDeque<u64>,
+    envelopes: Vec<Vec<u8>>,
+}
+
+/// What one call of [`Consumer::dispatch`] works with.
+pub(super) struct Dispatch<'a> {
+    pub(super) now: Moment,
+    pub(super) time: ClusterTime,
+    pub(super) is_ordered: bool,
+    pub(super) counters: &'a mut Counters,
+}
+
+impl Consumer {
+    pub(super) fn new(
+        (id, address): (PartitionId, ShardAddress),
+        group: Arc<Group>,
+        partition: Arc<Partition>,
+        hash: HashKey,
+        bug: InjectedBug<SessionBug>,
+    ) -> Self {
+        let mut consumer = Self {
+            id,
+            address,
+            group,
+            inherited_below: partition.next_offset(),
+            reader: SpoolReader::new(partition),
+            members: Vec::new(),
+            turn: 0,
+            returned: BTreeMap::new(),
+            keys: HashMap::with_hasher(hash),
+            free_keys: VecDeque::new(),
+            parked_bytes: 0,
+            done: Vec::new(),
+            committing: None,
+            bug,
+        };
+        consumer.list_members();
+        consumer
+    }
+
+    /// Takes a newer replicated state. Returns whether the members may have changed.
+    pub(super) fn update(&mut self, group: Arc<Group>, partition: Arc<Partition>) -> bool {
+        if self
+            .committing
+            .take_if(|offset| partition.is_done(*offset))
+            .is_some()
+        {
+            for member in &mut self.members {
+                member.committing = 0;
+            }
+        }
+        self.reader.partition = partition;
+        let is_changed = !Arc::ptr_eq(&self.group, &group);
+        if is_changed {
+            self.group = group;
+            self.list_members();
+        }
+        is_changed
+    }
+
+    /// Takes back the records of members whose node has ended. Returns how many they are.
+    pub(super) fn check_nodes(&mut self, is_running: impl Fn(&MemberAddress) -> bool) -> u64 {
+        let mut returned = 0;
+        for place in 0..self.members.len() {
+            let member = &mut self.members[place];
+            member.is_reachable = is_running(&member.address);
+            if !member.is_reachable {
+                member.unacked_bytes = 0;
+                for entry in std::mem::take(&mut member.unacked) {
+                    self.take_back(entry);
+                    returned += 1;
+                }
+            }
+        }
+        returned
+    }
+
+    /// Returns how many records came back.
+    pub(super) fn handle_receipts(&mut self, header: &Header, items: &[u8]) -> u64 {
+        let (Header { kind, channel }, mut returned) = (header, 0);
+        for offset in envelope::offsets(items) {
+            let member = self.members.get_mut(channel.place);
+            let Some(member) = member.filter(|member| member.address == channel.member) else {
+                break;
+            };
+            let Some(entry) = member.remove(offset) else {
+                continue;
+            };
+            if *kind == Kind::Returned {
+                member.has_left = true;
+                self.take_back(entry);
+                returned += 1;
+            } else {
+                member.acked += 1;
+                self.done.push(offset);
+                self.release_key(entry.key);
+            }
+        }
+        returned
+    }
+
+    /// Sends records until the members have no credit, or there are none that they may take.
+    pub(super) fn dispatch(&mut self, run: &mut Dispatch<'_>) {
+        for place in 0..self.members.len() {
+            while self.members[place].has_credit()
+                && let Some(key) = self.members[place].blocked_keys.pop_front()
+            {
+                if self.holder(key) == Some(place) {
+                    self.send_parked(run, key, place);
+                }
+            }
+        }
+        let mut fewest = 0;
+        while let Some(place) = self.choose(&mut fewest) {
+            let before = self.members[place].unacked.len();
+            if let Some((_, entry)) = self.returned.pop_first() {
+                self.parked_bytes -= entry.bytes();
+                self.send(run, entry, place);
+            } else if let Some(key) = self.free_keys.pop_front() {
+                self.send_parked(run, key, place);
+            } else if self.parked_bytes < PARKED_BYTES
+                && let Some((offset, record)) = self.reader.read(run.now)
+            {
+                self.route(run, offset, record, place);
+            } else {
+                break;
+            }
+            self.turn = place + usize::from(self.members[place].unacked.len() > before);
+        }
+        if self.is_settled() && !self.members.iter().any(Recipient::is_active) {
+            self.forget_parked();
+        }
+    }
+
+    pub(super) fn take_envelopes(&mut self) -> Vec<(Header, Vec<u8>)> {
+        let mut all = Vec::new();
+        for place in 0..self.members.len() {
+            let header = self.header(place);
+            let envelopes = self.members[place].envelopes.drain(..);
+            all.extend(envelopes.map(|envelope| (header, envelope)));
+        }
+        all
+    }
+
+    /// The offsets to commit, unless earlier ones are being committed.
+    pub(super) fn poll_progress(&mut self) -> Option<Vec<Range<u64>>> {
+        if self.committing.is_some() {
+            return None;
+        }
+        self.done.sort_unstable();
+        let last = *self.done.last()?;
+        self.committing = Some(last);
+        for member in &mut self.members {
+            member.committing = std::mem::take(&mut member.acked);
+        }
+        if self.bug.has(SessionBug::ProgressPastUnacked) {
+            self.done.clear();
+            return Some(std::iter::once(0..last + 1).collect());
+        }
+        let done = std::mem::take(&mut self.done);
+        let runs = done.chunk_by(|offset, next| offset + 1 == *next);
+        Some(runs.map(|run| run[0]..run[0] + run.len() as u64).collect())
+    }
+
+    /// Whether the log has an outcome for every record that was sent and not returned.
+    pub(super) fn is_settled(&self) -> bool {
+        self.done.is_empty()
+            && self.committing.is_none()
+            && self.members.iter().all(|member| member.unacked.is_empty())
+    }
+
+    fn list_members(&mut self) {
+        let connections = self.group.connections();
+        let mut new: BTreeMap<_, _> = connections.map(|one| (one.address, one.window)).collect();
+        for member in &mut self.members {
+            member.is_listed = new.remove(&member.address).is_some();
+        }
+        let mut new = new.into_iter().map(Recipient::new);
+        let unused = |member: &&mut Recipient| !member.is_listed && member.unacked.is_empty();
+        for (place, member) in self.members.iter_mut().filter(unused).zip(&mut new) {
+            *place = member;
+        }
+        self.members.extend(new);
+    }
+
+    /// The member with credit that has the fewest unacknowledged records; of several, the next in turn. None has fewer
+    /// than `fewest`, which ends most searches at the first.
+    fn choose(&self, fewest: &mut usize) -> Option<usize> {
+        let (count, mut best) = (self.members.len(), None);
+        for place in (self.turn..count).chain(0..self.turn.min(count)) {
+            let member = &self.members[place];
+            let unacked = member.unacked.len();
+            if member.has_credit() && best.is_none_or(|(_, least)| unacked < least) {
+                best = Some((place, unacked));
+                if unacked <= *fewest {
+                    break;
+                }
+            }
+        }
+        let (place, unacked) = best?;
+        *fewest = unacked;
+        Some(place)
+    }
+
+    /// Sends a record that was just read to `chosen`, unless its key is taken.
+    fn route(&mut self, run: &mut Dispatch<'_>, offset: u64, record: Box<[u8]>, chosen: usize) {
+        let key = run
+            .is_ordered
+            .then(|| SpoolRecord::decode(&record))
+            .flatten();
+        let key = key.map(|record| record.key);
+        let entry = Entry {
+            offset,
+            key,
+            record,
+        };
+        let Some((key, state)) = key.and_then(|key| Some((key, self.keys.get_mut(&key)?))) else {
+            return self.send(run, entry, chosen);
+        };
+        if let Some((holder, _)) = state.holder.filter(|_| state.parked.is_empty()) {
+            if self.members[holder].has_credit() {
+                return self.send(run, entry, holder);
+            }
+            self.members[holder].blocked_keys.push_back(key);
+        }
+        self.parked_bytes += entry.bytes();
+        state.parked.push_back(entry);
+    }
+
+    /// `place` has credit, and holds the key unless nobody does.
+    fn send_parked(&mut self, run: &mut Dispatch<'_>, key: u64, place: usize) {
+        while let Some(state) = self.keys.get_mut(&key) {
+            if state.parked.is_empty() {
+                if state.holder.is_none() {
+                    self.keys.remove(&key);
+                }
+                return;
+            }
+            if !self.members[place].has_credit() {
+                return self.members[place].blocked_keys.push_back(key);
+            }
+            if let Some(entry) = state.parked.pop_front() {
+                self.parked_bytes -= entry.bytes();
+                self.send(run, entry, place);
+            }
+        }
+    }
+
+    fn send(&mut self, run: &mut Dispatch<'_>, entry: Entry, place: usize) {
+        // A limit has dropped it while it was parked.
+        if self.reader.partition.is_done(entry.offset) {
+            return;
+        }
+        if let Some(reason) = self.drop_reason(run.time, &entry) {
+            run.counters.dropped(reason, 1);
+            return self.done.push(entry.offset);
+        }
+        if let Some(key) = entry.key {
+            let state = self.keys.entry(key).or_default();
+            state.holder.get_or_insert((place, 0)).1 += 1;
+        }
+        let header = self.header(place);
+        let envelopes = &mut self.members[place].envelopes;
+        let is_full = |envelope: &Vec<u8>| envelope.len() + entry.record.len() > ENVELOPE_BYTES;
+        if envelopes.last().is_none_or(is_full) {
+            envelopes.push(header.encode());
+        }
+        if let Some(envelope) = envelopes.last_mut() {
+            envelope.extend_from_slice(&entry.offset.to_le_bytes());
+            envelope.extend_from_slice(&entry.record);
+        }
+        self.members[place].unacked_bytes += entry.bytes();
+        self.members[place].unacked.push_back(entry);
+    }
+
+    fn drop_reason(&self, time: ClusterTime, entry: &Entry) -> Option<DropReason> {
+        let record = SpoolRecord::decode(&entry.record)?;
+        if record.expiry().is_some_and(|expiry| expiry.is_over(time)) {
+            return Some(DropReason::Expired);
+        }
+        let is_inherited = record.qos == QoS::AtMostOnce && entry.offset < self.inherited_below;
+        is_inherited.then_some(DropReason::SessionEnded)
+    }
+
+    /// Parks a record that a member will not acknowledge.
+    fn take_back(&mut self, entry: Entry) {
+        let key = entry.key;
+        if self.bug.has(SessionBug::DepartedMemberLoses) {
+            self.done.push(entry.offset);
+            return self.release_key(key);
+        }
+        self.parked_bytes += entry.bytes();
+        match key.and_then(|key| self.keys.get_mut(&key)) {
+            Some(Key { parked, .. }) => {
+                let at = parked.partition_point(|other| other.offset < entry.offset);
+                parked.insert(at, entry);
+            }
+            None => _ = self.returned.insert(entry.offset, entry),
+        }
+        self.release_key(key);
+    }
+
+    /// The holder of a key has one unacknowledged record less.
+    fn release_key(&mut self, key: Option<u64>) {
+        let Some((key, state)) = key.and_then(|key| Some((key, self.keys.get_mut(&key)?))) else {
+            return;
+        };
+        let holder = state.holder.map(|(place, unacked)| (place, unacked - 1));
+        state.holder = holder.filter(|(_, unacked)| *unacked > 0);
+        match (state.holder, state.parked.is_empty()) {
+            (Some(_), _) => {}
+            (None, true) => _ = self.keys.remove(&key),
+            (None, false) => self.free_keys.push_back(key),
+        }
+    }
+
+    /// Frees the memory of a group that may stay offline for days.
+    fn forget_parked(&mut self) {
+        self.returned.clear();
+        self.keys.clear();
+        self.keys.shrink_to_fit();
+        self.free_keys = VecDeque::new();
+        self.parked_bytes = 0;
+        self.reader.rewind();
+    }
+
+    fn holder(&self, key: u64) -> Option<usize> {
+        self.keys.get(&key)?.holder.map(|(place, _)| place)
+    }
+
+    fn header(&self, place: usize) -> Header {
+        let channel = Channel {
+            partition: self.id,
+            consumer: self.address,
+            member: self.members[place].address,
+            place,
+        };
+        Header {
+            kind: Kind::Records,
+            channel,
+        }
+    }
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.record.len()
+    }
+}
+
+impl Recipient {
+    fn new((address, window): (MemberAddress, u16)) -> Self {
+        Self {
+            address,
+            window: window.into(),
+            is_listed: true,
+            is_reachable: false,
+            has_left: false,
+            unacked: VecDeque::new(),
+            unacked_bytes: 0,
+            acked: 0,
+            committing: 0,
+            blocked_keys: VecDeque::new(),
+            envelopes: Vec::new(),
+        }
+    }
+
+    fn is_active(&self) -> bool {
+        self.is_listed && self.is_reachable && !self.has_left
+    }
+
+    #[inline]
+    fn has_credit(&self) -> bool {
+        self.is_active()
+            && self.unacked.len() + self.acked + self.committing < self.window
+            && self.unacked_bytes < MEMBER_BYTES
+    }
+
+    fn remove(&mut self, offset: u64) -> Option<Entry> {
+        let mut unacked = self.unacked.iter();
+        let at = unacked.position(|entry| entry.offset == offset)?;
+        let entry = self.unacked.remove(at)?;
+        self.unacked_bytes -= entry.bytes();
+        Some(entry)
+    }
+}

@@ -1,0 +1,139 @@
+//! The shard's side of its connections with shared subscriptions.
+
+use std::time::Duration;
+
+use crate::{
+    cluster::shard_messages::ControlRequest,
+    protocol::codec::PacketId,
+    session::PendingFilter,
+    shard::{
+        Shard,
+        connection::Phase,
+        groups::{
+            envelope::Channel,
+            membership::{Membership, Output},
+        },
+    },
+    state::{groups::GroupSubscription, replica::GroupJoin},
+    time::Moment,
+};
+
+impl Shard {
+    /// The commands by which a connection joins the groups among these filters. Records that come before the SUBACK
+    /// wait for it.
+    pub(in crate::shard) fn join_groups(
+        &mut self,
+        slot: u32,
+        asks: &[PendingFilter],
+    ) -> Vec<GroupJoin> {
+        let conn = self.connections.reference(slot).in_shard(self.settings.id);
+        let Some(connection) = self.connections.get_mut(slot) else {
+            return Vec::new();
+        };
+        let join = |ask: &PendingFilter| {
+            let name = ask.group.clone()?;
+            if !std::mem::replace(&mut connection.is_member, true) {
+                connection.outbound.unacked().vary_ids(connection.epoch);
+            }
+            let membership = self.groups.memberships.entry(slot).or_default();
+            Some(GroupJoin {
+                epoch: connection.epoch,
+                conn,
+                subscription: GroupSubscription {
+                    name,
+                    qos: ask.qos,
+                    options: ask.options,
+                },
+                number: membership.subscribe(&ask.asked),
+                window: connection.outbound.unacked().window(),
+            })
+        };
+        asks.iter().filter_map(join).collect()
+    }
+
+    /// Every node knows of a join. Returns `false` if the log did not take it, since the space has too many groups.
+    pub(in crate::shard) fn finish_join(&mut self, slot: u32, ask: &PendingFilter) -> bool {
+        let (table, connection) = (self.cluster.table.as_ref(), self.connections.get(slot));
+        let is_joined = table.zip(connection).is_some_and(|(table, connection)| {
+            let spool = table.groups.membership(&connection.key, &ask.asked);
+            spool.is_some()
+        });
+        let membership = self.groups.memberships.get_mut(&slot);
+        is_joined && membership.is_some_and(|own| own.grant(&ask.asked, ask.qos, ask.options))
+    }
+
+    /// Ends the shared subscription with this filter, if there is one.
+    pub(in crate::shard) fn leave_group(&mut self, slot: u32, asked: &str) {
+        let membership = self.groups.memberships.get_mut(&slot);
+        let ended = membership.and_then(|own| own.unsubscribe(asked, &mut self.groups.receipts));
+        if let Some((asked, connection)) = ended.zip(self.connections.get(slot)) {
+            let epoch = connection.epoch;
+            self.request(ControlRequest::LeaveGroup { epoch, asked });
+        }
+    }
+
+    /// A connection has ended: other members get its records. The log ends or keeps its memberships with its session.
+    pub(in crate::shard) fn end_membership(&mut self, slot: u32) {
+        if let Some(membership) = self.groups.memberships.remove(&slot) {
+            membership.return_all(&mut self.groups.receipts);
+        }
+    }
+
+    pub(super) fn handle_records(&mut self, now: Moment, channel: Channel, items: &[u8]) {
+        let (slot, member) = (channel.member.conn.slot, channel.member);
+        let is_there = Some(member.incarnation) == self.incarnation()
+            && self.connections.find(member.conn.into()).is_some();
+        let membership = self.groups.memberships.get_mut(&slot).filter(|_| is_there);
+        if !membership.is_some_and(|membership| membership.push(now, channel, items)) {
+            return self.groups.receipts.return_records(channel, items);
+        }
+        if let Some(deadline) = self.member_deadline(slot) {
+            self.schedule.timers.arm(now, slot, deadline);
+        }
+        self.fill_output_from_groups(now, slot);
+    }
+
+    #[inline]
+    pub(in crate::shard) fn handle_member_puback(&mut self, now: Moment, slot: u32, id: PacketId) {
+        if let Some(membership) = self.groups.memberships.get_mut(&slot) {
+            membership.handle_puback(now, id, &mut self.groups.receipts);
+        }
+    }
+
+    pub(in crate::shard) fn fill_output_from_groups(&mut self, now: Moment, slot: u32) {
+        let connection = self.connections.get_mut(slot);
+        let connection = connection.filter(|connection| connection.phase == Phase::Live);
+        let Some((connection, membership)) = connection.zip(self.groups.memberships.get_mut(&slot))
+        else {
+            return;
+        };
+        let was_idle = connection.outbound.is_idle();
+        let mut output = Output {
+            outbound: &mut connection.outbound,
+            queue: connection.persistent.as_deref(),
+            pool: &mut self.buffers,
+            receipts: &mut self.groups.receipts,
+        };
+        let pumped = membership.pump(now, self.cluster.clock.read(now), &mut output);
+        self.counters.skipped(pumped.skipped);
+        if pumped.published != [0; 3] {
+            for (qos, messages) in pumped.published.into_iter().enumerate() {
+                self.counters.delivered(qos, messages);
+            }
+            self.outbox.mark_dirty(slot, connection);
+            self.handle_new_output(now, slot, was_idle);
+        }
+    }
+
+    /// When a member is closed for not acknowledging.
+    pub(in crate::shard) fn member_deadline(&self, slot: u32) -> Option<Moment> {
+        let membership = self.groups.memberships.get(&slot);
+        membership.and_then(Membership::deadline)
+    }
+
+    pub(in crate::shard) fn allow_members_for_suspension(&mut self, now: Moment, span: Duration) {
+        for membership in self.groups.memberships.values_mut() {
+            membership.handle_suspension(now, span);
+        }
+    }
+}

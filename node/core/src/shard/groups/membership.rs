@@ -1,0 +1,242 @@
+//! The shared subscriptions of one connection, and the records that consumers have assigned to it.
+
+use std::{collections::VecDeque, time::Duration};
+
+use bytes::{Buf, Bytes};
+
+use crate::{
+    limits::{COPY_BYTES, MEMBER_ACK_TIMEOUT},
+    protocol::{
+        body::BodyRef,
+        codec::{PacketId, QoS, SubscriptionOptions},
+        topic::TopicFilter,
+    },
+    session::{DeliveredCounts, Outbound, OutgoingPublish, Pool, QueueDelivery},
+    shard::groups::envelope::{self, Channel, Kind, Receipts, ShardAddress},
+    state::spools::SpoolRecord,
+    time::{ClusterTime, Moment},
+};
+
+/// The credit of the consumers bounds what waits here.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    subscriptions: Vec<SharedSubscription>,
+    last_number: u32,
+    /// The items of envelopes, without those that were sent.
+    waiting: VecDeque<(Channel, Bytes)>,
+    unacked: VecDeque<(PacketId, Channel, u64)>,
+    /// Since when the oldest record has been the oldest.
+    oldest_since: Moment,
+}
+
+#[derive(Debug)]
+struct SharedSubscription {
+    asked: TopicFilter,
+    /// Never reused, so that a record for an ended subscription cannot overtake those that it has returned.
+    number: u32,
+    /// `None` until its first SUBACK.
+    granted: Option<(QoS, SubscriptionOptions)>,
+}
+
+/// Where [`Membership::pump`] writes.
+pub(super) struct Output<'a> {
+    pub(super) outbound: &'a mut Outbound,
+    /// The queue of a persistent session, which shares packet identifiers and the send window.
+    pub(super) queue: Option<&'a QueueDelivery>,
+    pub(super) pool: &'a mut Pool,
+    pub(super) receipts: &'a mut Receipts,
+}
+
+impl Membership {
+    /// The number of the subscription with this filter, which is added if it is new.
+    pub(super) fn subscribe(&mut self, asked: &TopicFilter) -> u32 {
+        if let Some(known) = self.subscriptions.iter().find(|one| one.asked == *asked) {
+            return known.number;
+        }
+        self.last_number += 1;
+        self.subscriptions.push(SharedSubscription {
+            asked: asked.clone(),
+            number: self.last_number,
+            granted: None,
+        });
+        self.last_number
+    }
+
+    /// Returns `false` if the subscription has ended meanwhile.
+    pub(super) fn grant(
+        &mut self,
+        asked: &TopicFilter,
+        qos: QoS,
+        options: SubscriptionOptions,
+    ) -> bool {
+        let known = self
+            .subscriptions
+            .iter_mut()
+            .find(|one| one.asked == *asked);
+        known
+            .map(|one| one.granted = Some((qos, options)))
+            .is_some()
+    }
+
+    /// Returns the records that were not sent; the client may still acknowledge the others.
+    pub(super) fn unsubscribe(
+        &mut self,
+        asked: &str,
+        receipts: &mut Receipts,
+    ) -> Option<TopicFilter> {
+        let mut subscriptions = self.subscriptions.iter();
+        let at = subscriptions.position(|one| one.asked.as_str() == asked)?;
+        let ended = self.subscriptions.swap_remove(at);
+        self.waiting.retain(|(channel, items)| {
+            let is_kept = channel.member.subscription != ended.number;
+            if !is_kept {
+                receipts.return_records(*channel, items);
+            }
+            is_kept
+        });
+        Some(ended.asked)
+    }
+
+    /// The connection has ended.
+    pub(super) fn return_all(self, receipts: &mut Receipts) {
+        for (_, channel, offset) in self.unacked {
+            receipts.push(Kind::Returned, channel, offset);
+        }
+        for (channel, items) in self.waiting {
+            receipts.return_records(channel, &items);
+        }
+    }
+
+    /// Returns `false` if the subscription has ended.
+    pub(super) fn push(&mut self, now: Moment, channel: Channel, items: &[u8]) -> bool {
+        if subscription(&self.subscriptions, &channel).is_none() {
+            return false;
+        }
+        if self.deadline().is_none() {
+            self.oldest_since = now;
+        }
+        let items = Bytes::copy_from_slice(items);
+        self.waiting.push_back((channel, items));
+        true
+    }
+
+    /// Forgets unsent records of consumers that have ended; their successors send them again.
+    pub(super) fn drop_waiting(&mut self, has_ended: impl Fn(&ShardAddress) -> bool) {
+        self.waiting
+            .retain(|(channel, _)| !has_ended(&channel.consumer));
+    }
+
+    /// When the client is closed, unless it acknowledges its oldest record.
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        let has_records = !self.unacked.is_empty() || !self.waiting.is_empty();
+        has_records.then(|| self.oldest_since + MEMBER_ACK_TIMEOUT)
+    }
+
+    pub(super) fn handle_suspension(&mut self, now: Moment, span: Duration) {
+        self.oldest_since = now.min(self.oldest_since + span);
+    }
+
+    /// A failure code ends the delivery too [MQTT-4.8.2-6].
+    #[inline]
+    pub(super) fn handle_puback(&mut self, now: Moment, id: PacketId, receipts: &mut Receipts) {
+        let at = self.unacked.iter().position(|(sent, ..)| *sent == id);
+        if let Some((_, channel, offset)) = at.and_then(|at| self.unacked.remove(at)) {
+            receipts.push(Kind::Acknowledged, channel, offset);
+        }
+        if at == Some(0) {
+            self.oldest_since = now;
+        }
+    }
+
+    /// Writes waiting records, as far as the buffer and the send window have room.
+    pub(super) fn pump(
+        &mut self,
+        now: Moment,
+        time: ClusterTime,
+        output: &mut Output<'_>,
+    ) -> DeliveredCounts {
+        let mut counts = DeliveredCounts::default();
+        while let Some((channel, items)) = self.waiting.front_mut() {
+            let granted = subscription(&self.subscriptions, channel).and_then(|one| one.granted);
+            let Some(granted) = granted else { break };
+            while let Some((offset, record, rest)) = envelope::split_record(items) {
+                let record = SpoolRecord::decode(record);
+                let written = record.map(|record| output.write(&record, items, granted, time));
+                let mut id = None;
+                match written {
+                    Some(Written::Later) => return counts,
+                    Some(Written::Sent(sent)) => {
+                        counts.published[usize::from(sent.is_some())] += 1;
+                        id = sent;
+                    }
+                    Some(Written::Expired) => counts.skipped.expired += 1,
+                    Some(Written::TooLarge) | None => counts.skipped.too_large += 1,
+                }
+                if self.unacked.is_empty() {
+                    self.oldest_since = now;
+                }
+                match id {
+                    Some(id) => self.unacked.push_back((id, *channel, offset)),
+                    None => output.receipts.push(Kind::Acknowledged, *channel, offset),
+                }
+                items.advance(items.len() - rest.len());
+            }
+            self.waiting.pop_front();
+        }
+        counts
+    }
+}
+
+fn subscription<'a>(
+    all: &'a [SharedSubscription],
+    channel: &Channel,
+) -> Option<&'a SharedSubscription> {
+    all.iter()
+        .find(|one| one.number == channel.member.subscription)
+}
+
+enum Written {
+    /// At QoS 1 with its identifier.
+    Sent(Option<PacketId>),
+    Expired,
+    TooLarge,
+    /// The buffer or the send window is full.
+    Later,
+}
+
+impl Output<'_> {
+    /// `record` borrows from `items`.
+    fn write(
+        &mut self,
+        record: &SpoolRecord<'_>,
+        items: &Bytes,
+        (granted, options): (QoS, SubscriptionOptions),
+        time: ClusterTime,
+    ) -> Written {
+        let (qos, expiry) = (record.qos.min(granted), record.expiry());
+        if expiry.is_some_and(|expiry| expiry.is_over(time)) {
+            return Written::Expired;
+        }
+        if !self.outbound.prepare_shared(qos, self.queue) {
+            return Written::Later;
+        }
+        let subscription_id = options.id.map(u32::from);
+        let message = OutgoingPublish {
+            topic: record.topic,
+            body: BodyRef {
+                expiry: expiry.map(|expiry| expiry.seconds_left(time)),
+                ..record.body
+            },
+            qos,
+            retain: record.is_retained && options.retain_as_published,
+            dup: false,
+            subscription_ids: subscription_id.as_slice(),
+        };
+        let large = match record.body.payload {
+            payload if payload.len() > COPY_BYTES => items.slice_ref(payload),
+            _ => Bytes::new(),
+        };
+        let written = self.outbound.write_shared(&message, &large, self.pool);
+        written.map_or(Written::TooLarge, Written::Sent)
+    }
+}

@@ -1,0 +1,76 @@
+//! Shared subscriptions on a shard, which can have three roles for a group.
+//!
+//! As a publisher's shard it encodes messages into blocks for the spool (`appends`). As the group's consumer it reads
+//! the spool and chooses a member for each record (`consumer`, `dispatch`). As a member's shard it sends records to the
+//! client (`membership`, `members`). The last two exchange an `envelope` over the links, so they may be on any nodes.
+
+mod appends;
+mod consumer;
+mod dispatch;
+mod envelope;
+mod members;
+mod membership;
+mod spool_reader;
+
+#[cfg(test)]
+mod consumer_test;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{state::spools::PartitionId, time::Moment};
+
+pub(super) use appends::{AppendWaiter, GroupPublish};
+
+use appends::Appends;
+use consumer::Consumer;
+use envelope::Receipts;
+use membership::Membership;
+
+/// Work is collected during a round of the driver, and done in [`super::Shard::finish_round`].
+#[derive(Debug, Default)]
+pub(super) struct ShardGroups {
+    appends: Appends,
+    consumers: BTreeMap<PartitionId, Consumer>,
+    /// Consumers that may have something to send or to commit.
+    due: BTreeSet<PartitionId>,
+    /// When all of them are due.
+    wake_at: Option<Moment>,
+    /// While the node drains, until when the consumers wait for outstanding acknowledgements.
+    drain_until: Option<Moment>,
+    /// By the slot of each connection with `is_member`.
+    memberships: BTreeMap<u32, Membership>,
+    receipts: Receipts,
+    /// Envelopes from this shard to itself.
+    local: Vec<Vec<u8>>,
+}
+
+impl ShardGroups {
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        if self.has_work() {
+            return Some(Moment(0));
+        }
+        self.wake_at.into_iter().chain(self.drain_until).min()
+    }
+
+    pub(super) fn delays_drain(&self) -> bool {
+        self.drain_until.is_some()
+    }
+
+    /// This incarnation of the node has ended.
+    pub(super) fn clear(&mut self) {
+        let mut appends = std::mem::take(&mut self.appends);
+        appends.clear();
+        *self = Self {
+            appends,
+            ..Self::default()
+        };
+    }
+
+    #[inline]
+    fn has_work(&self) -> bool {
+        !(self.appends.is_idle()
+            && self.due.is_empty()
+            && self.receipts.is_empty()
+            && self.local.is_empty())
+    }
+}

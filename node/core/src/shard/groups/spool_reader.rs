@@ -1,0 +1,124 @@
+//! Reads the pending records of a partition in order, and asks for chunks that are in files.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{Buf, Bytes};
+
+use crate::{
+    state::spools::{Chunk, ChunkInfo, Partition, Segment, SpoolRecord},
+    time::Moment,
+};
+
+/// After a chunk could not be read. The node fetches it from a peer meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct SpoolReader {
+    pub(super) partition: Arc<Partition>,
+    /// The offset of the first record in `data`.
+    next: u64,
+    /// The rest of one chunk or block.
+    data: Bytes,
+    chunk_read: ChunkRead,
+}
+
+#[derive(Debug)]
+enum ChunkRead {
+    Idle,
+    Wanted(Arc<Chunk>),
+    Requested,
+    RetryAt(Moment),
+}
+
+impl SpoolReader {
+    pub(super) fn new(partition: Arc<Partition>) -> Self {
+        Self {
+            partition,
+            next: 0,
+            data: Bytes::new(),
+            chunk_read: ChunkRead::Idle,
+        }
+    }
+
+    /// Starts again at the first pending record.
+    pub(super) fn rewind(&mut self) {
+        (self.next, self.data) = (0, Bytes::new());
+    }
+
+    /// The next record and its offset. It is a copy, so that it does not keep its chunk in memory.
+    pub(super) fn read(&mut self, now: Moment) -> Option<(u64, Box<[u8]>)> {
+        loop {
+            let Some((record, _)) = SpoolRecord::split(&self.data) else {
+                self.open_segment(now)?;
+                continue;
+            };
+            let (offset, length) = (self.next, record.len());
+            let record = (!self.partition.is_done(offset)).then(|| record.into());
+            self.data.advance(length);
+            self.next += 1;
+            if let Some(record) = record {
+                return Some((offset, record));
+            }
+        }
+    }
+
+    /// The chunk that has to be read from its file before the reader can go on.
+    pub(super) fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
+        let ChunkRead::Wanted(chunk) = &self.chunk_read else {
+            return None;
+        };
+        let chunk = Arc::clone(chunk);
+        self.chunk_read = ChunkRead::Requested;
+        Some(chunk)
+    }
+
+    pub(super) fn handle_chunk(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
+        let Some(data) = data else {
+            self.chunk_read = ChunkRead::RetryAt(now + RETRY_PAUSE);
+            return;
+        };
+        self.chunk_read = ChunkRead::Idle;
+        // A limit may have dropped the chunk meanwhile.
+        if self.data.is_empty() && info.offsets().contains(&self.next) {
+            self.seek(info.first, data);
+        }
+    }
+
+    pub(super) fn retry_at(&self, now: Moment) -> Option<Moment> {
+        match self.chunk_read {
+            ChunkRead::RetryAt(at) if at > now => Some(at),
+            _ => None,
+        }
+    }
+
+    /// Succeeds if `data` then begins with a record.
+    fn open_segment(&mut self, now: Moment) -> Option<()> {
+        self.data = Bytes::new();
+        self.next = self.partition.next_pending(self.next);
+        let (first, data) = match self.partition.segment(self.next)? {
+            Segment::Block(first, block) => (first, block.data.clone()),
+            Segment::Chunk(chunk) => {
+                let Some(data) = chunk.in_memory() else {
+                    let is_requested = matches!(self.chunk_read, ChunkRead::Requested);
+                    if !is_requested && self.retry_at(now).is_none() {
+                        self.chunk_read = ChunkRead::Wanted(Arc::clone(chunk));
+                    }
+                    return None;
+                };
+                (chunk.info().first, data)
+            }
+        };
+        self.seek(first, data);
+        SpoolRecord::split(&self.data).map(drop)
+    }
+
+    /// `first`: the offset at which `data` begins.
+    fn seek(&mut self, first: u64, data: Bytes) {
+        self.data = data;
+        for _ in first..self.next {
+            let record = SpoolRecord::split(&self.data);
+            let length = record.map_or(self.data.len(), |(record, _)| record.len());
+            self.data.advance(length);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! One group and its members. The structs with serde are stored by the position of their fields.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{ConnId, Incarnation, NodeSlot, SessionKey, SpaceId},
+    protocol::{
+        codec::{QoS, SubscriptionOptions},
+        topic::TopicFilter,
+    },
+    state::catalog::TopicForm,
+};
+
+/// Names a group within its space. The granted filters are part of it: by the text alone, two devices on
+/// `$share/g/$me/device/commands` would get each other's commands.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GroupName {
+    /// `$share/GROUP/FILTER`.
+    pub asked: TopicFilter,
+    /// `FILTER` alone.
+    pub filter: TopicFilter,
+    pub form: TopicForm,
+    /// What it may read.
+    pub canonical: Vec<TopicFilter>,
+    /// What it may read through aliases.
+    pub aliased: Vec<TopicFilter>,
+}
+
+impl GroupName {
+    pub const PREFIX: &str = "$share/";
+
+    /// The `FILTER` of `$share/GROUP/FILTER`; `None` if a part is missing or malformed [MQTT-4.8.2-1] [MQTT-4.8.2-2].
+    pub fn filter_of(asked: &str) -> Option<TopicFilter> {
+        let (group, filter) = asked.strip_prefix(Self::PREFIX)?.split_once('/')?;
+        let is_valid = !group.is_empty() && !group.contains(['+', '#']);
+        TopicFilter::new(filter).ok().filter(|_| is_valid)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSubscription {
+    pub name: Arc<GroupName>,
+    pub qos: QoS,
+    pub options: SubscriptionOptions,
+}
+
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub space: SpaceId,
+    pub name: Arc<GroupName>,
+    /// The running incarnation that dispatches its messages. It changes only when that incarnation ends, so there are
+    /// never two.
+    pub consumer: Option<Incarnation>,
+    /// Never empty.
+    pub members: OrdMap<Arc<SessionKey>, Member>,
+    /// How many members have a connection.
+    pub connected: u32,
+}
+
+impl Group {
+    pub fn connections(&self) -> impl Iterator<Item = &MemberConnection> {
+        let members = self.members.values();
+        members.filter_map(|member| member.connection.as_ref())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub qos: QoS,
+    pub options: SubscriptionOptions,
+    /// `None` while a persistent session is offline. Its node may have ended.
+    pub connection: Option<MemberConnection>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberConnection {
+    pub address: MemberAddress,
+    /// How many messages it may leave unacknowledged.
+    pub window: u16,
+}
+
+/// One subscription of one connection; never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MemberAddress {
+    pub node: NodeSlot,
+    pub incarnation: Incarnation,
+    pub conn: ConnId,
+    /// The connection's number for the subscription.
+    pub subscription: u32,
+}

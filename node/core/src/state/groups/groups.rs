@@ -1,0 +1,296 @@
+//! All groups, by their spool, name, members and filters.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Incarnation, SessionKey, SpaceId},
+    limits::SPACE_GROUPS,
+    protocol::topic::{TopicFilter, Trie},
+    state::{
+        catalog::{self, Catalog, DeviceTopic, TopicForm},
+        groups::{Group, GroupName, GroupSubscription, Member},
+        spools::SpoolId,
+    },
+};
+
+/// A clone is O(1). `spaces` and `memberships` are indexes of `groups`.
+#[derive(Clone, Debug, Default)]
+pub struct Groups {
+    groups: OrdMap<SpoolId, Arc<Group>>,
+    spaces: OrdMap<SpaceId, SpaceGroups>,
+    /// By the filter as the client wrote it.
+    memberships: OrdMap<Arc<SessionKey>, OrdMap<TopicFilter, SpoolId>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct SpaceGroups {
+    names: OrdMap<Arc<GroupName>, SpoolId>,
+    routes: Trie<Vec<Route>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Route {
+    spool: SpoolId,
+    is_aliased: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupCounts {
+    pub groups: u64,
+    /// Members, once for each of their groups.
+    pub connected: u64,
+    pub offline: u64,
+}
+
+/// A record of a snapshot. New kinds go to the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Record {
+    Group {
+        spool: SpoolId,
+        space: SpaceId,
+        name: Arc<GroupName>,
+        consumer: Option<Incarnation>,
+    },
+    Member(SpoolId, Arc<SessionKey>, Member),
+}
+
+impl Groups {
+    pub fn len(&self) -> usize {
+        self.groups.len()
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    pub fn get(&self, spool: SpoolId) -> Option<&Arc<Group>> {
+        self.groups.get(&spool)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (SpoolId, &Group)> {
+        self.groups.iter().map(|(spool, group)| (*spool, &**group))
+    }
+
+    pub fn named(&self, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
+        self.spaces.get(space)?.names.get(name).copied()
+    }
+
+    /// The group that a session has joined by this filter.
+    pub fn membership(&self, key: &SessionKey, asked: &TopicFilter) -> Option<SpoolId> {
+        self.memberships.get(key)?.get(asked).copied()
+    }
+
+    pub fn memberships(&self, key: &SessionKey) -> Vec<SpoolId> {
+        let own = self.memberships.get(key);
+        own.map_or_else(Vec::new, |own| own.values().copied().collect())
+    }
+
+    pub fn subscriptions(&self, key: &SessionKey) -> Vec<GroupSubscription> {
+        let subscription = |spool| {
+            let group = self.get(spool)?;
+            let member = group.members.get(key)?;
+            Some(GroupSubscription {
+                name: Arc::clone(&group.name),
+                qos: member.qos,
+                options: member.options,
+            })
+        };
+        let own = self.memberships(key).into_iter();
+        own.filter_map(subscription).collect()
+    }
+
+    /// Calls `visit` for each group that takes a canonical topic, once for each name under which it does.
+    pub fn find<'t>(
+        &self,
+        space: &SpaceId,
+        topic: &'t str,
+        catalog: &'t Catalog,
+        mut visit: impl FnMut(SpoolId, &Group, [&'t str; 2]),
+    ) {
+        let Some(own) = self.spaces.get(space) else {
+            return;
+        };
+        own.routes.find(topic, |routes| {
+            for route in routes {
+                let Some(group) = self.get(route.spool) else {
+                    continue;
+                };
+                let GroupName { filter, form, .. } = &*group.name;
+                if route.is_aliased {
+                    let device = DeviceTopic::read(topic);
+                    let names = device.iter().flat_map(|device| device.names(catalog));
+                    for name in names.filter(|name| filter.matches(&name.concat())) {
+                        visit(route.spool, group, name);
+                    }
+                } else if *form != TopicForm::Plain
+                    || !catalog::is_plain_name_taken(space, topic, catalog)
+                {
+                    visit(route.spool, group, form.name(topic));
+                }
+            }
+        });
+    }
+
+    /// Looks at every group.
+    pub fn counts(&self) -> GroupCounts {
+        GroupCounts::of(self.groups.values())
+    }
+
+    pub fn counts_of(&self, space: &SpaceId) -> GroupCounts {
+        let own = self.spaces.get(space).into_iter();
+        let own = own.flat_map(|own| own.names.values());
+        GroupCounts::of(own.filter_map(|spool| self.get(*spool)))
+    }
+
+    /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].
+    pub fn create(&mut self, spool: SpoolId, space: SpaceId, name: &Arc<GroupName>) -> bool {
+        let own = self.spaces.entry(space).or_default();
+        if own.names.len() >= SPACE_GROUPS {
+            return false;
+        }
+        own.names.insert(Arc::clone(name), spool);
+        own.update_routes(spool, name, Vec::push);
+        let group = Group {
+            space,
+            name: Arc::clone(name),
+            consumer: None,
+            members: OrdMap::new(),
+            connected: 0,
+        };
+        self.groups.insert(spool, Arc::new(group));
+        true
+    }
+
+    pub fn set_consumer(&mut self, spool: SpoolId, consumer: Option<Incarnation>) {
+        if let Some(group) = self.groups.get_mut(&spool) {
+            Arc::make_mut(group).consumer = consumer;
+        }
+    }
+
+    /// Adds or replaces a member. The session must not be in another group by the same filter.
+    pub fn set_member(&mut self, spool: SpoolId, key: Arc<SessionKey>, member: Member) {
+        let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
+            return;
+        };
+        let own = self.memberships.entry(Arc::clone(&key)).or_default();
+        own.insert(group.name.asked.clone(), spool);
+        let before = group.members.insert(key, member);
+        group.connected += u32::from(member.connection.is_some());
+        group.connected -= u32::from(before.is_some_and(|before| before.connection.is_some()));
+    }
+
+    pub fn disconnect_member(&mut self, spool: SpoolId, key: &SessionKey) {
+        if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
+            && let Some(member) = group.members.get_mut(key)
+        {
+            group.connected -= u32::from(member.connection.take().is_some());
+        }
+    }
+
+    /// Returns whether it was the last one, which ends the group.
+    pub fn remove_member(&mut self, spool: SpoolId, key: &SessionKey) -> bool {
+        self.disconnect_member(spool, key);
+        let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
+            return false;
+        };
+        group.members.remove(key);
+        if let Some(own) = self.memberships.get_mut(key) {
+            own.remove(&group.name.asked);
+            if own.is_empty() {
+                self.memberships.remove(key);
+            }
+        }
+        if !group.members.is_empty() {
+            return false;
+        }
+        if let Some(own) = self.spaces.get_mut(&group.space) {
+            own.names.remove(&group.name);
+            own.update_routes(spool, &group.name, |routes, route| {
+                routes.retain(|other| *other != route);
+            });
+            if own.names.is_empty() {
+                self.spaces.remove(&group.space);
+            }
+        }
+        self.groups.remove(&spool);
+        true
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = Record> {
+        self.iter().flat_map(|(spool, group)| {
+            let head = Record::Group {
+                spool,
+                space: group.space,
+                name: Arc::clone(&group.name),
+                consumer: group.consumer,
+            };
+            let members = group.members.iter();
+            let members =
+                members.map(move |(key, member)| Record::Member(spool, Arc::clone(key), *member));
+            std::iter::once(head).chain(members)
+        })
+    }
+
+    /// # Errors
+    /// The rule that the record breaks.
+    pub fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+        match record {
+            Record::Group {
+                spool,
+                space,
+                name,
+                consumer,
+            } => {
+                let is_new = self.get(spool).is_none() && self.named(&space, &name).is_none();
+                if !is_new || !self.create(spool, space, &name) {
+                    return Err("a group comes once, within the limit of its space");
+                }
+                self.set_consumer(spool, consumer);
+            }
+            Record::Member(spool, key, member) => {
+                let fits = self.get(spool).is_some_and(|group| {
+                    group.space == key.principal.space
+                        && self.membership(&key, &group.name.asked).is_none()
+                });
+                if !fits {
+                    return Err("a member comes once, in a group of its space");
+                }
+                self.set_member(spool, key, member);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SpaceGroups {
+    fn update_routes(
+        &mut self,
+        spool: SpoolId,
+        name: &GroupName,
+        change: impl Fn(&mut Vec<Route>, Route),
+    ) {
+        for (filters, is_aliased) in [(&name.canonical, false), (&name.aliased, true)] {
+            for filter in filters {
+                self.routes.update(filter, |routes| {
+                    let mut routes = routes.unwrap_or_default();
+                    change(&mut routes, Route { spool, is_aliased });
+                    (!routes.is_empty()).then_some(routes)
+                });
+            }
+        }
+    }
+}
+
+impl GroupCounts {
+    fn of<'a>(groups: impl Iterator<Item = &'a Arc<Group>>) -> Self {
+        groups.fold(Self::default(), |sum, group| Self {
+            groups: sum.groups + 1,
+            connected: sum.connected + u64::from(group.connected),
+            offline: sum.offline + group.members.len() as u64 - u64::from(group.connected),
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Sessions join and leave the groups of shared subscriptions.
+//!
+//! A member is a session, so it outlasts its connection exactly if the session does. A group and its spool end with
+//! the last member.
+
+use crate::{
+    ids::{Epoch, Incarnation, SessionKey},
+    protocol::{reason::DropReason, topic::TopicFilter},
+    state::{
+        groups::{Group, Member, MemberAddress, MemberConnection},
+        replica::{Effect, GroupJoin, Outcome, Refusal, Replica, apply::CommandContext},
+        spools::SpoolId,
+    },
+};
+
+impl Replica {
+    /// At the limit of the space's groups nothing changes; the shard sees that in its routing table.
+    pub(super) fn join_group(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        join: &GroupJoin,
+    ) -> Outcome {
+        let Some(key) = self.owners.owned(step.incarnation, join.epoch) else {
+            return Outcome::Refused(Refusal::StaleEpoch);
+        };
+        let key = self.owners.shared(key);
+        let (space, name) = (key.principal.space, &join.subscription.name);
+        let existing = self.groups.named(&space, name);
+        if let Some(before) = self.groups.membership(&key, &name.asked)
+            && Some(before) != existing
+        {
+            self.remove_group_member(step, before, &key);
+        }
+        let spool = existing.unwrap_or(SpoolId(step.position));
+        if existing.is_none() {
+            if !self.groups.create(spool, space, name) {
+                return Outcome::Unchanged;
+            }
+            self.spools.create(spool.partition(), space);
+        }
+        let address = MemberAddress {
+            node: step.slot,
+            incarnation: step.incarnation,
+            conn: join.conn,
+            subscription: join.number,
+        };
+        let member = Member {
+            qos: join.subscription.qos,
+            options: join.subscription.options,
+            connection: Some(MemberConnection {
+                address,
+                window: join.window,
+            }),
+        };
+        self.groups.set_member(spool, key, member);
+        if self
+            .groups
+            .get(spool)
+            .is_some_and(|group| group.consumer.is_none())
+        {
+            self.groups.set_consumer(spool, Some(step.incarnation));
+        }
+        step.effects.push(Effect::GroupChanged(spool));
+        Outcome::Done(step.position)
+    }
+
+    pub(super) fn leave_group(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        epoch: Epoch,
+        asked: &TopicFilter,
+    ) -> Outcome {
+        let Some(key) = self.owners.owned(step.incarnation, epoch).cloned() else {
+            return Outcome::Refused(Refusal::StaleEpoch);
+        };
+        let Some(spool) = self.groups.membership(&key, asked) else {
+            return Outcome::Unchanged;
+        };
+        self.remove_group_member(step, spool, &key);
+        Outcome::Done(step.position)
+    }
+
+    /// A session has ended.
+    pub(super) fn leave_all_groups(&mut self, step: &mut CommandContext<'_>, key: &SessionKey) {
+        for spool in self.groups.memberships(key) {
+            self.remove_group_member(step, spool, key);
+        }
+    }
+
+    /// A persistent session has lost its connection. The next one joins again when it is ready for messages.
+    pub(super) fn disconnect_from_groups(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+    ) {
+        for spool in self.groups.memberships(key) {
+            self.groups.disconnect_member(spool, key);
+            step.effects.push(Effect::GroupChanged(spool));
+        }
+    }
+
+    /// Moves the consumers of an ended incarnation to nodes with connected members.
+    pub(super) fn move_consumers(&mut self, ended: Incarnation, effects: &mut Vec<Effect>) {
+        let successor = |group: &Group| {
+            let mut nodes = group.connections().map(|member| member.address.incarnation);
+            nodes.find(|node| self.nodes.running_slot(*node).is_some())
+        };
+        let groups = self.groups.iter();
+        let orphans = groups.filter(|(_, group)| group.consumer == Some(ended));
+        let moves: Vec<_> = orphans
+            .map(|(spool, group)| (spool, successor(group)))
+            .collect();
+        for (spool, consumer) in moves {
+            self.groups.set_consumer(spool, consumer);
+            effects.push(Effect::GroupChanged(spool));
+        }
+    }
+
+    fn remove_group_member(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        spool: SpoolId,
+        key: &SessionKey,
+    ) {
+        if self.groups.remove_member(spool, key) {
+            let pending = self.spools.remove(spool.partition());
+            step.count_dropped(DropReason::SessionEnded, pending);
+        }
+        step.effects.push(Effect::GroupChanged(spool));
+    }
+}

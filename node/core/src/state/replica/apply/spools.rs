@@ -1,0 +1,114 @@
+//! Appends to spools, and the progress of their consumers.
+//!
+//! The publisher's shard has matched and encoded the records. Only wills are matched here, since apply publishes them.
+
+use std::ops::Range;
+
+use crate::{
+    ids::{NodeId, SessionKey},
+    protocol::{codec::QoS, reason::DropReason},
+    state::{
+        replica::{Delivery, Effect, Outcome, Replica, apply::CommandContext},
+        spools::{AtLimit, Block, PartitionId, SpoolLimits, SpoolRecord, Spools},
+    },
+    time::ClusterTime,
+};
+
+impl Replica {
+    /// A block for a group that has ended meanwhile has no receiver, which is no refusal.
+    pub(super) fn append(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        partition: PartitionId,
+        block: &Block,
+    ) -> Outcome {
+        let Some(space) = self.spools.space_of(partition) else {
+            step.count_dropped(DropReason::SessionEnded, block.records.into());
+            return Outcome::Unchanged;
+        };
+        let at_limit = match self.catalog.holds_publishers(&space) {
+            true => AtLimit::HoldPublishers,
+            false => AtLimit::DropOldest,
+        };
+        let changes = self.change_spools(step, |spools| spools.append(partition, block, at_limit));
+        step.count_dropped(DropReason::SpoolFull, changes.dropped);
+        let sealed = changes.sealed.into_iter().map(Effect::ChunkSealed);
+        step.effects.extend(sealed);
+        step.effects.push(Effect::SpoolChanged(partition.spool));
+        Outcome::Done(step.position)
+    }
+
+    pub(super) fn progress(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        partition: PartitionId,
+        done: &[Range<u64>],
+    ) -> Outcome {
+        self.change_spools(step, |spools| spools.complete(partition, done));
+        step.effects.push(Effect::SpoolChanged(partition.spool));
+        Outcome::Done(step.position)
+    }
+
+    /// `None` forgets the node's limits.
+    pub(super) fn limit_spools(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        node: NodeId,
+        limits: Option<SpoolLimits>,
+    ) -> Outcome {
+        self.change_spools(step, |spools| spools.set_limits(node, limits));
+        Outcome::Done(step.position)
+    }
+
+    /// A will cannot wait, so it is left out of a spool that holds publishers.
+    pub(super) fn append_will(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+        will: &Delivery,
+        time: ClusterTime,
+    ) {
+        let (topic, mut blocks) = (will.topic.as_str(), Vec::new());
+        self.groups
+            .find(&will.space, topic, &self.catalog, |spool, group, name| {
+                if will.qos == QoS::AtMostOnce && group.connected == 0 {
+                    return;
+                }
+                if self.spools.held().contains(&spool.partition())
+                    && self.catalog.holds_publishers(&will.space)
+                {
+                    return step.count_dropped(DropReason::SpoolFull, 1);
+                }
+                let record = SpoolRecord {
+                    time,
+                    key: SpoolRecord::key_of(topic, &key.client_id.0),
+                    qos: will.qos,
+                    is_retained: will.is_retained,
+                    topic: name,
+                    body: will.body.at(time),
+                };
+                // Groups share a block, or a large will for many of them would fill the memory.
+                let same = blocks.iter().find(|(_, other, _)| *other == name);
+                let same = same.map(|(.., block)| Block::clone(block));
+                blocks.push((spool, name, same.unwrap_or_else(|| record.to_block())));
+            });
+        let blocks = blocks.into_iter().map(|(spool, _, block)| (spool, block));
+        for (spool, block) in blocks.collect::<Vec<_>>() {
+            self.append(step, spool.partition(), &block);
+        }
+    }
+
+    fn change_spools<T>(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        change: impl FnOnce(&mut Spools) -> T,
+    ) -> T {
+        // One change only adds or only removes.
+        let held = self.spools.held().len();
+        let result = change(&mut self.spools);
+        if self.spools.held().len() != held {
+            step.effects.push(Effect::HeldSpoolsChanged);
+        }
+        result
+    }
+}

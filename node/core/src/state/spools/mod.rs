@@ -1,0 +1,24 @@
+//! Spools: replicated, append-only logs of messages, with the progress of their consumers.
+//!
+//! A spool consists of partitions. A partition knows nothing of the rest of the state and does no work per record, so
+//! that another Raft group can host it. Its newest records are blocks in memory; older ones are sealed into chunks,
+//! which the node keeps in files. Apply never reads a chunk.
+
+mod chunk;
+mod limits;
+mod offset_set;
+mod partition;
+mod record;
+mod restore;
+#[expect(
+    clippy::module_inception,
+    reason = "a file has the name of its one main type"
+)]
+mod spools;
+
+pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
+pub use limits::SpoolLimits;
+pub use partition::{Partition, Segment};
+pub use record::{Block, SpoolRecord};
+pub use restore::{ChunkData, Record};
+pub use spools::{AtLimit, HeldPartitions, SpoolBacklog, SpoolChanges, Spools};

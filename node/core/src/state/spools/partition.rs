@@ -1,0 +1,170 @@
+//! One partition of a spool: its records, and which of them are done.
+
+use std::{ops::Range, sync::Arc};
+
+use imbl::OrdMap;
+
+use crate::{
+    state::spools::{Block, Chunk, ChunkInfo, PartitionId, offset_set::OffsetSet},
+    time::ClusterTime,
+};
+
+/// The memory that a block takes beside its data.
+const BLOCK_OVERHEAD: u64 = 128;
+
+/// - Each offset below `next` is in `done`, in a chunk or in a block.
+/// - The blocks follow the chunks, and reach up to `next` without a gap.
+#[derive(Clone, Debug, Default)]
+pub struct Partition {
+    pub(super) next: u64,
+    /// Acknowledged or dropped.
+    pub(super) done: OffsetSet,
+    pub(super) chunks: OrdMap<u64, Arc<Chunk>>,
+    pub(super) blocks: OrdMap<u64, Block>,
+    pub(super) sealed_bytes: u64,
+    pub(super) open_bytes: u64,
+}
+
+/// Where a record is.
+#[derive(Clone, Copy, Debug)]
+pub enum Segment<'a> {
+    Chunk(&'a Arc<Chunk>),
+    /// With the offset of its first record.
+    Block(u64, &'a Block),
+}
+
+impl Segment<'_> {
+    pub fn offsets(self) -> Range<u64> {
+        match self {
+            Self::Chunk(chunk) => chunk.info().offsets(),
+            Self::Block(first, block) => first..first + u64::from(block.records),
+        }
+    }
+
+    fn bytes(self) -> u64 {
+        match self {
+            Self::Chunk(chunk) => chunk.info().bytes.into(),
+            Self::Block(_, block) => block.data.len() as u64 + BLOCK_OVERHEAD,
+        }
+    }
+}
+
+impl Partition {
+    /// The offset that the next record gets.
+    pub fn next_offset(&self) -> u64 {
+        self.next
+    }
+
+    /// The first offset from `offset` on that is neither acknowledged nor dropped.
+    #[inline]
+    pub fn next_pending(&self, offset: u64) -> u64 {
+        self.done.next_missing(offset)
+    }
+
+    #[inline]
+    pub fn is_done(&self, offset: u64) -> bool {
+        self.next_pending(offset) != offset
+    }
+
+    /// How many records are neither acknowledged nor dropped.
+    pub fn pending(&self) -> u64 {
+        self.next - self.done.count()
+    }
+
+    /// What limits count. A chunk counts in full until all its records are done.
+    pub fn bytes(&self) -> u64 {
+        self.sealed_bytes + self.open_bytes
+    }
+
+    pub fn segment(&self, offset: u64) -> Option<Segment<'_>> {
+        let block = self.blocks.get_prev(&offset);
+        let segment = match block {
+            Some((first, block)) => Segment::Block(*first, block),
+            None => Segment::Chunk(self.chunks.get_prev(&offset)?.1),
+        };
+        segment.offsets().contains(&offset).then_some(segment)
+    }
+
+    pub(super) fn oldest_time(&self) -> Option<ClusterTime> {
+        Some(match self.oldest()? {
+            Segment::Chunk(chunk) => chunk.info().time,
+            Segment::Block(_, block) => block.time,
+        })
+    }
+
+    /// What would remain after [`Self::drop_oldest`].
+    pub(super) fn bytes_after_oldest(&self) -> u64 {
+        self.bytes() - self.oldest().map_or(0, Segment::bytes)
+    }
+
+    pub(super) fn append(&mut self, block: &Block) {
+        if block.records > 0 {
+            self.open_bytes += Segment::Block(self.next, block).bytes();
+            self.blocks.insert(self.next, block.clone());
+            self.next += u64::from(block.records);
+        }
+    }
+
+    /// Marks offsets as done, and removes the chunks and leading blocks that have nothing else.
+    pub(super) fn complete(&mut self, ranges: &[Range<u64>]) {
+        let next = self.next;
+        self.done
+            .add(ranges.iter().map(|range| range.start..range.end.min(next)));
+        // Not only leading chunks: one message that nobody acknowledges must not keep all later ones.
+        let started = self.chunks.range(..self.done.end());
+        let finished = started.filter(|(_, chunk)| self.done.covers(&chunk.info().offsets()));
+        let finished: Vec<u64> = finished.map(|(first, _)| *first).collect();
+        for first in finished {
+            if let Some(chunk) = self.chunks.remove(&first) {
+                self.sealed_bytes -= Segment::Chunk(&chunk).bytes();
+            }
+        }
+        while let Some((first, block)) = self.blocks.get_min()
+            && let segment = Segment::Block(*first, block)
+            && self.done.covers(&segment.offsets())
+        {
+            self.open_bytes -= segment.bytes();
+            self.blocks.remove(&segment.offsets().start);
+        }
+    }
+
+    /// Drops the oldest chunk or block. Returns how many of its records were pending.
+    pub(super) fn drop_oldest(&mut self) -> u64 {
+        let before = self.pending();
+        if let Some(offsets) = self.oldest().map(Segment::offsets) {
+            self.complete(&[offsets]);
+        }
+        before - self.pending()
+    }
+
+    /// Joins the blocks into a chunk.
+    pub(super) fn seal(&mut self, partition: PartitionId) -> Option<Arc<Chunk>> {
+        let blocks = std::mem::take(&mut self.blocks);
+        let (first, oldest) = blocks.get_min()?;
+        let parts: Vec<&[u8]> = blocks.values().map(|block| &*block.data).collect();
+        let data = parts.concat();
+        let info = ChunkInfo {
+            partition,
+            first: *first,
+            records: (self.next - first) as u32,
+            bytes: data.len() as u32,
+            time: oldest.time,
+            checksum: crc32c::crc32c(&data),
+        };
+        let chunk = Arc::new(Chunk::new(info, Some(data.into())));
+        self.chunks.insert(info.first, Arc::clone(&chunk));
+        self.sealed_bytes += u64::from(info.bytes);
+        self.open_bytes = 0;
+        Some(chunk)
+    }
+
+    fn oldest(&self) -> Option<Segment<'_>> {
+        match self.chunks.get_min() {
+            Some((_, chunk)) => Some(Segment::Chunk(chunk)),
+            None => {
+                let (first, block) = self.blocks.get_min()?;
+                Some(Segment::Block(*first, block))
+            }
+        }
+    }
+}

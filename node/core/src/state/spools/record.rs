@@ -1,0 +1,203 @@
+//! A message as a spool stores it, and blocks of them.
+//!
+//! Integers are little-endian: length of the rest (u32), flags (u8), time (u64), key (u64), length of the topic (u16),
+//! topic, expiry in seconds (u32, if any), length of the properties (u32) and properties (if any), payload.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+use crate::{
+    protocol::{
+        body::{BodyRef, Expiry},
+        codec::QoS,
+    },
+    time::ClusterTime,
+};
+
+const AT_LEAST_ONCE: u8 = 0x01;
+const IS_RETAINED: u8 = 0x02;
+const HAS_EXPIRY: u8 = 0x04;
+const HAS_PROPERTIES: u8 = 0x08;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpoolRecord<'a> {
+    /// When it was published. Its expiry counts from here.
+    pub time: ClusterTime,
+    /// Records with the same key stay in order; see [`Self::key_of`].
+    pub key: u64,
+    /// QoS 2 is stored as QoS 1.
+    pub qos: QoS,
+    pub is_retained: bool,
+    /// The parts of the name under which the consumer gets it.
+    pub topic: [&'a str; 2],
+    pub body: BodyRef<'a>,
+}
+
+impl<'a> SpoolRecord<'a> {
+    /// A hash of the device that a canonical topic belongs to, or else of the publisher's client ID.
+    pub fn key_of(topic: &str, client_id: &str) -> u64 {
+        let mut levels = topic.splitn(3, '/');
+        let name = match (levels.next(), levels.next()) {
+            (Some("$devices" | "$monitoring"), Some(device)) => device,
+            _ => client_id,
+        };
+        SipHasher13::new().hash(name.as_bytes())
+    }
+
+    pub fn expiry(&self) -> Option<Expiry> {
+        let seconds = self.body.expiry?;
+        Some(Expiry::new(self.time, seconds))
+    }
+
+    /// Lengths were limited when the message came in, so they fit their fields.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let (start, body) = (out.len(), self.body);
+        let flags = [
+            (self.qos != QoS::AtMostOnce, AT_LEAST_ONCE),
+            (self.is_retained, IS_RETAINED),
+            (body.expiry.is_some(), HAS_EXPIRY),
+            (!body.properties.is_empty(), HAS_PROPERTIES),
+        ];
+        out.extend_from_slice(&[0; 4]);
+        out.push(
+            flags
+                .iter()
+                .map(|(is_set, flag)| u8::from(*is_set) * flag)
+                .sum(),
+        );
+        out.extend_from_slice(&self.time.0.to_le_bytes());
+        out.extend_from_slice(&self.key.to_le_bytes());
+        let [head, tail] = self.topic;
+        out.extend_from_slice(&((head.len() + tail.len()) as u16).to_le_bytes());
+        out.extend_from_slice(head.as_bytes());
+        out.extend_from_slice(tail.as_bytes());
+        if let Some(seconds) = body.expiry {
+            out.extend_from_slice(&seconds.to_le_bytes());
+        }
+        if !body.properties.is_empty() {
+            out.extend_from_slice(&(body.properties.len() as u32).to_le_bytes());
+            out.extend_from_slice(body.properties);
+        }
+        out.extend_from_slice(body.payload);
+        let length = (out.len() - start - 4) as u32;
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// Splits the first encoded record off `bytes`.
+    #[inline]
+    pub fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+        let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+        bytes.split_at_checked(length.checked_add(4)?)
+    }
+
+    /// Reads a record that [`Self::split`] gave.
+    #[inline]
+    pub fn decode(record: &'a [u8]) -> Option<Self> {
+        let mut rest = record.get(4..)?;
+        let [flags] = take(&mut rest)?;
+        let time = ClusterTime(u64::from_le_bytes(take(&mut rest)?));
+        let key = u64::from_le_bytes(take(&mut rest)?);
+        let length = u16::from_le_bytes(take(&mut rest)?);
+        let topic = std::str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
+        let mut body = BodyRef::default();
+        if flags & HAS_EXPIRY != 0 {
+            body.expiry = Some(u32::from_le_bytes(take(&mut rest)?));
+        }
+        if flags & HAS_PROPERTIES != 0 {
+            let length = u32::from_le_bytes(take(&mut rest)?) as usize;
+            body.properties = rest.split_off(..length)?;
+        }
+        body.payload = rest;
+        Some(Self {
+            time,
+            key,
+            qos: QoS::from_bits(flags & AT_LEAST_ONCE)?,
+            is_retained: flags & IS_RETAINED != 0,
+            topic: ["", topic],
+            body,
+        })
+    }
+
+    /// A block of this record alone.
+    pub fn to_block(&self) -> Block {
+        let mut data = Vec::new();
+        self.encode(&mut data);
+        Block {
+            data: data.into(),
+            records: 1,
+            time: self.time,
+        }
+    }
+}
+
+#[inline]
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    let (bytes, after) = rest.split_first_chunk()?;
+    *rest = after;
+    Some(*bytes)
+}
+
+/// Encoded records, which apply does not look into. Stored by the position of its fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    pub data: Bytes,
+    pub records: u32,
+    /// That of the first record.
+    pub time: ClusterTime,
+}
+
+// Debug output reaches logs, so it has no data.
+impl fmt::Debug for Block {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Block")
+            .field("bytes", &self.data.len())
+            .field("records", &self.records)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORD: SpoolRecord<'static> = SpoolRecord {
+        time: ClusterTime(2),
+        key: 3,
+        qos: QoS::AtLeastOnce,
+        is_retained: true,
+        topic: ["", "t"],
+        body: BodyRef {
+            payload: b"p",
+            properties: &[1, 1],
+            expiry: Some(5),
+        },
+    };
+
+    #[test]
+    fn the_stored_form_is_fixed() {
+        let stored = b"\x1f\0\0\0\x0f\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x01\0t\x05\0\0\0\x02\0\0\0\x01\x01p";
+        assert_eq!(RECORD.to_block().data, stored[..]);
+        assert_eq!(SpoolRecord::decode(stored), Some(RECORD));
+    }
+
+    #[test]
+    fn a_truncated_record_is_refused() {
+        let data = RECORD.to_block().data;
+        for length in 0..data.len() - 1 {
+            assert_eq!(SpoolRecord::split(&data[..length]), None);
+            assert_eq!(SpoolRecord::decode(&data[..length]), None);
+        }
+    }
+
+    #[test]
+    fn the_key_is_the_device_or_else_the_client() {
+        let key = SpoolRecord::key_of;
+        assert_eq!(key("$devices/d/events", "a"), key("$devices/d/state", "b"));
+        assert_ne!(key("$devices/d/events", "a"), key("$devices/e/events", "a"));
+        assert_eq!(key("x", "a"), key("y", "a"));
+        assert_ne!(key("x", "a"), key("x", "b"));
+    }
+}

@@ -1,0 +1,217 @@
+//! All partitions, and the limits across them.
+
+use std::{ops::Range, sync::Arc};
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::{
+    ids::{NodeId, SpaceId},
+    limits::OPEN_SPOOL_BYTES,
+    state::spools::{Block, Chunk, Partition, PartitionId, SpoolLimits},
+    time::ClusterTime,
+};
+
+/// The full partitions of spaces that hold publishers.
+pub type HeldPartitions = OrdSet<PartitionId>;
+
+/// A clone is O(1). `spaces`, `sealed_bytes` and `open_bytes` are sums over the partitions.
+#[derive(Clone, Debug, Default)]
+pub struct Spools {
+    pub(super) partitions: OrdMap<PartitionId, (SpaceId, Arc<Partition>)>,
+    pub(super) held: HeldPartitions,
+    /// The settings of each node.
+    pub(super) limits: OrdMap<NodeId, SpoolLimits>,
+    spaces: OrdMap<SpaceId, u64>,
+    sealed_bytes: u64,
+    open_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtLimit {
+    DropOldest,
+    /// Blocks that are in the log already are still appended.
+    HoldPublishers,
+}
+
+/// What a change has caused.
+#[derive(Debug, Default)]
+pub struct SpoolChanges {
+    pub sealed: Vec<Arc<Chunk>>,
+    pub dropped: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpoolBacklog {
+    pub messages: u64,
+    pub bytes: u64,
+    /// When the oldest chunk or block that has a pending record began.
+    pub oldest: Option<ClusterTime>,
+}
+
+impl Spools {
+    pub fn partition(&self, id: PartitionId) -> Option<&Arc<Partition>> {
+        self.partitions.get(&id).map(|(_, partition)| partition)
+    }
+
+    pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
+        let partitions = self.partitions.values();
+        partitions.flat_map(|(_, partition)| partition.chunks.values())
+    }
+
+    pub fn held(&self) -> &HeldPartitions {
+        &self.held
+    }
+
+    pub fn sealed_bytes(&self) -> u64 {
+        self.sealed_bytes
+    }
+
+    /// The memory that blocks take.
+    pub fn open_bytes(&self) -> u64 {
+        self.open_bytes
+    }
+
+    /// Looks at every partition.
+    pub fn backlog(&self) -> SpoolBacklog {
+        SpoolBacklog::of(self.partitions.values().map(|(_, partition)| partition))
+    }
+
+    /// Looks at every partition, unless the space has no backlog.
+    pub fn backlog_of(&self, space: &SpaceId) -> SpoolBacklog {
+        if !self.spaces.contains_key(space) {
+            return SpoolBacklog::default();
+        }
+        let own = self.partitions.values().filter(|(of, _)| of == space);
+        SpoolBacklog::of(own.map(|(_, partition)| partition))
+    }
+
+    /// The largest limits that any node has, so that one node with wrong settings drops no backlog.
+    pub fn limits(&self) -> SpoolLimits {
+        let largest = self.limits.values().copied().reduce(SpoolLimits::largest);
+        largest.unwrap_or_default()
+    }
+
+    pub fn limits_of(&self, node: NodeId) -> Option<SpoolLimits> {
+        self.limits.get(&node).copied()
+    }
+
+    /// `None` forgets the node.
+    pub fn set_limits(&mut self, node: NodeId, limits: Option<SpoolLimits>) {
+        match limits {
+            Some(limits) => self.limits.insert(node, limits),
+            None => self.limits.remove(&node),
+        };
+        self.release_held();
+    }
+
+    pub fn create(&mut self, id: PartitionId, space: SpaceId) {
+        self.partitions.insert(id, (space, Arc::default()));
+    }
+
+    /// Returns how many records were pending.
+    pub fn remove(&mut self, id: PartitionId) -> u64 {
+        let removed = self.update(id, std::mem::take);
+        self.partitions.remove(&id);
+        self.release_held();
+        removed.map_or(0, |partition| partition.pending())
+    }
+
+    pub fn space_of(&self, id: PartitionId) -> Option<SpaceId> {
+        self.partitions.get(&id).map(|(space, _)| *space)
+    }
+
+    pub fn append(&mut self, id: PartitionId, block: &Block, at_limit: AtLimit) -> SpoolChanges {
+        let (limits, mut changes) = (self.limits(), SpoolChanges::default());
+        self.update(id, |partition| {
+            partition.append(block);
+            if partition.open_bytes >= limits.chunk_bytes() {
+                changes.sealed.extend(partition.seal(id));
+            }
+        });
+        if self.open_bytes > OPEN_SPOOL_BYTES {
+            self.seal_large(&mut changes.sealed);
+        }
+        if at_limit == AtLimit::HoldPublishers {
+            if self.is_full(id, limits) && !self.held.contains(&id) {
+                self.held.insert(id);
+            }
+            return changes;
+        }
+        // The newest message stays, even if it alone exceeds the limit.
+        let has_older = |partition: &Arc<Partition>| partition.bytes_after_oldest() > 0;
+        while self.is_full(id, limits) && self.partition(id).is_some_and(has_older) {
+            changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
+        }
+        changes
+    }
+
+    /// The consumer is done with these records.
+    pub fn complete(&mut self, id: PartitionId, ranges: &[Range<u64>]) {
+        self.update(id, |partition| partition.complete(ranges));
+        self.release_held();
+    }
+
+    /// The limits of the space and the cluster leave each partition one chunk, so that the backlog of others does not
+    /// stop a consumer that keeps up.
+    fn is_full(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        let Some((space, partition)) = self.partitions.get(&id) else {
+            return false;
+        };
+        let are_shared_full = self.sealed_bytes + self.open_bytes > limits.cluster_bytes
+            || self.spaces.get(space) > Some(&limits.space_bytes);
+        partition.bytes() > limits.spool_bytes
+            || are_shared_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
+    }
+
+    fn release_held(&mut self) {
+        if self.held.is_empty() {
+            return;
+        }
+        let limits = self.limits();
+        let held = self.held.iter().copied();
+        let released: Vec<_> = held.filter(|id| !self.is_full(*id, limits)).collect();
+        for id in released {
+            self.held.remove(&id);
+        }
+    }
+
+    /// Seals the partitions with at least half the average of open bytes. That frees half of them or more, so this
+    /// scan is rare.
+    fn seal_large(&mut self, sealed: &mut Vec<Arc<Chunk>>) {
+        let least = self.open_bytes / (2 * self.partitions.len() as u64);
+        let partitions = self.partitions.iter();
+        let large = partitions.filter(|(_, (_, partition))| partition.open_bytes >= least);
+        for id in large.map(|(id, _)| *id).collect::<Vec<_>>() {
+            sealed.extend(self.update(id, |partition| partition.seal(id)).flatten());
+        }
+    }
+
+    /// Changes a partition and keeps the sums.
+    pub(super) fn update<T>(
+        &mut self,
+        id: PartitionId,
+        change: impl FnOnce(&mut Partition) -> T,
+    ) -> Option<T> {
+        let (space, partition) = self.partitions.get_mut(&id)?;
+        let partition = Arc::make_mut(partition);
+        let (sealed, open) = (partition.sealed_bytes, partition.open_bytes);
+        let result = change(partition);
+        self.sealed_bytes = self.sealed_bytes - sealed + partition.sealed_bytes;
+        self.open_bytes = self.open_bytes - open + partition.open_bytes;
+        match self.spaces.get(space).unwrap_or(&0) - sealed - open + partition.bytes() {
+            0 => self.spaces.remove(space),
+            bytes => self.spaces.insert(*space, bytes),
+        };
+        Some(result)
+    }
+}
+
+impl SpoolBacklog {
+    fn of<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) -> Self {
+        partitions.fold(Self::default(), |sum, partition| Self {
+            messages: sum.messages + partition.pending(),
+            bytes: sum.bytes + partition.bytes(),
+            oldest: sum.oldest.into_iter().chain(partition.oldest_time()).min(),
+        })
+    }
+}
