@@ -28,7 +28,10 @@ def test_an_empty_payload_deletes_the_retained_message_despite_properties(case):
     subscriber, publisher = case.subscriber(case.topic()), case.client(far=True)
     for payload in (b"m", b""):
         publisher.publish(case.topic(), payload, retain=True, **PROPERTIES)
-    assert [(m.payload, m.properties) for m in case.heard(subscriber, publisher)] == [(b"m", PROPERTIES), (b"", PROPERTIES)]
+        # Not `heard`: its last message goes by the links, and may overtake one that goes by the log.
+        message = subscriber.message()
+        assert (message.payload, message.properties) == (payload, PROPERTIES)
+    assert case.heard(subscriber, publisher) == []
     assert case.heard(case.subscriber(case.topic()), publisher) == []
 
 
