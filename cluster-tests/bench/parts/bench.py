@@ -117,7 +117,7 @@ def faults(cells):
     found = []
     for name, cell in cells.items():
         found += [f"{name}: {error}" for error in sorted(set(cell.errors))]
-        for key in ("dup", "out_of_order", "conn_lost", "window_resets", "wrong_properties"):
+        for key in ("dup", "out_of_order", "conn_lost", "window_resets", "wrong_properties", "corrupt"):
             if cell.total(key):
                 found.append(f"{name}: {key} {cell.total(key)}")
     return found

@@ -45,21 +45,27 @@ def cargo(*arguments):
         raise Failed("cargo " + " ".join(arguments) + " failed")
 
 
+def build_generator():
+    """Builds mqload and mqrelay; returns their directory."""
+    target = TARGET / "bench"
+    cargo("build", "--release", "--locked", "--quiet", "--manifest-path", str(MQLOAD / "Cargo.toml"),
+          "--target-dir", str(target))
+    return target / "release"
+
+
 def build(folder, needs_fleet):
     """Builds the generator and the broker; returns the paths of copies in `folder`.
 
     Copies, so that another build does not change what is measured in the middle of a run. The broker is linked
     statically, as `cluster-tests/run` does; MAINSTAY_BIN names one that was built already.
     """
-    target = TARGET / "bench"
-    cargo("build", "--release", "--locked", "--quiet", "--manifest-path", str(MQLOAD / "Cargo.toml"),
-          "--target-dir", str(target))
+    generator = build_generator()
     broker = os.environ.get("MAINSTAY_BIN")
     if not broker:
         cargo("rustc", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
               str(TARGET), "-p", "mainstay", "--bin", "mainstay", "--", "-C", "target-feature=+crt-static")
         broker = TARGET / "release/mainstay"
-    found = {"mqload": target / "release/mqload", "mqrelay": target / "release/mqrelay", "mainstay": broker}
+    found = {"mqload": generator / "mqload", "mqrelay": generator / "mqrelay", "mainstay": broker}
     if needs_fleet:
         cargo("build", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
               str(TARGET), "-p", "cluster-tests", "--bin", "fleet")

@@ -4,6 +4,7 @@
 //! write per connection.
 
 mod connection;
+mod group;
 mod publisher;
 mod receive;
 mod send;
@@ -11,6 +12,7 @@ mod shared;
 mod tls;
 
 pub use connection::*;
+pub use group::*;
 pub use publisher::*;
 pub use shared::*;
 pub use tls::*;
@@ -71,6 +73,8 @@ pub struct Engine {
     pub last_recv: u64,
     pub first_recv: u64,
     pub retained_only: bool,
+    /// set if the subscribers are members of one shared subscription
+    pub group: Option<Group>,
     pub open: Option<Open>,
     timer: Option<std::fs::File>,
     last_stall: u64,
@@ -113,6 +117,7 @@ impl Engine {
             last_recv: 0,
             first_recv: 0,
             retained_only: false,
+            group: None,
             open: None,
             timer: None,
             last_stall: 0,
@@ -180,6 +185,11 @@ impl Engine {
             let p = self.conns[*c].publ.as_ref().unwrap();
             p.sent >= p.limit && (p.qos == 0 || p.acked >= p.sent)
         })
+    }
+
+    /// The deliveries to each subscriber.
+    pub fn shares(&self) -> Vec<u64> {
+        self.conns.iter().filter_map(|c| Some(c.sub.as_ref()?.recv)).collect()
     }
 
     /// Lets a publisher continue after its limit was raised.

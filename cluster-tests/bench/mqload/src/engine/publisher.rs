@@ -7,6 +7,11 @@ use crate::codec;
 /// timestamp ns (8), publisher (4), sequence (4)
 pub const MIN_PAYLOAD: usize = 16;
 
+/// A payload before its header is written into it.
+pub(super) fn filler(size: usize) -> impl Iterator<Item = u8> {
+    (0..size).map(|i| (i.wrapping_mul(31) & 0xff) as u8)
+}
+
 /// How a publisher's topic is made.
 pub enum Topics {
     Fixed,
@@ -68,7 +73,7 @@ impl PubState {
     }
     pub fn encode(&mut self) {
         self.tmpl.clear();
-        let pay: Vec<u8> = (0..self.size).map(|i| (i.wrapping_mul(31) & 0xff) as u8).collect();
+        let pay: Vec<u8> = filler(self.size).collect();
         let (po, yo) =
             codec::publish(self.protocol, &mut self.tmpl, self.topic.as_bytes(), self.qos, self.retain, 1, &pay);
         self.po = po;

@@ -212,19 +212,28 @@ impl Engine {
                     let ts = u64::from_le_bytes(y[..8].try_into().unwrap());
                     let id = u32::from_le_bytes(y[8..12].try_into().unwrap());
                     let seq = u32::from_le_bytes(y[12..16].try_into().unwrap());
+                    let delivery = self.group.as_mut().map(|group| group.record(id, seq, &y[MIN_PAYLOAD..]));
+                    if delivery == Some(Delivery::Corrupt) {
+                        continue;
+                    }
                     let e = if s.many { id as usize } else { 0 };
                     if e >= s.expect.len() {
                         s.expect.resize(e + 1, (0, 0));
                     }
                     let (exp, mask) = &mut s.expect[e];
                     let mut fresh = true;
-                    if seq == *exp {
+                    if delivery == Some(Delivery::Duplicate) {
+                        fresh = false;
+                        self.shared.slots[self.slot].dup.fetch_add(1, Relaxed);
+                    } else if seq == *exp {
                         *exp += 1;
                         *mask = *mask << 1 | 1;
                     } else if seq > *exp {
                         let g = (seq - *exp + 1).min(63);
                         *mask = *mask << g | 1;
                         *exp = seq + 1;
+                    } else if delivery == Some(Delivery::First) {
+                        self.shared.slots[self.slot].ooo.fetch_add(1, Relaxed);
                     } else {
                         let back = *exp - 1 - seq;
                         if back < 64 && *mask >> back & 1 == 0 {

@@ -2,11 +2,13 @@
 
 mod connect;
 mod context;
+mod drain;
 mod topics;
 mod traffic;
 
 pub use connect::*;
 pub use context::*;
+pub use drain::*;
 pub use topics::*;
 pub use traffic::*;
 
@@ -27,5 +29,5 @@ pub const KNOWN: &[&str] = &[
     "user", "password", "sub-user", "sub-password", "client-id", "topic", "sub-topic", "filter", "keepalive", "src",
     "src-count", "certificate", "key", "concurrency", "hold", "settle", "messages", "pubs", "timeout", "steps", "per-packet", "sub-window",
     "probe-secs", "probe-window", "probe-pause", "rate", "run", "label", "connect-timeout",
-    "every", "patience", "ws", "mqtt",
+    "every", "patience", "ws", "mqtt", "members",
 ];

@@ -1,4 +1,4 @@
-//! Publishers and subscribers that run for a time: pubsub, fanout, fanin and rate.
+//! Publishers and subscribers that run for a time: pubsub, fanout, fanin, group and rate.
 
 use super::*;
 
@@ -7,10 +7,11 @@ pub enum Kind {
     Pubsub,
     Fanout,
     Fanin,
+    Group,
     Rate,
 }
 
-/// pubsub, fanout, fanin and rate.
+/// pubsub, fanout, fanin, group and rate.
 pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let cx = Cx::new(a)?;
     let n: u64 = a.num("n", if kind == Kind::Rate { 100 } else { 10 })?;
@@ -25,11 +26,15 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let warm: f64 = a.num("warmup", 1.0)?;
     let drain: f64 = a.num("drain", 2.0)?;
     let threads: usize = a.num("threads", 1usize)?.max(1);
+    if kind == Kind::Group && threads > 1 {
+        return Err("group runs on one thread".into());
+    }
     let rate: f64 = a.num("rate", 10_000.0)?;
     let (np, ns, fan) = match kind {
         Kind::Pubsub | Kind::Rate => (n, n, 1),
         Kind::Fanout => (1, n, n),
         Kind::Fanin => (n, 1, 1),
+        Kind::Group => (n, a.num("members", 9)?, 1),
     };
     let run = cx.run.clone();
     let topic = a.get("topic").unwrap_or("b/{run}/{i}");
@@ -37,6 +42,8 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         (Some(t), _) => t.to_string(),
         (None, Kind::Fanin) if topic == "b/{run}/{i}" => "b/{run}/+".into(),
         (None, Kind::Fanin) if topic.contains("{i}") => return Err("fanin with --topic needs --sub-topic".into()),
+        (None, Kind::Group) if topic == "b/{run}/{i}" => "$share/{run}/b/{run}/+".into(),
+        (None, Kind::Group) => return Err("group with --topic needs --sub-topic".into()),
         (None, Kind::Fanout) => fill(topic, 0, 0, "p", &run),
         (None, _) => topic.to_string(),
     };
@@ -46,6 +53,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         e.ws = a.get("ws").map(str::to_string);
         e.blast = a.flag("no-window");
         e.scan_all = threads > 1 && matches!(kind, Kind::Fanin | Kind::Fanout);
+        e.group = (kind == Kind::Group).then(|| Group::new(np as usize, u32::MAX, size));
         e.connect_limit = a.num("concurrency", 32)?;
     }
     let mut per = vec![0u64; threads];
@@ -56,7 +64,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
             qos: sub_qos,
             per_packet: 1,
             sub_window: 1,
-            many: kind == Kind::Fanin,
+            many: matches!(kind, Kind::Fanin | Kind::Group),
             ..Default::default()
         }));
         engines[i as usize % threads].pending.push_back(s);
@@ -88,8 +96,9 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
             while e.shared.phase.load(Relaxed) != EXIT {
                 e.step(Duration::from_millis(10));
             }
+            let shares = e.shares();
             e.close_all();
-            e
+            (e, shares)
         }));
     }
     let t0 = Instant::now();
@@ -108,7 +117,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         sh.phase.store(EXIT, Relaxed);
         let mut why = None;
         for h in handles {
-            why = why.or(h.join().ok().and_then(|e| e.last_error.clone()));
+            why = why.or(h.join().ok().and_then(|(e, _)| e.last_error));
         }
         return Err(format!("{f}; {}", why.unwrap_or_default()));
     }
@@ -136,8 +145,13 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let (mut lat, mut lag) = (Hist::new(), Hist::new());
     let mut last_error = None;
     let (mut receive_maximum, mut wrong_properties) = (u16::MAX, 0);
+    let mut group = None;
     for h in handles {
-        let e = h.join().map_err(|_| "worker panicked")?;
+        let (mut e, shares) = h.join().map_err(|_| "worker panicked")?;
+        if e.suback_fail > 0 {
+            return Err(format!("{} subscriptions were refused", e.suback_fail));
+        }
+        group = e.group.take().map(|group| (group, shares));
         lat.merge(&e.lat);
         lag.merge(&e.lag);
         receive_maximum = receive_maximum.min(e.receive_maximum);
@@ -156,6 +170,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         Kind::Pubsub => "pubsub",
         Kind::Fanout => "fanout",
         Kind::Fanin => "fanin",
+        Kind::Group => "group",
         Kind::Rate => "rate",
     };
     let mut m = cx.head(name);
@@ -178,9 +193,14 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     put("dlv_per_s", json!(r1(dlv / dt)));
     put("sent", json!(sent));
     put("received", json!(recv));
-    put("lost", json!((sent * fan) as i64 - (recv - dup) as i64));
+    let distinct = group.as_ref().map_or(recv - dup, |(group, _)| group.distinct);
+    put("lost", json!((sent * fan) as i64 - distinct as i64));
     put("dup", json!(dup));
     put("out_of_order", json!(sh.sum(|s| &s.ooo)));
+    if let Some((group, shares)) = group {
+        put("corrupt", json!(group.corrupt));
+        put("shares", json!(shares));
+    }
     if cx.protocol != Protocol::V3 {
         put("receive_maximum", json!(receive_maximum));
         put("wrong_properties", json!(wrong_properties));
