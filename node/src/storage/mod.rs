@@ -2,6 +2,8 @@
 
 pub mod raft_log;
 
+pub mod spools;
+
 pub mod queued_messages;
 
 pub mod connection_log;

@@ -12,8 +12,9 @@ use super::{
     node_file::NodeFile,
     types::{LogId, SnapshotMeta},
 };
-use crate::storage::raft_log::{
-    self, ByteCount, DiskFolder, Folder, Index, Options, RaftLog, Snapshots,
+use crate::storage::{
+    raft_log::{self, ByteCount, DiskFolder, Folder, Index, Options, RaftLog, Snapshots},
+    spools,
 };
 
 /// What to do about a data directory that cannot be trusted.
@@ -44,6 +45,7 @@ pub(super) struct DataDirectory {
     pub(super) root: Arc<dyn Folder>,
     pub(super) log: Arc<dyn Folder>,
     pub(super) snapshots: Arc<dyn Folder>,
+    pub(super) spools: Arc<dyn Folder>,
     pub(super) options: Options,
 }
 
@@ -59,6 +61,7 @@ impl DataDirectory {
             root: open("the data directory", path)?,
             log: open("log", &path.join("log"))?,
             snapshots: open("snapshots", &path.join("snapshots"))?,
+            spools: open("spools", &path.join(spools::DIRECTORY))?,
             options: Options::default(),
         })
     }

@@ -77,6 +77,15 @@ impl Followers {
         }
     }
 
+    /// Notes that a follower fetches a spool chunk. If that is for a snapshot, the transfer is making progress.
+    pub(super) fn note_fetch(&self, follower: u64) {
+        let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = term.followers.get_mut(&follower);
+        if let Some((_, at)) = known.and_then(|known| known.catching_up.as_mut()) {
+            *at = Instant::now();
+        }
+    }
+
     /// How far the log can be purged, up to `wanted`, without sending a follower from one snapshot to the next.
     pub(super) fn purge_limit(&self, wanted: u64) -> u64 {
         let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);

@@ -23,10 +23,11 @@ use tokio_stream::{Stream, StreamExt};
 
 use super::{
     codec,
+    compaction::SpoolSizes,
     entry_sums::EntrySums,
     markers::{MARKER, MarkedState, Markers},
     metrics,
-    snapshot::{self, SnapshotOf},
+    snapshot::{self, SnapshotFiles, SnapshotOf},
     types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
@@ -35,6 +36,7 @@ use crate::{
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, Snapshot, Snapshots},
+        spools::ChunkStore,
     },
 };
 
@@ -73,6 +75,10 @@ pub(super) struct Machine {
     applied: Option<LogId>,
     membership: Arc<StoredMembership>,
     snapshots: Snapshots,
+    chunks: ChunkStore,
+    /// Bytes of all spool chunks that this process has sealed, and of those that it has tried to write.
+    sealed: u64,
+    written: u64,
     /// The newest snapshot; the builder is apart from the machine and shares it.
     current: Current,
     latest: Latest,
@@ -91,9 +97,10 @@ type Current = Arc<Mutex<Option<Stored>>>;
 #[derive(Debug)]
 struct Stored {
     meta: SnapshotMeta,
-    snapshot: Snapshot,
+    snapshot: SnapshotFiles,
     /// The contents of the state in it.
     contents: ByteCount,
+    spools: SpoolMark,
     /// It could not be read back.
     is_damaged: bool,
 }
@@ -107,6 +114,34 @@ struct Version {
     replica: Replica,
     applied: Option<LogId>,
     membership: Arc<StoredMembership>,
+    /// As in [`Machine`].
+    sealed: u64,
+}
+
+/// Bytes of spool chunks at one moment. Two marks give what was sealed and consumed between them, in constant time.
+#[derive(Clone, Copy, Debug, Default)]
+struct SpoolMark {
+    /// By this process so far.
+    sealed: u64,
+    /// In the state.
+    present: u64,
+}
+
+impl SpoolMark {
+    fn new(replica: &Replica, sealed: u64) -> Self {
+        let present = replica.spools().sealed_bytes();
+        Self { sealed, present }
+    }
+
+    fn since(self, snapshot: Self) -> SpoolSizes {
+        let sealed = self.sealed.saturating_sub(snapshot.sealed);
+        let removed = (snapshot.present + sealed).saturating_sub(self.present);
+        SpoolSizes {
+            present: ByteCount(self.present),
+            sealed: ByteCount(sealed),
+            consumed: ByteCount(removed.min(snapshot.present)),
+        }
+    }
 }
 
 /// Bytes of the values and queued messages of a state: what can get smaller by much. A snapshot has each of them once.
@@ -127,14 +162,14 @@ impl NewestSnapshot {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current
             .as_ref()
-            .map_or(0, |stored| stored.snapshot.index().0)
+            .map_or(0, |stored| stored.snapshot.state.index().0)
     }
 
     /// Has `upkeep` replace a snapshot that cannot be read, unless that has happened.
     pub(super) fn mark_damaged(&self, snapshot: &Snapshot) {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stored) = &mut *current {
-            stored.is_damaged |= stored.snapshot.index() == snapshot.index();
+            stored.is_damaged |= stored.snapshot.state.index() == snapshot.index();
         }
     }
 
@@ -154,6 +189,23 @@ impl NewestSnapshot {
         )
     }
 
+    /// The state as it was last applied; a clone is cheap.
+    pub(super) fn state(&self) -> Replica {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.replica.clone()
+    }
+
+    /// How the spools have changed since the newest snapshot.
+    pub(super) fn spools(&self) -> SpoolSizes {
+        let now = {
+            let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+            SpoolMark::new(&latest.replica, latest.sealed)
+        };
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let then = current.as_ref().map(|stored| stored.spools);
+        now.since(then.unwrap_or_default())
+    }
+
     /// The size of the newest snapshot, and by how much the state is smaller now at least; 0 without one.
     pub(super) fn length(&self) -> (ByteCount, ByteCount) {
         let now = {
@@ -165,7 +217,7 @@ impl NewestSnapshot {
             return (ByteCount(0), ByteCount(0));
         };
         let shrunk = ByteCount(stored.contents.0.saturating_sub(now.0));
-        (stored.snapshot.length(), shrunk)
+        (stored.snapshot.state.length(), shrunk)
     }
 }
 
@@ -177,6 +229,7 @@ impl Machine {
     /// A snapshot that cannot be read: the log was purged up to it, so there is nothing to go on with.
     pub(super) fn open(
         snapshots: Snapshots,
+        chunks: ChunkStore,
         contents: ContentCache,
         runs: mpsc::Sender<AppliedRun>,
         prepare: mpsc::Sender<PrepareInstall>,
@@ -187,6 +240,9 @@ impl Machine {
             applied: None,
             membership: Arc::default(),
             snapshots,
+            chunks,
+            sealed: 0,
+            written: 0,
             current: Current::default(),
             latest: Latest::default(),
             runs,
@@ -195,10 +251,12 @@ impl Machine {
             sums: Arc::default(),
             markers: Arc::default(),
         };
-        if let Some(latest) = machine.snapshots.latest().map_err(io::Error::from)? {
-            let meta: SnapshotMeta = codec::decode(latest.meta())?;
-            machine.replica = snapshot::read(&latest, &mut machine.contents)?;
-            machine.adopt(meta, latest);
+        if let Some(state) = machine.snapshots.latest().map_err(io::Error::from)? {
+            let meta: SnapshotMeta = codec::decode(state.meta())?;
+            let (replica, chunks) = snapshot::read(&state, &mut machine.contents, &machine.chunks)?;
+            machine.chunks.pin(state.index(), &chunks);
+            machine.replica = replica;
+            machine.adopt(meta, SnapshotFiles { state, chunks });
         }
         Ok(machine)
     }
@@ -226,6 +284,7 @@ impl Machine {
         for entry in entries {
             self.apply_entry(entry)?;
         }
+        self.chunks.write_queued()?;
         Ok(self.contents.relieve_blocking()?)
     }
 
@@ -258,7 +317,7 @@ impl Machine {
         }
     }
 
-    fn adopt(&mut self, meta: SnapshotMeta, snapshot: Snapshot) {
+    fn adopt(&mut self, meta: SnapshotMeta, snapshot: SnapshotFiles) {
         self.applied = meta.last_log_id;
         self.membership = Arc::new(meta.last_membership.clone());
         let contents = contents(&self.replica);
@@ -266,6 +325,7 @@ impl Machine {
             meta,
             snapshot,
             contents,
+            spools: SpoolMark::new(&self.replica, self.sealed),
             is_damaged: false,
         });
     }
@@ -279,6 +339,7 @@ impl Machine {
             replica: self.replica.clone(),
             applied: self.applied,
             membership: Arc::clone(&self.membership),
+            sealed: self.sealed,
         };
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *latest, version);
@@ -324,12 +385,26 @@ impl Machine {
             }
         };
         for effect in &applied.effects {
-            if let Effect::MessageQueued(message) = effect {
-                self.contents.add(message);
+            match effect {
+                Effect::MessageQueued(message) => self.contents.add(message),
+                Effect::ChunkSealed(chunk) => {
+                    self.sealed += u64::from(chunk.info().bytes);
+                    self.chunks.queue(chunk);
+                }
+                _ => {}
             }
         }
         self.applied = Some(entry.log_id);
         Ok(applied)
+    }
+
+    /// Moves sealed chunks and surplus contents to the disk. Apply waits for it, which bounds the memory.
+    async fn relieve(&mut self) -> io::Result<()> {
+        if std::mem::replace(&mut self.written, self.sealed) != self.sealed {
+            let chunks = self.chunks.clone();
+            blocking(move || chunks.write_queued()).await??;
+        }
+        Ok(self.contents.relieve().await?)
     }
 
     /// Control hears of the entries before their proposers do.
@@ -373,7 +448,7 @@ struct AppliedBatch {
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = Snapshot;
+    type SnapshotData = SnapshotFiles;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -391,12 +466,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
             run.responders.extend(responder);
             if run.applied.len() >= RUN_ENTRIES {
                 self.hand_over(&mut run).await?;
-                self.contents.relieve().await?;
+                self.relieve().await?;
             }
         }
         self.hand_over(&mut run).await?;
         self.publish_version();
-        Ok(self.contents.relieve().await?)
+        self.relieve().await
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -408,6 +483,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 last_membership: (*self.membership).clone(),
             },
             snapshots: self.snapshots.clone(),
+            chunks: self.chunks.clone(),
+            sealed: self.sealed,
             current: Arc::clone(&self.current),
             latest: Arc::clone(&self.latest),
         }
@@ -416,7 +493,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Snapshot,
+        snapshot: SnapshotFiles,
     ) -> io::Result<()> {
         let index = Index(meta.last_log_id.map_or(0, |id| id.index));
         let (answer, prepared) = oneshot::channel();
@@ -426,12 +503,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
             .await
             .map_err(|_| gone(()))?;
         prepared.await.map_err(|_| gone(()))?;
-        let (from, mut contents) = (snapshot.clone(), self.contents.anew());
+        let (from, mut contents) = (snapshot.state.clone(), self.contents.anew());
+        let chunks = self.chunks.clone();
         let reading = blocking(move || {
-            snapshot::read(&from, &mut contents).map(|replica| (replica, contents))
+            snapshot::read(&from, &mut contents, &chunks).map(|(replica, _)| (replica, contents))
         });
         (self.replica, self.contents) = reading.await??;
-        let (snapshots, keep) = (self.snapshots.clone(), snapshot.clone());
+        let (snapshots, keep) = (self.snapshots.clone(), snapshot.state.clone());
         self.adopt(meta.clone(), snapshot);
         self.publish_version();
         blocking(move || remove_older(&snapshots, &keep)).await?;
@@ -470,6 +548,9 @@ pub(super) struct Builder {
     contents: ContentCache,
     meta: SnapshotMeta,
     snapshots: Snapshots,
+    chunks: ChunkStore,
+    /// As in [`Machine`].
+    sealed: u64,
     current: Current,
     latest: Latest,
 }
@@ -484,6 +565,7 @@ impl Builder {
         };
         if latest.applied > self.meta.last_log_id {
             self.replica = latest.replica;
+            self.sealed = latest.sealed;
             self.meta = SnapshotMeta {
                 last_log_id: latest.applied,
                 last_membership: (*latest.membership).clone(),
@@ -491,12 +573,12 @@ impl Builder {
         }
     }
 
-    async fn write(&self) -> io::Result<Snapshot> {
-        let replica = self.replica.clone();
+    async fn write(&self) -> io::Result<SnapshotFiles> {
+        let (replica, chunks) = (self.replica.clone(), self.chunks.clone());
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
-        let written = blocking(move || -> io::Result<Snapshot> {
-            let snapshot = snapshot::write(&replica, &meta, &snapshots)?;
-            remove_older(&snapshots, &snapshot);
+        let written = blocking(move || -> io::Result<SnapshotFiles> {
+            let snapshot = snapshot::write(&replica, &meta, &snapshots, &chunks)?;
+            remove_older(&snapshots, &snapshot.state);
             Ok(snapshot)
         });
         written.await?
@@ -504,7 +586,7 @@ impl Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Snapshot;
+    type SnapshotData = SnapshotFiles;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let snapshot = loop {
@@ -532,6 +614,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     meta: self.meta.clone(),
                     snapshot: snapshot.clone(),
                     contents: contents(&self.replica),
+                    spools: SpoolMark::new(&self.replica, self.sealed),
                     is_damaged: false,
                 });
             }

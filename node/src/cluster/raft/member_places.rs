@@ -90,6 +90,14 @@ impl MemberPlaces {
         })
     }
 
+    /// Where all members are reached now.
+    pub(super) fn all(&self) -> Vec<MemberAddress> {
+        self.change(|places| {
+            let now = |place: &Place| place.found.as_ref().unwrap_or(&place.known).clone();
+            places.values().map(now).collect()
+        })
+    }
+
     /// A member's name for the log, or its ID if the membership does not have it.
     pub(super) fn name(&self, node: NodeId) -> String {
         self.of(node.0)

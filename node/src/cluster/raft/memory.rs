@@ -35,8 +35,9 @@ impl MemoryLimit {
     /// Estimates the memory that a copy of the state takes, in constant time.
     pub(super) fn state_bytes(&self, state: &Replica) -> u64 {
         let sessions = state.persistent_sessions();
-        let contents =
-            state.retained_bytes() as u64 + sessions.content_bytes().min(self.queue_memory);
+        let contents = state.retained_bytes() as u64
+            + sessions.content_bytes().min(self.queue_memory)
+            + state.spools().open_bytes();
         // The allocator rounds sizes up by as much as a quarter.
         contents
             + contents / 4

@@ -5,6 +5,8 @@
 //!
 //! The files of this directory are the openraft adapter. `consistency`, `membership` and `recovery` build on it.
 
+mod chunk_sources;
+mod chunk_upkeep;
 mod clocks;
 mod clones;
 mod codec;
@@ -52,6 +54,10 @@ mod log_store_test;
 mod raft_test;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod spool_testing;
+#[cfg(test)]
+mod spools_test;
 #[cfg(test)]
 pub(crate) mod testing;
 

@@ -33,7 +33,7 @@ use super::{
     machine::NewestSnapshot,
     member_places::MemberPlaces,
     metrics,
-    snapshot::{self, SnapshotOf},
+    snapshot::{self, SnapshotFiles, SnapshotOf},
     types::{LogEntry, LogId, MemberAddress, NodeId, TypeConfig, Vote},
     wire::{self, GROUP, Kind},
 };
@@ -50,7 +50,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_APPEND_BYTES: usize = 16 * 1024;
 /// A larger entry that exceeds the limit by itself goes on the bulk channel, with time for its bytes.
 const BULK_ENTRY_BYTES: usize = 128 * 1024;
-/// From the last chunk of a snapshot to the response: the peer loads a state of gigabytes. The connection notices a dead peer.
+/// From the last chunk of a snapshot to the response: the peer fetches spool chunks and loads a state of gigabytes. The
+/// connection notices a dead peer, and another attempt starts with the chunks that were fetched.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// A peer that cannot be reached is tried again after this; short, since it also delays its return.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
@@ -97,7 +98,7 @@ pub(super) struct Connection {
 type Failure = RPCError<TypeConfig>;
 
 impl RaftNetworkV2<TypeConfig> for Connection {
-    type SnapshotData = Snapshot;
+    type SnapshotData = SnapshotFiles;
 
     async fn append_entries(
         &mut self,
@@ -274,9 +275,11 @@ impl Connection {
             me,
             guard,
             followers,
+            places,
             ..
         } = &self.network;
-        let unreadable = |error: io::Error| self.unreadable(&snapshot.snapshot, &error);
+        let state = &snapshot.snapshot.state;
+        let unreadable = |error: io::Error| self.unreadable(state, &error);
         let head = snapshot::head(vote, snapshot).map_err(unreadable)?;
         let mut chunk = SnapshotChunk {
             group: GROUP,
@@ -284,16 +287,14 @@ impl Connection {
             to: self.target,
             process: guard.process,
             head,
+            spool_chunks: snapshot::spool_chunks(&snapshot.snapshot).map_err(unreadable)?,
+            address: places.of(*me).unwrap_or_default().addr,
             ..SnapshotChunk::default()
         };
-        let mut reader = snapshot.snapshot.reader();
+        let mut reader = state.reader();
         loop {
             // From the first chunk on: the log may be purged before the connection has opened.
-            followers.note_chunk(
-                vote.leader_id.term,
-                self.target,
-                snapshot.snapshot.index().0,
-            );
+            followers.note_chunk(vote.leader_id.term, self.target, state.index().0);
             match timeout(TRANSFER_IDLE_TIMEOUT, outgoing.send(chunk)).await {
                 Ok(Ok(())) => {}
                 // The call has ended, and says why.

@@ -13,9 +13,10 @@ use mainstay_core::{
 };
 use mainstay_proto::internal::v1::{
     CallerStanding, CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest,
-    CheckRemovalResponse, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,
-    RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
-    ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
+    CheckRemovalResponse, FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeRequest,
+    ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadIndexRequest,
+    ReadIndexResponse, RenewRequest, RenewResponse, ReportDiskRequest, ReportDiskResponse,
+    SnapshotChunk, cluster_server::Cluster,
 };
 use openraft::{
     async_runtime::WatchReceiver,
@@ -32,7 +33,7 @@ use super::{
     node_file::NodeFile,
     proposals::{propose_here, status_of},
     shared::SharedRaft,
-    snapshot::{self, Head, SnapshotOf},
+    snapshot::{Head, SnapshotOf, SnapshotReceiver},
     types::{MemberAddress, TypeConfig},
     wire::{self, GROUP, Kind},
 };
@@ -340,9 +341,25 @@ impl Cluster for RaftService {
         let Ok(_installing) = self.installing.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
-        let progress = &self.shared.snapshot_progress;
-        let received =
-            snapshot::receive(&head, &mut chunks, self.snapshots.clone(), progress).await;
+        let mut spool_chunks = Vec::new();
+        for info in &first.spool_chunks {
+            spool_chunks.push(wire::decode(info)?);
+        }
+        // A new node knows no members yet.
+        let mut peers = vec![Endpoint {
+            name: caller.name.clone(),
+            address: first.address,
+        }];
+        let members = head.meta.last_membership.membership();
+        peers.extend(members.nodes().map(|(_, at)| at.endpoint()));
+        let receiver = SnapshotReceiver {
+            snapshots: self.snapshots.clone(),
+            store: self.shared.chunks.clone(),
+            progress: &self.shared.snapshot_progress,
+            sender: &caller.name,
+            sources: self.shared.chunk_sources(peers),
+        };
+        let received = receiver.receive(&head, spool_chunks, &mut chunks).await;
         metrics::snapshot(Direction::Received, received.is_ok());
         let snapshot = SnapshotOf {
             meta: head.meta,
@@ -354,6 +371,25 @@ impl Cluster for RaftService {
             .install_full_snapshot(head.vote, snapshot)
             .await;
         wire::response(&answer.map_err(|fatal| stopped(&fatal))?).map(Response::new)
+    }
+
+    async fn fetch_spool_chunk(
+        &self,
+        request: Request<FetchSpoolChunkRequest>,
+    ) -> Result<Response<FetchSpoolChunkResponse>, Status> {
+        let caller = CallingNode::of(&request)?;
+        let request = request.into_inner();
+        Self::check_cluster(&caller, request.group)?;
+        if !self.is_member_name(&caller.name) {
+            return Err(Status::failed_precondition("the caller is no member"));
+        }
+        self.shared.followers.note_fetch(request.from);
+        let (store, info) = (self.shared.chunks.clone(), wire::decode(&request.chunk)?);
+        match blocking(move || store.read(&info)).await {
+            Ok(Ok(Some(data))) => Ok(Response::new(FetchSpoolChunkResponse { data })),
+            Ok(Ok(None)) => Err(Status::not_found("this node has no file of the chunk")),
+            Ok(Err(_)) | Err(_) => Err(Status::unavailable("the chunk cannot be read now")),
+        }
     }
 
     async fn propose(

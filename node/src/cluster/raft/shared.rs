@@ -24,6 +24,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    chunk_sources::ChunkSources,
     clocks::Clocks,
     clones::CloneCheck,
     disk::Disks,
@@ -44,6 +45,7 @@ use super::{
 use crate::{
     cluster::transport::{Channels, ClusterStub, Endpoint, SharedClusterId},
     runtime::tasks::clock,
+    storage::spools::ChunkStore,
 };
 
 /// An answer of the leader is waited for this long; control asks again after half a second anyway.
@@ -75,6 +77,7 @@ pub(super) struct SharedRaft {
     pub(super) clones: Arc<CloneCheck>,
     pub(super) followers: Arc<Followers>,
     pub(super) latency: Latency,
+    pub(super) chunks: ChunkStore,
     pub(super) snapshot_progress: watch::Sender<Progress>,
     /// The warning that states differ and no majority agrees. `consistency` sets it, and it blocks admission.
     pub(super) state_conflict: Mutex<Option<String>>,
@@ -158,6 +161,14 @@ impl SharedRaft {
         let endpoint = self.leader()?;
         let client = self.channels.client(&endpoint).ok()?;
         Some((endpoint.name, client))
+    }
+
+    /// The nodes to ask for spool chunks: `first`, and then the other members.
+    pub(super) fn chunk_sources(&self, first: Vec<Endpoint>) -> ChunkSources {
+        let members = self.places.all().into_iter().map(|at| at.endpoint());
+        let peers = first.into_iter().chain(members);
+        let channels = Arc::clone(&self.channels);
+        ChunkSources::new(self.me, channels, self.timing_scale, peers)
     }
 
     pub(super) async fn read_index_here(&self) -> Option<Index> {

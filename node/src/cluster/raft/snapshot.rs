@@ -1,18 +1,23 @@
 //! Snapshots of the replica as files, and as the pieces that go from the leader to a node that lags.
 //!
 //! The machine writes and reads files, the network sends them, the service receives them. A received file is
-//! whole, checked and durable before openraft hears of it.
+//! whole, checked and durable before openraft hears of it. The spool chunks that a snapshot names are durable before it
+//! gets its own name.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use mainstay_core::state::replica::Replica;
+use mainstay_core::state::{replica::Replica, spools::ChunkInfo};
 use mainstay_proto::internal::v1::SnapshotChunk;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
 use super::{
+    chunk_sources::ChunkSources,
     codec,
     types::{SnapshotMeta, TypeConfig, Vote},
 };
@@ -20,10 +25,18 @@ use crate::runtime::tasks::blocking;
 use crate::storage::{
     queued_messages::ContentCache,
     raft_log::{self, Index, Snapshot, SnapshotReader, SnapshotWriter, Snapshots},
+    spools::{ChunkFiles, ChunkStore, StoredChunk},
 };
 
 /// openraft's snapshot over our files.
-pub(super) type SnapshotOf = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapshot>;
+pub(super) type SnapshotOf = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
+
+/// A snapshot with the spool chunks that it names. All of it stays readable while this is held, as during a transfer.
+#[derive(Clone, Debug)]
+pub(super) struct SnapshotFiles {
+    pub(super) state: Snapshot,
+    pub(super) chunks: ChunkFiles,
+}
 
 /// Bytes of the snapshot that is being received: so far, and in all.
 pub(super) type Progress = Option<(u64, u64)>;
@@ -42,26 +55,50 @@ pub(super) fn write(
     replica: &Replica,
     meta: &SnapshotMeta,
     snapshots: &Snapshots,
-) -> io::Result<Snapshot> {
+    store: &ChunkStore,
+) -> io::Result<SnapshotFiles> {
     let index = Index(meta.last_log_id.map_or(0, |id| id.index));
+    let chunks = store.keep_all(replica.spools().chunks())?;
     #[cfg(test)]
     let replica = &super::simulation::state_to_snapshot(replica, index.0);
     let mut sink = Sink(snapshots.create(index, &codec::encode(meta)?)?);
     replica.write_snapshot_to(&mut sink)?;
-    Ok(sink.0.finish()?)
+    Ok(finish(sink.0, index, chunks, store)?)
+}
+
+/// Makes the chunks durable, and then the snapshot.
+fn finish(
+    writer: SnapshotWriter,
+    index: Index,
+    chunks: ChunkFiles,
+    store: &ChunkStore,
+) -> Result<SnapshotFiles, raft_log::Error> {
+    let to_sync = &chunks[..];
+    #[cfg(test)]
+    let to_sync = super::simulation::chunks_to_sync(to_sync);
+    store.sync(to_sync)?;
+    let state = writer.finish_with(|| store.pin(index, &chunks))?;
+    store.unpin_before(index);
+    Ok(SnapshotFiles { state, chunks })
 }
 
 /// Reads the state of a file, chunk by chunk; blocks on the disk. Contents of queued messages that memory has no room
-/// for go to `contents`'s disk as they come.
-pub(super) fn read(snapshot: &Snapshot, contents: &mut ContentCache) -> io::Result<Replica> {
+/// for go to `contents`'s disk as they come. Spool chunks get their files, which are not read.
+pub(super) fn read(
+    snapshot: &Snapshot,
+    contents: &mut ContentCache,
+    store: &ChunkStore,
+) -> io::Result<(Replica, ChunkFiles)> {
     let mut reader = snapshot.reader();
-    Replica::read_snapshot_from(
+    let replica = Replica::read_snapshot_from(
         || Ok::<_, io::Error>(reader.next_chunk()?),
         |message| {
             contents.add(message);
             Ok(contents.relieve_blocking()?)
         },
-    )
+    )?;
+    let chunks = store.keep_all(replica.spools().chunks())?;
+    Ok((replica, chunks))
 }
 
 /// What the first chunk of a transfer says.
@@ -69,8 +106,14 @@ pub(super) fn head(vote: Vote, snapshot: &SnapshotOf) -> io::Result<Bytes> {
     codec::encode(&Head {
         vote,
         meta: snapshot.meta.clone(),
-        length: snapshot.snapshot.length().0,
+        length: snapshot.snapshot.state.length().0,
     })
+}
+
+/// The spool chunks of a snapshot, as the first chunk of a transfer lists them.
+pub(super) fn spool_chunks(snapshot: &SnapshotFiles) -> io::Result<Vec<Bytes>> {
+    let chunks = snapshot.chunks.iter();
+    chunks.map(|file| codec::encode(file.info())).collect()
 }
 
 /// Reads the next chunk to send; `None` at the end.
@@ -88,45 +131,83 @@ pub(super) async fn next_chunk(
     reading.await?
 }
 
-/// Takes the chunks after the first one and makes a file of them.
-pub(super) async fn receive(
-    head: &Head,
-    chunks: &mut Streaming<SnapshotChunk>,
-    snapshots: Snapshots,
-    progress: &watch::Sender<Progress>,
-) -> Result<Snapshot, Status> {
-    let index = Index(head.meta.last_log_id.map_or(0, |id| id.index));
-    let meta = codec::encode(&head.meta).map_err(internal)?;
-    let length = head.length;
-    // Else the whole of it would come again and again.
-    if !snapshots
-        .has_room_for(raft_log::ByteCount(length))
-        .map_err(internal)?
-    {
-        return Err(Status::unavailable(
-            "the disk of this node has no room for the snapshot",
-        ));
-    }
-    let mut writer = on_disk(move || snapshots.create(index, &meta)).await?;
-    let _clears_progress = ClearProgress(progress);
-    let mut received = 0;
-    loop {
-        progress.send_replace(Some((received, length)));
-        let Some(chunk) = chunks.message().await? else {
-            break;
-        };
-        if crc32c::crc32c(&chunk.data) != chunk.crc32c {
-            return Err(Status::data_loss(
-                "the checksum of a snapshot chunk is wrong",
+/// Receives one snapshot.
+pub(super) struct SnapshotReceiver<'a> {
+    pub(super) snapshots: Snapshots,
+    pub(super) store: ChunkStore,
+    pub(super) progress: &'a watch::Sender<Progress>,
+    /// The name of the leader.
+    pub(super) sender: &'a str,
+    /// It comes first in these.
+    pub(super) sources: ChunkSources,
+}
+
+impl SnapshotReceiver<'_> {
+    /// Takes the chunks after the first one and makes a file of them, then fetches the spool chunks that this node lacks.
+    pub(super) async fn receive(
+        mut self,
+        head: &Head,
+        spool_chunks: Vec<ChunkInfo>,
+        stream: &mut Streaming<SnapshotChunk>,
+    ) -> Result<SnapshotFiles, Status> {
+        let index = Index(head.meta.last_log_id.map_or(0, |id| id.index));
+        let meta = codec::encode(&head.meta).map_err(internal)?;
+        let store = self.store.clone();
+        let files = on_disk(move || Ok(store.expect(index, &spool_chunks))).await?;
+        let mut lacking = files.to_vec();
+        lacking.retain(|file| !file.is_present());
+        let bytes = |file: &Arc<StoredChunk>| u64::from(file.info().bytes);
+        let length = head.length + lacking.iter().map(bytes).sum::<u64>();
+        // Else the whole of it would come again and again.
+        let has_room = self.snapshots.has_room_for(raft_log::ByteCount(length));
+        if !has_room.map_err(internal)? {
+            return Err(Status::unavailable(
+                "the disk of this node has no room for the snapshot",
             ));
         }
-        received += chunk.data.len() as u64;
-        writer = on_disk(move || writer.write(&chunk.data).map(|()| writer)).await?;
+        let snapshots = self.snapshots.clone();
+        let mut writer = on_disk(move || snapshots.create(index, &meta)).await?;
+        let _clears_progress = ClearProgress(self.progress);
+        let mut received = 0;
+        loop {
+            self.progress.send_replace(Some((received, length)));
+            let Some(chunk) = stream.message().await? else {
+                break;
+            };
+            if crc32c::crc32c(&chunk.data) != chunk.crc32c {
+                return Err(Status::data_loss(
+                    "the checksum of a snapshot chunk is wrong",
+                ));
+            }
+            received += chunk.data.len() as u64;
+            writer = on_disk(move || writer.write(&chunk.data).map(|()| writer)).await?;
+        }
+        if received != head.length {
+            return Err(Status::data_loss("the snapshot ended early"));
+        }
+        // After the stream, which the sender gives up when it stalls.
+        for file in lacking {
+            received += bytes(&file);
+            self.fetch(file).await?;
+            self.progress.send_replace(Some((received, length)));
+        }
+        let store = self.store;
+        on_disk(move || finish(writer, index, files, &store)).await
     }
-    if received != length {
-        return Err(Status::data_loss("the snapshot ended early"));
+
+    async fn fetch(&mut self, file: Arc<StoredChunk>) -> Result<(), Status> {
+        match self.sources.fetch(*file.info()).await {
+            Ok(data) => on_disk(move || file.write_fetched(&data)).await,
+            // The sender has lost it too. Waiting would keep this node out of the quorum for the sake of one group.
+            Err(missing) if missing.is_denied_by(self.sender) => {
+                let accepting = blocking(move || file.accept_missing());
+                accepting.await.map_err(internal)
+            }
+            Err(_) => Err(Status::unavailable(
+                "a spool chunk of the snapshot could not be fetched",
+            )),
+        }
     }
-    on_disk(move || writer.finish()).await
 }
 
 /// Also when the call is cancelled.

@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    chunk_upkeep::ChunkUpkeep,
     clocks::Clocks,
     clones::CloneCheck,
     codec,
@@ -46,6 +47,7 @@ use crate::{
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, Index, RaftLog, Snapshots},
+        spools::ChunkStore,
     },
 };
 
@@ -195,8 +197,10 @@ impl Starter {
         let release = release.map_err(StartError::TooOld)?;
         let by_operator = settings.raised_by_operator;
         let releases = Releases::new(release, settings.zone.clone(), by_operator);
+        let chunks = ChunkStore::new(Arc::clone(&directory.spools));
         let (log, snapshots, machine) = open(
             directory,
+            chunks.clone(),
             Arc::clone(&file),
             contents,
             (self.runs.clone(), self.prepare),
@@ -264,6 +268,7 @@ impl Starter {
             clones: Arc::new(CloneCheck::new(Arc::clone(&channels), Arc::clone(&places))),
             followers,
             latency: Latency::new(timing_scale),
+            chunks,
             snapshot_progress: watch::Sender::new(None),
             state_conflict: Mutex::default(),
             stop: CancellationToken::new(),
@@ -320,6 +325,11 @@ impl Starter {
             stop,
         };
         shared.spawn(&runtime, submitter.run());
+        let chunk_upkeep = ChunkUpkeep {
+            shared: Arc::clone(&shared),
+            newest: newest.clone(),
+        };
+        shared.spawn_until_stop(&runtime, chunk_upkeep.run());
         let upkeep = Upkeep {
             shared: Arc::clone(&shared),
             folder: root,
@@ -356,17 +366,22 @@ impl Starter {
 /// Opens the log and the snapshots, and loads the newest snapshot.
 async fn open(
     directory: DataDirectory,
+    chunks: ChunkStore,
     file: Arc<NodeFile>,
     contents: ContentCache,
     (runs, prepare): (mpsc::Sender<AppliedRun>, mpsc::Sender<PrepareInstall>),
 ) -> Result<(RaftLog, Snapshots, Machine), StartError> {
     let opening = blocking(move || {
         let (log, snapshots) = directory.open(&file)?;
-        let machine = Machine::open(snapshots.clone(), contents, runs, prepare);
+        let machine = Machine::open(snapshots.clone(), chunks.clone(), contents, runs, prepare);
         let machine = machine.map_err(|error| match raft_log::is_damage(&error) {
             true => StartError::DataLost(error.to_string()),
             false => StartError::Snapshot(error),
         })?;
+        let what = "spools";
+        chunks
+            .remove_leftovers()
+            .map_err(|source| StartError::Store { what, source })?;
         let mut conflicting = machine.reached().0;
         if let Some(last) = conflicting
             && log_continues(&log, last).map_err(StartError::Raft)?

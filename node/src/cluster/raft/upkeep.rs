@@ -161,6 +161,7 @@ impl Upkeep {
             log,
             snapshot,
             shrunk,
+            spools: self.newest.spools(),
             is_tight: false,
         };
         let written = self.snapshots.part_bytes();

@@ -11,9 +11,9 @@ use std::{
 
 use mainstay_proto::internal::v1::{
     CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest, CheckRemovalResponse,
-    ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse,
-    ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse, ReportDiskRequest,
-    ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
+    FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeRequest, ProbeResponse, ProposeRequest,
+    ProposeResponse, RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest,
+    RenewResponse, ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::mpsc;
@@ -109,6 +109,12 @@ impl Cluster for TestServer {
         &self,
         _: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<RaftResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+    async fn fetch_spool_chunk(
+        &self,
+        _: Request<FetchSpoolChunkRequest>,
+    ) -> Result<Response<FetchSpoolChunkResponse>, Status> {
         Err(Status::unimplemented(""))
     }
     async fn propose(

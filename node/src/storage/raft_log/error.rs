@@ -68,7 +68,10 @@ pub enum Error {
 
 impl Error {
     /// Returns a function that names the operation and path of an I/O error.
-    pub(super) fn io(operation: &'static str, path: &str) -> impl FnOnce(io::Error) -> Self {
+    pub(in crate::storage) fn io(
+        operation: &'static str,
+        path: &str,
+    ) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io {
             operation,
             path: path.to_owned(),

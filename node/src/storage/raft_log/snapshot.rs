@@ -234,7 +234,15 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// `Error::Io`; then there is no new snapshot.
-    pub fn finish(mut self) -> Result<Snapshot, Error> {
+    pub fn finish(self) -> Result<Snapshot, Error> {
+        self.finish_with(|| {})
+    }
+
+    /// As [`Self::finish`]. Calls `named` as soon as a start might load the snapshot, which can be so despite an error.
+    ///
+    /// # Errors
+    /// `Error::Io`.
+    pub fn finish_with(mut self, named: impl FnOnce()) -> Result<Snapshot, Error> {
         self.flush()?;
         let header = Header {
             index: self.index,
@@ -251,6 +259,7 @@ impl SnapshotWriter {
             .rename(&self.part, &name)
             .map_err(Error::io("rename", &self.path))?;
         self.is_finished = true;
+        named();
         self.folder
             .sync()
             .map_err(Error::io("sync folder", &self.folder.path("")))?;

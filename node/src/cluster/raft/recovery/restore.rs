@@ -11,10 +11,12 @@ use std::{
     sync::Arc,
 };
 
-use mainstay_core::{ids::Index, state::replica::Replica};
+use mainstay_core::{
+    ids::Index,
+    state::replica::{self, Replica},
+};
 
 use crate::cluster::raft::{
-    codec,
     node_file::{NodeFile, NodeFileError, UNFINISHED_RESTORE, random_cluster},
     snapshot,
     types::{CommittedLeaderId, LogId, Membership, NodeId, SnapshotMeta, StoredMembership},
@@ -24,11 +26,12 @@ use crate::{
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, DiskFolder, Snapshots},
+        spools::{self, ChunkStore},
     },
 };
 
 /// What an unfinished restore may have left beside its mark.
-const PARTS: [&str; 3] = ["snapshots", "contents", "node.toml"];
+const PARTS: [&str; 4] = ["snapshots", spools::DIRECTORY, "contents", "node.toml"];
 
 /// Why a folder could not be made that of a new cluster.
 #[derive(Debug, thiserror::Error)]
@@ -87,14 +90,15 @@ impl Restore {
         })
     }
 
-    /// Writes the state, of which `next` gives one piece after the other, and loads it again as a node does at its start.
+    /// Loads the state of a backup, of which `next` gives one piece after the other, and writes it as a snapshot. Each spool
+    /// chunk goes to its file as soon as it is read.
     ///
     /// # Errors
     /// That of `next`, or if the state cannot be written or is none.
-    pub fn write<E: From<RestoreError>>(
+    pub fn write<E: From<RestoreError> + From<replica::Error>>(
         &self,
         index: Index,
-        mut next: impl FnMut() -> Result<Option<Vec<u8>>, E>,
+        next: impl FnMut() -> Result<Option<Vec<u8>>, E>,
         contents: &mut ContentCache,
     ) -> Result<Replica, E> {
         let failed = |error: raft_log::Error| E::from(RestoreError::Write(error.into()));
@@ -102,16 +106,19 @@ impl Restore {
         let folder = DiskFolder::open(&path).map_err(failed)?;
         let snapshots = Snapshots::open(Arc::new(folder)).map_err(failed)?;
         let file = NodeFile::open_anyway(&self.folder).map_err(RestoreError::from)?;
-        let meta =
-            codec::encode(&only_member(file.node().0, index)).map_err(RestoreError::Write)?;
-        let mut writer = snapshots
-            .create(raft_log::Index(index.0), &meta)
-            .map_err(failed)?;
-        while let Some(piece) = next()? {
-            writer.write(&piece).map_err(failed)?;
-        }
-        let written = writer.finish().map_err(failed)?;
-        Ok(snapshot::read(&written, contents).map_err(RestoreError::Load)?)
+        let chunks = ChunkStore::on_disk(&self.folder.join(spools::DIRECTORY)).map_err(failed)?;
+        let state = Replica::read_backup_from(
+            next,
+            |message| {
+                contents.add(message);
+                let relieved = contents.relieve_blocking();
+                relieved.map_err(|error| E::from(RestoreError::Write(error.into())))
+            },
+            |chunk| chunks.keep(chunk).map(drop).map_err(failed),
+        )?;
+        let meta = only_member(file.node().0, index);
+        snapshot::write(&state, &meta, &snapshots, &chunks).map_err(RestoreError::Write)?;
+        Ok(state)
     }
 
     /// Makes the folder that of a new cluster, and gives its ID.

@@ -36,6 +36,7 @@ use crate::{
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, DiskFolder, Options, RaftLog, Snapshots},
+        spools::{self, ChunkFiles, ChunkStore},
     },
 };
 
@@ -45,9 +46,10 @@ const NEW: &str = "recovering";
 const FORMER: &str = "before-recover-";
 const LOG: &str = "log";
 const SNAPSHOTS: &str = "snapshots";
+const SPOOLS: &str = spools::DIRECTORY;
 /// What is moved aside, and what takes its place.
-const FORMER_PARTS: [&str; 3] = [LOG, SNAPSHOTS, node_file::NAME];
-const NEW_PARTS: [&str; 3] = [SNAPSHOTS, FORMER_CLUSTERS, node_file::NAME];
+const FORMER_PARTS: [&str; 4] = [LOG, SNAPSHOTS, SPOOLS, node_file::NAME];
+const NEW_PARTS: [&str; 4] = [SNAPSHOTS, SPOOLS, FORMER_CLUSTERS, node_file::NAME];
 /// Entries that are in memory at once.
 const PIECE: ByteCount = ByteCount::mib(1);
 
@@ -121,6 +123,9 @@ pub struct Survivor {
     pub lost: Option<String>,
     /// After all entries of the log, committed or not.
     pub state: Replica,
+    /// Spool files of the state that are absent or have the wrong length. Their groups will wait for them.
+    pub missing_chunks: usize,
+    chunks: ChunkStore,
     node: NodeId,
     folder: PathBuf,
 }
@@ -147,7 +152,8 @@ impl Survivor {
             Err(OpenError::Lost(how)) => Some(how),
             _ => None,
         };
-        let mut read = ReadLog::new(directory, contents)?;
+        let chunks = ChunkStore::new(Arc::clone(&directory.spools));
+        let mut read = ReadLog::new(directory, chunks.clone(), contents)?;
         read.read_rest()?;
         let ReadLog {
             machine, members, ..
@@ -174,7 +180,9 @@ impl Survivor {
             others,
             is_majority,
             lost,
+            missing_chunks: chunks.lost_of(&state).len(),
             state,
+            chunks,
             node,
             folder: folder.to_owned(),
         })
@@ -196,6 +204,7 @@ impl Survivor {
             state,
             index,
             cluster,
+            chunks,
             ..
         } = self;
         check_one_disk(&folder)?;
@@ -208,7 +217,7 @@ impl Survivor {
         };
         let new = folder.join(NEW);
         remove(&new)?;
-        let made = make(&new, (node, index), state, contents)
+        let made = make(&folder, (node, index), state, &chunks, contents)
             .and_then(|()| Ok(write_former_clusters(&new, &replaced)?));
         if made.is_err() {
             // It may be why the disk is full. What stays is removed next time.
@@ -223,23 +232,41 @@ impl Survivor {
     }
 }
 
-/// Writes the data of a new cluster, all of it durable.
+/// Writes the data of a new cluster beside the former in `data`, all of it durable.
 fn make(
-    new: &Path,
+    data: &Path,
     (node, index): (NodeId, Index),
     state: Replica,
+    former_chunks: &ChunkStore,
     contents: &mut ContentCache,
 ) -> Result<(), RecoveryError> {
+    let new = &data.join(NEW);
     let failed = |error: raft_log::Error| RestoreError::Write(error.into());
     let folder = DiskFolder::open(&new.join(SNAPSHOTS)).map_err(failed)?;
     let snapshots = Snapshots::open(Arc::new(folder)).map_err(failed)?;
-    let written = snapshot::write(&state, &only_member(node.0, index), &snapshots);
+    let meta = only_member(node.0, index);
+    let written = snapshot::write(&state, &meta, &snapshots, former_chunks);
     let written = written.map_err(RestoreError::Write)?;
+    let chunks = ChunkStore::on_disk(&new.join(SPOOLS)).map_err(failed)?;
+    link_chunks(&written.chunks, &data.join(SPOOLS), &new.join(SPOOLS))?;
     // Two states may be more than memory has room for.
     drop(state);
     // As the node will at its start.
-    snapshot::read(&written, contents).map_err(RestoreError::Load)?;
+    snapshot::read(&written.state, contents, &chunks).map_err(RestoreError::Load)?;
     Ok(NodeFile::create(new, node, &random_cluster()?)?)
+}
+
+/// Gives the new cluster the chunk files, which the former data keeps too. They never change, so a hard link will do.
+fn link_chunks(files: &ChunkFiles, from: &Path, to: &Path) -> Result<(), RestoreError> {
+    for file in files.iter().filter(|file| file.is_present()) {
+        let (from, to) = (from.join(file.name()), to.join(file.name()));
+        // Not every file system has links.
+        fs::hard_link(&from, &to)
+            .or_else(|_| fs::copy(&from, &to).map(drop))
+            .map_err(RestoreError::folder("copy", &from))?;
+        sync(&to)?;
+    }
+    sync(to)
 }
 
 /// Reads the whole log behind the newest snapshot.
@@ -252,7 +279,11 @@ struct ReadLog {
 }
 
 impl ReadLog {
-    fn new(directory: DataDirectory, contents: ContentCache) -> Result<Self, RecoveryError> {
+    fn new(
+        directory: DataDirectory,
+        chunks: ChunkStore,
+        contents: ContentCache,
+    ) -> Result<Self, RecoveryError> {
         // Nothing will be appended, so that a spare file can be small.
         let options = Options {
             segment_size: PIECE,
@@ -268,7 +299,7 @@ impl ReadLog {
         let snapshots = snapshots.map_err(RecoveryError::store("the snapshots"))?;
         // Nobody is told of what is applied.
         let (runs, prepare) = (mpsc::channel(1).0, mpsc::channel(1).0);
-        let machine = Machine::open(snapshots, contents, runs, prepare);
+        let machine = Machine::open(snapshots, chunks, contents, runs, prepare);
         let machine = machine.map_err(|source| RecoveryError::Store {
             what: "the newest snapshot",
             source,

@@ -27,11 +27,15 @@ pub(crate) enum Bug {
     FieldOmittedFromSnapshots,
     /// An empty node bootstraps a cluster although a seed does not respond.
     BootstrapBesideSilentSeed,
+    /// The file of a consumed spool chunk is deleted although the newest snapshot names it.
+    NamedChunkDeleted,
+    /// A snapshot names spool chunks that were never synced.
+    ChunksNotSynced,
 }
 
 impl Bug {
     /// Each with words of the violation that has to reveal it.
-    pub(super) const ALL: [(Self, &str); 8] = [
+    pub(super) const ALL: [(Self, &str); 10] = [
         (Self::LeaderRestore, "the log has forked"),
         (Self::NoCloneGuard, "two processes lead"),
         (
@@ -46,6 +50,8 @@ impl Bug {
         (Self::ShortenedLogAccepted, "has acknowledged the"),
         (Self::FieldOmittedFromSnapshots, "differs"),
         (Self::BootstrapBesideSilentSeed, "the log has forked"),
+        (Self::NamedChunkDeleted, "that its snapshot names"),
+        (Self::ChunksNotSynced, "that its snapshot names"),
     ];
 }
 
@@ -79,6 +85,13 @@ pub(super) fn note_entry(entry: &LogEntry) {
     ENTRIES.with_borrow_mut(|entries| {
         entries.insert((entry.log_id.index, *entry.log_id.leader_id), command)
     });
+}
+
+pub(crate) fn chunks_to_sync<T>(chunks: &[T]) -> &[T] {
+    match is_planted(Bug::ChunksNotSynced) {
+        true => &[],
+        false => chunks,
+    }
 }
 
 /// What a snapshot of the state at `index` contains.

@@ -5,8 +5,8 @@
 //! - One entry is committed at each index, and all states are equal at equal indexes.
 //! - A node starts with every vote and entry that it has acknowledged.
 //!
-//! `clients` and `cluster` add: no acknowledged write is lost, reads are linearizable, no healthy node stops, and the cluster
-//! converges when the faults end.
+//! `clients` and `cluster` add: no acknowledged write or spool record is lost, every spool file of a snapshot is intact, reads are
+//! linearizable, no healthy node stops, and the cluster converges when the faults end.
 //!
 //! One loss is outside the fault model, and ends a run without a violation: see `Checker::roll_back`.
 

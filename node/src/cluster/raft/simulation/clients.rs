@@ -1,4 +1,4 @@
-//! Clients that write retained messages and read through any node, and what they were promised.
+//! Clients that write retained messages, fill and consume a spool, and read through any node, and what they were promised.
 
 use std::{
     ops::Range,
@@ -10,27 +10,43 @@ use mainstay_core::{
     protocol::{codec::QoS, topic::TopicName},
     state::{
         catalog::Resource,
-        replica::{Command, DeliveryPath, Entry, FeatureLevel, Lane, LoggedPublish, Publisher},
+        replica::{
+            Command, DeliveryPath, Entry, FeatureLevel, Lane, LoggedPublish, Publisher, Replica,
+        },
     },
 };
 
 use super::{
+    chance,
     cluster::{Cluster, Role},
-    pause, pick,
+    pause, pick, random,
 };
+use crate::cluster::raft::spool_testing;
+
+/// Unconsumed records stay well below the spool's limit, at which they would be dropped.
+const MAX_BACKLOG: u64 = 60;
 
 /// The writes that were acknowledged.
 #[derive(Debug, Default)]
-pub(super) struct Ledger(Mutex<Vec<(Index, TopicName)>>);
+pub(super) struct Ledger {
+    retained: Mutex<Vec<(Index, TopicName)>>,
+    /// The offsets of the spool that were acknowledged, and that nobody has asked to consume.
+    spooled: Mutex<Range<u64>>,
+}
 
 impl Ledger {
     pub(super) fn len(&self) -> usize {
-        self.0.lock().unwrap().len()
+        self.retained.lock().unwrap().len()
+    }
+
+    pub(super) fn spooled(&self) -> Range<u64> {
+        self.spooled.lock().unwrap().clone()
     }
 
     /// Checks that every member has every write that it has applied the log for, once all have converged.
     pub(super) async fn check(&self, cluster: &Arc<Cluster>) {
-        let acknowledged = self.0.lock().unwrap().clone();
+        let acknowledged = self.retained.lock().unwrap().clone();
+        let appended = self.spooled().end;
         cluster.converge().await;
         for node in cluster
             .hosts_in(&[Role::Member])
@@ -39,6 +55,14 @@ impl Ledger {
         {
             let (index, state) = node.state.lock().unwrap().clone();
             cluster.checker.state(node.host, index.0, state.hash());
+            if let Some(offset) =
+                spool_testing::first_unreadable(&state, self.spooled().start..appended)
+            {
+                cluster.checker.fail(format_args!(
+                    "n{} lacks the acknowledged spool record {offset}",
+                    node.host
+                ));
+            }
             let retained = state.retained(SpaceId::Broker(broker_id()));
             if let Some((index, topic)) = acknowledged
                 .iter()
@@ -53,7 +77,12 @@ impl Ledger {
     }
 
     fn last_index(&self) -> Option<Index> {
-        self.0.lock().unwrap().iter().map(|(index, _)| *index).max()
+        self.retained
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|(index, _)| *index)
+            .max()
     }
 }
 
@@ -117,6 +146,11 @@ impl Client {
 
     /// Writes a retained message on a new topic.
     pub(super) async fn write(&mut self, ledger: &Ledger, bytes: usize) {
+        self.write_with(ledger, bytes, Vec::new()).await;
+    }
+
+    /// As [`Self::write`], in one batch with other commands.
+    async fn write_with(&mut self, ledger: &Ledger, bytes: usize, mut commands: Vec<Command>) {
         let topic = TopicName::new(&format!("{}/{}", self.number, self.next)).unwrap();
         let publish = Command::Publish(LoggedPublish {
             space: SpaceId::Broker(broker_id()),
@@ -127,8 +161,9 @@ impl Client {
             path: DeliveryPath::Retain,
             packet_id: None,
         });
-        let index = self.run(vec![publish]).await;
-        ledger.0.lock().unwrap().push((index, topic));
+        commands.push(publish);
+        let index = self.run(commands).await;
+        ledger.retained.lock().unwrap().push((index, topic));
     }
 }
 
@@ -149,6 +184,35 @@ pub(super) fn spawn_writers(
             }
         });
     }
+}
+
+/// Starts one more writer. Each of its batches also appends to the spool of a group, and some consume a part of it.
+pub(super) fn spawn_spool_writer(
+    cluster: &Arc<Cluster>,
+    ledger: &Arc<Ledger>,
+    number: u64,
+    pauses: Range<u64>,
+) {
+    let (cluster, ledger) = (Arc::clone(cluster), Arc::clone(ledger));
+    tokio::spawn(async move {
+        let mut client = Client::new(&cluster, number).await;
+        client.run(spool_testing::connect(NodeId(number))).await;
+        let join = find_in_states(&cluster, spool_testing::join).await;
+        client.run(vec![join]).await;
+        let partition = find_in_states(&cluster, spool_testing::partition).await;
+        loop {
+            let backlog = ledger.spooled();
+            let mut commands = vec![spool_testing::append(partition, backlog.end)];
+            if chance(15) || backlog.end - backlog.start >= MAX_BACKLOG {
+                let consumed = random(backlog.start..backlog.end + 1);
+                ledger.spooled.lock().unwrap().start = consumed;
+                commands.push(spool_testing::consume(partition, consumed));
+            }
+            client.write_with(&ledger, 8, commands).await;
+            ledger.spooled.lock().unwrap().end += 1;
+            pause(pauses.clone()).await;
+        }
+    });
 }
 
 /// Starts a client that checks that a read index covers all that was acknowledged before.
@@ -177,6 +241,17 @@ async fn propose(cluster: &Cluster, entry: &Entry) -> Index {
             && let Ok(index) = node.handle.propose(entry).await
         {
             return index;
+        }
+        pause(10..100).await;
+    }
+}
+
+/// Waits until the state of some node has it.
+async fn find_in_states<T>(cluster: &Cluster, find: fn(&Replica) -> Option<T>) -> T {
+    loop {
+        let mut nodes = cluster.nodes().into_iter();
+        if let Some(found) = nodes.find_map(|node| find(&node.state.lock().unwrap().1)) {
+            return found;
         }
         pause(10..100).await;
     }

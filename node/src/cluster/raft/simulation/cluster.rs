@@ -235,6 +235,19 @@ impl Cluster {
         );
         let started = STARTING.scope(Arc::clone(process), starting).await;
         let (handle, service) = started.map_err(|error| WithCauses(&error).to_string())?;
+        // Before a repair hides it. No fault damages these files.
+        if let Some(file) = handle
+            .shared
+            .chunks
+            .lost()
+            .first()
+            .filter(|_| process.is_alive())
+        {
+            self.checker.fail(format_args!(
+                "n{host} lacks the file {} that its snapshot names",
+                file.name()
+            ));
+        }
         self.network.listen(process, cluster_id, service);
         self.host(host).node = Some(Node {
             host,
@@ -406,6 +419,15 @@ impl Cluster {
     }
 }
 
+fn check_chunks(process: &Process, state: &Replica) {
+    if let Some(chunk) = state.spools().chunks().find(|chunk| chunk.read().is_err()) {
+        let host = process.host;
+        process
+            .checker
+            .fail(format_args!("n{host} cannot read {chunk:?}"));
+    }
+}
+
 /// Takes the place of control: it accepts what Raft publishes, and shows the states to the checker.
 async fn control(
     mut feeds: ControlFeeds,
@@ -418,6 +440,10 @@ async fn control(
                 // A hash costs as much as a snapshot, and a difference does not go away.
                 if process.is_alive() && (run.applied.is_empty() || run.index.0 % 8 == 0) {
                     process.checker.state(process.host, run.index.0, run.state.hash());
+                }
+                // After a start or a snapshot.
+                if process.is_alive() && run.applied.is_empty() {
+                    check_chunks(&process, &run.state);
                 }
                 *state.lock().unwrap() = (run.index, run.state);
             }

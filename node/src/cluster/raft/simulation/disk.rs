@@ -1,4 +1,4 @@
-//! The disk of a simulated machine: three [`FakeDisk`] directories, as one process at a time sees them.
+//! The disk of a simulated machine: four [`FakeDisk`] directories, as one process at a time sees them.
 
 use std::{
     io,
@@ -29,6 +29,7 @@ pub(super) struct Disk {
     pub(super) root: FakeDisk,
     pub(super) log: FakeDisk,
     pub(super) snapshots: FakeDisk,
+    pub(super) spools: FakeDisk,
     pub(super) promises: Arc<Mutex<Promises>>,
 }
 
@@ -39,6 +40,7 @@ impl Disk {
             root: self.root.copy(),
             log: self.log.copy(),
             snapshots: self.snapshots.copy(),
+            spools: self.spools.copy(),
             promises: Arc::new(Mutex::new(*self.promises.lock().unwrap())),
         }
     }
@@ -47,7 +49,12 @@ impl Disk {
     pub(super) fn cut_power(&mut self) {
         let tear = pick(&[TornWrite::Sectors, TornWrite::Prefix, TornWrite::LoseAll]).unwrap();
         let mut dice = RandomNumbers(random(0..u64::MAX));
-        for directory in [&mut self.root, &mut self.log, &mut self.snapshots] {
+        for directory in [
+            &mut self.root,
+            &mut self.log,
+            &mut self.snapshots,
+            &mut self.spools,
+        ] {
             *directory = FakeDisk::power_cut(&directory.events(), tear, &mut dice);
         }
     }
@@ -65,6 +72,7 @@ impl Disk {
             root: mount(&self.root, Directory::Root),
             log: mount(&self.log, Directory::Log),
             snapshots: mount(&self.snapshots, Directory::Snapshots),
+            spools: mount(&self.spools, Directory::Spools),
             // Small, so that a run rolls and recycles segments and reads entries from files.
             options: Options {
                 segment_size: ByteCount::kib(8),

@@ -9,7 +9,7 @@ use mainstay_core::{state::replica::Command, time::WallTime};
 
 use super::{
     chance,
-    clients::{Client, Ledger, spawn_reader, spawn_writers},
+    clients::{Client, Ledger, spawn_reader, spawn_spool_writer, spawn_writers},
     cluster::{CLONE, Cluster, HOSTS, Params, Role},
     pause, pick,
     process::Directory,
@@ -95,7 +95,9 @@ pub(super) async fn run() -> Result<u64, String> {
             .await;
         let operator = &mut Client::operator(cluster).await;
         let ledger = Arc::new(Ledger::default());
-        spawn_writers(cluster, &ledger, 2, &(0..random(50..400)));
+        let pauses = 0..random(50..400);
+        spawn_writers(cluster, &ledger, 1, &pauses);
+        spawn_spool_writer(cluster, &ledger, 2, pauses);
         spawn_reader(cluster, &ledger);
         let weighted: Vec<Fault> = ALL
             .iter()
@@ -109,11 +111,11 @@ pub(super) async fn run() -> Result<u64, String> {
         }
         tracing::warn!("the faults end");
         cluster.heal().await;
-        let wanted = ledger.len() + 2;
+        let wanted = (ledger.len() + 2, ledger.spooled().end + 1);
         cluster.converge().await;
         cluster
             .wait("writes are acknowledged", SOON, async || {
-                ledger.len() >= wanted
+                ledger.len() >= wanted.0 && ledger.spooled().end >= wanted.1
             })
             .await;
         ledger.check(cluster).await;
@@ -258,6 +260,7 @@ fn trap() -> (Directory, u64) {
         Directory::Log,
         Directory::Log,
         Directory::Snapshots,
+        Directory::Spools,
     ];
     (pick(&directories).unwrap(), random(0..10))
 }

@@ -21,7 +21,7 @@ use std::{fmt, time::Duration};
 
 use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 
-pub(super) use bugs::{Bug, is_planted, state_to_snapshot};
+pub(super) use bugs::{Bug, chunks_to_sync, is_planted, state_to_snapshot};
 pub(super) use observed_store::ObservedStore;
 
 use crate::runtime::{simulated, tasks::clock};

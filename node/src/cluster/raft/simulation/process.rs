@@ -20,6 +20,7 @@ pub(super) enum Directory {
     Root,
     Log,
     Snapshots,
+    Spools,
 }
 
 #[derive(Debug)]

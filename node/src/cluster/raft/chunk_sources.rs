@@ -1,0 +1,106 @@
+//! Fetches spool chunks from other members, for a snapshot that is being received and for repairs.
+//!
+//! Every member seals the same bytes, so any of them will do. What arrives is checked against the chunk's checksum.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use mainstay_core::{ids::NodeId, state::spools::ChunkInfo};
+use mainstay_proto::internal::v1::FetchSpoolChunkRequest;
+use tonic::{Code, Status};
+
+use super::{codec, wire::GROUP};
+use crate::cluster::transport::{Channels, Endpoint};
+
+/// For a call without its bytes; it includes a read from the peer's disk.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// As for appends, a slower link counts as dead.
+const MIN_BYTES_PER_SECOND: u32 = 16 * 1024;
+
+pub(super) struct ChunkSources {
+    me: NodeId,
+    channels: Arc<Channels>,
+    timing_scale: u32,
+    /// The last that supplied a chunk comes first, so that a dead peer does not delay each of them.
+    peers: Vec<Endpoint>,
+}
+
+/// No peer supplied a chunk.
+pub(super) struct ChunkMissing {
+    /// The peers that said that they lack it. The others did not respond.
+    denied_by: Vec<String>,
+}
+
+impl ChunkMissing {
+    pub(super) fn is_denied_by(&self, peer: &str) -> bool {
+        self.denied_by.iter().any(|name| name == peer)
+    }
+}
+
+impl ChunkSources {
+    /// `candidates` may contain duplicates and this node.
+    pub(super) fn new(
+        me: NodeId,
+        channels: Arc<Channels>,
+        timing_scale: u32,
+        candidates: impl Iterator<Item = Endpoint>,
+    ) -> Self {
+        let mut peers = Vec::new();
+        for peer in candidates {
+            // A restored node has no address before it has led once.
+            if peer.name != channels.name() && !peer.address.is_empty() && !peers.contains(&peer) {
+                peers.push(peer);
+            }
+        }
+        Self {
+            me,
+            channels,
+            timing_scale,
+            peers,
+        }
+    }
+
+    /// Asks one peer after the other.
+    pub(super) async fn fetch(&mut self, chunk: ChunkInfo) -> Result<Bytes, ChunkMissing> {
+        let mut denied_by = Vec::new();
+        for at in 0..self.peers.len() {
+            let status = match self.ask(&self.peers[at], chunk).await {
+                Ok(data) => {
+                    self.peers[..=at].rotate_right(1);
+                    return Ok(data);
+                }
+                Err(status) => status,
+            };
+            let node = &self.peers[at].name;
+            tracing::debug!(
+                node,
+                ?chunk,
+                error = status.message(),
+                "fetch a spool chunk"
+            );
+            if status.code() == Code::NotFound {
+                denied_by.push(node.clone());
+            }
+        }
+        Err(ChunkMissing { denied_by })
+    }
+
+    async fn ask(&self, peer: &Endpoint, chunk: ChunkInfo) -> Result<Bytes, Status> {
+        let client = self.channels.bulk_client(peer);
+        let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
+        let call = client.fetch_spool_chunk(FetchSpoolChunkRequest {
+            group: GROUP,
+            from: self.me.0,
+            chunk: codec::encode(&chunk)?,
+        });
+        let transfer = Duration::from_secs((chunk.bytes / MIN_BYTES_PER_SECOND).into());
+        let response =
+            tokio::time::timeout(CALL_TIMEOUT * self.timing_scale + transfer, call).await;
+        let response = response.map_err(|_| Status::deadline_exceeded("no response in time"))?;
+        let data = response?.into_inner().data;
+        match chunk.matches(&data) {
+            true => Ok(data),
+            false => Err(Status::data_loss("the checksum of the chunk is wrong")),
+        }
+    }
+}

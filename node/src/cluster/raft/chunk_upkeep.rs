@@ -1,0 +1,100 @@
+//! Looks after the files of the spools: deletes those that are consumed, and fetches those that are missing or damaged.
+//!
+//! One task a node, spawned by `start`. No failure here stops the node: each step is tried again.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{machine::NewestSnapshot, shared::SharedRaft};
+use crate::{
+    runtime::{causes::WithCauses, logging::Throttle, tasks::blocking},
+    storage::{
+        raft_log,
+        spools::{StoredChunk, metrics},
+    },
+};
+
+/// A consumer asks for an unreadable chunk again as often.
+const PERIOD: Duration = Duration::from_secs(1);
+
+static PROBLEMS: Throttle = Throttle::per_minute();
+
+pub(super) struct ChunkUpkeep {
+    pub(super) shared: Arc<SharedRaft>,
+    pub(super) newest: NewestSnapshot,
+}
+
+impl ChunkUpkeep {
+    /// A peer that hangs must not delay the deletions.
+    pub(super) async fn run(self) {
+        tokio::join!(self.keep_sweeping(), self.keep_repairing());
+    }
+
+    async fn keep_sweeping(&self) {
+        loop {
+            let store = self.shared.chunks.clone();
+            #[cfg(test)]
+            if super::simulation::is_planted(super::simulation::Bug::NamedChunkDeleted) {
+                store.remove_consumed(&self.newest.state());
+            }
+            // Deleting may make room for the chunks that had none.
+            on_disk(move || store.sweep().and(store.write_queued())).await;
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    async fn keep_repairing(&self) {
+        loop {
+            let (store, newest) = (self.shared.chunks.clone(), self.newest.clone());
+            let lost = on_disk(move || Ok(store.lost_of(&newest.state()))).await;
+            self.repair(lost.unwrap_or_default()).await;
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    async fn repair(&self, lost: Vec<Arc<StoredChunk>>) {
+        let (found, mut missing) = (lost.len(), lost.len());
+        metrics::missing(missing);
+        if lost.is_empty() {
+            return;
+        }
+        let mut sources = self.shared.chunk_sources(Vec::new());
+        for file in lost {
+            if let Ok(data) = sources.fetch(*file.info()).await
+                && on_disk(move || file.write_fetched(&data)).await.is_some()
+            {
+                missing -= 1;
+                metrics::missing(missing);
+            }
+        }
+        if missing < found {
+            let files = found - missing;
+            tracing::info!(files, "spool files were repaired from a peer");
+        }
+        if missing > 0
+            && let Some(left_out) = PROBLEMS.take("missing")
+        {
+            tracing::error!(
+                files = missing,
+                left_out,
+                "spool files could not be fetched from any peer yet; their groups wait for them"
+            );
+        }
+    }
+}
+
+/// Logs a failure.
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, raft_log::Error> + Send + 'static,
+) -> Option<T> {
+    let result = blocking(work).await.ok()?;
+    if let Err(error) = &result
+        && let Some(left_out) = PROBLEMS.take("disk")
+    {
+        tracing::warn!(
+            error = %WithCauses(error),
+            left_out,
+            "a spool file cannot be changed now; it is tried again"
+        );
+    }
+    result.ok()
+}

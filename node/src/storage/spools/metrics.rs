@@ -1,0 +1,53 @@
+//! The metrics of the chunk files.
+
+use metrics::Unit;
+
+/// Described by `queued_messages`.
+const STORAGE_SIZE: &str = "mainstay_storage_size_bytes";
+const DAMAGED: &str = "mainstay_spool_chunks_damaged_total";
+const MISSING: &str = "mainstay_spool_chunks_missing";
+const FETCHED: &str = "mainstay_spool_chunks_fetched_total";
+
+/// Describes every metric of this module.
+pub fn describe_metrics() {
+    metrics::describe_counter!(
+        DAMAGED,
+        Unit::Count,
+        "Spool files that this node found missing or damaged"
+    );
+    metrics::describe_gauge!(
+        MISSING,
+        Unit::Count,
+        "Missing or damaged spool files that a group still needs and no peer has supplied yet"
+    );
+    metrics::describe_counter!(
+        FETCHED,
+        Unit::Count,
+        "Spool files fetched from peers, with a snapshot or as a repair"
+    );
+    metrics::counter!(DAMAGED).increment(0);
+    metrics::counter!(FETCHED).increment(0);
+    missing(0);
+    stored(0);
+}
+
+pub(super) fn damaged() {
+    metrics::counter!(DAMAGED).increment(1);
+}
+
+pub(super) fn fetched() {
+    metrics::counter!(FETCHED).increment(1);
+}
+
+/// Sets the number of files that wait for a repair.
+pub fn missing(chunks: usize) {
+    metrics::gauge!(MISSING).set(f64::from(u32::try_from(chunks).unwrap_or(u32::MAX)));
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "a gauge is a float, and no disk has 2^53 bytes"
+)]
+pub(super) fn stored(bytes: u64) {
+    metrics::gauge!(STORAGE_SIZE, "store" => "spools").set(bytes as f64);
+}
