@@ -215,6 +215,12 @@ config:
     space_sessions: 1000000
     # -- Maximum size in bytes of all queues of a registry or broker
     space_queue_bytes: 1073741824
+    # -- Maximum size in bytes of the backlog of one shared subscription group (default: 1073741824)
+    spool_bytes: null
+    # -- Maximum size in bytes of the backlogs of all groups of a registry or broker (default: 2147483648)
+    space_spool_bytes: null
+    # -- Maximum size in bytes of the backlogs of all groups. Each node stores them, so raise `persistence.size` with it (default: 4294967296)
+    cluster_spool_bytes: null
     # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864
     # -- Maximum number of subscriptions per client (default: 1000)

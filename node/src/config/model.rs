@@ -22,6 +22,8 @@ const MAX_SEND_WINDOW: u16 = 16_384;
 const MAX_SUBSCRIPTIONS: usize = 10_000;
 /// What one client may have unread before it is closed; less than one of them would be of no use.
 const LEAST_UNREAD: usize = 64 * 1024 * 1024;
+/// A chunk is a sixteenth of a spool: a lower limit would write a file for every few messages.
+const LEAST_SPOOL: u64 = 1024 * 1024;
 /// Buckets count in nanoseconds: a higher rate would round to nothing.
 const MAX_RATE: u64 = 1_000_000_000;
 
@@ -417,6 +419,17 @@ pub struct Limits {
     pub device_sessions: u32,
     /// Maximum total size of the queues in one space, at least `limits.session_queue_bytes`. Default: 1,073,741,824.
     pub space_queue_bytes: u64,
+    /// Maximum size of the [spool](spool.md#limits) that holds the backlog of one shared subscription group. A full spool drops
+    /// its oldest messages, or holds publishers. The largest value among the nodes applies. Default: 1,073,741,824.
+    #[schemars(range(min = LEAST_SPOOL))]
+    pub spool_bytes: u64,
+    /// Maximum total size of the spools in one space; enforced like `limits.spool_bytes`. Default: 2,147,483,648.
+    #[schemars(range(min = LEAST_SPOOL))]
+    pub space_spool_bytes: u64,
+    /// Maximum total size of all spools, which every node stores on its disk; enforced like `limits.spool_bytes`. Default:
+    /// 4,294,967,296.
+    #[schemars(range(min = LEAST_SPOOL))]
+    pub cluster_spool_bytes: u64,
     /// Maximum total size of the retained messages in one space, including their topics and the values of permanent topics. A
     /// message that would exceed it is not retained: the publisher is disconnected (`quota`), the API returns
     /// `RESOURCE_EXHAUSTED`, and a QoS 0 message is dropped. Existing messages stay, and can be cleared or replaced by ones that
@@ -478,6 +491,9 @@ impl Default for Limits {
             space_sessions: 1_000_000,
             device_sessions: 1_000,
             space_queue_bytes: 1024 * 1024 * 1024,
+            spool_bytes: 1024 * 1024 * 1024,
+            space_spool_bytes: 2 * 1024 * 1024 * 1024,
+            cluster_spool_bytes: 4 * 1024 * 1024 * 1024,
             space_retained_bytes: 1024 * 1024 * 1024,
             space_retained_topics: 4_000_000,
             queue_memory_bytes: 64 * 1024 * 1024,

@@ -40,8 +40,10 @@ use mainstay_core::{
     protocol::topic::TopicFilter,
     state::{
         catalog::{Catalog, Password, Resource},
+        groups::Groups,
         replica::Outcome,
         retained::{RetainedMatches, SpaceRetained},
+        spools::HeldPartitions,
     },
     time::Moment,
 };
@@ -317,6 +319,8 @@ impl Control {
             peers: Vec::new(),
             up: NodeSet::default(),
             routes: Routes::default(),
+            groups: Groups::default(),
+            held_partitions: HeldPartitions::default(),
             catalog,
             revoked: Vec::new(),
         };
@@ -393,6 +397,9 @@ impl Control {
                 answer(ShardEvent::SessionUpdateResult { id, outcome });
             }
             ControlRequest::Release { id: None, .. } | ControlRequest::UpdateSession { .. } => {}
+            ControlRequest::LeaveGroup { .. }
+            | ControlRequest::Append { .. }
+            | ControlRequest::Progress { .. } => panic!("these tests have no groups"),
         }
     }
 

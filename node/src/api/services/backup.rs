@@ -36,7 +36,9 @@ use crate::api::{
     },
 };
 
-/// Pieces of 64 KiB that wait for the client. A slow one holds nothing up but itself.
+/// A spool chunk is sent in parts of this size, well below the 4 MiB that gRPC clients accept by default.
+const PART_BYTES: usize = 256 * 1024;
+/// Parts that wait for the client. A slow one holds nothing up but itself.
 const AHEAD: usize = 16;
 /// A client that takes nothing for so long is given up: a former state stays in memory for it.
 const PIECE_WITHIN: Duration = Duration::from_secs(60);
@@ -94,7 +96,7 @@ pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
     let (parts, taken) = mpsc::channel(AHEAD);
     let (ended, end) = oneshot::channel();
     let runtime = Handle::current();
-    // Contents of queued messages may have to be read from disk.
+    // Spool chunks and contents of queued messages may have to be read from disk.
     tokio::task::spawn_blocking(move || {
         let written = write(&state, description, PartSender { parts, runtime });
         // Then the client has gone.
@@ -119,7 +121,7 @@ fn write(
     mut sender: PartSender,
 ) -> io::Result<()> {
     sender.send(Part::Description(description))?;
-    state.write_snapshot_to(&mut sender)
+    state.write_backup_to(&mut sender)
 }
 
 struct PartSender {
@@ -143,11 +145,36 @@ impl PartSender {
 
 impl Write for PartSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.send(Part::State(Bytes::copy_from_slice(bytes)))?;
-        Ok(bytes.len())
+        let part = &bytes[..bytes.len().min(PART_BYTES)];
+        self.send(Part::State(Bytes::copy_from_slice(part)))?;
+        Ok(part.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_write_is_sent_in_bounded_parts() {
+        let chunk: Vec<u8> = (0..251).cycle().take(4 * 1024 * 1024 + 1).collect();
+        let (parts, mut taken) = mpsc::channel(AHEAD);
+        let (runtime, written) = (Handle::current(), chunk.clone());
+        let mut sender = PartSender { parts, runtime };
+        let writing = tokio::task::spawn_blocking(move || sender.write_all(&written));
+        let mut received = Vec::new();
+        while let Some(BackupPart { part }) = taken.recv().await {
+            let Some(Part::State(bytes)) = part else {
+                panic!("{part:?}")
+            };
+            assert!(bytes.len() <= PART_BYTES);
+            received.extend_from_slice(&bytes);
+        }
+        writing.await.unwrap().unwrap();
+        assert!(received == chunk);
     }
 }

@@ -232,6 +232,7 @@ impl Driver {
             if now >= self.measure_at {
                 self.measure_at = now + MEASURE_EVERY;
                 metrics::record(self.control.state(), &mut self.left_queues);
+                metrics::record_groups(self.control.state(), self.control.cluster_time(now));
                 self.parts.raft.hear(self.control.linked_nodes());
                 self.parts.raft.set_level(self.control.state().level());
                 // A node that joins learns it from the members.

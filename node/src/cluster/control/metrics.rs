@@ -12,6 +12,11 @@ const SESSIONS: &str = "mainstay_sessions";
 const QUEUED: &str = "mainstay_queued_messages";
 const QUEUED_BYTES: &str = "mainstay_queued_bytes";
 const LEFT: &str = "mainstay_queue_left_total";
+const GROUPS: &str = "mainstay_groups";
+const MEMBERS: &str = "mainstay_group_members";
+const BACKLOG: &str = "mainstay_group_backlog_messages";
+const BACKLOG_BYTES: &str = "mainstay_group_backlog_bytes";
+const BACKLOG_AGE: &str = "mainstay_group_backlog_age_seconds";
 const RETAINED: &str = "mainstay_retained_messages";
 const RETAINED_BYTES: &str = "mainstay_retained_bytes";
 const LEVEL: &str = "mainstay_feature_level";
@@ -57,6 +62,35 @@ pub fn describe_metrics() {
         CLOCK,
         Unit::Seconds,
         "Cluster time, by which persistent sessions expire; it pauses while the cluster serves no clients"
+    );
+    describe_group_metrics();
+}
+
+fn describe_group_metrics() {
+    describe_gauge!(
+        GROUPS,
+        Unit::Count,
+        "Shared subscription groups in the cluster"
+    );
+    describe_gauge!(
+        MEMBERS,
+        Unit::Count,
+        "Members of shared subscription groups, counted once per group, by whether the client is connected"
+    );
+    describe_gauge!(
+        BACKLOG,
+        Unit::Count,
+        "Messages of shared subscription groups that no member has acknowledged yet, counted once per group"
+    );
+    describe_gauge!(
+        BACKLOG_BYTES,
+        Unit::Bytes,
+        "Size of the spools of all groups; limited by limits.cluster_spool_bytes"
+    );
+    describe_gauge!(
+        BACKLOG_AGE,
+        Unit::Seconds,
+        "Age of the oldest unacknowledged message of any group, counted from the first message of its spool chunk; 0 without a backlog"
     );
 }
 
@@ -113,10 +147,26 @@ pub(super) fn record(state: &Replica, left: &mut QueueCounters) {
     }
 }
 
+/// `now` is the estimate of the cluster clock: the state's own time advances only with entries.
+pub(super) fn record_groups(state: &Replica, now: Option<ClusterTime>) {
+    let counts = state.groups().counts();
+    gauge!(GROUPS).set(counts.groups as f64);
+    gauge!(MEMBERS, "state" => "online").set(counts.connected as f64);
+    gauge!(MEMBERS, "state" => "offline").set(counts.offline as f64);
+    let backlog = state.spools().backlog();
+    gauge!(BACKLOG).set(backlog.messages as f64);
+    gauge!(BACKLOG_BYTES).set(backlog.bytes as f64);
+    let age = now
+        .zip(backlog.oldest)
+        .map(|(now, oldest)| now.since(oldest));
+    gauge!(BACKLOG_AGE).set(age.unwrap_or_default().as_secs_f64());
+}
+
 /// Records each once, for the page of all metrics.
 #[cfg(test)]
 pub(crate) fn record_each() {
     record(&Replica::default(), &mut QueueCounters::default());
+    record_groups(&Replica::default(), None);
     gauge!(CLOCK).set(0.0);
 }
 

@@ -1,4 +1,4 @@
-//! `mainstay backup verify` and `restore`: both load the state as a node does at its start, and compare it with what was saved.
+//! `mainstay backup verify` and `restore`: both load the state, and compare it with what was saved.
 
 use std::{
     fs::{self, File},
@@ -20,10 +20,13 @@ use super::{
     folder::{self, LOST_AND_FOUND, Owner},
 };
 use crate::{
-    cluster::raft::{Restore, RestoreError},
+    cluster::raft::Restore,
     commands::serve::DataLock,
     runtime::random,
-    storage::backup_file::{self, BackupReader, Description, StateHasher},
+    storage::{
+        backup_file::{self, BackupReader, Description, StateHasher},
+        spools::{self, ChunkStore},
+    },
 };
 
 /// What a backup holds.
@@ -35,6 +38,9 @@ pub struct BackupSummary {
     /// In the queues of these sessions; one that waits for several counts for each.
     pub queued_messages: u64,
     pub retained_messages: usize,
+    pub groups: u64,
+    /// The backlog of these groups.
+    pub spooled_messages: u64,
 }
 
 impl BackupSummary {
@@ -45,6 +51,8 @@ impl BackupSummary {
             sessions: state.persistent_sessions().len(),
             queued_messages: state.persistent_sessions().counts().present(),
             retained_messages: state.retained_count(),
+            groups: state.groups().counts().groups,
+            spooled_messages: state.spools().backlog().messages,
         }
     }
 }
@@ -57,7 +65,7 @@ pub struct RestoredBackup {
     pub cluster_id: String,
 }
 
-/// Loads a backup and throws it away again.
+/// Loads a backup and throws it away again. Spool chunks and most queued messages go to a temporary directory meanwhile.
 ///
 /// # Errors
 /// If it is not whole, or not what was saved.
@@ -67,12 +75,16 @@ pub fn verify(file: &Path, runtime: &runtime::Handle) -> Result<BackupSummary, E
     let folder = RemovedAtEnd(std::env::temp_dir().join(format!("mainstay-verify-{name}")));
     create(&folder.0)?;
     let (mut contents, _tasks) = folder::contents(&folder.0, runtime)?;
-    let state = Replica::read_snapshot_from(
+    let path = folder.0.join(spools::DIRECTORY);
+    let failed = |error| Error::file("store spool files in", &path)(io::Error::from(error));
+    let chunks = ChunkStore::on_disk(&path).map_err(failed)?;
+    let state = Replica::read_backup_from(
         || backup.next(),
         |message| {
             contents.add(message);
             Ok(contents.relieve_blocking()?)
         },
+        |chunk| chunks.keep(chunk).map(drop).map_err(failed),
     );
     let state = state.map_err(|error| backup.diagnose(error))?;
     backup.compare(&state)?;
@@ -147,14 +159,7 @@ impl Backup {
     /// The reason why the state could not be loaded. The checksums come last in the file, so damage often shows first as an error
     /// of the decoder, which would suggest a binary that is too old.
     fn diagnose(&mut self, error: Error) -> Error {
-        let decoding = match &error {
-            Error::State(error) => Some(error),
-            Error::Restore(RestoreError::Load(error)) => {
-                error.get_ref().and_then(|error| error.downcast_ref())
-            }
-            _ => None,
-        };
-        let Some(decoding) = decoding else {
+        let Error::State(decoding) = &error else {
             return error;
         };
         if let Some(damage) = iter::from_fn(|| self.next().transpose()).find_map(Result::err) {
@@ -176,7 +181,7 @@ impl Backup {
     fn compare(&mut self, state: &Replica) -> Result<(), Error> {
         let mut digest = StateHasher::default();
         state
-            .write_snapshot_to(&mut digest)
+            .write_backup_to(&mut digest)
             .map_err(Error::file("read the state of", &self.path))?;
         if self.reader.digest().is_some_and(|saved| digest.is(saved)) {
             return Ok(());

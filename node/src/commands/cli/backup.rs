@@ -163,8 +163,8 @@ fn show_loaded(loaded: &BackupSummary, printer: &Printer) -> Result<(), Failure>
 fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> Result<(), Failure> {
     if !printer.is_text() {
         let new = ("new_cluster_id", restored.cluster_id.as_str().into());
-        let [a, b, c, d, e, f, g] = entries(&restored.loaded);
-        return Ok(printer.one(&map(printer, [new, a, b, c, d, e, f, g]))?);
+        let [a, b, c, d, e, f, g, h, i] = entries(&restored.loaded);
+        return Ok(printer.one(&map(printer, [new, a, b, c, d, e, f, g, h, i]))?);
     }
     let text = format!(
         "{}restored to {} as the first node of cluster {}\n\n\
@@ -180,17 +180,20 @@ fn summary(loaded: &BackupSummary) -> String {
     let description = &loaded.description;
     format!(
         "cluster {} as of {}: {} registries, devices and brokers, {} persistent sessions with {} \
-         queued messages, {} retained messages\n",
+         queued messages, {} retained messages, {} shared subscription groups with {} spooled \
+         messages\n",
         description.cluster_id,
         description.made_at,
         loaded.resources,
         loaded.sessions,
         loaded.queued_messages,
-        loaded.retained_messages
+        loaded.retained_messages,
+        loaded.groups,
+        loaded.spooled_messages
     )
 }
 
-fn entries(loaded: &BackupSummary) -> [(&'static str, Value); 7] {
+fn entries(loaded: &BackupSummary) -> [(&'static str, Value); 9] {
     let description = &loaded.description;
     [
         ("cluster_id", description.cluster_id.as_str().into()),
@@ -203,5 +206,7 @@ fn entries(loaded: &BackupSummary) -> [(&'static str, Value); 7] {
             "retained_messages",
             (loaded.retained_messages as u64).into(),
         ),
+        ("groups", loaded.groups.into()),
+        ("spooled_messages", loaded.spooled_messages.into()),
     ]
 }

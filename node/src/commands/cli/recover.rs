@@ -71,13 +71,21 @@ pub(super) fn run(options: &RecoverOptions, printer: &Printer) -> Result<(), Fai
 
 fn summary(survivor: &Survivor) -> String {
     let state = &survivor.state;
-    let lost = survivor.lost.as_ref().map_or_else(String::new, |how| {
+    let mut warnings = survivor.lost.as_ref().map_or_else(String::new, |how| {
         format!("warning: acknowledged data is missing here, and stays lost: {how}\n")
     });
+    if survivor.missing_chunks > 0 {
+        warnings += &format!(
+            "warning: {} spool files are missing or truncated; copy them from `spools` of another former node before you \
+             start this one, or their groups will wait for them\n",
+            survivor.missing_chunks
+        );
+    }
     format!(
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
-         state: {} registries, devices and brokers, {} persistent sessions, {} retained messages\n{lost}",
+         state: {} registries, devices and brokers, {} persistent sessions, {} retained messages, \
+         {} shared subscription groups with {} spooled messages\n{warnings}",
         survivor.cluster,
         survivor.name,
         survivor.term,
@@ -85,6 +93,8 @@ fn summary(survivor: &Survivor) -> String {
         state.catalog().iter().count(),
         state.persistent_sessions().len(),
         state.retained_count(),
+        state.groups().len(),
+        state.spools().backlog().messages,
     )
 }
 

@@ -5,7 +5,10 @@ use std::{error, fs, os::unix::fs::DirBuilderExt, path::Path, sync::Arc, time::D
 use mainstay_core::{
     limits,
     shard::Rates,
-    state::{persistent_sessions::WINDOW, replica::SpaceLimits, retained::RetainedLimits},
+    state::{
+        persistent_sessions::WINDOW, replica::SpaceLimits, retained::RetainedLimits,
+        spools::SpoolLimits,
+    },
 };
 
 use crate::{
@@ -141,6 +144,14 @@ pub(super) fn space_limits(config: &Config) -> SpaceLimits {
     }
 }
 
+pub(super) fn spool_limits(config: &Config) -> SpoolLimits {
+    SpoolLimits {
+        spool_bytes: config.limits.spool_bytes,
+        space_bytes: config.limits.space_spool_bytes,
+        cluster_bytes: config.limits.cluster_spool_bytes,
+    }
+}
+
 /// A queue never drops what may have been sent already. So it needs room for that and for newer messages, or it would drop
 /// the newest: a smaller limit, which earlier releases took, is raised.
 fn queue_bytes(config: &Config) -> u64 {
@@ -185,9 +196,24 @@ mod tests {
 
     const OWN: [&str; 4] = ["ca.crt", "ca.key", "tls.crt", "tls.key"];
 
+    fn config(limits: &str) -> Config {
+        let text = format!("[node]\ndata = \"d\"\n[limits]\n{limits}");
+        crate::config::parse("t", &text, &BTreeMap::new(), &[]).unwrap()
+    }
+
     fn limits(section: &str) -> limits::Limits {
-        let text = format!("[node]\ndata = \"d\"\n[limits]\n{section}");
-        core_limits(&crate::config::parse("t", &text, &BTreeMap::new(), &[]).unwrap())
+        core_limits(&config(section))
+    }
+
+    #[test]
+    fn spool_limits_default_to_those_of_the_core_and_are_set_one_by_one() {
+        assert_eq!(spool_limits(&config("")), SpoolLimits::default());
+        let expected = SpoolLimits {
+            cluster_bytes: 1 << 20,
+            ..SpoolLimits::default()
+        };
+        let small_disk = config("cluster_spool_bytes = 1048576");
+        assert_eq!(spool_limits(&small_disk), expected);
     }
 
     #[test]

@@ -13,59 +13,65 @@ use crate::cluster::monitoring::{
 struct SpaceMetric {
     name: &'static str,
     help: &'static str,
-    order: UsageOrder,
-    value: fn(&SpaceUsage) -> f64,
+    value: fn(&SpaceUsage, &Replica) -> f64,
 }
 
 /// The first five are of the clients of this node, the others are the same on all nodes.
-const METRICS: [SpaceMetric; 8] = [
+const METRICS: [SpaceMetric; 11] = [
     SpaceMetric {
         name: "mainstay_space_connections",
         help: "Open client connections on this node",
-        order: UsageOrder::Connections,
-        value: |usage| usage.traffic.connections as f64,
+        value: |usage, _| usage.traffic.connections as f64,
     },
     SpaceMetric {
         name: "mainstay_space_messages_per_second",
         help: "Messages published on this node, averaged over the last minute",
-        order: UsageOrder::Messages,
-        value: |usage| usage.traffic.messages_per_second,
+        value: |usage, _| usage.traffic.messages_per_second,
     },
     SpaceMetric {
         name: "mainstay_space_received_bytes_per_second",
         help: "Bytes received from clients of this node, averaged over the last minute",
-        order: UsageOrder::ReceivedBytes,
-        value: |usage| usage.traffic.received_bytes_per_second,
+        value: |usage, _| usage.traffic.received_bytes_per_second,
     },
     SpaceMetric {
         name: "mainstay_space_sent_bytes_per_second",
         help: "Bytes sent to clients of this node, averaged over the last minute",
-        order: UsageOrder::SentBytes,
-        value: |usage| usage.traffic.sent_bytes_per_second,
+        value: |usage, _| usage.traffic.sent_bytes_per_second,
     },
     SpaceMetric {
         name: "mainstay_space_limits_reached",
         help: "Times in the last minute that this node throttled or refused a client because of a limit",
-        order: UsageOrder::LimitsReached,
-        value: |usage| usage.traffic.limits_reached as f64,
+        value: |usage, _| usage.traffic.limits_reached as f64,
     },
     SpaceMetric {
         name: "mainstay_space_sessions",
         help: "Persistent sessions in the cluster",
-        order: UsageOrder::Sessions,
-        value: |usage| usage.sessions as f64,
+        value: |usage, _| usage.sessions as f64,
     },
     SpaceMetric {
         name: "mainstay_space_queued_bytes",
         help: "Size of the persistent session queues in the cluster",
-        order: UsageOrder::QueuedBytes,
-        value: |usage| usage.queued_bytes as f64,
+        value: |usage, _| usage.queued_bytes as f64,
     },
     SpaceMetric {
         name: "mainstay_space_retained_bytes",
         help: "Size of the retained messages in the cluster",
-        order: UsageOrder::RetainedBytes,
-        value: |usage| usage.retained_bytes as f64,
+        value: |usage, _| usage.retained_bytes as f64,
+    },
+    SpaceMetric {
+        name: "mainstay_space_group_members",
+        help: "Connected members of shared subscription groups in the cluster",
+        value: |usage, state| state.groups().counts_of(&usage.space).connected as f64,
+    },
+    SpaceMetric {
+        name: "mainstay_space_group_backlog_messages",
+        help: "Messages of shared subscription groups that no member has acknowledged yet",
+        value: |usage, state| state.spools().backlog_of(&usage.space).messages as f64,
+    },
+    SpaceMetric {
+        name: "mainstay_space_group_backlog_bytes",
+        help: "Size of the spools of shared subscription groups",
+        value: |usage, state| state.spools().backlog_of(&usage.space).bytes as f64,
     },
 ];
 
@@ -93,21 +99,19 @@ impl SpaceMetrics {
             order: UsageOrder::Connections,
             limit: usize::MAX,
         };
-        write_busiest(
-            ClusterUsage::new(&state, traffic, &request),
-            self.count,
-            text,
-        );
+        let usage = ClusterUsage::new(&state, traffic, &request);
+        write_busiest(&usage, &state, self.count, text);
     }
 }
 
-fn write_busiest(mut usage: ClusterUsage, count: usize, text: &mut String) {
+fn write_busiest(usage: &ClusterUsage, state: &Replica, count: usize, text: &mut String) {
     for metric in METRICS {
-        usage.sort(metric.order);
-        let busiest = usage.spaces.iter().take(count);
-        let values = busiest.map(|space| (space, (metric.value)(space)));
-        let mut values = values.filter(|(_, value)| *value > 0.0).peekable();
-        if values.peek().is_none() {
+        let spaces = usage.spaces.iter();
+        let values = spaces.map(|space| (space, (metric.value)(space, state)));
+        let mut values: Vec<_> = values.filter(|(_, value)| *value > 0.0).collect();
+        values.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        values.truncate(count);
+        if values.is_empty() {
             continue;
         }
         let (name, help) = (metric.name, metric.help);
@@ -156,7 +160,7 @@ mod tests {
             missing: Vec::new(),
         };
         let mut text = String::new();
-        write_busiest(usage, 2, &mut text);
+        write_busiest(&usage, &Replica::default(), 2, &mut text);
         let line = |name: &str, number: u8, value: u32| {
             let id = ResourceId::from_random([number; 17]);
             format!("mainstay_space_{name}{{kind=\"broker\",id=\"{id}\"}} {value}")

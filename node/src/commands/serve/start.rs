@@ -26,7 +26,7 @@ use crate::{
         serve::{
             Error, api,
             consensus::Consensus,
-            derived::{core_limits, quota_rates, space_limits},
+            derived::{core_limits, quota_rates, space_limits, spool_limits},
             first_token, full_queues,
             mqtt_listeners::open_listeners,
             node::{Node, claim_files},
@@ -50,7 +50,7 @@ use crate::{
         tasks::{Kind, Tasks},
         tls,
     },
-    storage::{connection_log, queued_messages, raft_log},
+    storage::{connection_log, queued_messages, raft_log, spools},
 };
 
 /// Buckets of all histograms, in seconds: from a tenth of a millisecond to an election and more.
@@ -280,6 +280,7 @@ impl Start<'_> {
             timing: self.config.timing(),
             space_limits: space_limits(self.config),
             session_limits: SessionLimits::of(&self.limits),
+            spool_limits: spool_limits(self.config),
             rises_to: raft.rises_to(),
         };
         let parts = Parts {
@@ -499,6 +500,7 @@ pub(super) fn describe_metrics() {
     transport::metrics::describe();
     drain::metrics::describe();
     raft_log::metrics::describe_metrics();
+    spools::metrics::describe_metrics();
     tls::metrics::describe();
     logging::describe_process();
 }

@@ -67,7 +67,7 @@ pub(super) struct UnhandledBytes {
 pub(super) struct ClientInfo {
     pub(super) client: SocketAddr,
     pub(super) client_id: ClientId,
-    pub(super) listener: ListenerKind,
+    pub(super) listener: ListenerKind, pub(super) version: Version,
     pub(super) accepted: Moment,
     /// What it proved itself by, until it is connected.
     pub(super) credential: Option<Box<Credential>>,

@@ -15,7 +15,7 @@ use mainstay_core::{
     cluster::shard_messages::ControlRequest,
     ids::{NodeSet, ResourceId, ShardId},
     protocol::reason::CloseReason,
-    shard::{ConnectOptions, Fetch, Shard, Submission, connect_refusal},
+    shard::{ConnectOptions, Shard, Submission, connect_refusal},
     time::Moment,
 };
 use mio::{Events, Interest, Poll, net::TcpStream};
@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use super::{
     ActivityTable, ConnectionLogSink, Handover,
     conn::{ClientInfo, Conn, State, write_bytes},
-    fetch::Fetcher,
+    fetch::{DiskRead, Fetcher},
     layers::Layers,
     mailbox::{Item, Mailbox, Reply},
     metrics::Meter,
@@ -96,8 +96,8 @@ pub(super) struct Driver {
     /// Requests that found the channel full; sent first. While there are any, no socket is read.
     pub(super) held: VecDeque<ControlRequest>,
     pub(super) fetcher: Fetcher,
-    /// Contents to be read back for which the fetcher had no room; one a connection at most.
-    pub(super) fetches: VecDeque<Fetch>,
+    /// Reads for which the fetcher had no room; at most one per connection or group.
+    pub(super) fetches: VecDeque<DiskRead>,
     pub(super) conns: Vec<Option<Conn>>,
     /// Where the search for clients to close goes on.
     pub(super) next_to_close: usize,
@@ -183,6 +183,8 @@ impl Driver {
             self.handle_arrivals(arrivals);
             self.read_ready();
             self.take_notes();
+            // After the notes, which may publish to groups. What closing leaves is due in the next round.
+            self.core.finish_round(self.now);
             self.send_requests();
             self.send_replies();
             self.send_batches();
@@ -283,6 +285,10 @@ impl Driver {
                 Item::Fetched(conn, contents) => {
                     self.core.handle_fetched(self.now, conn, contents);
                 }
+                Item::ChunkRead(read) => {
+                    let (chunk, data) = *read;
+                    self.core.handle_chunk_read(self.now, &chunk, data);
+                }
                 Item::Submit(submitted) => self.submit(*submitted),
                 Item::Close(asked) => self.close_clients(*asked),
                 Item::Stop => self.stopped = true,
@@ -343,8 +349,7 @@ impl Driver {
             info: Box::new(ClientInfo {
                 client,
                 client_id: client_id.clone(),
-                listener,
-                accepted: handover.accepted,
+                listener, version: options.version, accepted: handover.accepted,
                 credential: Some(credential),
                 denied: None,
                 traffic,
@@ -364,7 +369,7 @@ impl Driver {
             self.conns.resize_with(slot as usize + 1, || None);
         }
         self.conns[slot as usize] = Some(conn);
-        self.meter.opened(listener);
+        self.meter.opened(listener, options.version);
         if let Some(left_out) = logging::login_line() {
             tracing::info!(%client, client_id = &*client_id.0, listener = listener.label(), left_out, "connected");
         }

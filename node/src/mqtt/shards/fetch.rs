@@ -1,6 +1,7 @@
-//! The thread that reads contents of queued messages back from disk for the shards, which never wait for one.
+//! The thread that reads contents of queued messages and spool chunks from disk for the shards, which never wait for one.
 //!
-//! A content that cannot be read ends it, and the node with it: the client would wait for its message for ever.
+//! A content that cannot be read ends it, and the node with it: the client would wait for its message for ever. An unreadable
+//! chunk does not: the chunk store fetches it from a peer, and the shard asks again.
 
 use std::{
     collections::VecDeque,
@@ -13,28 +14,42 @@ use std::{
 use mainstay_core::{
     limits::COPY_BYTES,
     shard::{Contents, Fetch},
-    state::persistent_sessions::{Content, ContentReadError, Message},
+    state::{
+        persistent_sessions::{Content, ContentReadError, Message},
+        spools::Chunk,
+    },
 };
 
 use super::mailbox::{Item, Mailbox};
 
-/// Requests that wait for the disk. A connection has one under way; a shard holds what finds no room.
+/// Requests that wait for the disk. A connection or a group has one under way; a shard holds what finds no room.
 pub(super) const FETCHES: usize = 1024;
 
-pub(super) type Fetcher = SyncSender<(Arc<Mailbox>, Fetch)>;
+pub(super) type Fetcher = SyncSender<(Arc<Mailbox>, DiskRead)>;
+
+#[derive(Debug)]
+pub(super) enum DiskRead {
+    Contents(Fetch),
+    Chunk(Arc<Chunk>),
+}
 
 /// Bytes of large payloads that are kept for the next who asks: a fleet that comes back to one broadcast shares it.
 const RECENT_BYTES: usize = 8 * 1024 * 1024;
 
 /// Answers requests until the last shard has ended.
-pub(super) fn run(requests: &Receiver<(Arc<Mailbox>, Fetch)>) -> Result<(), ContentReadError> {
+pub(super) fn run(requests: &Receiver<(Arc<Mailbox>, DiskRead)>) -> Result<(), ContentReadError> {
     let mut recent = RecentContents::default();
-    while let Ok((mailbox, Fetch { conn, messages })) = requests.recv() {
-        let contents = messages
-            .into_iter()
-            .map(|(position, message)| Ok((position, recent.read(&message)?)))
-            .collect::<Result<Contents, ContentReadError>>()?;
-        mailbox.push(Item::Fetched(conn, contents));
+    while let Ok((mailbox, request)) = requests.recv() {
+        mailbox.push(match request {
+            DiskRead::Contents(Fetch { conn, messages }) => {
+                let contents = messages
+                    .into_iter()
+                    .map(|(position, message)| Ok((position, recent.read(&message)?)))
+                    .collect::<Result<Contents, ContentReadError>>()?;
+                Item::Fetched(conn, contents)
+            }
+            DiskRead::Chunk(chunk) => Item::ChunkRead(Box::new((*chunk.info(), chunk.read().ok()))),
+        });
     }
     Ok(())
 }
@@ -72,8 +87,18 @@ impl RecentContents {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::sync_channel;
+
     use bytes::Bytes;
-    use mainstay_core::{protocol::topic::TopicName, state::persistent_sessions::ContentStore};
+    use mainstay_core::{
+        ids::LogPosition,
+        protocol::topic::TopicName,
+        state::{
+            persistent_sessions::ContentStore,
+            spools::{ChunkInfo, SpoolId},
+        },
+        time::ClusterTime,
+    };
 
     use super::*;
 
@@ -99,6 +124,36 @@ mod tests {
         let message = Message::new(number, far.read(0).unwrap());
         message.put_away(Arc::new(far), 0);
         message
+    }
+
+    #[test]
+    fn an_unreadable_chunk_is_reported_and_later_requests_are_served() {
+        let poll = mio::Poll::new().unwrap();
+        let waker = mio::Waker::new(poll.registry(), mio::Token(0)).unwrap();
+        let mailbox = Arc::new(Mailbox::new(waker));
+        let info = |first| ChunkInfo {
+            partition: SpoolId(LogPosition(1)).partition(),
+            first,
+            records: 1,
+            bytes: 4,
+            time: ClusterTime::default(),
+            checksum: crc32c::crc32c(b"data"),
+        };
+        let chunks = [(info(0), None), (info(1), Some(Bytes::from("data")))];
+        let (fetcher, requests) = sync_channel(FETCHES);
+        for (info, data) in chunks.clone() {
+            let read = DiskRead::Chunk(Arc::new(Chunk::new(info, data)));
+            fetcher.send((Arc::clone(&mailbox), read)).unwrap();
+        }
+        drop(fetcher);
+        run(&requests).unwrap();
+        let mut items = Vec::new();
+        mailbox.swap(&mut items);
+        let results = items.into_iter().map(|item| match item {
+            Item::ChunkRead(result) => *result,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(results.collect::<Vec<_>>(), chunks);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
+use bytes::Bytes;
 use mainstay_core::{
     cluster::{
         link::{Batch, ConfirmationToken},
@@ -18,6 +19,7 @@ use mainstay_core::{
     ids::{ConnId, Index},
     protocol::reason::CloseReason,
     shard::{ApiPublishError, Contents, Origin, Submission},
+    state::spools::ChunkInfo,
     time::Moment,
 };
 use tokio::sync::oneshot;
@@ -67,6 +69,8 @@ pub(super) enum Item {
     Taken(Origin, Vec<ConfirmationToken>),
     /// Contents of a client's queue, read back from disk.
     Fetched(ConnId, Contents),
+    /// The data of a spool chunk; `None` if its file is missing or damaged.
+    ChunkRead(Box<(ChunkInfo, Option<Bytes>)>),
     /// A message of the API, and who waits for what became of it.
     Submit(Box<(Submission, Reply)>),
     Close(Box<ClientsToClose>),
@@ -160,6 +164,8 @@ fn size(item: &Item) -> usize {
         Item::Taken(_, tokens) => tokens.len() * size_of::<ConfirmationToken>(),
         Item::Event(ShardEvent::Deliver(delivery)) => delivery.body.bytes(),
         Item::Fetched(_, contents) => contents.iter().map(|(_, content)| content.bytes()).sum(),
+        // Not counted: one chunk would fill the mailbox and pause the siblings, and each group asks for one at a time.
+        Item::ChunkRead(_) => 0,
         Item::Submit(submitted) => submitted.0.payload.len(),
         Item::Login(_) | Item::Event(_) | Item::Close(_) | Item::Stop => 0,
         Item::Links(_) | Item::Stream(_) | Item::Report(_) => 0,

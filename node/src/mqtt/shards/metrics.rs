@@ -2,7 +2,7 @@
 //! published once a round; connections are counted at once.
 
 use mainstay_core::{
-    protocol::reason::{CloseReason, DropReason},
+    protocol::{codec::Version, reason::{CloseReason, DropReason}},
     shard::{Counters, Scope},
     time::Moment,
 };
@@ -12,6 +12,7 @@ use metrics::{
 };
 
 use super::{ListenerKind, conn::Conn};
+use crate::runtime::logging::Throttle;
 
 const CONNECTIONS: &str = "mainstay_connections";
 const OPENED: &str = "mainstay_connections_opened_total";
@@ -28,13 +29,15 @@ const UNREAD: &str = "mainstay_unread_bytes";
 const RATE_LIMITED: &str = "mainstay_rate_limited_total";
 const RECEIVED: &str = "mainstay_messages_received_total";
 const DELIVERED: &str = "mainstay_messages_delivered_total";
+const REDELIVERED: &str = "mainstay_group_redeliveries_total";
 const INFLIGHT: &str = "mainstay_inflight_messages";
-/// The only version that is spoken.
-const PROTOCOL: &str = "3.1.1";
+
+
+static SPOOL_FULL_LINES: Throttle = Throttle::per_minute();
 
 /// Names, units and zeros.
 pub fn describe() {
-    describe_gauge!(CONNECTIONS, Unit::Count, "Open client connections");
+    describe_gauge!(CONNECTIONS, Unit::Count, "Open client connections; protocol is 3.1, 3.1.1 or 5");
     describe_counter!(OPENED, Unit::Count, "Accepted client connections");
     describe_counter!(CLOSED, Unit::Count, "Closed client connections, by reason");
     describe_histogram!(
@@ -85,6 +88,11 @@ pub fn describe() {
         "Messages delivered to subscribers, by QoS"
     );
     describe_counter!(
+        REDELIVERED,
+        Unit::Count,
+        "Messages of shared subscription groups that this node took back from a departed member, to send them again"
+    );
+    describe_counter!(
         RATE_LIMITED,
         Unit::Count,
         "Times that reading from a client was paused by the rate limit of its device or space"
@@ -123,15 +131,19 @@ pub(super) struct Meter {
     packets_sent: [Counter; TYPES.len()],
     received: [Counter; 3],
     delivered: [Counter; 3],
+    redelivered: Counter,
     /// Messages without their acknowledgement in both directions, and unread bytes.
     gauges: [Gauge; 3],
     /// What this shard has added to the gauges, which all shards share.
     last: [u64; 3],
 }
 
+/// The connections of one protocol version on one listener.
+struct VersionMeter { connections: Gauge, opened: Counter }
+
 struct ListenerMeter {
-    connections: Gauge,
-    opened: Counter,
+/// By [`Version`]. Only 3.1.1 has its series from the start, so queries that expect one series work until others connect.
+versions: [Option<VersionMeter>; 3],
     closed: Vec<Counter>,
     connect_duration: Histogram,
     received_bytes: Counter,
@@ -157,6 +169,7 @@ impl Meter {
             packets_sent: types(PACKETS_SENT),
             received: qos(RECEIVED),
             delivered: qos(DELIVERED),
+            redelivered: zero(counter!(REDELIVERED)),
             beyond_subscriptions: zero(counter!(BEYOND_SUBSCRIPTIONS)),
             gauges: [
                 gauge!(INFLIGHT, "direction" => "in"),
@@ -167,15 +180,15 @@ impl Meter {
         }
     }
 
-    pub(super) fn opened(&self, listener: ListenerKind) {
-        let listener = &self.listeners[listener as usize];
-        listener.connections.increment(1.0);
-        listener.opened.increment(1);
-    }
+    pub(super) fn opened(&mut self, listener: ListenerKind, version: Version) {
+let meter = self.listeners[listener as usize].versions[version as usize].get_or_insert_with(|| VersionMeter::new(listener, version));
+meter.connections.increment(1.0);
+meter.opened.increment(1);
+}
 
-    pub(super) fn closed(&self, listener: ListenerKind, why: CloseReason) {
+    pub(super) fn closed(&self, listener: ListenerKind, version: Version, why: CloseReason) {
         let listener = &self.listeners[listener as usize];
-        listener.connections.decrement(1.0);
+        if let Some(meter) = &listener.versions[version as usize] { meter.connections.decrement(1.0); }
         listener.closed[why as usize].increment(1);
     }
 
@@ -200,6 +213,9 @@ impl Meter {
             add(&listener.received_bytes, &mut listener.received);
             add(&listener.sent_bytes, &mut listener.sent);
         }
+        if counters.dropped[DropReason::SpoolFull as usize] > 0 {
+            warn_of_spool_drops();
+        }
         add_all(&self.dropped, &mut counters.dropped);
         add(&self.denied[0], &mut counters.denied_publish);
         add(&self.denied[1], &mut counters.denied_subscribe);
@@ -213,6 +229,7 @@ impl Meter {
         add_all(&self.packets_sent, &mut counters.packets_out[1..]);
         add_all(&self.received, &mut counters.received);
         add_all(&self.delivered, &mut counters.delivered);
+        add(&self.redelivered, &mut counters.redelivered);
         let now = [
             counters.inflight_in,
             counters.inflight_out,
@@ -227,14 +244,22 @@ impl Meter {
     }
 }
 
+impl VersionMeter {
+fn new(listener: ListenerKind, version: Version) -> Self {
+let labels = [("listener", listener.label().to_owned()), ("protocol", version.to_string())];
+Self { connections: gauge!(CONNECTIONS, &labels), opened: zero(counter!(OPENED, &labels)) }
+}
+}
+
 impl ListenerMeter {
     fn new(listener: ListenerKind) -> Self {
+let mut versions = [None, None, None];
+versions[Version::V3_1_1 as usize] = Some(VersionMeter::new(listener, Version::V3_1_1));
         let listener = listener.label();
         let closed = CloseReason::ALL
             .map(|why| zero(counter!(CLOSED, "listener" => listener, "reason" => why.label())));
         Self {
-            connections: gauge!(CONNECTIONS, "listener" => listener, "protocol" => PROTOCOL),
-            opened: zero(counter!(OPENED, "listener" => listener, "protocol" => PROTOCOL)),
+            versions,
             closed: closed.into(),
             connect_duration: histogram!(CONNECT_DURATION, "listener" => listener),
             received_bytes: zero(counter!(RECEIVED_BYTES, "listener" => listener)),
@@ -242,6 +267,15 @@ impl ListenerMeter {
             received: 0,
             sent: 0,
         }
+    }
+}
+
+#[cold]
+fn warn_of_spool_drops() {
+    if SPOOL_FULL_LINES.take("").is_some() {
+        tracing::warn!(
+            "messages for a shared subscription are dropped: its spool is full, or the cluster cannot store them"
+        );
     }
 }
 

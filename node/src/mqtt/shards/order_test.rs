@@ -26,7 +26,9 @@ use mainstay_core::{
     shard::Login,
     state::{
         catalog::{Catalog, Credential},
+        groups::Groups,
         replica::Delivery,
+        spools::HeldPartitions,
     },
     time::Moment,
 };
@@ -259,6 +261,8 @@ async fn a_link_never_overtakes_the_log() {
         peers: vec![peer],
         up: NodeSet::default().with(peer.slot),
         routes: Routes::default(),
+        groups: Groups::default(),
+        held_partitions: HeldPartitions::default(),
         catalog: Catalog::default(),
         revoked: Vec::new(),
     };

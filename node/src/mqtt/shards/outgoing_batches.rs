@@ -10,6 +10,7 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::{
     driver::Driver,
+    fetch::DiskRead,
     mailbox::{Item, Mailbox},
 };
 use crate::runtime::tasks::clock;
@@ -36,9 +37,12 @@ impl Driver {
         }
     }
 
-    /// Asks for contents that are not in memory. What finds no room is held, and tried again each round.
+    /// Asks for contents and chunks that are not in memory. What finds no room is held, and tried again each round.
     pub(super) fn send_fetches(&mut self) {
-        self.fetches.extend(self.core.outbox().fetches.drain(..));
+        let outbox = self.core.outbox();
+        let contents = outbox.fetches.drain(..).map(DiskRead::Contents);
+        let chunks = outbox.chunk_reads.drain(..).map(DiskRead::Chunk);
+        self.fetches.extend(contents.chain(chunks));
         while let Some(fetch) = self.fetches.pop_front() {
             let mailbox = Arc::clone(&self.mailboxes[usize::from(self.id.0)]);
             match self.fetcher.try_send((mailbox, fetch)) {

@@ -8,7 +8,11 @@ use mainstay_core::{
         shard_messages::ShardEvent,
     },
     ids::{Incarnation, Index, LogPosition, NodeSet, NodeSlot, ResourceId, ShardId, SpaceId},
-    state::catalog::{Catalog, Resource, RevokedAccess},
+    state::{
+        catalog::{Catalog, Resource, RevokedAccess},
+        groups::Groups,
+        spools::HeldPartitions,
+    },
     time::WallTime,
 };
 use tokio::sync::mpsc;
@@ -48,6 +52,8 @@ fn adopt(shards: &Shards, incarnation: u64, catalog: Catalog, revoked: Option<Re
         peers: Vec::new(),
         up: NodeSet::default(),
         routes: Routes::default(),
+        groups: Groups::default(),
+        held_partitions: HeldPartitions::default(),
         catalog,
         revoked: revoked.into_iter().collect(),
     };
