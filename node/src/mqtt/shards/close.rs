@@ -108,7 +108,8 @@ impl Driver {
         if !matches!(why, CloseReason::ClientDisconnect | CloseReason::IoError) {
             sockets::shorten_timeout(&conn.stream);
         }
-        self.meter.closed(conn.info.listener, conn.info.version, why);
+        self.meter
+            .closed(conn.info.listener, conn.info.version, why);
         tracing::debug!(
             client = %conn.info.client,
             client_id = &*conn.info.client_id.0,

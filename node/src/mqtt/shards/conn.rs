@@ -8,7 +8,10 @@ use std::{
 };
 
 use mainstay_core::{
-    ids::ClientId, protocol::reason::CloseReason, state::catalog::Credential, time::Moment,
+    ids::ClientId,
+    protocol::{codec::Version, reason::CloseReason},
+    state::catalog::Credential,
+    time::Moment,
 };
 use mio::net::TcpStream;
 
@@ -67,7 +70,8 @@ pub(super) struct UnhandledBytes {
 pub(super) struct ClientInfo {
     pub(super) client: SocketAddr,
     pub(super) client_id: ClientId,
-    pub(super) listener: ListenerKind, pub(super) version: Version,
+    pub(super) listener: ListenerKind,
+    pub(super) version: Version,
     pub(super) accepted: Moment,
     /// What it proved itself by, until it is connected.
     pub(super) credential: Option<Box<Credential>>,

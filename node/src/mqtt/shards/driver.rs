@@ -349,7 +349,9 @@ impl Driver {
             info: Box::new(ClientInfo {
                 client,
                 client_id: client_id.clone(),
-                listener, version: options.version, accepted: handover.accepted,
+                listener,
+                version: options.version,
+                accepted: handover.accepted,
                 credential: Some(credential),
                 denied: None,
                 traffic,

@@ -2,7 +2,10 @@
 //! published once a round; connections are counted at once.
 
 use mainstay_core::{
-    protocol::{codec::Version, reason::{CloseReason, DropReason}},
+    protocol::{
+        codec::Version,
+        reason::{CloseReason, DropReason},
+    },
     shard::{Counters, Scope},
     time::Moment,
 };
@@ -32,12 +35,15 @@ const DELIVERED: &str = "mainstay_messages_delivered_total";
 const REDELIVERED: &str = "mainstay_group_redeliveries_total";
 const INFLIGHT: &str = "mainstay_inflight_messages";
 
-
 static SPOOL_FULL_LINES: Throttle = Throttle::per_minute();
 
 /// Names, units and zeros.
 pub fn describe() {
-    describe_gauge!(CONNECTIONS, Unit::Count, "Open client connections; protocol is 3.1, 3.1.1 or 5");
+    describe_gauge!(
+        CONNECTIONS,
+        Unit::Count,
+        "Open client connections; protocol is 3.1, 3.1.1 or 5"
+    );
     describe_counter!(OPENED, Unit::Count, "Accepted client connections");
     describe_counter!(CLOSED, Unit::Count, "Closed client connections, by reason");
     describe_histogram!(
@@ -139,11 +145,14 @@ pub(super) struct Meter {
 }
 
 /// The connections of one protocol version on one listener.
-struct VersionMeter { connections: Gauge, opened: Counter }
+struct VersionMeter {
+    connections: Gauge,
+    opened: Counter,
+}
 
 struct ListenerMeter {
-/// By [`Version`]. Only 3.1.1 has its series from the start, so queries that expect one series work until others connect.
-versions: [Option<VersionMeter>; 3],
+    /// By [`Version`]. Only 3.1.1 has its series from the start, so queries that expect one series work until others connect.
+    versions: [Option<VersionMeter>; 3],
     closed: Vec<Counter>,
     connect_duration: Histogram,
     received_bytes: Counter,
@@ -181,14 +190,17 @@ impl Meter {
     }
 
     pub(super) fn opened(&mut self, listener: ListenerKind, version: Version) {
-let meter = self.listeners[listener as usize].versions[version as usize].get_or_insert_with(|| VersionMeter::new(listener, version));
-meter.connections.increment(1.0);
-meter.opened.increment(1);
-}
+        let meter = self.listeners[listener as usize].versions[version as usize]
+            .get_or_insert_with(|| VersionMeter::new(listener, version));
+        meter.connections.increment(1.0);
+        meter.opened.increment(1);
+    }
 
     pub(super) fn closed(&self, listener: ListenerKind, version: Version, why: CloseReason) {
         let listener = &self.listeners[listener as usize];
-        if let Some(meter) = &listener.versions[version as usize] { meter.connections.decrement(1.0); }
+        if let Some(meter) = &listener.versions[version as usize] {
+            meter.connections.decrement(1.0);
+        }
         listener.closed[why as usize].increment(1);
     }
 
@@ -245,16 +257,22 @@ meter.opened.increment(1);
 }
 
 impl VersionMeter {
-fn new(listener: ListenerKind, version: Version) -> Self {
-let labels = [("listener", listener.label().to_owned()), ("protocol", version.to_string())];
-Self { connections: gauge!(CONNECTIONS, &labels), opened: zero(counter!(OPENED, &labels)) }
-}
+    fn new(listener: ListenerKind, version: Version) -> Self {
+        let labels = [
+            ("listener", listener.label().to_owned()),
+            ("protocol", version.to_string()),
+        ];
+        Self {
+            connections: gauge!(CONNECTIONS, &labels),
+            opened: zero(counter!(OPENED, &labels)),
+        }
+    }
 }
 
 impl ListenerMeter {
     fn new(listener: ListenerKind) -> Self {
-let mut versions = [None, None, None];
-versions[Version::V3_1_1 as usize] = Some(VersionMeter::new(listener, Version::V3_1_1));
+        let mut versions = [None, None, None];
+        versions[Version::V3_1_1 as usize] = Some(VersionMeter::new(listener, Version::V3_1_1));
         let listener = listener.label();
         let closed = CloseReason::ALL
             .map(|why| zero(counter!(CLOSED, "listener" => listener, "reason" => why.label())));
