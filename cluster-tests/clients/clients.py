@@ -20,8 +20,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import defaults
 import mqtt5
-from adapters import CLIENTS, VERSIONS, WITHOUT_WEBSOCKET, Broker, Client, Missing, Session
+from adapters import CLIENTS, MESSAGE_SECONDS, VERSIONS, WITHOUT_WEBSOCKET, Broker, Client, Message, Missing, Session
 from support.cluster import LONG, Cluster
+from support.polling import until
 
 PAYLOADS = {"empty": b"", "text": "21.5 °C".encode(), "100 KB": bytes(range(256)) * 400}
 
@@ -151,6 +152,31 @@ def offline(client, broker):
     other.close()
 
 
+def shared(client, broker):
+    """4.8.2 of MQTT 5, at every protocol level: each message goes to one member, and a backlog to the first member back."""
+    topic, door = f"{client.name}/shared", broker.door("mqtt")
+
+    def member(number, *filters):
+        return Session(client, door, broker.login, f"{client.name}-member-{number}", filters, 1, clean=False)
+
+    members = [member(number, f"$share/workers/{topic}") for number in range(2)]
+    assert [one.granted for one in members] == [[1], [1]], f"SUBACK {[one.granted for one in members]}"
+    publisher = Session(client, door, broker.login, f"{client.name}-shared-publisher")
+    sent = [b"%d" % number for number in range(8)]
+    for payload in sent:
+        publisher.publish(topic, payload, 1)
+    until("the members have all messages", lambda: sum(len(one.messages) for one in members) >= len(sent), MESSAGE_SECONDS)
+    shares = [one.receive(len(one.messages)) for one in members]
+    assert all(shares) and sorted(sum(shares, [])) == [Message(topic, payload, 1, False) for payload in sent], shares
+    for one in members:
+        one.close()
+    publisher.publish(topic, b"backlog", 1)
+    back = member(1)
+    back.expect((topic, b"backlog", 1, False))
+    for one in back, publisher:
+        one.close()
+
+
 def wrong_password(client, broker):
     """3.2.2.3: return code 4 (0x86 in MQTT 5), and the client understands it."""
     login = {**broker.login, "password": "Not-The-Passw0rd"}
@@ -163,7 +189,7 @@ def alone(cases, client, broker):
     doors = ["mqtt"] if client.library in WITHOUT_WEBSOCKET else ["mqtt", "ws", "wss"]
     for door, qos in itertools.product(doors, (0, 1, 2)):
         cases.run(f"{client.name} to itself over {door}, QoS {qos}", to_itself, client, broker, door, qos)
-    for case in wildcards, retained, will, offline, wrong_password, *mqtt5.cases_of(client):
+    for case in wildcards, retained, will, offline, shared, wrong_password, *mqtt5.cases_of(client):
         cases.run(f"{client.name}, {case.__name__.replace('_', ' ')}", case, client, broker)
 
 

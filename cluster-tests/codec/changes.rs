@@ -100,12 +100,12 @@ fn change(rng: &mut Rng, packet: &mut Vec<u8>, corpus: &[Vec<u8>]) {
         _ => packet.truncate(at),
     }
     if rng.chance(3, 4) {
-        mend(packet);
+        fix_length(packet);
     }
 }
 
 /// Makes the remaining length what it should be (section 2.2.3).
-pub(crate) fn mend(packet: &mut Vec<u8>) {
+pub(crate) fn fix_length(packet: &mut Vec<u8>) {
     let digits = packet.iter().skip(1).take(4);
     let more = digits.take_while(|digit| **digit & 0x80 != 0).count();
     let head = (2 + more.min(3)).min(packet.len());

@@ -77,6 +77,7 @@ impl Node {
     pub(crate) fn new() -> Self {
         let (window, timing) = (LeaseEnd::default(), Timing::default());
         let config = Config {
+            spool_limits: Default::default(),
             node: NodeId(2),
             name: "n".into(),
             shards: 1,
@@ -286,6 +287,7 @@ impl Node {
 
     /// Whether there was anything.
     fn take_outbox(&mut self) -> bool {
+        self.shard.finish_round(self.now);
         if self.shard.outbox().is_empty() {
             return false;
         }

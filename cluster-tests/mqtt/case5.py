@@ -2,10 +2,12 @@
 
 import pytest
 
-from case import Case
+from case import WAIT, Case
+from support.admin import counted
 from support.client5 import Client5
 from support.framed import Framed5
 from support.packets import Will
+from support.polling import until
 
 # The CONNECT fields of a persistent session. The long form caps session expiry at 60 s.
 PERSISTENT = {"clean": False, "session_expiry": 60}
@@ -51,6 +53,13 @@ class Case5(Case):
 
     def payloads(self, subscriber, publisher):
         return [message.payload for message in self.heard(subscriber, publisher)]
+
+    def drops(self, reason):
+        """The messages that all nodes have dropped for this reason. Only a test with its own cluster can rely on it."""
+        return sum(counted(node, "mainstay_messages_dropped_total", "reason").get(reason, 0) for node in self.cluster.nodes)
+
+    def wait_for_drops(self, reason, count):
+        until(lambda: f"{count} drops as {reason}, not {self.drops(reason)}", lambda: self.drops(reason) == count, WAIT, 0.1)
 
     def outlast(self, seconds):
         """Waits for one second more on the cluster clock, which runs slow under load. A delayed will is the timer."""

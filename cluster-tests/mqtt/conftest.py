@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 
-pytest.register_assert_rewrite("support.client", "support.client5", "case", "case5")
+pytest.register_assert_rewrite("support.client", "support.client5", "case", "case5", "group")
 
 from case import Case  # noqa: E402
 from case5 import Case5  # noqa: E402
@@ -34,14 +34,15 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow: waits for a bound of the broker; begun before the others")
+    config.addinivalue_line("markers", "ways(*ways): runs only in these ways, on the common clusters")
     config.addinivalue_line("markers", "own_cluster(*ways, **settings): a new cluster, with settings such as login_mqtt5")
 
 
 def pytest_generate_tests(metafunc):
     if "case" in metafunc.fixturenames:
         ways = metafunc.config.getoption("way") or list(WAYS)
-        own = metafunc.definition.get_closest_marker("own_cluster")
-        metafunc.parametrize("case", [way for way in ways if not own or way in own.args])
+        only = metafunc.definition.get_closest_marker("own_cluster") or metafunc.definition.get_closest_marker("ways")
+        metafunc.parametrize("case", [way for way in ways if not only or way in only.args])
 
 
 def pytest_collection_modifyitems(items):

@@ -2,7 +2,6 @@
 
 CLIENTS = "applies only to clients"
 NO_AUTH = "enhanced authentication is refused at CONNECT, so no AUTH packet is ever sent or accepted"
-NO_SHARED = "shared subscriptions are not supported yet; CONNACK says so, and SUBACK refuses them with 0x9E"
 
 
 def omitted(packet, name):
@@ -272,5 +271,4 @@ UNTESTED = {
     **dict.fromkeys(["3.2.2-10", "3.2.2-12"], "every QoS is supported"),
     "3.2.2-13": "retained messages are supported",
     **dict.fromkeys(["3.15.2-1", "3.15.2-2", "3.15.2-3", "4.12.0-2", "4.12.0-5"], NO_AUTH),
-    **dict.fromkeys([f"4.8.2-{number}" for number in range(1, 7)], NO_SHARED),
 }

@@ -40,6 +40,6 @@ def counted(node: Node, metric: str, label: str) -> dict[str, int]:
     """The sums of a counter by the values of one label; only those above 0."""
     found: dict[str, int] = {}
     for line in metrics(node):
-        if match := re.match(rf'{metric}\{{.*{label}="(\w+)".*\}} (\d+)$', line):
+        if match := re.match(rf'{metric}\{{.*{label}="([\w.]+)".*\}} (\d+)$', line):
             found[match[1]] = found.get(match[1], 0) + int(match[2])
     return {value: count for value, count in found.items() if count}

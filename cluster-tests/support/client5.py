@@ -40,7 +40,6 @@ class Code(enum.IntEnum):
     PACKET_TOO_LARGE = 0x95
     QUOTA_EXCEEDED = 0x97
     USE_ANOTHER_SERVER = 0x9C
-    SHARED_SUBSCRIPTIONS_NOT_SUPPORTED = 0x9E
 
 
 # The reason codes and the properties that a server may send, by packet.

@@ -22,7 +22,7 @@ fn the_corpus_is_read_by_the_standard_cut_anywhere() {
     for packet in &packets {
         for cut in 0..packet.len() {
             let mut short = packet[..cut].to_vec();
-            changes::mend(&mut short);
+            changes::fix_length(&mut short);
             assert_eq!(
                 compare::compare(&short).map(drop),
                 Ok(()),

@@ -13,7 +13,7 @@ from support.packets import CLEAN, CONNACK, PING, RESERVED, USER, WILL, WILL_QOS
 
 
 def test_connack_announces_the_servers_limits(case):
-    """It has no Maximum QoS, Response Information, Server Keep Alive or Authentication Method.
+    """It has no Maximum QoS, Shared Subscription Available, Response Information, Server Keep Alive or Authentication Method.
 
     [MQTT-3.1.2-28] [MQTT-3.1.4-5] [MQTT-3.2.2-1] [MQTT-3.2.2-9] [MQTT-4.12.0-6]
     """
@@ -22,7 +22,6 @@ def test_connack_announces_the_servers_limits(case):
             connack = case.client(login=case.account(name), **fields).connack
             assert (connack.head, connack.properties) == (0, {
                 "receive_maximum": 1_024, "topic_alias_maximum": 64, "maximum_packet_size": payload + OVERHEAD,
-                "shared_subscriptions_available": 0,
             })
 
 

@@ -13,13 +13,6 @@ from support.client5 import Code
 from support.polling import until
 
 
-def wait_for_drops(case, reason, count):
-    def drops():
-        return sum(counted(node, "mainstay_messages_dropped_total", "reason").get(reason, 0) for node in case.cluster.nodes)
-
-    until(lambda: f"{count} drops count as {reason}, not {drops()}", lambda: drops() == count, WAIT, 0.1)
-
-
 @pytest.mark.own_cluster("one", login_mqtt5="false")
 def test_mqtt_5_can_be_turned_off(case):
     """A client is refused as by a 3.1.1 server, so it can fall back. The device's log says why."""
@@ -112,7 +105,7 @@ def test_expired_retained_messages_free_their_quota_without_a_subscriber(case):
     publisher.complete(2)
     assert case.payloads(subscriber, publisher) == [b"new"]
     client.publish("b", b"m", 0, retain=True)
-    wait_for_drops(case, "quota", 1)
+    case.wait_for_drops("quota", 1)
     client.publish("a", b"m", retain=True, message_expiry=1)
     for node in case.cluster.nodes:
         until("the message is removed", lambda node=node: number_of(node, "mainstay_retained_messages") == 0, WAIT, 0.1)
@@ -178,8 +171,8 @@ def test_skipped_messages_are_counted(case, session):
     case.outlast(1)
     subscriber.answer(first)
     assert case.heard(subscriber, publisher) == []
-    wait_for_drops(case, "too_large", 2)
-    wait_for_drops(case, "expired", 1)
+    case.wait_for_drops("too_large", 2)
+    case.wait_for_drops("expired", 1)
 
 
 @pytest.mark.slow
@@ -227,3 +220,14 @@ def test_a_node_without_a_quorum_closes_silently_and_refuses_clients(case):
     client = case.dial()
     client.send_connect(case.id())
     client.expect_refused(Code.SERVER_UNAVAILABLE)
+
+
+@pytest.mark.own_cluster("one")
+def test_connections_are_counted_by_protocol_version(case):
+    def connections():
+        return counted(case.cluster.nodes[0], "mainstay_connections", "protocol")
+
+    leaving, *_staying = case.client(), case.client(), case.v3.client(), case.v3.client(**packets.V3_1)
+    assert connections() == {"5": 2, "3.1.1": 1, "3.1": 1}
+    leaving.disconnect()
+    until("it is counted out", lambda: connections() == {"5": 1, "3.1.1": 1, "3.1": 1}, WAIT, 0.1)

@@ -21,8 +21,8 @@ def test_suback_and_unsuback_have_a_code_for_each_filter(case, session):
     [MQTT-3.11.3-1] [MQTT-3.11.3-2]
     """
     client, (a, b, c) = case.subscriber(**session), map(case.topic, "abc")
-    codes = client.subscribe((a, 2), "$SYS/#", (b, 0), "x" * 1_025, f"$share/group/{a}", (c, 1 | NO_LOCAL))
-    assert codes == [2, Code.NOT_AUTHORIZED, 0, Code.TOPIC_FILTER_INVALID, Code.SHARED_SUBSCRIPTIONS_NOT_SUPPORTED, 1]
+    codes = client.subscribe((a, 2), "$SYS/#", (b, 0), "x" * 1_025, (f"$share/group/{a}/b", 2), (c, 1 | NO_LOCAL))
+    assert codes == [2, Code.NOT_AUTHORIZED, 0, Code.TOPIC_FILTER_INVALID, 1, 1]
     assert client.response.properties["reason_string"]
     client.unsubscribe(a, case.topic("+"), b, a, "$SYS/#")
     absent = Code.NO_SUBSCRIPTION_EXISTED
@@ -36,8 +36,8 @@ def test_suback_and_unsuback_have_a_code_for_each_filter(case, session):
 def test_a_device_is_refused_filters_that_it_may_not_read(case):
     """[MQTT-3.9.3-2]"""
     client = case.client(login=case.account("device"))
-    codes = client.subscribe(f"$me/device/commands/{case.topic()}", "$me/device/events", "$share/group/$me/device/commands")
-    assert codes == [1, Code.NOT_AUTHORIZED, Code.SHARED_SUBSCRIPTIONS_NOT_SUPPORTED]
+    codes = client.subscribe(f"$me/device/commands/{case.topic()}", "$me/device/events", "$share/group/$me/device/events")
+    assert codes == [1, Code.NOT_AUTHORIZED, Code.NOT_AUTHORIZED]
 
 
 @SESSIONS
