@@ -33,8 +33,10 @@ BUILD_TESTS = "cargo test $LOCKED --quiet --workspace --no-run --message-format 
 UNIT_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/unit-tests.json" --quiet'
 PROCESS_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
+GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
+BUILD_MQLOAD = "cd cluster-tests && python3 -c 'from bench.parts import machine; machine.build_generator()'"
 
 # `--all-targets` leaves out a target with `test = false`, and overrides `--test`.
 CLIPPY = """
@@ -89,6 +91,7 @@ def builds(is_long: bool) -> list[Job]:
         cargo("process-build", "process", f'{BUILD_TESTS} --test process >"$TARGET/process-tests.json"'),
         cargo("released-binary", "process", releases, "build", "packages"),
         cargo("clients-build", "clients", BUILD_CLIENTS),
+        cargo("mqload-build", "groups", BUILD_MQLOAD),
         cargo("test-build", "test", f'{BUILD_TESTS} >"$TARGET/unit-tests.json"'),
         cargo("clippy", "clippy", CLIPPY),
         cargo("doc-links", "clippy", f"RUSTDOCFLAGS='-D rustdoc::broken_intra_doc_links' {doc} --exclude mainstay-proto"),
@@ -134,6 +137,8 @@ def suites() -> list[Job]:
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
         suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build", "packages"),
+        suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', HEAVY, "packages"),
+        suite("groups-backlog", "groups", GROUP_BACKLOG, HEAVY, "mqload-build"),
         *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
         suite("released-interface", "released", interface, LIGHT),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
@@ -157,6 +162,7 @@ def long_checks() -> list[Job]:
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
+        Job("groups-backlog-long", "groups", f"{GROUP_BACKLOG} --long", EXCLUSIVE, ("build", "python", "mqload-build")),
         Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.

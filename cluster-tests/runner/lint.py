@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 EXEMPT = Path(__file__).with_name("lint-exempt.txt")
-TYPED = ["cluster-tests/kubernetes", "cluster-tests/runner", "cluster-tests/support"]
+TYPED = [f"cluster-tests/{name}" for name in ("groups/failover.py", "groups/member.py", "kubernetes", "runner", "support")]
 GENERATED = {".git", ".venv", "node_modules", "target"}
 
 

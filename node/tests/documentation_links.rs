@@ -195,6 +195,8 @@ fn pages(root: &Path) -> Vec<PathBuf> {
         "deploy/README.md",
         "helm/mainstay/README.md",
         "cluster-tests/README.md",
+        "cluster-tests/mqtt/README.md",
+        "cluster-tests/tests/README.md",
     ];
     let mut pages: Vec<PathBuf> = readmes.map(|page| root.join(page)).into();
     pages.extend(files(&root.join("node/docs")));
