@@ -76,6 +76,11 @@ pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 pub const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
 /// Groups of shared subscriptions in one space. Each stores its own copy of a message. Never lower it.
 pub const SPACE_GROUPS: usize = 1_000;
+/// Devices create no group in a registry that has this many, so that one of them cannot lock its back end out.
+pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
+/// Bytes that one log entry may add by copying wills for their second and further groups. Wills cannot be slowed down
+/// like publishers, and a node that fails leaves hundreds in one entry.
+pub const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
 /// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/login.rs`.
 pub const TOPIC_BYTES: usize = 1024;

@@ -50,7 +50,9 @@ impl Shard {
         {
             // Its packets are there and not read: it is not silent.
             connection.last_input = now;
-            if connection.pause == ReadPause::Rate {
+            let pause = connection.pause;
+            self.handle_paused_member(now, slot, pause);
+            if pause == ReadPause::Rate {
                 // If it is still too early, the next message pauses it again.
                 return self.resume(now, slot, ReadPause::Rate);
             }
@@ -103,7 +105,7 @@ impl Shard {
         });
         let persistent = connection.persistent.as_ref();
         let since = persistent.and_then(|persistent| persistent.passed_over_since);
-        let passed_over = since.map(|since| {
+        let passed_over = since.or(self.groups.passed_over_since(slot)).map(|since| {
             let deadline = since + self.settings.limits.no_progress_timeout;
             (deadline, CloseReason::Overload)
         });

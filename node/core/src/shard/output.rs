@@ -28,14 +28,6 @@ impl Shard {
 
     /// Moves what waits for a client into its write buffer, and confirms messages that had to wait for that.
     pub(super) fn fill_output(&mut self, now: Moment, slot: u32) {
-        // Groups go first. They cannot starve the rest, since their credit returns later than room in the window.
-        if self
-            .connections
-            .get(slot)
-            .is_some_and(|connection| connection.is_member)
-        {
-            self.fill_output_from_groups(now, slot);
-        }
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -57,12 +49,15 @@ impl Shard {
                 self.outbox.mark_dirty(slot, connection);
             }
         }
-        let is_persistent = connection.persistent.is_some();
+        let (is_persistent, is_member) = (connection.persistent.is_some(), connection.is_member);
         if connection.slow.is_some() {
             self.update_slow(now, slot);
         }
         if is_persistent {
             self.fill_output_from_queue(now, slot);
+        }
+        if is_member {
+            self.fill_output_from_groups(now, slot);
         }
     }
 }

@@ -248,7 +248,9 @@ impl Shard {
                 return Err(self.refuse(slot, ProtocolViolation::ReceiveMaximum(max)));
             }
         }
-        if Self::is_passed_over(connection) {
+        if Self::is_passed_over(connection)
+            || connection.is_member && self.groups.passed_over_since(slot).is_some()
+        {
             self.drop_unread_publish(publish.qos);
             return Err(PacketOutcome::Done);
         }

@@ -65,7 +65,7 @@ impl Ungranted {
             Self::MalformedShare => ReasonCode::TOPIC_FILTER_INVALID
                 .because("expected $share/GROUP/FILTER, without wildcards in GROUP"),
             Self::TooManyGroups => ReasonCode::QUOTA_EXCEEDED
-                .because("the registry or broker has 1000 shared subscription groups"),
+                .because("limit of shared subscription groups reached (1000; 500 for devices)"),
             Self::TooLong => {
                 ReasonCode::TOPIC_FILTER_INVALID.because("the filter exceeds 1024 bytes")
             }

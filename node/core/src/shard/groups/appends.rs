@@ -110,6 +110,7 @@ impl Appends {
         requests: &mut Vec<ControlRequest>,
     ) {
         requests.extend(self.close(partition));
+        self.round_bytes += block.data.len();
         let mut waiters = Waiters::default();
         waiters.add(waiter);
         requests.push(self.request(partition, block, waiters));

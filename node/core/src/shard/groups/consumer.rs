@@ -13,6 +13,7 @@ use std::{
 };
 
 use crate::{
+    limits::CHUNK_BYTES,
     protocol::{codec::QoS, reason::DropReason, topic::HashKey},
     session::SessionBug,
     shard::{
@@ -30,10 +31,12 @@ use crate::{
     time::{ClusterTime, Moment},
 };
 
-/// A member gets no more while this much is unacknowledged, however large its window is.
-const MEMBER_BYTES: usize = 4 * 1024 * 1024;
-/// How far the consumer reads past keys whose member has no credit.
-const PARKED_BYTES: usize = 16 * 1024 * 1024;
+/// The consumers of a shard divide this among them: see [`Dispatch::share`].
+const SHARD_BYTES: usize = 32 * 1024 * 1024;
+/// With less, a chunk would be read from its file too often.
+const MIN_SHARE: usize = 128 * 1024;
+/// How many shares a consumer reads past keys whose member has no credit.
+const PARKED_SHARES: usize = 4;
 /// An envelope is larger only if it has a single record.
 const ENVELOPE_BYTES: usize = 64 * 1024;
 
@@ -103,7 +106,14 @@ pub(super) struct Dispatch<'a> {
     pub(super) now: Moment,
     pub(super) time: ClusterTime,
     pub(super) is_ordered: bool,
+    /// Bytes that one member may leave unacknowledged, however large its window is, and that the reader keeps of a chunk.
+    pub(super) share: usize,
     pub(super) counters: &'a mut Counters,
+}
+
+/// [`Dispatch::share`] on a shard with this many consumers.
+pub(super) fn share(consumers: usize) -> usize {
+    (SHARD_BYTES / consumers.max(1)).clamp(MIN_SHARE, CHUNK_BYTES as usize)
 }
 
 impl Consumer {
@@ -198,7 +208,7 @@ impl Consumer {
     /// Sends records until the members have no credit, or there are none that they may take.
     pub(super) fn dispatch(&mut self, run: &mut Dispatch<'_>) {
         for place in 0..self.members.len() {
-            while self.members[place].has_credit()
+            while self.members[place].has_credit(run.share)
                 && let Some(key) = self.members[place].blocked_keys.pop_front()
             {
                 if self.holder(key) == Some(place) {
@@ -207,14 +217,14 @@ impl Consumer {
             }
         }
         let mut fewest = 0;
-        while let Some(place) = self.choose(&mut fewest) {
+        while let Some(place) = self.choose(run, &mut fewest) {
             let before = self.members[place].unacked.len();
             if let Some((_, entry)) = self.returned.pop_first() {
                 self.parked_bytes -= entry.bytes();
                 self.send(run, entry, place);
             } else if let Some(key) = self.free_keys.pop_front() {
                 self.send_parked(run, key, place);
-            } else if self.parked_bytes < PARKED_BYTES
+            } else if self.parked_bytes < PARKED_SHARES * run.share
                 && let Some((offset, record)) = self.reader.read(run.now)
             {
                 self.route(run, offset, record, place);
@@ -281,12 +291,12 @@ impl Consumer {
 
     /// The member with credit that has the fewest unacknowledged records; of several, the next in turn. None has fewer
     /// than `fewest`, which ends most searches at the first.
-    fn choose(&self, fewest: &mut usize) -> Option<usize> {
+    fn choose(&self, run: &Dispatch<'_>, fewest: &mut usize) -> Option<usize> {
         let (count, mut best) = (self.members.len(), None);
         for place in (self.turn..count).chain(0..self.turn.min(count)) {
             let member = &self.members[place];
             let unacked = member.unacked.len();
-            if member.has_credit() && best.is_none_or(|(_, least)| unacked < least) {
+            if member.has_credit(run.share) && best.is_none_or(|(_, least)| unacked < least) {
                 best = Some((place, unacked));
                 if unacked <= *fewest {
                     break;
@@ -314,7 +324,7 @@ impl Consumer {
             return self.send(run, entry, chosen);
         };
         if let Some((holder, _)) = state.holder.filter(|_| state.parked.is_empty()) {
-            if self.members[holder].has_credit() {
+            if self.members[holder].has_credit(run.share) {
                 return self.send(run, entry, holder);
             }
             self.members[holder].blocked_keys.push_back(key);
@@ -332,7 +342,7 @@ impl Consumer {
                 }
                 return;
             }
-            if !self.members[place].has_credit() {
+            if !self.members[place].has_credit(run.share) {
                 return self.members[place].blocked_keys.push_back(key);
             }
             if let Some(entry) = state.parked.pop_front() {
@@ -466,10 +476,10 @@ impl Recipient {
     }
 
     #[inline]
-    fn has_credit(&self) -> bool {
+    fn has_credit(&self, share: usize) -> bool {
         self.is_active()
             && self.unacked.len() + self.acked + self.committing < self.window
-            && self.unacked_bytes < MEMBER_BYTES
+            && self.unacked_bytes < share
     }
 
     fn remove(&mut self, offset: u64) -> Option<Entry> {

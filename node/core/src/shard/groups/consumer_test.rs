@@ -1,10 +1,12 @@
 use std::{collections::VecDeque, sync::Arc};
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{
-    consumer::{Consumer, Dispatch},
+    consumer::{Consumer, Dispatch, share},
     envelope::{self, Channel, Header, Kind, ShardAddress},
+    spool_reader::SpoolReader,
 };
 use crate::{
     ids::{ClientId, ConnId, LogPosition, NodeId, SessionKey, ShardId},
@@ -16,7 +18,7 @@ use crate::{
     state::{
         catalog::TopicForm,
         groups::{GroupName, Groups, Member, MemberAddress, MemberConnection},
-        spools::{AtLimit, SpoolId, SpoolLimits, SpoolRecord, Spools},
+        spools::{AtLimit, ChunkFile, SpoolId, SpoolLimits, SpoolRecord, Spools},
     },
     time::{ClusterTime, Moment},
 };
@@ -131,6 +133,7 @@ impl Rig {
             now: Moment(0),
             time: ClusterTime(0),
             is_ordered: self.is_ordered,
+            share: share(1),
             counters: &mut self.counters,
         });
         for (_, bytes) in consumer.take_envelopes() {
@@ -225,6 +228,38 @@ fn new_members_get_keys_that_the_first_one_took_from_a_backlog() {
         rig.commit();
     }
     assert_eq!(rig.unacked[1].len(), 16);
+}
+
+#[derive(Debug)]
+struct Unread;
+
+impl ChunkFile for Unread {
+    fn read(&self) -> Option<Bytes> {
+        None
+    }
+}
+
+#[test]
+fn a_reader_with_a_small_share_reads_a_chunk_in_parts_and_retries_a_failed_read() {
+    let mut rig = Rig::new(false, &[1]);
+    rig.publish(&[0; 4]);
+    let chunk = Arc::clone(rig.spools.chunks().next().unwrap());
+    let data = chunk.read().unwrap();
+    chunk.set_file(Arc::new(Unread));
+    let mut reader = SpoolReader::new(Arc::clone(rig.spools.partition(SPOOL.partition()).unwrap()));
+    assert_eq!(reader.read(Moment(0)), None);
+    assert_eq!(reader.poll_chunk().as_ref(), Some(&chunk));
+    reader.handle_chunk(Moment(0), chunk.info(), None, 40);
+    assert_eq!(
+        (reader.read(Moment(999)), reader.poll_chunk()),
+        (None, None)
+    );
+    for offset in 0..4 {
+        assert_eq!(reader.read(Moment(1_000)), None);
+        assert_eq!(reader.poll_chunk().as_ref(), Some(&chunk));
+        reader.handle_chunk(Moment(1_000), chunk.info(), Some(data.clone()), 40);
+        assert_eq!(reader.read(Moment(1_000)).map(|(at, _)| at), Some(offset));
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use crate::{
     shard::{
         Shard,
         groups::{
-            consumer::{Consumer, Dispatch},
+            consumer::{self, Consumer, Dispatch},
             envelope::{Header, Kind, ShardAddress},
         },
     },
@@ -35,8 +35,9 @@ impl Shard {
 
     /// Handles the result of an [`crate::shard::Outbox::chunk_reads`]; `None` if the file is missing or damaged.
     pub fn handle_chunk_read(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
+        let share = consumer::share(self.groups.consumers.len());
         if let Some(consumer) = self.groups.consumers.get_mut(&info.partition) {
-            consumer.reader.handle_chunk(now, info, data);
+            consumer.reader.handle_chunk(now, info, data, share);
             self.groups.due.insert(info.partition);
         }
     }
@@ -136,6 +137,7 @@ impl Shard {
     }
 
     fn run_consumer(&mut self, now: Moment, partition: PartitionId) {
+        let share = consumer::share(self.groups.consumers.len());
         let Some(consumer) = self.groups.consumers.get_mut(&partition) else {
             return;
         };
@@ -144,6 +146,7 @@ impl Shard {
                 now,
                 time: self.cluster.clock.read(now),
                 is_ordered: catalog.orders_groups(&consumer.group.space),
+                share,
                 counters: &mut self.counters,
             });
         }

@@ -8,7 +8,7 @@ use crate::{
     session::PendingFilter,
     shard::{
         Shard,
-        connection::Phase,
+        connection::{Phase, ReadPause},
         groups::{
             envelope::Channel,
             membership::{Membership, Output},
@@ -93,11 +93,16 @@ impl Shard {
         self.fill_output_from_groups(now, slot);
     }
 
+    /// Returns whether the message was of a group.
     #[inline]
-    pub(in crate::shard) fn handle_member_puback(&mut self, now: Moment, slot: u32, id: PacketId) {
-        if let Some(membership) = self.groups.memberships.get_mut(&slot) {
-            membership.handle_puback(now, id, &mut self.groups.receipts);
-        }
+    pub(in crate::shard) fn handle_member_puback(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        id: PacketId,
+    ) -> bool {
+        let membership = self.groups.memberships.get_mut(&slot);
+        membership.is_some_and(|own| own.handle_puback(now, id, &mut self.groups.receipts))
     }
 
     pub(in crate::shard) fn fill_output_from_groups(&mut self, now: Moment, slot: u32) {
@@ -129,6 +134,32 @@ impl Shard {
     pub(in crate::shard) fn member_deadline(&self, slot: u32) -> Option<Moment> {
         let membership = self.groups.memberships.get(&slot);
         membership.and_then(Membership::deadline)
+    }
+
+    /// The timer of a member that is not read has fired. Its acknowledgements may be among what waits in its socket.
+    pub(in crate::shard) fn handle_paused_member(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        pause: ReadPause,
+    ) {
+        let Some(membership) = self.groups.memberships.get_mut(&slot) else {
+            return;
+        };
+        match pause {
+            ReadPause::Rate => membership.oldest_since = now,
+            // The full spool that it publishes to may wait for these very acknowledgements. As in
+            // `publisher_deadlock`, it is read without its publishes for a while, and repeats them after it is closed.
+            ReadPause::Link
+                if membership
+                    .deadline()
+                    .is_some_and(|deadline| deadline <= now) =>
+            {
+                (membership.oldest_since, membership.passed_over_since) = (now, Some(now));
+                self.resume(now, slot, pause);
+            }
+            _ => {}
+        }
     }
 
     pub(in crate::shard) fn allow_members_for_suspension(&mut self, now: Moment, span: Duration) {

@@ -26,7 +26,9 @@ pub(super) struct Membership {
     waiting: VecDeque<(Channel, Bytes)>,
     unacked: VecDeque<(PacketId, Channel, u64)>,
     /// Since when the oldest record has been the oldest.
-    oldest_since: Moment,
+    pub(super) oldest_since: Moment,
+    /// Since when its publishes are skipped, so that its acknowledgements behind them are read.
+    pub(super) passed_over_since: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -138,7 +140,12 @@ impl Membership {
 
     /// A failure code ends the delivery too [MQTT-4.8.2-6].
     #[inline]
-    pub(super) fn handle_puback(&mut self, now: Moment, id: PacketId, receipts: &mut Receipts) {
+    pub(super) fn handle_puback(
+        &mut self,
+        now: Moment,
+        id: PacketId,
+        receipts: &mut Receipts,
+    ) -> bool {
         let at = self.unacked.iter().position(|(sent, ..)| *sent == id);
         if let Some((_, channel, offset)) = at.and_then(|at| self.unacked.remove(at)) {
             receipts.push(Kind::Acknowledged, channel, offset);
@@ -146,6 +153,7 @@ impl Membership {
         if at == Some(0) {
             self.oldest_since = now;
         }
+        at.is_some()
     }
 
     /// Writes waiting records, as far as the buffer and the send window have room.

@@ -52,6 +52,11 @@ impl ShardGroups {
         self.wake_at.into_iter().chain(self.drain_until).min()
     }
 
+    /// Since when the publishes of a member are skipped.
+    pub(super) fn passed_over_since(&self, slot: u32) -> Option<Moment> {
+        self.memberships.get(&slot)?.passed_over_since
+    }
+
     pub(super) fn delays_drain(&self) -> bool {
         self.drain_until.is_some()
     }

@@ -17,7 +17,7 @@ pub(super) struct SpoolReader {
     pub(super) partition: Arc<Partition>,
     /// The offset of the first record in `data`.
     next: u64,
-    /// The rest of one chunk or block.
+    /// A part of one chunk or block; it may end within a record.
     data: Bytes,
     chunk_read: ChunkRead,
 }
@@ -72,7 +72,14 @@ impl SpoolReader {
         Some(chunk)
     }
 
-    pub(super) fn handle_chunk(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
+    /// Keeps about `share` bytes of it, and asks for it again when those are read.
+    pub(super) fn handle_chunk(
+        &mut self,
+        now: Moment,
+        info: &ChunkInfo,
+        data: Option<Bytes>,
+        share: usize,
+    ) {
         let Some(data) = data else {
             self.chunk_read = ChunkRead::RetryAt(now + RETRY_PAUSE);
             return;
@@ -81,6 +88,11 @@ impl SpoolReader {
         // A limit may have dropped the chunk meanwhile.
         if self.data.is_empty() && info.offsets().contains(&self.next) {
             self.seek(info.first, data);
+            let first = SpoolRecord::split(&self.data).map_or(0, |(record, _)| record.len());
+            if info.bytes as usize > 2 * share {
+                self.data =
+                    Bytes::copy_from_slice(&self.data[..share.max(first).min(self.data.len())]);
+            }
         }
     }
 

@@ -62,6 +62,10 @@ impl Groups {
         self.groups.len()
     }
 
+    pub fn len_of(&self, space: &SpaceId) -> usize {
+        self.spaces.get(space).map_or(0, |own| own.names.len())
+    }
+
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()

@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{
     ids::{NodeId, SpaceId},
-    limits::OPEN_SPOOL_BYTES,
+    limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
     state::spools::{Block, Chunk, Partition, PartitionId, SpoolLimits},
     time::ClusterTime,
 };
@@ -151,16 +151,17 @@ impl Spools {
         self.release_held();
     }
 
-    /// The limits of the space and the cluster leave each partition one chunk, so that the backlog of others does not
-    /// stop a consumer that keeps up.
+    /// The shared limits leave each partition some room, so that the backlog of others does not stop a consumer that keeps
+    /// up: one chunk of the cluster's, and of the space's so little that all its groups together exceed it by half at most.
     fn is_full(&self, id: PartitionId, limits: SpoolLimits) -> bool {
         let Some((space, partition)) = self.partitions.get(&id) else {
             return false;
         };
-        let are_shared_full = self.sealed_bytes + self.open_bytes > limits.cluster_bytes
-            || self.spaces.get(space) > Some(&limits.space_bytes);
+        let is_space_full = self.spaces.get(space) > Some(&limits.space_bytes);
+        let is_cluster_full = self.sealed_bytes + self.open_bytes > limits.cluster_bytes;
         partition.bytes() > limits.spool_bytes
-            || are_shared_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
+            || is_space_full && partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
+            || is_cluster_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
     }
 
     fn release_held(&mut self) {

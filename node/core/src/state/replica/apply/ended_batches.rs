@@ -25,6 +25,7 @@ impl Replica {
                 incarnation,
                 slot,
                 effects: &mut *effects,
+                will_copy_bytes: &mut 0,
             };
             let outcome = self.apply_command(&mut step, command);
             effects.push(Effect::Answer {

@@ -4,7 +4,8 @@
 //! the last member.
 
 use crate::{
-    ids::{Epoch, Incarnation, SessionKey},
+    ids::{Actor, Epoch, Incarnation, SessionKey},
+    limits::DEVICE_GROUPS,
     protocol::{reason::DropReason, topic::TopicFilter},
     state::{
         groups::{Group, Member, MemberAddress, MemberConnection},
@@ -33,7 +34,10 @@ impl Replica {
         }
         let spool = existing.unwrap_or(SpoolId(step.position));
         if existing.is_none() {
-            if !self.groups.create(spool, space, name) {
+            let is_device = matches!(key.principal.actor, Actor::Device(_));
+            if is_device && self.groups.len_of(&space) >= DEVICE_GROUPS
+                || !self.groups.create(spool, space, name)
+            {
                 return Outcome::Unchanged;
             }
             self.spools.create(spool.partition(), space);

@@ -21,7 +21,7 @@ mod wills;
 
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
-    limits::BATCH_COMMANDS,
+    limits::{BATCH_COMMANDS, WILL_COPY_BYTES},
     protocol::reason::DropReason,
     state::replica::{AppliedEntry, ApplyBug, Command, Effect, Entry, Lane, Outcome, Replica},
 };
@@ -33,6 +33,8 @@ struct CommandContext<'a> {
     incarnation: Incarnation,
     slot: NodeSlot,
     effects: &'a mut Vec<Effect>,
+    /// What is left of [`WILL_COPY_BYTES`] in this entry.
+    will_copy_bytes: &'a mut usize,
 }
 
 impl CommandContext<'_> {
@@ -117,6 +119,7 @@ impl Replica {
             return;
         };
         let skip = usize::try_from(applied_before).unwrap_or(usize::MAX);
+        let mut will_copy_bytes = WILL_COPY_BYTES;
         for (offset, command) in commands.iter().enumerate().skip(skip) {
             if offset == BATCH_COMMANDS {
                 // Positions of commands in an entry end here.
@@ -133,6 +136,7 @@ impl Replica {
                 incarnation,
                 slot,
                 effects: &mut *effects,
+                will_copy_bytes: &mut will_copy_bytes,
             };
             let dropped = self.persistent_sessions.counts().dropped;
             let outcome = self.apply_command(&mut step, command);

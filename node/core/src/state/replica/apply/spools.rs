@@ -14,6 +14,9 @@ use crate::{
     time::ClusterTime,
 };
 
+/// What a copy of a will counts beside its topic and body.
+const COPY_OVERHEAD: usize = 256;
+
 impl Replica {
     /// A block for a group that has ended meanwhile has no receiver, which is no refusal.
     pub(super) fn append(
@@ -69,16 +72,23 @@ impl Replica {
         time: ClusterTime,
     ) {
         let (topic, mut blocks) = (will.topic.as_str(), Vec::new());
+        let holds_publishers = || self.catalog.holds_publishers(&will.space);
         self.groups
             .find(&will.space, topic, &self.catalog, |spool, group, name| {
                 if will.qos == QoS::AtMostOnce && group.connected == 0 {
                     return;
                 }
-                if self.spools.held().contains(&spool.partition())
-                    && self.catalog.holds_publishers(&will.space)
+                let copied = if blocks.is_empty() {
+                    0
+                } else {
+                    COPY_OVERHEAD + topic.len() + will.body.bytes()
+                };
+                if copied > *step.will_copy_bytes
+                    || self.spools.held().contains(&spool.partition()) && holds_publishers()
                 {
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
+                *step.will_copy_bytes -= copied;
                 let record = SpoolRecord {
                     time,
                     key: SpoolRecord::key_of(topic, &key.client_id.0),
@@ -87,14 +97,10 @@ impl Replica {
                     topic: name,
                     body: will.body.at(time),
                 };
-                // Groups share a block, or a large will for many of them would fill the memory.
-                let same = blocks.iter().find(|(_, other, _)| *other == name);
-                let same = same.map(|(.., block)| Block::clone(block));
-                blocks.push((spool, name, same.unwrap_or_else(|| record.to_block())));
+                blocks.push((spool.partition(), record.to_block()));
             });
-        let blocks = blocks.into_iter().map(|(spool, _, block)| (spool, block));
-        for (spool, block) in blocks.collect::<Vec<_>>() {
-            self.append(step, spool.partition(), &block);
+        for (partition, block) in blocks {
+            self.append(step, partition, &block);
         }
     }
 
