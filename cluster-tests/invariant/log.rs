@@ -20,6 +20,7 @@ impl Simulation {
         for effect in effects {
             note!(self, "index {}: effect {effect:?}", index.0);
         }
+        self.follow_groups(effects);
         let mut just_ended: Vec<Incarnation> = Vec::new();
         for (ordinal, effect) in effects.iter().enumerate() {
             match effect {
@@ -77,6 +78,10 @@ impl Simulation {
                 | Effect::DeadlineStored
                 | Effect::SlowSubscriber { .. }
                 | Effect::PathChanged { .. }
+                | Effect::GroupChanged(_)
+                | Effect::SpoolChanged(_)
+                | Effect::HeldSpoolsChanged
+                | Effect::ChunkSealed(_)
                 | Effect::QueueChanged { .. } => {}
             }
         }

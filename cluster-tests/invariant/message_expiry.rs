@@ -27,8 +27,14 @@ impl Simulation {
         }
     }
 
-    /// A PUBLISH leaves a node.
-    pub(crate) fn check_expiry(&mut self, conn: ConnNo, message: PubNo, publish: &Publish<'_>) {
+    /// A PUBLISH leaves a node. `appended`: when the log put it into the spool that it comes from, if any.
+    pub(crate) fn check_expiry(
+        &mut self,
+        conn: ConnNo,
+        message: PubNo,
+        publish: &Publish<'_>,
+        appended: Option<u64>,
+    ) {
         let (record, receiver) = (&self.pubs[message], &self.conns[conn]);
         let told = publish.properties.number(PropertyId::MessageExpiry);
         if receiver.is_mqtt5()
@@ -46,12 +52,12 @@ impl Simulation {
         let lifetime = u64::from(seconds.max(1)) * 1_000;
 
         // Time on a link and before the commit need not count.
-        let is_queued =
-            self.clients[receiver.client].kept.is_some() && publish.qos != QoS::AtMostOnce;
+        let is_queued = appended.is_some()
+            || self.clients[receiver.client].kept.is_some() && publish.qos != QoS::AtMostOnce;
         let seen = self.nodes[receiver.node].shards[receiver.shard]
             .seen
             .get(&message);
-        let logged = record.logged.map(|(at, _)| at);
+        let logged = appended.or(record.logged.map(|(at, _)| at));
         let start = logged
             .max(seen.copied().filter(|_| !is_queued))
             .unwrap_or(record.sent_at);

@@ -17,6 +17,7 @@ mod puback_means_taken;
 mod retained_linearizable;
 pub(crate) mod revocation_complete;
 pub(crate) mod session_expiry;
+pub(crate) mod shared_groups;
 mod silent_without_lease;
 mod suback_is_barrier;
 pub(crate) mod time;
@@ -39,6 +40,7 @@ pub(crate) enum Promise {
     MessageExpiry,
     SessionExpiry,
     Negotiated,
+    SharedGroups,
 }
 
 impl fmt::Display for Promise {
@@ -60,6 +62,7 @@ impl fmt::Display for Promise {
             Self::MessageExpiry => "messages expire on time",
             Self::SessionExpiry => "sessions end and delayed wills are published on time",
             Self::Negotiated => "negotiated terms hold",
+            Self::SharedGroups => "a group loses no acknowledged message",
         })
     }
 }

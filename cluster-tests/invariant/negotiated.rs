@@ -1,5 +1,5 @@
 //! What a connection negotiated holds: properties arrive unaltered, Receive Maximum and the send window are never
-//! exceeded, and No Local keeps a client's own messages from it.
+//! exceeded, no packet identifier is in use twice, and No Local keeps a client's own messages from it.
 
 use mainstay_core::{
     ids::Actor,
@@ -42,7 +42,7 @@ impl Simulation {
         self.check_no_local(conn, message, publish);
     }
 
-    fn check_properties(&mut self, conn: ConnNo, message: PubNo, publish: &Publish<'_>) {
+    pub(super) fn check_properties(&mut self, conn: ConnNo, message: PubNo, publish: &Publish<'_>) {
         if !self.conns[conn].is_mqtt5() {
             return;
         }
@@ -64,14 +64,19 @@ impl Simulation {
         }
     }
 
-    fn check_window(&mut self, conn: ConnNo, publish: &Publish<'_>) {
+    pub(super) fn check_window(&mut self, conn: ConnNo, publish: &Publish<'_>) {
         let Some(id) = publish.packet_id else { return };
         let record = &mut self.conns[conn];
-        record.in_flight.insert(id.value());
+        if !record.in_flight.insert(id.value()) {
+            let text = format!("conn {conn} gets the packet identifier {id}, which is in use");
+            return self.violate(Promise::Negotiated, &text);
+        }
         let (client, limits) = (&self.clients[record.client], &self.p.limits);
         let is_device = matches!(client.key.principal.actor, Actor::Device(_));
+        let shared = record.shared.unacked_count() as u64;
         let default = if client.kept.is_some() {
-            WINDOW
+            // By default the queue has a window of its own, beside that of the groups.
+            WINDOW + shared.min(limits.send_window.into())
         } else {
             limits.send_window.into()
         };
@@ -83,9 +88,10 @@ impl Simulation {
             record.in_flight.len() as u64,
             record.terms.options.receive_maximum.into(),
         );
-        if open > window.min(maximum) {
+        let shared_window = limits.backend_send_window.unwrap_or(limits.send_window);
+        if open > window.min(maximum) || shared > shared_window.into() {
             let text = format!(
-                "conn {conn} has {open} unacknowledged messages: window {window}, Receive Maximum {maximum}"
+                "conn {conn} has {open} unacknowledged messages, {shared} of groups: window {window}, Receive Maximum {maximum}"
             );
             self.violate(Promise::Negotiated, &text);
         } else if open == maximum {

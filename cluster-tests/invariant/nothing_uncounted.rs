@@ -23,7 +23,9 @@ impl Simulation {
                 .collect();
             texts.sort_unstable();
             texts.dedup();
-            texts.len() as u64
+            let is_worker = self.clients[self.conns[*conn].client].worker.is_some();
+            // By now a worker is in all groups.
+            (texts.len() + usize::from(is_worker) * self.groups.len()) as u64
         };
         let (connections, subscriptions) = (own.len() as u64, own.iter().map(live).sum::<u64>());
         let counters = self.nodes[n].shards[shard].core.counters().clone();

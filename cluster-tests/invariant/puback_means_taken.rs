@@ -38,7 +38,7 @@ impl Simulation {
 
     /// Whether the session is connected for all that the cluster knows: its node has its lease and its life,
     /// and nobody else owns it.
-    fn holds_session(&self, conn: ConnNo) -> bool {
+    pub(super) fn holds_session(&self, conn: ConnNo) -> bool {
         let record = &self.conns[conn];
         let node = &self.nodes[record.node];
         let Some(id) = record.id else { return false };

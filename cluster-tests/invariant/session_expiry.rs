@@ -87,6 +87,7 @@ impl Simulation {
                         self.follow_release(*epoch, terms.expiry_secs.is_some())
                     }
                     Command::Sweep { .. } | Command::Expire { .. } => self.follow_leader(),
+                    Command::Append { block, .. } => self.follow_append(block),
                     _ => {}
                 }
             }
@@ -143,6 +144,10 @@ impl Simulation {
         let Some(conn) = self.claimant_of(epoch) else {
             return;
         };
+        if self.conns[conn].epoch.is_none() {
+            // Control itself gives up a claim that was applied after its client was refused.
+            self.end_tenure(conn, self.awake());
+        }
         self.conns[conn].tenure.released = Some(self.awake());
         self.conns[conn].tenure.has_last_expiry = has_last_expiry;
         if self.session_expiry(conn) == 0 {

@@ -3,9 +3,10 @@
 use std::{
     cmp::{Ordering, Reverse},
     collections::BinaryHeap,
+    sync::Arc,
 };
 
-use mainstay_core::shard::Fetch;
+use mainstay_core::{shard::Fetch, state::spools::Chunk};
 
 use crate::{
     client::ClientNo,
@@ -52,6 +53,8 @@ pub(crate) enum Ev {
     Boot(NodeNo),
     /// Contents that a shard wanted are read back.
     Fetched(NodeNo, u64, usize, Box<Fetch>),
+    /// A chunk that a shard wanted is read from its file.
+    ChunkRead(NodeNo, u64, usize, Arc<Chunk>),
     /// Invariants that hold at all times are looked at.
     Look,
 }

@@ -20,7 +20,7 @@ use mainstay_core::{
 use crate::{
     agenda::Ev,
     client::{ClientNo, Metadata, Terms},
-    invariant::{Promise, session_expiry::Tenure},
+    invariant::{Promise, session_expiry::Tenure, shared_groups::MemberRecord},
     node::NodeNo,
     simulation::Simulation,
     trace::note,
@@ -140,7 +140,9 @@ pub(crate) struct Conn {
     pub(crate) has_end_arrived: bool,
     /// Its shard was told that the session has another owner.
     pub(crate) was_told_end: bool,
+    /// Ordinary subscriptions.
     pub(crate) subs: Vec<Sub>,
+    pub(crate) shared: MemberRecord,
     /// Messages without PUBACK or PUBREC, by packet identifier.
     pub(crate) unacked: BTreeMap<u16, PubNo>,
     /// Messages of QoS 2 with their PUBREC, and without PUBCOMP.
@@ -236,6 +238,7 @@ impl Conn {
             has_end_arrived: false,
             was_told_end: false,
             subs: Vec::new(),
+            shared: MemberRecord::default(),
             unacked: BTreeMap::new(),
             unreleased: BTreeMap::new(),
             again: None,
@@ -457,19 +460,20 @@ impl Simulation {
                 }
             }
             Packet::Publish(publish) => {
-                let message = pub_of(publish.payload);
-                match message {
-                    Some(message) => {
-                        let topic = self.resolve_topic(conn, publish);
-                        self.check_negotiated(conn, message, publish);
-                        self.check_expiry(conn, message, publish);
-                        self.publish_left(conn, message, &topic, publish.retain);
-                    }
-                    None => self.violate("codec", "a message that nobody sent"),
+                let Some(message) = pub_of(publish.payload) else {
+                    return self.violate("codec", "a message that nobody sent");
+                };
+                if let Some(group) = self.delivering_group(conn, message) {
+                    return self.shared_publish_left(conn, (group, message), publish);
                 }
+                let topic = self.resolve_topic(conn, publish);
+                self.check_negotiated(conn, message, publish);
+                self.check_expiry(conn, message, publish, None);
+                self.publish_left(conn, message, &topic, publish.retain);
             }
             Packet::Suback(suback) => {
                 let id = suback.packet_id.value();
+                self.conns[conn].shared.handle_suback_left(id);
                 self.suback_left(conn, id);
             }
             Packet::Pubrel(_) | Packet::Pubcomp(_) | Packet::Unsuback(_) | Packet::Pingresp => {}

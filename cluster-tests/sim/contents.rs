@@ -14,6 +14,7 @@ use mainstay_core::{
 
 use crate::{
     agenda::Ev,
+    chunks::attach_files,
     invariant::Promise,
     node::{NodeNo, Part},
     simulation::Simulation,
@@ -37,7 +38,14 @@ impl Simulation {
     /// The state that a snapshot of the log at an index leads to; a broken one ends the run.
     pub(crate) fn read_state(&mut self, n: NodeNo, index: Index) -> Option<Replica> {
         let at = usize::try_from(index.0).unwrap_or_default();
-        let mut bytes = Some(self.raft.states[at].write_snapshot());
+        let (state, mut bytes) = (&self.raft.states[at], Vec::new());
+        // A backup carries the data of chunks, a snapshot only names them.
+        match self.rng.chance(1, 3) {
+            true => state.write_backup_to(&mut bytes),
+            false => state.write_snapshot_to(&mut bytes),
+        }
+        .expect("the agreed state is in memory");
+        let mut bytes = Some(bytes);
         let mut messages = Vec::new();
         let read = Replica::read_snapshot_from(
             || Ok::<_, std::io::Error>(bytes.take()),
@@ -48,6 +56,10 @@ impl Simulation {
         );
         match read {
             Ok(replica) => {
+                attach_files(&replica, state);
+                let chunks = replica.spools().chunks().count() as u64;
+                self.counts
+                    .add_many("chunk in a snapshot that was read", chunks);
                 self.nodes[n].contents = messages;
                 self.put_away(n);
                 Some(self.planted(replica))
@@ -71,6 +83,7 @@ impl Simulation {
         });
         self.nodes[n].contents.extend(messages);
         self.put_away(n);
+        self.write_some_chunks(n);
     }
 
     fn put_away(&mut self, n: NodeNo) {
@@ -91,16 +104,19 @@ impl Simulation {
     pub(crate) fn send_fetches(&mut self, n: NodeNo, shard: usize) {
         let fetches = std::mem::take(&mut self.nodes[n].shards[shard].core.outbox().fetches);
         for fetch in fetches {
-            let wait = match self.rng.below(20) {
-                // While all heals, disks are quick too.
-                0 if !self.is_healing => self.rng.within(50, 3_000),
-                1..=5 => self.rng.within(2, 50),
-                _ => self.rng.within(0, 2),
-            };
             let life = self.nodes[n].life;
-            let at = self.now + wait;
+            let at = self.now + self.read_delay();
             self.agenda
                 .put(at, Ev::Fetched(n, life, shard, Box::new(fetch)));
+        }
+    }
+
+    pub(crate) fn read_delay(&mut self) -> u64 {
+        match self.rng.below(20) {
+            // While all heals, disks are quick too.
+            0 if !self.is_healing => self.rng.within(50, 3_000),
+            1..=5 => self.rng.within(2, 50),
+            _ => self.rng.within(0, 2),
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mainstay_core::{
     ids::SpaceId,
+    limits::MEMBER_ACK_TIMEOUT,
     protocol::{codec::QoS, reason::DropReason, topic::TopicFilter},
     time::Moment,
 };
@@ -90,6 +91,11 @@ impl Simulation {
 
     pub(crate) fn look_at_healing(&mut self) {
         let spent = self.now - self.healing.since;
+        // A stalled member keeps its messages, and may keep publishers held, until it is closed.
+        let stall = match self.p.groups {
+            Some(groups) if groups.stalls => MEMBER_ACK_TIMEOUT.as_millis() as u64,
+            _ => 0,
+        };
         match self.healing.stage {
             Stage::Serving => {
                 let now = Moment(self.now);
@@ -137,7 +143,7 @@ impl Simulation {
                         self.abandon_brief_sessions();
                         self.go_on(Stage::Quiet);
                     }
-                    Some(c) if spent > CLIENTS => {
+                    Some(c) if spent > CLIENTS + stall => {
                         let client = &self.clients[c];
                         let text = format!(
                             "client {c} gets no service: conn {:?}, SUBACK {}, PUBACK {}",
@@ -153,7 +159,7 @@ impl Simulation {
                     self.final_checks();
                     self.is_done = true;
                 }
-                Some(what) if spent > QUIET => {
+                Some(what) if spent > QUIET + stall => {
                     self.violate("heal", &format!("it does not settle: {what}"));
                 }
                 Some(_) => {}
@@ -198,7 +204,11 @@ impl Simulation {
         }
         self.client_acks(c, conn);
         self.client_pings(c);
-        if self.healing.stage != Stage::Clients || !self.conns[conn].is_accepted {
+        if !self.conns[conn].is_accepted {
+            return;
+        }
+        self.join_missing_groups(c, conn);
+        if self.healing.stage != Stage::Clients {
             return;
         }
         if !self.clients[c].has_suback && self.rng.chance(1, 4) {
@@ -267,6 +277,9 @@ impl Simulation {
         {
             return Some(format!("the session of client {c} does not expire"));
         }
+        if let Some(what) = self.find_unsettled_group() {
+            return Some(what);
+        }
         self.excuse_all_expired();
         let in_queues = self.truth().persistent_sessions().counts().present();
         if in_queues > 0 {
@@ -323,6 +336,7 @@ impl Simulation {
         self.check_session_limits();
         self.check_sessions();
         self.check_wills();
+        self.check_groups();
         self.check_conservation();
         self.counts.add("run that healed");
     }

@@ -5,6 +5,7 @@
 //! It ends with status 0 only if all went as it should.
 
 mod agenda;
+mod chunks;
 mod client;
 mod conn;
 mod contents;

@@ -193,6 +193,7 @@ fn config(simulation: &Simulation, id: NodeId, name: &Arc<str>, life: u64) -> Co
             messages: limits.messages + 8 * u32::try_from(life / 2 % 3).unwrap_or_default(),
             ..limits
         },
+        spool_limits: simulation.p.spool_limits(life),
         rises_to: FeatureLevel::NEWEST,
     }
 }

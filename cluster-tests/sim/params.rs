@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mainstay_core::{limits::Limits, time::Timing};
+use mainstay_core::{limits::Limits, state::spools::SpoolLimits, time::Timing};
 
 use crate::rng::Rng;
 
@@ -56,6 +56,20 @@ pub(crate) struct Params {
     pub(crate) is_finalized: bool,
     /// Whether clients use MQTT 5 too, once the feature level allows it.
     pub(crate) mqtt5: bool,
+    /// `None`: a run without shared subscriptions.
+    pub(crate) groups: Option<GroupParams>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupParams {
+    /// Otherwise they are in the broker.
+    pub(crate) is_in_registry: bool,
+    pub(crate) is_ordered: bool,
+    /// Whether a full spool holds its publishers; otherwise it drops.
+    pub(crate) holds: bool,
+    pub(crate) spool_bytes: u64,
+    /// Whether a member may stop acknowledging until its node closes it.
+    pub(crate) stalls: bool,
 }
 
 impl Params {
@@ -94,6 +108,7 @@ impl Params {
             max_voters: *rng.pick(&[3, 3, 5]),
             is_finalized: rng.chance(3, 4),
             mqtt5: rng.chance(3, 4),
+            groups: None,
         };
         if calm && rng.chance(1, 2) {
             params.members_every = 0;
@@ -101,12 +116,44 @@ impl Params {
         if holds {
             params.limits.queue_messages = 24;
         }
+        if params.is_finalized && rng.chance(3, 5) {
+            params.groups = Some(groups(rng, holds));
+        }
         params
+    }
+
+    /// `life`: some starts of a node are with changed settings.
+    pub(crate) fn spool_limits(&self, life: u64) -> SpoolLimits {
+        self.groups.map_or_else(SpoolLimits::default, |groups| {
+            let spool_bytes = groups.spool_bytes * (1 + life / 2 % 2);
+            SpoolLimits {
+                spool_bytes,
+                space_bytes: spool_bytes * 3 / 2,
+                cluster_bytes: spool_bytes * 2,
+            }
+        })
     }
 
     /// Whether nothing disturbs the cluster clock: no fault, no change of members, and quick commits.
     pub(crate) fn is_steady(&self) -> bool {
         self.fault_every == 0 && self.members_every == 0 && self.delay <= 5
+    }
+}
+
+/// `holds_queues`: one label decides for queues and spools.
+fn groups(rng: &mut Rng, holds_queues: bool) -> GroupParams {
+    let holds = holds_queues || rng.chance(1, 2);
+    // A chunk is a sixteenth. Most spools that drop are too large to fill, so that every loss is found.
+    let kib: &[u64] = match holds {
+        true => &[2, 16, 64],
+        false => &[4, 256, 256, 1 << 20],
+    };
+    GroupParams {
+        is_in_registry: rng.chance(1, 3),
+        is_ordered: rng.chance(1, 2),
+        holds,
+        spool_bytes: rng.pick(kib) * 1024,
+        stalls: rng.chance(1, 6),
     }
 }
 

@@ -57,10 +57,16 @@ pub(crate) enum Plant {
     DelayedWillTwice,
     /// A queued message is sent although it has expired.
     ExpiredDelivered,
+    /// What a member of a group leaves unacknowledged counts as done.
+    DepartedMemberLoses,
+    /// A group's progress passes messages that no member has acknowledged.
+    ProgressPastUnacked,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 26] = [
+    pub(crate) const ALL: [(&'static str, Self); 28] = [
+        ("departed-member-loses", Self::DepartedMemberLoses),
+        ("progress-past-unacked", Self::ProgressPastUnacked),
         ("delayed-will-twice", Self::DelayedWillTwice),
         ("expired-delivered", Self::ExpiredDelivered),
         ("lease-by-old-answer", Self::LeaseByOldAnswer),
@@ -124,6 +130,8 @@ impl Plant {
             Self::PassedWhileFetched => Some(Core::PassedWhileFetched),
             Self::WayByTables => Some(Core::WayByTables),
             Self::ExpiredDelivered => Some(Core::ExpiredDelivered),
+            Self::DepartedMemberLoses => Some(Core::DepartedMemberLoses),
+            Self::ProgressPastUnacked => Some(Core::ProgressPastUnacked),
             _ => None,
         }
     }

@@ -13,7 +13,10 @@ use mainstay_core::{
         SessionKey, SpaceId,
     },
     state::{
-        catalog::{Alias, Credential, FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Password, Resource},
+        catalog::{
+            Alias, Credential, FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, Password,
+            Resource,
+        },
         replica::{Command, Entry, FeatureLevel, Lane, Replica},
     },
 };
@@ -24,7 +27,10 @@ use crate::{
     conn::{Conn, ConnNo, Pub},
     counts::Counts,
     heal::Healing,
-    invariant::{clock_error::ClockError, revocation_complete::Revocation, time::Passed},
+    invariant::{
+        clock_error::ClockError, revocation_complete::Revocation, shared_groups::Group,
+        time::Passed,
+    },
     link::{Stream, StreamNo},
     net::Net,
     node::Node,
@@ -55,6 +61,10 @@ pub(crate) struct Simulation {
     pub(crate) clients: Vec<Client>,
     pub(crate) conns: Vec<Conn>,
     pub(crate) pubs: Vec<Pub>,
+    /// Empty in a run without shared subscriptions.
+    pub(crate) groups: Vec<Group>,
+    /// Messages that the log has dropped at the limits of spools.
+    pub(crate) spool_drops: u64,
     /// The newest acknowledged version of each stored topic.
     pub(crate) acked: BTreeMap<(SpaceId, Rc<str>), u64>,
     pub(crate) operator: Operator,
@@ -129,6 +139,8 @@ impl Simulation {
             clients: Vec::new(),
             conns: Vec::new(),
             pubs: Vec::new(),
+            groups: Vec::new(),
+            spool_drops: 0,
             acked: BTreeMap::new(),
             operator: Operator::default(),
             alias: ("one/".to_owned(), String::new()),
@@ -209,6 +221,7 @@ impl Simulation {
             }
             Ev::Boot(n) => self.boot(n),
             Ev::Fetched(n, life, shard, fetch) => self.fetched(n, life, shard, *fetch),
+            Ev::ChunkRead(n, life, shard, chunk) => self.chunk_read(n, life, shard, &chunk),
             Ev::Look => self.look(),
         }
     }
@@ -255,11 +268,21 @@ impl Simulation {
             alias: self.alias.0.as_str().into(),
             prefix: self.alias.1.as_str().into(),
         });
-        let holds = self.p.holds;
+        let holds = self.p.holds || self.p.groups.is_some_and(|groups| groups.holds);
+        // The label is set only where the default is not wanted.
+        let order = self
+            .p
+            .groups
+            .filter(|groups| groups.is_ordered != groups.is_in_registry);
+        let order = order.map(|groups| if groups.is_ordered { "device" } else { "none" });
         let create = |mut resource: Resource, n| {
             if holds && resource.space().is_some() {
                 let labels = &mut resource.settings.labels;
                 labels.insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
+            }
+            if let Some(order) = order.filter(|_| resource.space().is_some()) {
+                let labels = &mut resource.settings.labels;
+                labels.insert(GROUP_ORDER_LABEL.into(), order.into());
             }
             Command::create(resource.with_password(password(n)))
         };
@@ -377,5 +400,10 @@ impl Simulation {
             add(all, 13, client, &topics, &filters);
         }
         self.clients.extend(keepers);
+        match self.p.groups {
+            Some(groups) if groups.is_in_registry => self.add_workers(back_end, credential(10)),
+            Some(_) => self.add_workers(all, credential(13)),
+            None => {}
+        }
     }
 }

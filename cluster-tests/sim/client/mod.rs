@@ -3,6 +3,7 @@
 mod acts;
 mod kept;
 mod mqtt5;
+mod worker;
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use mainstay_core::{
 
 pub(crate) use kept::Kept;
 pub(crate) use mqtt5::{LONG, Metadata, Terms};
+use worker::Worker;
 
 use crate::{
     agenda::Ev,
-    conn::{Conn, ConnNo, PubNo, acceptance},
+    conn::{Conn, ConnNo, PubNo, acceptance, pub_of},
     invariant::Promise,
     node::NodeNo,
     params::SHARDS,
@@ -45,6 +47,8 @@ pub(crate) struct Client {
     pub(crate) is_slow: bool,
     /// There if its session is persistent.
     pub(crate) kept: Option<Box<Kept>>,
+    /// There if it joins shared groups.
+    pub(crate) worker: Option<Worker>,
     /// In MQTT 5 its session expires within seconds, and it often stays away that long.
     pub(crate) is_brief: bool,
     /// It does not connect before this time.
@@ -78,6 +82,7 @@ impl Client {
             conn: None,
             is_slow: false,
             kept: None,
+            worker: None,
             is_brief: false,
             returns_at: 0,
             is_quiet: false,
@@ -156,6 +161,7 @@ impl Simulation {
             return;
         }
         match self.rng.below(100) {
+            10..=57 if self.clients[c].worker.is_some() => self.worker_turn(c, conn),
             0..=57 => self.client_publishes(c, conn),
             58..=73 => self.client_subscribes(c, conn),
             74..=79 => self.client_unsubscribes(c, conn),
@@ -278,6 +284,7 @@ impl Simulation {
                 frame.decode(self.conns[conn].version())
             {
                 self.conns[conn].in_flight.remove(&id.value());
+                self.note_member_puback(conn, id.value());
             }
             rest = &rest[frame.len..];
         }
@@ -309,6 +316,10 @@ impl Simulation {
             }
             Packet::Publish(publish) => {
                 self.counts.add("message received");
+                let group = pub_of(publish.payload).and_then(|no| self.delivering_group(conn, no));
+                if group.is_some() {
+                    return self.worker_got(c, conn, publish);
+                }
                 self.kept_got(c, publish);
                 if let Some(id) = publish.packet_id {
                     let ack = match publish.qos {
@@ -347,6 +358,14 @@ impl Simulation {
                 if let Some(no) = self.conns[conn].unacked.remove(&id.value()) {
                     self.client_got_ack(c, no);
                 }
+            }
+            Packet::Suback(suback)
+                if self.conns[conn]
+                    .shared
+                    .subscribes
+                    .contains_key(&suback.packet_id.value()) =>
+            {
+                self.worker_got_suback(c, conn, suback)
             }
             Packet::Suback(suback) => {
                 let order = self.order();

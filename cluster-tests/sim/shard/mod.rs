@@ -206,6 +206,9 @@ impl Simulation {
                     Phase::Sending
                 }
                 Phase::Sending => {
+                    self.nodes[n].shards[shard]
+                        .core
+                        .finish_round(Moment(self.now));
                     self.send_requests(n, shard);
                     self.send_parcels(n, shard);
                     self.collect_dirty(n, shard);
@@ -222,6 +225,7 @@ impl Simulation {
                     outbox.notes.clear();
                     self.send_requests(n, shard);
                     self.send_fetches(n, shard);
+                    self.send_chunk_reads(n, shard);
                     self.collect_resumed(n, shard);
                     Phase::Inputs
                 }

@@ -1,0 +1,79 @@
+//! The chunks of spools: moved to files at any time, and read back late, or not at all.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mainstay_core::{
+    state::{
+        replica::Replica,
+        spools::{Chunk, ChunkFile},
+    },
+    time::Moment,
+};
+
+use crate::{
+    agenda::Ev,
+    invariant::Promise,
+    node::{NodeNo, Part},
+    simulation::Simulation,
+    trace::note,
+};
+
+#[derive(Debug)]
+struct SimulatedFile(Bytes);
+
+impl ChunkFile for SimulatedFile {
+    fn read(&self) -> Option<Bytes> {
+        Some(self.0.clone())
+    }
+}
+
+/// Gives files to the chunks that a snapshot of `source` only names.
+pub(crate) fn attach_files(replica: &Replica, source: &Replica) {
+    for (chunk, original) in replica.spools().chunks().zip(source.spools().chunks()) {
+        if let (None, Some(data)) = (chunk.in_memory(), original.in_memory()) {
+            chunk.set_file(Arc::new(SimulatedFile(data)));
+        }
+    }
+}
+
+impl Simulation {
+    pub(crate) fn write_some_chunks(&mut self, n: NodeNo) {
+        for chunk in self.nodes[n].replica.spools().chunks() {
+            if let Some(data) = chunk.in_memory()
+                && self.rng.chance(self.p.away, 100)
+            {
+                chunk.set_file(Arc::new(SimulatedFile(data)));
+            }
+        }
+    }
+
+    pub(crate) fn send_chunk_reads(&mut self, n: NodeNo, shard: usize) {
+        let outbox = self.nodes[n].shards[shard].core.outbox();
+        for chunk in std::mem::take(&mut outbox.chunk_reads) {
+            let at = self.now + self.read_delay();
+            let read = Ev::ChunkRead(n, self.nodes[n].life, shard, chunk);
+            self.agenda.put(at, read);
+        }
+    }
+
+    pub(crate) fn chunk_read(&mut self, n: NodeNo, life: u64, shard: usize, chunk: &Chunk) {
+        if !self.nodes[n].is_alive || self.nodes[n].life != life {
+            return;
+        }
+        let Some(data) = chunk.read().ok().filter(|data| chunk.info().matches(data)) else {
+            let text = format!("n{n} does not have the data of {chunk:?}");
+            return self.violate(Promise::SharedGroups, &text);
+        };
+        let fails = !self.is_healing && self.p.fault_every > 0 && self.rng.chance(1, 40);
+        note!(self, "n{n} reads {chunk:?}, fails {fails}");
+        self.counts.add(match fails {
+            true => "fault: chunk cannot be read",
+            false => "chunk read back",
+        });
+        self.begin_input(n, shard);
+        let core = &mut self.nodes[n].shards[shard].core;
+        core.handle_chunk_read(Moment(self.now), chunk.info(), (!fails).then_some(data));
+        self.wake_soon(n, Part::Shard(shard));
+    }
+}
