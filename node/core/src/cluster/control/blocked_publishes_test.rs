@@ -447,6 +447,7 @@ fn on_full_disks_old_sessions_go_on_and_new_ones_are_refused() {
                 epoch,
                 subscriptions: vec![subscription],
             }),
+            joins: Vec::new(),
         };
         scenario.world.request(0, 1, request);
         let failed = |(_, event): &(_, ShardEvent)| matches!(event, ShardEvent::SubscribeFailed { why, .. } if *why == CloseReason::DiskFull);

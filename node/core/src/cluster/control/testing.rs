@@ -21,6 +21,7 @@ use crate::{
         catalog::{Credential, Password, Resource},
         persistent_sessions::SessionLimits,
         replica::{AppliedEntry, Claim, Command, Entry, FeatureLevel, Lane, Replica, SpaceLimits},
+        spools::SpoolLimits,
     },
     time::{Moment, Timing},
 };
@@ -103,6 +104,7 @@ impl TestCluster {
                 timing: Timing::default(),
                 space_limits: SpaceLimits::UNLIMITED,
                 session_limits: SessionLimits::of(&Limits::default()),
+                spool_limits: SpoolLimits::default(),
                 rises_to: FeatureLevel::NEWEST,
             };
             let window = LeaseEnd::default();
@@ -195,6 +197,7 @@ impl TestCluster {
                 space: SPACE(),
                 filters,
                 keep: None,
+                joins: Vec::new(),
             },
         );
     }

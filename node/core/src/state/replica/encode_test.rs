@@ -10,6 +10,7 @@ use crate::{
     state::{
         catalog::Resource,
         replica::{Command, Entry, Error, FeatureLevel, Lane, Replica, SessionUpdate},
+        spools::{SpoolId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -49,6 +50,28 @@ fn filled() -> Log {
             millis: 1_500,
         },
     );
+    log.one(one, join(persistent, "g", "t"));
+    let partition = SpoolId(log.position()).partition();
+    let limits = SpoolLimits {
+        spool_bytes: 16 * 200,
+        ..SpoolLimits::default()
+    };
+    // The first two blocks become a chunk.
+    let append = Command::Append {
+        partition,
+        block: block(1, 30),
+    };
+    let mut commands = vec![Command::LimitSpools {
+        node: NodeId(1),
+        limits,
+    }];
+    commands.extend(vec![append; 3]);
+    commands.push(Command::Progress {
+        partition,
+        done: vec![0..1, 5..6],
+    });
+    log.run(one, commands);
+    assert_eq!(log.replica.spools().chunks().count(), 1);
     log.one(
         one,
         Command::EndNode {
@@ -98,12 +121,41 @@ fn every_command() -> Entry {
         },
         Command::ForgetNode { node: NodeId(1) },
     ];
+    let commands = [commands, group_commands()].concat();
     Entry::Batch {
         incarnation,
         lane: Lane::Liveness,
         first: u64::MAX,
         commands,
     }
+}
+
+fn group_commands() -> Vec<Command> {
+    let (epoch, partition) = (Epoch(LogPosition(3)), SpoolId(LogPosition(4)).partition());
+    let limits = SpoolLimits {
+        spool_bytes: 5,
+        space_bytes: 6,
+        cluster_bytes: 7,
+    };
+    vec![
+        join(epoch, "g", "t"),
+        Command::LeaveGroup {
+            epoch,
+            asked: shared("g", "t"),
+        },
+        Command::Append {
+            partition,
+            block: block(1, 25),
+        },
+        Command::Progress {
+            partition,
+            done: vec![1..2, 8..9],
+        },
+        Command::LimitSpools {
+            node: NodeId(1),
+            limits,
+        },
+    ]
 }
 
 #[test]
@@ -185,7 +237,7 @@ fn a_snapshot_comes_back_as_it_went() {
         assert_eq!(read.session_count(), log.replica.session_count());
         assert_eq!(read.retained_bytes(), log.replica.retained_bytes());
         let mut written = Vec::new();
-        log.replica.write_snapshot_to(&mut written).unwrap();
+        log.replica.write_backup_to(&mut written).unwrap();
         assert_eq!(written, bytes);
     }
 }
@@ -286,6 +338,10 @@ fn a_snapshot_of_a_state_that_cannot_be_is_refused() {
         },
     );
     cases.push(("slot above all", replica));
+    let mut replica = filled().replica;
+    let (spool, _) = replica.groups().iter().next().unwrap();
+    replica.spools.remove(spool.partition());
+    cases.push(("group without a spool", replica));
     for (case, replica) in cases {
         let read = Replica::read_snapshot(&replica.write_snapshot());
         assert!(

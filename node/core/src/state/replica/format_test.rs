@@ -10,6 +10,7 @@ use crate::{
     protocol::codec::{PacketId, QoS, SubscriptionOptions},
     state::persistent_sessions::{Record, WINDOW},
     state::replica::{Command, DeliveryPath, Entry, FeatureLevel, Replica, SessionUpdate},
+    state::spools::{Segment, SpoolLimits},
     time::ClusterTime,
 };
 
@@ -108,11 +109,17 @@ fn random_logs_reach_all_state_of_mqtt_5_and_snapshots_keep_it() {
         }
     }
     let all = [
+        "block",
+        "chunk",
         "delayed will",
+        "group",
+        "held spool",
         "options",
+        "progress",
         "queued",
         "retained",
         "session expiry",
+        "spool limits",
         "will",
         "window",
     ];
@@ -139,6 +146,24 @@ fn mqtt5_state(replica: &Replica) -> BTreeSet<(&'static str, String)> {
         if message.body.metadata.is_some() {
             add("retained", &(topic, message));
         }
+    }
+    let spools = replica.spools();
+    for (spool, group) in replica.groups().iter() {
+        add("group", &(spool, group));
+        let partition = spools.partition(spool.partition()).unwrap();
+        for offset in 0..partition.next_offset() {
+            match partition.segment(offset) {
+                _ if partition.is_done(offset) => add("progress", &(spool, offset)),
+                Some(Segment::Chunk(chunk)) => add("chunk", chunk),
+                block => add("block", &(spool, block.unwrap())),
+            };
+        }
+    }
+    for partition in spools.held() {
+        add("held spool", partition);
+    }
+    if spools.limits() != SpoolLimits::default() {
+        add("spool limits", &spools.limits());
     }
     let sessions = replica.persistent_sessions();
     for message in sessions.messages() {

@@ -6,32 +6,13 @@ use super::testing::*;
 use crate::{
     ids::{Epoch, Incarnation, LogPosition},
     protocol::{codec::QoS, topic::TopicName},
-    state::{
-        catalog::{Change, Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS},
-        replica::{Command, DeliveryPath, LoggedPublish, Outcome, Publisher, SessionUpdate},
-    },
-    time::WallTime,
+    state::replica::{Command, DeliveryPath, LoggedPublish, Outcome, Publisher, SessionUpdate},
 };
 
 /// The registry of these tests with the label, a kept session "s" of `x/#`, and a publisher.
 fn begin() -> (Log, Incarnation, Epoch, Epoch) {
     let (mut log, one) = Log::start();
-    let registry = log.replica.catalog().get(&id("registry")).unwrap();
-    let (version, mut settings) = (registry.version, registry.settings.clone());
-    settings
-        .labels
-        .insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
-    let edit = Edit::Update {
-        id: id("registry"),
-        expected: version,
-        settings: Box::new(settings),
-    };
-    let change = Change {
-        at: WallTime(5),
-        edit,
-        operation: None,
-    };
-    log.one(one, Command::Change(Box::new(change)));
+    log.one(one, hold(&log.replica, id("registry"), true));
     let (_, subscriber) = log.claim(one, claim_persistent("s", 1));
     let update = SessionUpdate::Subscribe(vec![subscription("x/#", QoS::AtLeastOnce)]);
     let epoch = subscriber;

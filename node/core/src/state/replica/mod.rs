@@ -39,6 +39,8 @@ mod full_queues_test;
 #[cfg(test)]
 mod golden_test;
 #[cfg(test)]
+mod groups_test;
+#[cfg(test)]
 mod hash_test;
 #[cfg(test)]
 mod persistent_test;

@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::{random_log::PlanResult, random_plan::plan, testing::sequences};
+use super::{
+    random_log::PlanResult,
+    random_plan::plan,
+    testing::{sequences, space},
+};
 use crate::{
     ids::{Epoch, Incarnation, Index},
     state::replica::{Command, Effect, Entry, Lane, Outcome, Publisher, Refusal, Replica},
@@ -41,6 +45,35 @@ proptest! {
         prop_assert_eq!(after.retained_bytes(), run.log.replica.retained_bytes());
         prop_assert_eq!(after.persistent_sessions().bytes(), run.log.replica.persistent_sessions().bytes());
         prop_assert_eq!(after.persistent_sessions().counts(), run.log.replica.persistent_sessions().counts());
+        prop_assert_eq!(after.groups().counts(), run.log.replica.groups().counts());
+        let spools = |replica: &Replica| {
+            let spools = replica.spools();
+            (spools.backlog_of(&space()), spools.sealed_bytes(), spools.open_bytes())
+        };
+        prop_assert_eq!(spools(&after), spools(&run.log.replica));
+    }
+
+    #[test]
+    fn members_have_sessions_and_a_running_member_has_a_running_consumer(plan in plan()) {
+        let mut replica = Replica::default();
+        for (index, entry) in (1..).zip(PlanResult::of(&plan).log.entries) {
+            replica.apply(Index(index), &entry);
+            let runs = |incarnation| replica.nodes().any(|node| node.incarnation == Some(incarnation));
+            for (spool, group) in replica.groups().iter() {
+                prop_assert!(!group.members.is_empty() && replica.spools().partition(spool.partition()).is_some());
+                prop_assert_eq!(group.connections().count(), group.connected as usize);
+                prop_assert!(group.consumer.is_none_or(runs));
+                for (key, member) in &group.members {
+                    let Some(connection) = member.connection else {
+                        prop_assert!(replica.persistent_sessions().number(key).is_some());
+                        continue;
+                    };
+                    let incarnation = connection.address.incarnation;
+                    prop_assert_eq!(replica.session(key).map(|owner| owner.incarnation), Some(incarnation));
+                    prop_assert!(group.consumer.is_some() || !runs(incarnation));
+                }
+            }
+        }
     }
 
     #[test]
@@ -64,9 +97,10 @@ proptest! {
                         |e| matches!(e, Effect::NodeDown { incarnation: i, .. } if *i == incarnation)
                     );
                     match own_end {
-                        // the answer to it is the last
+                        // only its consumers move, and the answer to it is the last
                         Some(place) => {
-                            prop_assert_eq!(place + 2, effects.len());
+                            let moves = effects[place + 1..].iter().take_while(|e| matches!(e, Effect::GroupChanged(_)));
+                            prop_assert_eq!(place + moves.count() + 2, effects.len());
                             prop_assert!(wanted.starts_with(&answers));
                         }
                         None => prop_assert_eq!(&answers, &wanted),

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    random_plan::{Action, PlannedMetadata, PlannedUpdate},
+    random_plan::{Action, GroupUpdate, PlannedMetadata, PlannedUpdate},
     testing::*,
 };
 use crate::{
@@ -24,6 +24,7 @@ use crate::{
             Replica, SessionRequest, SessionTerms, SpaceLimits,
         },
         retained::RetainedLimits,
+        spools::{SpoolId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -41,6 +42,8 @@ pub(super) struct PlanResult {
     pub(super) claims: Vec<ClaimedSession>,
     /// Claims ever issued: makes each will's topic one of its own.
     wills: u64,
+    /// In the order of their creation; some have ended.
+    spools: Vec<SpoolId>,
 }
 
 #[derive(Clone, Debug)]
@@ -95,7 +98,12 @@ impl PlanResult {
                 lost,
             } => {
                 let incarnation = self.incarnation(*who);
-                let commands: Vec<_> = commands.iter().map(|update| self.command(update)).collect();
+                let has_groups = self.log.replica.level() >= FeatureLevel::MQTT5;
+                let is_known = |update: &&PlannedUpdate| {
+                    has_groups || !matches!(update, PlannedUpdate::Group(_))
+                };
+                let known = commands.iter().filter(is_known);
+                let commands: Vec<_> = known.map(|update| self.command(update)).collect();
                 let issued = self.lanes.entry((incarnation, *lane)).or_default();
                 let first = issued.len() as u64 + 1;
                 let count = commands.len();
@@ -159,14 +167,18 @@ impl PlanResult {
         NodeId(all.find(|(_, known)| *known == incarnation).unwrap().0)
     }
 
-    fn command(&mut self, update: &PlannedUpdate) -> Command {
-        let epoch = |claim: usize| match self.claims.len() {
+    /// One of the recent claims.
+    fn claimed(&self, claim: usize) -> (SessionKey, Epoch) {
+        match self.claims.len() {
             0 => (key("nobody"), Epoch::default()),
             n => {
                 let claimed = &self.claims[n - n.min(1 + claim % 6)];
                 (claimed.client.clone(), claimed.epoch)
             }
-        };
+        }
+    }
+
+    fn command(&mut self, update: &PlannedUpdate) -> Command {
         let has_mqtt5 = self.log.replica.level() >= FeatureLevel::MQTT5;
         // A node's estimate is ahead of the clock's last step.
         let now = self.log.replica.time().unwrap_or_default() + Duration::from_millis(1_234);
@@ -214,7 +226,8 @@ impl PlanResult {
                 publishes_will,
                 terms,
             } => {
-                let ((key, epoch), publishes_will, sent) = (epoch(*claim), *publishes_will, 0);
+                let ((key, epoch), publishes_will, sent) =
+                    (self.claimed(*claim), *publishes_will, 0);
                 match terms.filter(|_| has_mqtt5) {
                     None => Command::Release {
                         key,
@@ -245,7 +258,7 @@ impl PlanResult {
                 metadata,
             } => {
                 let payload: &[u8] = if *payload { b"x" } else { b"" };
-                match store(epoch(*claim).1, &format!("topic/{topic}"), payload) {
+                match store(self.claimed(*claim).1, &format!("topic/{topic}"), payload) {
                     Command::Publish(mut store) => {
                         if has_mqtt5 {
                             store.body = with_metadata(&store.body, *metadata, now);
@@ -264,7 +277,7 @@ impl PlanResult {
                 }
             }
             PlannedUpdate::Change(claim, change) => Command::UpdateSession {
-                epoch: epoch(*claim).1,
+                epoch: self.claimed(*claim).1,
                 update: change.to_act(has_mqtt5),
             },
             PlannedUpdate::Expire(seconds) => Command::Expire {
@@ -305,6 +318,45 @@ impl PlanResult {
             PlannedUpdate::Sweep { who } => Command::Sweep {
                 incarnation: self.incarnation(*who),
             },
+            PlannedUpdate::Group(update) => self.group_command(update),
+        }
+    }
+
+    fn group_command(&self, update: &GroupUpdate) -> Command {
+        let filter = |group: u8| ["will/#", "will/+", "topic/#"][usize::from(group)];
+        let partition = |spool: usize| {
+            let known = self.spools.get(spool % self.spools.len().max(1));
+            known
+                .map_or(SpoolId(LogPosition(0)), |spool| *spool)
+                .partition()
+        };
+        match *update {
+            GroupUpdate::Join { claim, group } => join(self.claimed(claim).1, "g", filter(group)),
+            GroupUpdate::Leave { claim, group } => Command::LeaveGroup {
+                epoch: self.claimed(claim).1,
+                asked: shared("g", filter(group)),
+            },
+            GroupUpdate::Append {
+                spool,
+                records,
+                bytes,
+            } => Command::Append {
+                partition: partition(spool),
+                block: block(records, bytes),
+            },
+            GroupUpdate::Progress { spool, ref done } => Command::Progress {
+                partition: partition(spool),
+                done: done.clone(),
+            },
+            GroupUpdate::Limit { who, spool_bytes } => Command::LimitSpools {
+                node: self.node(who),
+                limits: SpoolLimits {
+                    spool_bytes,
+                    space_bytes: spool_bytes * 3 / 2,
+                    cluster_bytes: spool_bytes * 2,
+                },
+            },
+            GroupUpdate::Hold(holds) => hold(&self.log.replica, id("registry"), holds),
         }
     }
 
@@ -316,6 +368,9 @@ impl PlanResult {
                     node, incarnation, ..
                 } => {
                     self.incarnations.push((node.0, *incarnation));
+                }
+                Effect::GroupChanged(spool) if !self.spools.contains(spool) => {
+                    self.spools.push(*spool)
                 }
                 Effect::Deliver(delivery) => {
                     for claimed in &mut self.claims {

@@ -1,6 +1,6 @@
 //! Random plans: what happens to a replica, without the numbers that a log has. [`super::random_log`] makes a log of one.
 
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, ops::Range};
 
 use proptest::prelude::*;
 
@@ -93,6 +93,36 @@ pub(super) enum PlannedUpdate {
     Forget {
         who: usize,
     },
+    /// Left out below level 7.
+    Group(GroupUpdate),
+}
+
+/// `spool` chooses among the spools that were ever created.
+#[derive(Clone, Debug)]
+pub(super) enum GroupUpdate {
+    Join {
+        claim: usize,
+        group: u8,
+    },
+    Leave {
+        claim: usize,
+        group: u8,
+    },
+    Append {
+        spool: usize,
+        records: u32,
+        bytes: usize,
+    },
+    Progress {
+        spool: usize,
+        done: Vec<Range<u64>>,
+    },
+    Limit {
+        who: usize,
+        spool_bytes: u64,
+    },
+    /// Whether the registry holds publishers.
+    Hold(bool),
 }
 
 /// A claim of MQTT 5. Below level 7 this is ignored, as all that MQTT 5 adds.
@@ -172,6 +202,51 @@ fn session() -> impl Strategy<Value = Session> {
     ]
 }
 
+fn group_update() -> impl Strategy<Value = GroupUpdate> {
+    let range = (0..20_u64, 0..6_u64).prop_map(|(start, length)| start..start + length);
+    prop_oneof![
+        4 => (any::<usize>(), 0..3_u8).prop_map(|(claim, group)| GroupUpdate::Join { claim, group }),
+        1 => (any::<usize>(), 0..3_u8).prop_map(|(claim, group)| GroupUpdate::Leave { claim, group }),
+        6 => (any::<usize>(), 1..4_u32, 24..300_usize)
+            .prop_map(|(spool, records, bytes)| GroupUpdate::Append { spool, records, bytes }),
+        3 => (any::<usize>(), prop::collection::vec(range, 0..3))
+            .prop_map(|(spool, done)| GroupUpdate::Progress { spool, done }),
+        1 => (any::<usize>(), spool_bytes()).prop_map(|(who, spool_bytes)| GroupUpdate::Limit { who, spool_bytes }),
+        1 => any::<bool>().prop_map(GroupUpdate::Hold),
+    ]
+}
+
+/// One limit that a few blocks exceed, and one under which a chunk has several.
+fn spool_bytes() -> impl Strategy<Value = u64> {
+    prop::sample::select(&[600, 8_000][..])
+}
+
+/// Few plans would reach a full spool by chance, so some begin with a lasting group and a small limit.
+fn first_group() -> impl Strategy<Value = Vec<PlannedUpdate>> {
+    (spool_bytes(), any::<bool>()).prop_map(|(spool_bytes, holds)| {
+        let member = PlannedUpdate::Claim {
+            client: 5,
+            will: false,
+            stores: false,
+            good: true,
+            persistent: true,
+            terms: None,
+        };
+        let rest = [
+            GroupUpdate::Join { claim: 0, group: 0 },
+            GroupUpdate::Limit {
+                who: 0,
+                spool_bytes,
+            },
+            GroupUpdate::Hold(holds),
+        ];
+        [member]
+            .into_iter()
+            .chain(rest.map(PlannedUpdate::Group))
+            .collect()
+    })
+}
+
 fn update() -> impl Strategy<Value = PlannedUpdate> {
     prop_oneof![
         6 => (0..5_u8, any::<bool>(), any::<bool>(), 0..8_u8, any::<bool>(), prop::option::weighted(0.7, terms().boxed())).prop_map(
@@ -197,6 +272,7 @@ fn update() -> impl Strategy<Value = PlannedUpdate> {
         2 => (0..4_u8).prop_map(PlannedUpdate::Remove),
         1 => any::<usize>().prop_map(|who| PlannedUpdate::End { who }),
         2 => any::<usize>().prop_map(|who| PlannedUpdate::Sweep { who }),
+        10 => group_update().boxed().prop_map(PlannedUpdate::Group),
     ]
 }
 
@@ -215,20 +291,22 @@ fn action() -> impl Strategy<Value = Action> {
 
 pub(super) fn plan() -> impl Strategy<Value = Vec<Action>> {
     // Few plans would reach the newest level by chance, so half of them begin there.
-    let raise = Action::Issue {
-        who: 0,
-        lane: Lane::Work,
-        commands: vec![PlannedUpdate::Raise],
-        lost: false,
-    };
-    (any::<bool>(), prop::collection::vec(action(), 1..80)).prop_map(
-        move |(is_finalized, actions)| {
-            let raises = if is_finalized {
-                FeatureLevel::NEWEST.0 - 1
-            } else {
-                0
+    let actions = prop::collection::vec(action(), 1..80);
+    (any::<bool>(), prop::option::of(first_group()), actions).prop_map(
+        |(is_finalized, group, actions)| {
+            let raises = vec![PlannedUpdate::Raise; FeatureLevel::NEWEST.0 as usize - 1];
+            let first = raises.into_iter().chain(group.into_iter().flatten());
+            let issue = |update| Action::Issue {
+                who: 0,
+                lane: Lane::Work,
+                commands: vec![update],
+                lost: false,
             };
-            [vec![raise.clone(); raises as usize], actions].concat()
+            first
+                .filter(|_| is_finalized)
+                .map(issue)
+                .chain(actions)
+                .collect()
         },
     )
 }

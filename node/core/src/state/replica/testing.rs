@@ -10,17 +10,24 @@ use crate::{
         Principal, ResourceId, SessionKey, ShardId, SpaceId,
     },
     protocol::{
+        body::BodyRef,
         codec::QoS,
         topic::{TopicFilter, TopicName},
     },
     state::{
-        catalog::{Credential, Password, Resource, TopicForm},
+        catalog::{
+            Change, Credential, Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Password, Resource,
+            TopicForm,
+        },
+        groups::{GroupName, GroupSubscription},
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{
-            Claim, Command, Delivery, DeliveryPath, Effect, Entry, Lane, LoggedPublish, Outcome,
-            Publisher, Replica, StoredWill,
+            Claim, Command, Delivery, DeliveryPath, Effect, Entry, GroupJoin, Lane, LoggedPublish,
+            Outcome, Publisher, Replica, StoredWill,
         },
+        spools::{Block, SpoolRecord},
     },
+    time::{ClusterTime, WallTime},
 };
 
 /// A replica and what it was fed.
@@ -215,6 +222,71 @@ pub(super) fn store(epoch: Epoch, topic: &str, payload: &'static [u8]) -> Comman
         path: DeliveryPath::Retain,
         packet_id: None,
     })
+}
+
+pub(super) fn shared(group: &str, filter: &str) -> TopicFilter {
+    TopicFilter::new(&format!("$share/{group}/{filter}")).unwrap()
+}
+
+pub(super) fn join(epoch: Epoch, group: &str, filter: &str) -> Command {
+    let (asked, filter) = (shared(group, filter), TopicFilter::new(filter).unwrap());
+    let name = GroupName {
+        asked,
+        canonical: vec![filter.clone()],
+        filter,
+        form: TopicForm::Canonical,
+        aliased: Vec::new(),
+    };
+    Command::JoinGroup(Box::new(GroupJoin {
+        epoch,
+        conn: conn(1),
+        subscription: GroupSubscription {
+            name: Arc::new(name),
+            qos: QoS::AtLeastOnce,
+            options: Default::default(),
+        },
+        number: 1,
+        window: 8,
+    }))
+}
+
+/// A block of records that take `bytes` each, at least 24.
+pub(super) fn block(records: u32, bytes: usize) -> Block {
+    let empty = SpoolRecord {
+        time: ClusterTime(7),
+        key: 1,
+        qos: QoS::AtLeastOnce,
+        is_retained: false,
+        topic: ["", "t"],
+        body: BodyRef::default(),
+    };
+    let payload = vec![b'x'; bytes - empty.to_block().data.len()];
+    let body = BodyRef::from(&payload[..]);
+    let one = SpoolRecord { body, ..empty }.to_block();
+    Block {
+        data: one.data.repeat(records as usize).into(),
+        records,
+        ..one
+    }
+}
+
+/// Decides whether a registry or broker holds its publishers while a queue or spool is full.
+pub(super) fn hold(replica: &Replica, id: ResourceId, holds: bool) -> Command {
+    let resource = replica.catalog().get(&id).unwrap();
+    let mut settings = resource.settings.clone();
+    let value = if holds { HOLD_PUBLISHERS } else { "drop" };
+    settings
+        .labels
+        .insert(FULL_QUEUE_LABEL.into(), value.into());
+    Command::Change(Box::new(Change {
+        at: WallTime(5),
+        edit: Edit::Update {
+            id,
+            expected: resource.version,
+            settings: Box::new(settings),
+        },
+        operation: None,
+    }))
 }
 
 pub(super) fn add(filter: &str) -> Command {
