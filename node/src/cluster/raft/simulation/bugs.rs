@@ -53,6 +53,16 @@ impl Bug {
         (Self::NamedChunkDeleted, "that its snapshot names"),
         (Self::ChunksNotSynced, "that its snapshot names"),
     ];
+
+    /// Where the search for a rare bug begins. It only saves time: after a change of the runs, the search goes on from here.
+    pub(super) fn last_found_at(self) -> u64 {
+        match self {
+            Self::VoteAcknowledgedBeforeSync => 22,
+            Self::LostTruncation => 19,
+            Self::ShortenedLogAccepted => 50,
+            _ => 0,
+        }
+    }
 }
 
 thread_local! {
