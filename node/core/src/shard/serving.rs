@@ -28,9 +28,9 @@ impl Shard {
         let old = self.cluster.table.as_deref();
         let has_new_peers = old.is_none_or(|old| old.peers != table.peers);
         let may_have_room = old.is_some_and(|old| {
-            !old.held_partitions.is_empty()
-                && !(old.held_partitions.ptr_eq(&table.held_partitions)
-                    && old.catalog.is_same(&table.catalog))
+            let is_same = old.held_partitions.ptr_eq(&table.held_partitions)
+                && old.catalog.is_same(&table.catalog);
+            !is_same && !old.held_partitions.is_empty()
         });
         let ended = self.cluster.adopt(table);
         if has_new_peers {
