@@ -32,7 +32,7 @@ impl Simulation {
         }
     }
 
-    pub(super) fn note_clock(&mut self, reading: ClusterTime) {
+    pub(crate) fn note_clock(&mut self, reading: ClusterTime) {
         let now = self.awake();
         let slow = now.cast_signed() - reading.0.cast_signed();
         if slow < -MAX_FAST {

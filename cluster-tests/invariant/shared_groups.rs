@@ -278,7 +278,8 @@ impl Simulation {
             || own.had_qos0_member
             || group != LASTING_GROUP && !own.has_one_consumer(message)
             || self.spool_drops > 0 && self.p.groups.is_some_and(|groups| !groups.holds);
-        if own.receivers[&message].len() > 1 {
+        // One that was published before the group began is appended only when it is sent again.
+        if own.receivers[&message].len() > 1 || record.is_resent {
             return;
         }
         let key = (

@@ -15,6 +15,7 @@ use mainstay_core::{
         reason::CloseReason,
         topic::TopicFilter,
     },
+    time::Moment,
 };
 
 use crate::{
@@ -47,6 +48,8 @@ pub(crate) struct Pub {
     /// How often the log delivered it.
     pub(crate) fired: u32,
     pub(crate) is_acked: bool,
+    /// A later connection of the session has sent it again.
+    pub(crate) is_resent: bool,
     pub(crate) metadata: Metadata,
     /// Its expiry starts no earlier, by [`Simulation::awake`].
     pub(crate) sent_at: u64,
@@ -573,6 +576,9 @@ impl Simulation {
             } => {
                 if let Some(conn) = self.conn_of(n, shard, *id) {
                     self.conns[conn].epoch = Some(*epoch);
+                } else if let Some(estimate) = self.nodes[n].shards[shard].clock {
+                    // The shard dates the release of this claim, though it may have no socket left.
+                    self.note_clock(estimate.read(Moment(self.now)));
                 }
             }
             ShardEvent::AdoptTable(table) => self.nodes[n].shards[shard].level = table.level,

@@ -72,6 +72,10 @@ impl Simulation {
         for c in 0..self.clients.len() {
             self.clients[c].is_slow = false;
             self.set_lazy(c, false);
+            if self.clients[c].worker.is_some() {
+                // It no longer feeds its own group, which could stall it again and again.
+                self.clients[c].topics.truncate(1);
+            }
             if !names.insert(self.clients[c].key.clone()) {
                 self.clients[c].is_away = true;
                 if let Some(conn) = self.clients[c].conn {
@@ -91,9 +95,10 @@ impl Simulation {
 
     pub(crate) fn look_at_healing(&mut self) {
         let spent = self.now - self.healing.since;
-        // A stalled member keeps its messages, and may keep publishers held, until it is closed.
+        // A stalled member keeps its messages, and may keep publishers held, until it is closed. The next
+        // member may be one that a full spool holds, and which therefore stalls too.
         let stall = match self.p.groups {
-            Some(groups) if groups.stalls => MEMBER_ACK_TIMEOUT.as_millis() as u64,
+            Some(groups) if groups.stalls => 2 * MEMBER_ACK_TIMEOUT.as_millis() as u64,
             _ => 0,
         };
         match self.healing.stage {

@@ -55,6 +55,7 @@ impl Simulation {
             version: None,
             fired: 0,
             is_acked: false,
+            is_resent: false,
             metadata,
             sent_at: self.awake(),
             logged: None,

@@ -111,7 +111,7 @@ impl Simulation {
         }
     }
 
-    /// One at a time, so that healing waits for one timeout at most.
+    /// One at a time, so that healing does not wait for a series of timeouts.
     fn may_member_stall(&self) -> bool {
         let is_stalled = |conn: ConnNo| self.conns[conn].shared.is_stalled;
         self.p.groups.is_some_and(|groups| groups.stalls) && !self.open_conns().any(is_stalled)
