@@ -103,7 +103,7 @@ def test_a_stuck_member_holds_one_window_and_is_closed(case):
     assert time.monotonic() - begun >= STALL_SECONDS
     assert payloads(group.receive(5)) == numbered(5)
     group.expect_nothing_more(publisher)
-    case.logged(login, "slow_consumer")
+    case.logged(login, "client too slow to receive")
 
 
 def test_no_message_waits_that_a_connected_member_could_take(case):
