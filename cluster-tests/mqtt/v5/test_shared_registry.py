@@ -150,3 +150,9 @@ def test_a_device_that_waits_for_its_member_does_not_hold_back_others(case):
     for member, message in window:
         member.answer(message)
     assert payloads(group.receive(1)) == [b"4"]
+
+
+def test_a_misspelled_order_is_refused(case):
+    body = {"folderId": case.cluster.folder_id, "name": case.id(), "labels": {ORDER: "devcie"}}
+    status, error = case.api.call("POST", "/iot-broker/v1/brokers", body)
+    assert (status, error["message"]) == (400, f'labels: {ORDER} is "devcie"; expected device or none')

@@ -2,9 +2,12 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use mainstay_core::protocol::{
-    codec::{self, ConnackCode, Reason, ReasonCode, Version},
-    topic,
+use mainstay_core::{
+    protocol::{
+        codec::{self, ConnackCode, Reason, ReasonCode, Version},
+        topic,
+    },
+    state::groups::GroupName,
 };
 
 use crate::api::ConnectFault;
@@ -87,7 +90,7 @@ pub enum MqttError {
     /// The broker refused the filter.
     #[error(
         "the broker refused the subscription to {filter:?}: {}{}",
-        reason.as_ref().map_or_else(|| "it is not allowed".to_owned(), ToString::to_string),
+        reason.as_ref().map_or_else(|| refusal_of(filter).to_owned(), ToString::to_string),
         shell_hint(filter)
     )]
     NotAllowed {
@@ -193,6 +196,14 @@ fn causes(topic: &str, bytes: usize) -> String {
         return format!("a message of {bytes} bytes is too long; {login}");
     }
     format!("{login}; the login was removed or disabled a moment ago")
+}
+
+/// MQTT 3.1.1 has one code for every refused filter.
+fn refusal_of(filter: &str) -> &'static str {
+    match filter.starts_with(GroupName::PREFIX) && GroupName::filter_of(filter).is_none() {
+        true => "expected $share/GROUP/FILTER, without wildcards in GROUP",
+        false => "it is not allowed",
+    }
 }
 
 /// What to say of a topic that was probably meant to begin with `$me` or `$devices`.

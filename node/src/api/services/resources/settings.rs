@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    state::catalog::{LogOptions, Resource, Settings},
+    state::catalog::{GROUP_ORDER_LABEL, LogOptions, Resource, Settings},
 };
 use prost_types::FieldMask;
 use tonic::Status;
@@ -70,6 +70,15 @@ impl<'a> RequestedSettings<'a> {
     /// The settings of a new resource with this ID.
     pub(crate) fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
         let log = self.log.clone().map(Log::checked).transpose()?;
+        if let Some(order) = self.labels.get(GROUP_ORDER_LABEL)
+            && order != "device"
+            && order != "none"
+        {
+            return Err(Status::invalid_argument(format!(
+                "labels: {GROUP_ORDER_LABEL} is {}; expected device or none",
+                quoted(order)
+            )));
+        }
         let aliases = self
             .aliases
             .map(|asked| aliases::of(asked, id, most_aliases));
