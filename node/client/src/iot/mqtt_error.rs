@@ -2,12 +2,9 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use mainstay_core::{
-    protocol::{
-        codec::{self, ConnackCode, Reason, ReasonCode, Version},
-        topic,
-    },
-    state::groups::GroupName,
+use mainstay_core::protocol::{
+    codec::{self, ConnackCode, Reason, ReasonCode, Version},
+    topic::{self, TopicFilter},
 };
 
 use crate::api::ConnectFault;
@@ -200,7 +197,8 @@ fn causes(topic: &str, bytes: usize) -> String {
 
 /// MQTT 3.1.1 has one code for every refused filter.
 fn refusal_of(filter: &str) -> &'static str {
-    match filter.starts_with(GroupName::PREFIX) && GroupName::filter_of(filter).is_none() {
+    match filter.starts_with(TopicFilter::SHARE_PREFIX) && TopicFilter::of_shared(filter).is_none()
+    {
         true => "expected $share/GROUP/FILTER, without wildcards in GROUP",
         false => "it is not allowed",
     }

@@ -105,7 +105,7 @@ impl Shard {
         let is_bridge = options.is_some_and(|options| options.is_bridge);
         let mut reason_string = "";
         for (at, (text, qos, mut options)) in packet.entries().enumerate() {
-            let is_shared = text.starts_with(GroupName::PREFIX);
+            let is_shared = text.starts_with(TopicFilter::SHARE_PREFIX);
             if is_shared && options.no_local {
                 return self.refuse(slot, ProtocolViolation::SharedNoLocal);
             }
@@ -177,9 +177,9 @@ impl Shard {
         let connection = self.connections.get(slot).ok_or(Ungranted::Gone)?;
         let catalog = self.cluster.catalog().ok_or(Ungranted::Gone)?;
         let principal = &connection.key.principal;
-        let shared = match asked.as_str().starts_with(GroupName::PREFIX) {
+        let shared = match asked.as_str().starts_with(TopicFilter::SHARE_PREFIX) {
             true if !self.cluster.has_mqtt5() => return Err(Ungranted::SharedUnavailable),
-            true => Some(GroupName::filter_of(asked.as_str()).ok_or(Ungranted::MalformedShare)?),
+            true => Some(TopicFilter::of_shared(asked.as_str()).ok_or(Ungranted::MalformedShare)?),
             false => None,
         };
         let mut granted = access::subscribe(principal, shared.as_ref().unwrap_or(&asked), catalog)
@@ -512,7 +512,7 @@ impl Shard {
         // A filter that is too long, or a malformed shared one, was refused alone.
         let malformed = packet
             .filters()
-            .filter(|text| !text.starts_with(GroupName::PREFIX))
+            .filter(|text| !text.starts_with(TopicFilter::SHARE_PREFIX))
             .filter_map(|text| TopicFilter::new(text).err())
             .find(|error| !matches!(error, topic::Error::TooLong { .. }));
         if let Some(error) = malformed {

@@ -18,6 +18,16 @@ use super::{Error, text};
 pub struct TopicFilter(Arc<str>);
 
 impl TopicFilter {
+    /// What a shared subscription begins with.
+    pub const SHARE_PREFIX: &str = "$share/";
+
+    /// The `FILTER` of `$share/GROUP/FILTER`; `None` if a part is missing or malformed [MQTT-4.8.2-1] [MQTT-4.8.2-2].
+    pub fn of_shared(text: &str) -> Option<Self> {
+        let (group, filter) = text.strip_prefix(Self::SHARE_PREFIX)?.split_once('/')?;
+        let is_valid = !group.is_empty() && !group.contains(['+', '#']);
+        Self::new(filter).ok().filter(|_| is_valid)
+    }
+
     /// Checks a text and makes it a filter.
     ///
     /// # Errors

@@ -29,17 +29,6 @@ pub struct GroupName {
     pub aliased: Vec<TopicFilter>,
 }
 
-impl GroupName {
-    pub const PREFIX: &str = "$share/";
-
-    /// The `FILTER` of `$share/GROUP/FILTER`; `None` if a part is missing or malformed [MQTT-4.8.2-1] [MQTT-4.8.2-2].
-    pub fn filter_of(asked: &str) -> Option<TopicFilter> {
-        let (group, filter) = asked.strip_prefix(Self::PREFIX)?.split_once('/')?;
-        let is_valid = !group.is_empty() && !group.contains(['+', '#']);
-        TopicFilter::new(filter).ok().filter(|_| is_valid)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSubscription {
     pub name: Arc<GroupName>,
