@@ -1,6 +1,10 @@
 //! Which process has a TCP socket, by the system's tables: the proxy must know which node is calling.
 
-use std::net::{SocketAddr, SocketAddrV4};
+use std::{
+    net::{SocketAddr, SocketAddrV4},
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
 
 /// Which of the processes has the socket from `near` to `far` (IPv4; nodes dial 127.0.0.1). Both ends are looked at:
 /// other sockets, and those that were closed a minute ago, may have the same port. Blocks for milliseconds: the kernel
@@ -25,13 +29,23 @@ fn inode_of(near: SocketAddrV4, far: SocketAddrV4) -> Option<u64> {
         let address = u32::from_ne_bytes(end.ip().octets());
         format!("{address:08X}:{:04X}", end.port())
     };
-    let wanted = [column(near), column(far)];
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().skip(1).find_map(|line| {
-        let columns: Vec<_> = line.split_whitespace().collect();
-        let found = columns.get(1..3)? == wanted;
-        found.then(|| columns.get(9)?.parse().ok()).flatten()
-    })
+    let wanted = format!(" {} {} ", column(near), column(far));
+    let table = socket_table()?;
+    let line = &table[table.find(&wanted)?..];
+    line.split_whitespace().nth(8)?.parse().ok()
+}
+
+/// The table as of this call or later. Concurrent callers share one read: other tests leave tens of thousands of closed
+/// sockets in it, and with a read each, the nodes' connection attempts would time out and be repeated without end.
+fn socket_table() -> Option<Arc<String>> {
+    static LAST: Mutex<Option<(Instant, Arc<String>)>> = Mutex::new(None);
+    let called = Instant::now();
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if last.as_ref().is_none_or(|(read, _)| *read <= called) {
+        let read = Instant::now();
+        *last = Some((read, std::fs::read_to_string("/proc/net/tcp").ok()?.into()));
+    }
+    last.as_ref().map(|(_, table)| Arc::clone(table))
 }
 
 #[cfg(test)]
