@@ -167,6 +167,12 @@ impl Outbound {
         SendOutcome::Waiting
     }
 
+    /// Whether the connection has had a shared subscription.
+    #[inline]
+    pub fn has_groups(&self) -> bool {
+        self.unacked.has_groups
+    }
+
     /// For [`QueueDelivery::pump`].
     pub fn writer_and_unacked(&mut self) -> (&mut PacketWriter, &UnackedMessages) {
         (&mut self.writer, &self.unacked)

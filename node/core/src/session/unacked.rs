@@ -41,6 +41,8 @@ pub struct UnackedMessages {
     window: u16,
     /// Whether the client has acknowledged anything yet.
     has_any: bool,
+    /// Whether the connection has had a shared subscription.
+    pub(super) has_groups: bool,
 }
 
 impl UnackedMessages {
@@ -50,6 +52,7 @@ impl UnackedMessages {
             next: PacketId::MIN,
             window,
             has_any: false,
+            has_groups: false,
         }
     }
 
@@ -108,11 +111,11 @@ impl UnackedMessages {
         self.window
     }
 
-    /// Makes the identifiers differ from those of the session's last connection. A worker may still acknowledge a message
-    /// of that one, which must not count for a message that it has not processed.
-    pub fn vary_ids(&mut self, epoch: Epoch) {
+    /// The connection joins a group. Its identifiers then differ from those of the session's last connection: a worker may
+    /// still acknowledge a message of that one, which must not count for a message that it has not processed.
+    pub fn share_with_groups(&mut self, epoch: Epoch) {
         let number = epoch.0.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48;
-        if self.sent.is_empty() {
+        if !std::mem::replace(&mut self.has_groups, true) && self.sent.is_empty() {
             self.next = PacketId::new(number as u16).unwrap_or(PacketId::MIN);
         }
     }

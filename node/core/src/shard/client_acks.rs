@@ -32,7 +32,7 @@ impl Shard {
             self.counters.inflight_out -= 1;
             connection.handle_acknowledged(now);
             // Groups and the other subscriptions take turns in the window, so that neither starves.
-            if connection.is_member && (is_queued || !self.handle_member_puback(now, slot, id)) {
+            if connection.is_member() && (is_queued || !self.handle_member_puback(now, slot, id)) {
                 self.fill_output_from_groups(now, slot);
             }
             self.fill_output(now, slot);

@@ -49,7 +49,7 @@ impl Shard {
                 self.outbox.mark_dirty(slot, connection);
             }
         }
-        let (is_persistent, is_member) = (connection.persistent.is_some(), connection.is_member);
+        let (is_persistent, is_member) = (connection.persistent.is_some(), connection.is_member());
         if connection.slow.is_some() {
             self.update_slow(now, slot);
         }

@@ -249,7 +249,7 @@ impl Shard {
             }
         }
         if Self::is_passed_over(connection)
-            || connection.is_member && self.groups.passed_over_since(slot).is_some()
+            || connection.is_member() && self.groups.passed_over_since(slot).is_some()
         {
             self.drop_unread_publish(publish.qos);
             return Err(PacketOutcome::Done);

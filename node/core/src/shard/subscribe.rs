@@ -387,7 +387,7 @@ impl Shard {
         match &mut connection.persistent {
             Some(persistent) if connection.subscribing.is_empty() => persistent.release_new(),
             Some(_) => {}
-            None if cursors.is_empty() && !connection.is_member => return,
+            None if cursors.is_empty() && !connection.outbound.has_groups() => return,
             None => {}
         }
         for cursor in cursors {

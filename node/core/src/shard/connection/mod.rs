@@ -93,8 +93,7 @@ pub(super) struct Connection {
     pub(super) pause: ReadPause,
     /// Whether it is in [`super::Outbox::dirty`].
     pub(super) dirty: bool,
-    /// Whether it has had a shared subscription; see [`super::groups`].
-    pub(super) is_member: bool,
+
     /// How long the client may be silent: one and a half keep-alives, or [`ANY_SILENCE`].
     pub(super) max_silence_ms: u32,
     pub(super) last_input: Moment,
@@ -135,7 +134,7 @@ impl Connection {
             phase: Phase::Claiming,
             pause: ReadPause::None,
             dirty: false,
-            is_member: false,
+
             max_silence_ms,
             last_input: now,
             last_progress: now,
@@ -165,6 +164,12 @@ impl Connection {
             self.phase,
             Phase::Live | Phase::Draining | Phase::Rebalancing
         )
+    }
+
+    /// Whether it has had a shared subscription; see [`super::groups`].
+    #[inline]
+    pub(super) fn is_member(&self) -> bool {
+        self.outbound.has_groups()
     }
 
     pub(super) fn is_closing(&self) -> bool {

@@ -343,7 +343,8 @@ impl Consumer {
                 return;
             }
             if !self.members[place].has_credit(run.share) {
-                return self.members[place].blocked_keys.push_back(key);
+                // It stays first. If keys took turns, the member would never run out of any, and none could move to an idle one.
+                return self.members[place].blocked_keys.push_front(key);
             }
             if let Some(entry) = state.parked.pop_front() {
                 self.parked_bytes -= entry.bytes();

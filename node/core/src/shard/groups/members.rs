@@ -32,9 +32,10 @@ impl Shard {
         };
         let join = |ask: &PendingFilter| {
             let name = ask.group.clone()?;
-            if !std::mem::replace(&mut connection.is_member, true) {
-                connection.outbound.unacked().vary_ids(connection.epoch);
-            }
+            connection
+                .outbound
+                .unacked()
+                .share_with_groups(connection.epoch);
             let membership = self.groups.memberships.entry(slot).or_default();
             Some(GroupJoin {
                 epoch: connection.epoch,

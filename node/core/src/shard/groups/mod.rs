@@ -37,7 +37,7 @@ pub(super) struct ShardGroups {
     wake_at: Option<Moment>,
     /// While the node drains, until when the consumers wait for outstanding acknowledgements.
     drain_until: Option<Moment>,
-    /// By the slot of each connection with `is_member`.
+    /// By the slot of each connection that is a member.
     memberships: BTreeMap<u32, Membership>,
     receipts: Receipts,
     /// Envelopes from this shard to itself.
