@@ -96,7 +96,7 @@ pub(super) struct Driver {
     /// Requests that found the channel full; sent first. While there are any, no socket is read.
     pub(super) held: VecDeque<ControlRequest>,
     pub(super) fetcher: Fetcher,
-    /// Reads for which the fetcher had no room; at most one per connection or group.
+    /// Reads that did not fit into the fetch queue; at most one per connection or group.
     pub(super) fetches: VecDeque<DiskRead>,
     pub(super) conns: Vec<Option<Conn>>,
     /// Where the search for clients to close goes on.

@@ -22,7 +22,7 @@ use mainstay_core::{
 
 use super::mailbox::{Item, Mailbox};
 
-/// Requests that wait for the disk. A connection or a group has one under way; a shard holds what finds no room.
+/// Requests that wait for the disk. A connection or a group has one in flight; a shard buffers those that do not fit.
 pub(super) const FETCHES: usize = 1024;
 
 pub(super) type Fetcher = SyncSender<(Arc<Mailbox>, DiskRead)>;

@@ -37,7 +37,7 @@ impl Driver {
         }
     }
 
-    /// Asks for contents and chunks that are not in memory. What finds no room is held, and tried again each round.
+    /// Asks for contents and chunks that are not in memory. If the fetch queue is full, it retries each round.
     pub(super) fn send_fetches(&mut self) {
         let outbox = self.core.outbox();
         let contents = outbox.fetches.drain(..).map(DiskRead::Contents);
