@@ -151,6 +151,12 @@ impl Outbound {
         if self.waiting() == 0 && self.write(packet, None, pool) {
             return SendOutcome::Written;
         }
+        self.enqueue(packet, shared_head);
+        SendOutcome::Waiting
+    }
+
+    #[inline(never)]
+    fn enqueue(&mut self, packet: &EncodedPublish<'_>, shared_head: &mut Option<Bytes>) {
         let head = shared_head
             .get_or_insert_with(|| Bytes::copy_from_slice(packet.head))
             .clone();
@@ -164,7 +170,6 @@ impl Outbound {
             payload,
             expiry: packet.expiry,
         });
-        SendOutcome::Waiting
     }
 
     /// Whether the connection has had a shared subscription.
@@ -283,7 +288,7 @@ impl Outbound {
 
     /// How many packets and views wait.
     #[inline]
-    fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.waiting.len())
     }
 

@@ -204,6 +204,13 @@ impl PacketWriter {
             .append(pool, |buffer| packet.encode(options, buffer));
     }
 
+    /// It is the same in all versions, and shorter than the CONNACK that the client has accepted.
+    #[inline]
+    pub fn write_puback(&mut self, pool: &mut Pool, id: PacketId) {
+        self.out
+            .append(pool, |buffer| codec::encode_puback(buffer, id));
+    }
+
     /// Whether a packet is within the client's Maximum Packet Size [MQTT-3.1.2-24].
     #[inline]
     pub(super) fn fits(&self, packet: &EncodedPublish<'_>) -> bool {

@@ -31,6 +31,9 @@ impl Shard {
         if is_queued || connection.outbound.unacked().handle_last(id, awaits) {
             self.counters.inflight_out -= 1;
             connection.handle_acknowledged(now);
+            if !connection.may_have_waiting_output() {
+                return;
+            }
             // Groups and the other subscriptions take turns in the window, so that neither starves.
             if connection.is_member() && (is_queued || !self.handle_member_puback(now, slot, id)) {
                 self.fill_output_from_groups(now, slot);

@@ -93,15 +93,11 @@ impl Counters {
     }
 
     pub(super) fn closed(&mut self, why: CloseReason) {
-        if let Some(at) = CloseReason::ALL.iter().position(|all| *all == why) {
-            self.closed[at] += 1;
-        }
+        self.closed[why as usize] += 1;
     }
 
     #[inline]
     pub(super) fn dropped(&mut self, why: DropReason, messages: u64) {
-        if let Some(at) = DropReason::ALL.iter().position(|all| *all == why) {
-            self.dropped[at] += messages;
-        }
+        self.dropped[why as usize] += messages;
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     protocol::{
-        codec::{self, Disconnect5, Kind, Packet, PropertyId, ReasonCode},
+        codec::{self, Disconnect5, Frame, Kind, Packet, PropertyId, ReasonCode, Version},
         reason::CloseReason,
     },
     session::{AwaitedAck, ControlPacket},
@@ -51,9 +51,8 @@ impl Shard {
         while self.wants_input(slot) {
             let outcome = match codec::frame(bytes.get(used..).unwrap_or_default(), max) {
                 Ok(None) => break,
-                Ok(Some(frame)) => match frame.decode(version) {
-                    Ok(packet) => {
-                        let outcome = self.handle_packet(now, slot, &packet);
+                Ok(Some(frame)) => match self.handle_frame(now, slot, &frame, version) {
+                    Ok(outcome) => {
                         if outcome != PacketOutcome::Stop {
                             self.counters.packet_in(frame.first_byte);
                             used += frame.len;
@@ -82,7 +81,26 @@ impl Shard {
         used
     }
 
+    /// PUBLISH and PUBACK are nearly all traffic, so they skip the general decoder.
     #[inline]
+    fn handle_frame(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        frame: &Frame<'_>,
+        version: Version,
+    ) -> Result<PacketOutcome, codec::Error> {
+        if let Some(publish) = frame.decode_publish(version) {
+            return Ok(self.publish(now, slot, &publish?));
+        }
+        if let Some(id) = frame.short_puback() {
+            self.handle_last_ack(now, slot, id, AwaitedAck::Puback);
+            return Ok(PacketOutcome::Done);
+        }
+        Ok(self.handle_packet(now, slot, &frame.decode(version)?))
+    }
+
+    #[inline(never)]
     fn handle_packet(&mut self, now: Moment, slot: u32, packet: &Packet<'_>) -> PacketOutcome {
         match packet {
             Packet::Publish(publish) => return self.publish(now, slot, publish),

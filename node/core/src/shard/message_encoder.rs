@@ -63,6 +63,7 @@ impl MessageEncoder {
     }
 
     /// The packet for one receiver with these matching subscriptions. `message` has the RETAIN flag as it was published.
+    #[inline(never)]
     pub(super) fn with_options<'a>(
         &mut self,
         matched: impl Iterator<Item = &'a MatchedOptions>,

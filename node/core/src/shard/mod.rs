@@ -287,6 +287,14 @@ impl Shard {
     /// driver.
     #[inline]
     fn close_slow_consumers(&mut self, now: Moment) {
+        if !self.schedule.overfull.is_empty() {
+            self.close_overfull(now);
+        }
+        self.close_longest_unread(now);
+    }
+
+    #[cold]
+    fn close_overfull(&mut self, now: Moment) {
         while let Some(slot) = self.schedule.overfull.pop() {
             let at_hard = self.connections.get(slot).is_some_and(|connection| {
                 connection.outbound.is_at_hard_bound(&self.settings.limits)
@@ -295,7 +303,6 @@ impl Shard {
                 self.close(now, slot, CloseReason::SlowConsumer);
             }
         }
-        self.close_longest_unread(now);
     }
 
     fn request(&mut self, request: ControlRequest) {

@@ -32,6 +32,7 @@ impl Shard {
     ///
     /// # Errors
     /// The message has to wait.
+    #[inline]
     pub(super) fn await_path_change(
         &mut self,
         now: Moment,
@@ -81,6 +82,7 @@ impl Shard {
     }
 
     /// Remembers where a message goes by the links.
+    #[inline]
     pub(super) fn note_links(&mut self, slot: u32, topic: &str, receivers: RemoteReceivers) {
         if receivers.is_empty() {
             return;

@@ -446,7 +446,14 @@ impl Shard {
             receivers: wanted,
             version: self.subscriptions.version(),
         });
-        if publish.qos != QoS::AtMostOnce {
+        if let (None, Reply::Puback(id)) = (waiting, publish.reply())
+            && self
+                .connections
+                .get(slot)
+                .is_some_and(|connection| connection.unanswered.is_empty())
+        {
+            self.send_puback(now, slot, id);
+        } else if publish.qos != QoS::AtMostOnce {
             let state = waiting.map_or(PublishWait::EarlierAnswers, PublishWait::Receivers);
             self.answer_in_order(now, slot, publish.reply(), state);
         }

@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::link::ConfirmationToken,
-    protocol::codec::{Kind, NegativeAck},
+    protocol::codec::{Kind, NegativeAck, PacketId},
     session::{ControlPacket, Reply},
     shard::{Origin, Shard, confirmations::Requester, connection::ReadPause},
     time::Moment,
@@ -54,6 +54,22 @@ impl Shard {
         }
     }
 
+    /// Acknowledges a message that waits neither for receivers nor behind earlier ones.
+    #[inline]
+    pub(super) fn send_puback(&mut self, now: Moment, slot: u32, id: PacketId) {
+        let Some(connection) = self.connections.get_mut(slot) else {
+            return;
+        };
+        let idle = connection.outbound.is_idle();
+        connection
+            .outbound
+            .writer
+            .write_puback(&mut self.buffers, id);
+        self.counters.packet_out(Kind::Puback);
+        self.outbox.mark_dirty(slot, connection);
+        self.handle_new_output(now, slot, idle);
+    }
+
     /// Sends the PUBACKs and PUBRECs that are due, in order [MQTT-4.6.0-2] [MQTT-4.6.0-3].
     pub(super) fn acknowledge(&mut self, now: Moment, slot: u32) {
         let Some(connection) = self.connections.get_mut(slot) else {
@@ -76,7 +92,7 @@ impl Shard {
                     self.counters.packet_out(kind);
                 }
                 Reply::Puback(id) => {
-                    writer.write(&mut self.buffers, &ControlPacket::Puback(id));
+                    writer.write_puback(&mut self.buffers, id);
                     self.counters.packet_out(Kind::Puback);
                 }
                 Reply::Pubrec(id, times) => {

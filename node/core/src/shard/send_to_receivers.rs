@@ -61,8 +61,13 @@ impl Shard {
         } else {
             None
         };
-        let congested = receivers.congested.iter().count() as u64;
-        self.counters.dropped(DropReason::LinkFull, congested);
+        let is_congested = !receivers.congested.is_empty();
+        if is_congested {
+            self.counters.dropped(
+                DropReason::LinkFull,
+                receivers.congested.iter().count() as u64,
+            );
+        }
         self.counters.received[usize::from(message.qos.bits())] += 1;
 
         let mut here = LocalDelivery {
@@ -84,14 +89,16 @@ impl Shard {
         }
         let has_groups = receivers.groups != GroupMatch::None;
         let has_other_receivers = !receivers.is_empty() || queued_topic.is_some() || has_groups;
-        if here.sessions == 0 && !has_other_receivers && congested == 0 {
+        if here.sessions == 0 && !has_other_receivers && !is_congested {
             self.counters.dropped(DropReason::NoSubscriber, 1);
         }
         if !is_confirmed || (!has_other_receivers && here.held.is_none()) {
             if has_groups {
                 self.send_to_groups(now, None, publish);
             }
-            self.outbox.send(&self.cluster, receivers, message);
+            if !receivers.is_empty() {
+                self.outbox.send(&self.cluster, receivers, message);
+            }
             return Ok(None);
         }
 

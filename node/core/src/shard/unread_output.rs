@@ -134,9 +134,13 @@ impl Shard {
     /// closes the one of its own clients that has taken nothing for the longest time.
     #[inline]
     pub(super) fn close_longest_unread(&mut self, now: Moment) {
-        if self.unread.clients.is_empty() {
-            return;
+        if !self.unread.clients.is_empty() {
+            self.enforce_unread_limit(now);
         }
+    }
+
+    #[inline(never)]
+    fn enforce_unread_limit(&mut self, now: Moment) {
         if self.unread.bytes.abs_diff(self.unread.shared) >= STEP {
             self.unread.share_total();
         }

@@ -3,7 +3,7 @@
 //! Called for every packet by the connection's read loop. It looks at no more than five bytes, so
 //! that calling it again while a packet is incomplete costs nothing; it never looks past the packet.
 
-use super::{Error, Field, Packet, Version, decode_as, write};
+use super::{Error, Field, Kind, Packet, PacketId, Publish, Version, decode_as, write};
 
 /// The longest packet that the format can express, in bytes: five bytes of fixed header and
 /// 268,435,455 of body (section 2.2.3).
@@ -28,13 +28,39 @@ impl<'a> Frame<'a> {
     /// As [`super::decode`].
     #[inline]
     pub fn decode(&self, version: Version) -> Result<Packet<'a>, Error> {
+        self.check_length(version)?;
+        decode_as(version, self.first_byte, self.body)
+    }
+
+    /// As [`Self::decode`] if the packet is a PUBLISH, without the copy into a [`Packet`].
+    #[inline]
+    pub fn decode_publish(&self, version: Version) -> Option<Result<Publish<'a>, Error>> {
+        if self.first_byte >> 4 != Kind::Publish as u8 {
+            return None;
+        }
+        Some(match self.check_length(version) {
+            Ok(()) => Publish::decode(version, self.first_byte & 0x0f, self.body),
+            Err(error) => Err(error),
+        })
+    }
+
+    /// The identifier, if the packet is a PUBACK in the short form that all versions share.
+    #[inline]
+    pub fn short_puback(&self) -> Option<PacketId> {
+        let is_short = self.first_byte == Kind::Puback.first_byte() && self.len == 4;
+        let id = <[u8; 2]>::try_from(self.body).ok().filter(|_| is_short)?;
+        PacketId::new(u16::from_be_bytes(id))
+    }
+
+    #[inline]
+    fn check_length(&self, version: Version) -> Result<(), Error> {
         let shortest = 1 + write::varint_len(self.body.len()) + self.body.len();
         if version == Version::V5 && self.len != shortest {
             return Err(Error::Varint {
                 field: Field::RemainingLength,
             });
         }
-        decode_as(version, self.first_byte, self.body)
+        Ok(())
     }
 }
 

@@ -51,7 +51,7 @@ impl fmt::Debug for Publish<'_> {
 }
 
 impl<'a> Publish<'a> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn decode(version: Version, flags: u8, body: &'a [u8]) -> Result<Self, Error> {
         let qos = QoS::from_bits((flags >> 1) & 0b11).ok_or(Error::QosReserved)?;
         let dup = flags & DUP != 0;

@@ -172,6 +172,15 @@ impl Connection {
         self.outbound.has_groups()
     }
 
+    /// Whether an acknowledgement may let something be sent, or confirmed to a publisher.
+    #[inline]
+    pub(super) fn may_have_waiting_output(&self) -> bool {
+        self.outbound.waiting() > 0
+            || self.slow.is_some()
+            || self.persistent.is_some()
+            || self.is_member()
+    }
+
     pub(super) fn is_closing(&self) -> bool {
         matches!(self.phase, Phase::Leaving | Phase::Closing(_))
     }
