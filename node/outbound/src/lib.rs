@@ -1,0 +1,1 @@
+//! Outbound connections: name resolution, address checks, proxies, TLS and an MQTT client.

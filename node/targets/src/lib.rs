@@ -1,0 +1,1 @@
+//! The targets of integrations: webhooks, Kafka, PostgreSQL and MQTT brokers.
