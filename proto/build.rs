@@ -28,6 +28,11 @@ const SECRET: &[&str] = &[
     ".yandex.cloud.iam.v1.CreateIamTokenResponse",
     ".yandex.cloud.iam.v1.RevokeIamTokenRequest",
     ".mainstay.v1.PasswordItem",
+    ".mainstay.v1.KafkaTarget",
+    ".mainstay.v1.MqttTarget",
+    ".mainstay.v1.PostgresTarget",
+    ".mainstay.v1.TargetTls",
+    ".mainstay.v1.WebhookTarget",
 ];
 
 /// The same of the internal package.
@@ -71,6 +76,7 @@ fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut files = vec![
         "mainstay/v1/backup.proto".to_owned(),
         "mainstay/v1/fleet.proto".to_owned(),
+        "mainstay/v1/integration.proto".to_owned(),
     ];
     files.extend(ALSO.iter().map(|file| (*file).to_owned()));
     collect(&base, &base.join("yandex"), &mut files)?;

@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::{
     internal::v1::{CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse},
-    mainstay::v1::PasswordItem,
+    mainstay::v1::{KafkaTarget, MqttTarget, PasswordItem, PostgresTarget, TargetTls, WebhookTarget},
     yandex::cloud::{
         iam::v1::{CreateIamTokenRequest, CreateIamTokenResponse, RevokeIamTokenRequest},
         iot::{
@@ -41,8 +41,13 @@ name_only!(
     CreateServiceAccountResponse,
     CreateTokenRequest,
     CreateTokenResponse,
+    KafkaTarget,
+    MqttTarget,
     PasswordItem,
+    PostgresTarget,
     RevokeIamTokenRequest,
+    TargetTls,
+    WebhookTarget,
 );
 
 #[cfg(test)]

@@ -311,6 +311,15 @@ pub enum Actor {
     Broker,
 }
 
+impl Actor {
+    pub fn device(self) -> Option<ResourceId> {
+        match self {
+            Self::Device(id) => Some(id),
+            Self::Registry | Self::Broker => None,
+        }
+    }
+}
+
 /// Who a connection is: an actor in its space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Principal {

@@ -16,6 +16,8 @@ pub mod access;
 
 pub mod session;
 
+pub mod forwarding;
+
 pub mod cluster;
 
 pub mod shard;

@@ -78,7 +78,9 @@ pub const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
 pub const SPACE_GROUPS: usize = 1_000;
 /// Devices create no group in a registry that has this many, so that one of them cannot lock its back end out.
 pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
-/// Bytes that one log entry may add by copying wills for their second and further groups. Wills cannot be slowed down
+/// Integrations of one registry or broker, beside that of an export. Each message is compared with all of them. Never lower it.
+pub const SPACE_INTEGRATIONS: usize = 32;
+/// Bytes that one log entry may add by copying wills and events for further spools. Wills cannot be slowed down
 /// like publishers, and a node that fails leaves hundreds in one entry.
 pub const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for

@@ -90,6 +90,33 @@ impl Sub<Duration> for Moment {
     }
 }
 
+/// The wall clock of a node, as an offset from its [`Moment`]s. It only dates messages for integrations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WallClock {
+    offset_ms: i64,
+}
+
+impl WallClock {
+    pub fn new(now: Moment, wall: WallTime) -> Self {
+        Self {
+            offset_ms: (wall.0 / 1_000_000).saturating_sub_unsigned(now.0),
+        }
+    }
+
+    pub fn read(self, now: Moment) -> WallTime {
+        WallTime(
+            self.offset_ms
+                .saturating_add_unsigned(now.0)
+                .saturating_mul(1_000_000),
+        )
+    }
+
+    /// Whether the two differ by more than their rounding.
+    pub fn differs_from(self, other: Self) -> bool {
+        self.offset_ms.abs_diff(other.offset_ms) > 2
+    }
+}
+
 /// A reading of the cluster's clock: milliseconds that passed while the cluster served, as its leaders counted them on
 /// their monotonic clocks. It is part of the replicated state, starts at 0, never jumps, and may be slow but never
 /// fast.

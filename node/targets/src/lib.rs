@@ -1,1 +1,22 @@
 //! The targets of integrations: webhooks, Kafka, PostgreSQL and MQTT brokers.
+//!
+//! Each is a [`Sink`] that carries out the requests of a [`mainstay_core::forwarding::Forwarder`]. A module imports only
+//! modules that are listed above it.
+
+mod sink;
+
+mod json;
+mod tls;
+mod url;
+
+pub mod secrets;
+
+mod bridge;
+mod kafka;
+mod postgres;
+mod webhook;
+
+mod kinds;
+
+pub use kinds::{DeliveryDefaults, check, decode, defaults, destination, encode, limits, open};
+pub use sink::{InboundMessage, InvalidTarget, LocalNode, Sink, SinkContext, Unpublishable};

@@ -311,6 +311,7 @@ struct Control {
 impl Control {
     fn new(shards: Shards, catalog: Catalog, emptied: Arc<Mutex<HashSet<ShardId>>>) -> Self {
         let table = RoutingTable {
+            integrations: Default::default(),
             level: mainstay_core::state::replica::FeatureLevel::NEWEST,
             index: Index(1),
             as_of: LogPosition::default(),
@@ -359,7 +360,7 @@ impl Control {
     fn handle(&mut self, shard: ShardId, request: ControlRequest) {
         let answer = |event| self.shards.push_event(shard, event);
         match request {
-            ControlRequest::Claim { claim } => {
+            ControlRequest::Claim { claim, .. } => {
                 self.epoch += 1;
                 let epoch = Epoch(LogPosition::new(Index(self.epoch), 0));
                 answer(ShardEvent::Claimed {

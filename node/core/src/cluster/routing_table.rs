@@ -11,8 +11,9 @@ use crate::{
     state::{
         catalog::{Catalog, RevokedAccess},
         groups::Groups,
+        integrations::{Integration, IntegrationRoutes},
         replica::FeatureLevel,
-        spools::{HeldPartitions, SpoolId},
+        spools::{AtLimit, HeldPartitions, SpoolId},
     },
 };
 
@@ -119,6 +120,7 @@ pub struct RoutingTable {
     pub up: NodeSet,
     pub routes: Routes,
     pub groups: Groups,
+    pub integrations: IntegrationRoutes,
     pub held_partitions: HeldPartitions,
     /// Needed for rights and aliases.
     pub catalog: Catalog,
@@ -130,5 +132,13 @@ impl RoutingTable {
     /// Whether publishers have to wait for room in a spool.
     pub fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
         self.held_partitions.contains(&spool.partition()) && self.catalog.holds_publishers(space)
+    }
+
+    /// The same for the backlog of an integration.
+    pub fn holds_for(&self, integration: &Integration) -> bool {
+        integration.settings.at_limit == AtLimit::HoldPublishers
+            && self
+                .held_partitions
+                .contains(&integration.spool.partition())
     }
 }

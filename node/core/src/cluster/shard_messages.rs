@@ -14,6 +14,7 @@ use crate::{
     },
     state::{
         groups::{Group, GroupSubscription},
+        integrations::ClientPeer,
         persistent_sessions::{Backlog, PersistentSubscription},
         replica::{
             Claim, Delivery, GroupJoin, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate,
@@ -21,7 +22,7 @@ use crate::{
         retained::RetainedMatches,
         spools::{Block, Partition, PartitionId},
     },
-    time::ClockEstimate,
+    time::{ClockEstimate, WallClock},
 };
 
 /// Names a request of one shard. The answer has the same.
@@ -34,7 +35,7 @@ pub enum ControlRequest {
     /// The shard routes by the table of this index from now on.
     TableAdopted(Index),
     /// A connection claims its session. Answered by `Claimed` or `ClaimFailed`.
-    Claim { claim: Claim },
+    Claim { claim: Claim, peer: ClientPeer },
     /// A connection has ended and gives its session up. Answered by `SessionUpdateResult` if it has an ID. If the
     /// connection ends before `Claimed` comes, the shard sends this then.
     Release {
@@ -47,6 +48,7 @@ pub enum ControlRequest {
         sent: u64,
         /// Of an MQTT 5 connection.
         terms: Option<ReleaseTerms>,
+        why: CloseReason,
     },
     /// The shard subscribes to filters. Answered by `Subscribed`, `SubscribeFailed` or `NoRoomForRetained`. Control
     /// counts the subscriptions of each filter, so each of them needs a `ReleaseFilters`, even if the answer was a
@@ -131,6 +133,8 @@ pub enum ShardEvent {
     AdoptTable(Arc<RoutingTable>),
     /// The estimate of the cluster clock has changed. Sent from feature level 7 on.
     Clock(ClockEstimate),
+    /// The node's wall clock was set, or has drifted.
+    WallClock(WallClock),
     /// The node serves in this incarnation: the shard may get connections.
     Serve(Incarnation),
     /// The incarnation or the lease has ended: the shard closes all clients without another byte and answers with

@@ -28,8 +28,10 @@ macro_rules! reason_labels {
     };
 }
 
-/// Why an established connection was closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// Why an established connection was closed. Stored by the position of its variants, so a new one needs a feature level.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub enum CloseReason {
     /// The client sent DISCONNECT.
     ClientDisconnect,

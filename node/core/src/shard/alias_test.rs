@@ -303,7 +303,7 @@ fn a_will_by_an_alias_is_resolved_when_its_client_connects() {
     });
     rig.shard.handle_login(rig.now, login).unwrap();
     match &rig.requests()[..] {
-        [ControlRequest::Claim { claim }] => {
+        [ControlRequest::Claim { claim, .. }] => {
             let will = claim.will.as_ref().unwrap();
             assert_eq!(
                 (will.topic.as_str(), will.is_retained),

@@ -8,13 +8,16 @@ use bytes::Bytes;
 use crate::{
     cluster::link::Message,
     ids::Principal,
-    limits::TOPIC_BYTES,
-    protocol::{codec::QoS, topic::TopicName},
+    limits::{PROPERTY_BYTES, TOPIC_BYTES},
+    protocol::{body::BodyRef, codec::QoS, topic::TopicName},
     shard::{
-        Quota, Shard, confirmations::Requester, pending_requests::PendingRequest,
-        send_to_receivers::LinkPublish,
+        Quota, Shard, confirmations::Requester, groups::PublishSource,
+        pending_requests::PendingRequest, send_to_receivers::LinkPublish,
     },
-    state::replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal},
+    state::{
+        replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal},
+        spools::SpoolId,
+    },
     time::Moment,
 };
 
@@ -28,6 +31,33 @@ pub struct Submission {
     pub confirmed: bool,
     /// What the principal may publish on this node, together with its connections.
     pub quota: Option<Quota>,
+    pub bridged: Option<Box<Bridged>>,
+}
+
+/// What a message has that comes in by the MQTT target of an integration.
+#[derive(Clone, Debug)]
+pub struct Bridged {
+    /// The backlog of that integration, which does not get the message.
+    pub spool: SpoolId,
+    pub retain: bool,
+    /// As in [`BodyRef`].
+    pub properties: Bytes,
+    pub expiry: Option<u32>,
+}
+
+impl Submission {
+    fn body(&self) -> BodyRef<'_> {
+        let bridged = self.bridged.as_deref();
+        BodyRef {
+            payload: &self.payload,
+            properties: bridged.map_or(&[], |bridged| &bridged.properties),
+            expiry: bridged.and_then(|bridged| bridged.expiry),
+        }
+    }
+
+    fn bridge(&self) -> Option<SpoolId> {
+        self.bridged.as_ref().map(|bridged| bridged.spool)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,6 +109,7 @@ impl Shard {
             > self
                 .settings
                 .max_payload(&submission.principal.space, self.cluster.has_mqtt5())
+            || submission.body().properties.len() > PROPERTY_BYTES
         {
             return Err(ApiPublishError::TooLarge);
         }
@@ -93,7 +124,14 @@ impl Shard {
                 Err(ApiPublishError::Denied)
             }
             Some(_) if !self.charge_submission(now, submission) => Err(ApiPublishError::OverQuota),
-            Some(permit) if permit.is_retained(false) => {
+            Some(permit)
+                if permit.is_retained(
+                    submission
+                        .bridged
+                        .as_ref()
+                        .is_some_and(|bridged| bridged.retain),
+                ) =>
+            {
                 self.submit_by_log(now, number, submission, permit.topic())
             }
             Some(permit) => self.submit_by_links(now, number, submission, permit.topic()),
@@ -107,7 +145,7 @@ impl Shard {
         let Some(quota) = &submission.quota else {
             return true;
         };
-        let bytes = submission.payload.len();
+        let bytes = submission.body().bytes();
         if let Err((_, scope)) = quota.check(now, bytes) {
             self.counters.rate_limited[scope as usize] += 1;
             return false;
@@ -124,7 +162,9 @@ impl Shard {
         topic: &str,
     ) -> Result<(), ApiPublishError> {
         let qos = qos(submission);
-        let groups = self.cluster.groups(&submission.principal.space, topic);
+        let groups = self
+            .cluster
+            .groups(&submission.principal.space, topic, submission.bridge());
         if groups.holds(qos) {
             return Err(ApiPublishError::Overloaded);
         }
@@ -132,13 +172,16 @@ impl Shard {
             space: submission.principal.space,
             publisher: Publisher::Api(submission.principal),
             topic: TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?,
-            body: submission.payload.clone().into(),
+            body: submission
+                .body()
+                .to_body(self.cluster.clock.read(now), Some(&submission.payload)),
             qos,
             path: DeliveryPath::Retain,
             packet_id: None,
         };
         let id = self.requests.add(PendingRequest::ApiPublish(number));
-        self.send_by_log(now, id, (None, groups), message);
+        let source = PublishSource::Api(submission.principal.actor, submission.bridge());
+        self.send_by_log(now, id, (source, groups), message);
         Ok(())
     }
 
@@ -150,7 +193,10 @@ impl Shard {
         topic: &str,
     ) -> Result<(), ApiPublishError> {
         let space = submission.principal.space;
-        let receivers = self.cluster.receivers(&space, topic);
+        let mut receivers = self.cluster.receivers(&space, topic);
+        if let Some(bridge) = submission.bridge() {
+            receivers.groups = self.cluster.groups(&space, topic, Some(bridge));
+        }
         let receivers = self.cluster.exclude_congested(receivers);
         if !receivers.congested.is_empty() && submission.confirmed
             || receivers.groups.holds(qos(submission))
@@ -161,13 +207,14 @@ impl Shard {
             message: Message {
                 space,
                 topic,
-                body: submission.payload.as_ref().into(),
+                body: submission.body(),
                 qos: qos(submission),
                 token: None,
                 as_of: self.cluster.as_of(),
             },
             payload: Some(&submission.payload),
             publisher: Publisher::Api(submission.principal),
+            bridge: submission.bridge(),
             requester: Requester::Api(number),
             receivers,
             same_topic: false,

@@ -13,6 +13,7 @@ const Q1: QoS = QoS::AtLeastOnce;
 
 fn submission(principal: Principal, topic: &str, confirmed: bool) -> Submission {
     Submission {
+        bridged: None,
         principal,
         topic: topic.to_owned(),
         payload: "x".into(),

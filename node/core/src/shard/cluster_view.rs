@@ -13,8 +13,8 @@ use crate::{
     },
     ids::{Incarnation, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
     protocol::codec::QoS,
-    state::{catalog::Catalog, replica::FeatureLevel},
-    time::{ClockEstimate, Moment},
+    state::{catalog::Catalog, replica::FeatureLevel, spools::SpoolId},
+    time::{ClockEstimate, Moment, WallClock},
 };
 
 /// The other shards of this node, and the other nodes, that a message goes to.
@@ -29,7 +29,7 @@ pub(super) struct RemoteReceivers {
     pub(super) groups: GroupMatch,
 }
 
-/// Whether groups of shared subscriptions take a topic.
+/// Whether spools take a topic: those of shared subscriptions or of integrations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GroupMatch {
     #[default]
@@ -40,6 +40,21 @@ pub(super) enum GroupMatch {
 }
 
 impl GroupMatch {
+    #[inline(never)]
+    fn find(table: &RoutingTable, space: &SpaceId, topic: &str, bridge: Option<SpoolId>) -> Self {
+        let mut found = Self::None;
+        let mut add = |is_held| found = found.max(if is_held { Self::Held } else { Self::Open });
+        table
+            .groups
+            .find(space, topic, &table.catalog, |spool, _, _| {
+                add(table.holds(space, spool))
+            });
+        for integration in table.integrations.find(space, topic, bridge) {
+            add(table.holds_for(integration));
+        }
+        found
+    }
+
     pub(super) fn holds(self, qos: QoS) -> bool {
         self == Self::Held && qos != QoS::AtMostOnce
     }
@@ -76,6 +91,7 @@ pub(super) struct ClusterView {
     /// The other shards of this node.
     pub(super) siblings: ShardSet,
     pub(super) clock: ClockEstimate,
+    pub(super) wall_clock: WallClock,
     lease: lease::LeaseEnd,
     service: Service,
     /// Nodes whose links are above [`crate::limits::LINK_QUEUE_BYTES`].
@@ -94,6 +110,7 @@ impl ClusterView {
             table: None,
             siblings: ShardSet(all).without(id),
             clock: ClockEstimate::default(),
+            wall_clock: WallClock::default(),
             lease,
             service: Service::Stopped,
             congested: NodeSet::default(),
@@ -163,24 +180,24 @@ impl ClusterView {
             nodes: NodeSet(wanted.nodes.0 & self.other_nodes().0),
             congested: NodeSet::default(),
             is_queued: wanted.is_queued,
-            groups: self.groups(space, topic),
+            groups: self.groups(space, topic, None),
         }
     }
 
+    /// `bridge`: the integration by which the message came in, if any.
     #[inline]
-    pub(super) fn groups(&self, space: &SpaceId, topic: &str) -> GroupMatch {
-        let mut found = GroupMatch::None;
-        if let Some(table) = self.table.as_ref().filter(|table| !table.groups.is_empty()) {
-            table
-                .groups
-                .find(space, topic, &table.catalog, |spool, _, _| {
-                    found = found.max(match table.holds(space, spool) {
-                        true => GroupMatch::Held,
-                        false => GroupMatch::Open,
-                    });
-                });
+    pub(super) fn groups(
+        &self,
+        space: &SpaceId,
+        topic: &str,
+        bridge: Option<SpoolId>,
+    ) -> GroupMatch {
+        match &self.table {
+            Some(table) if !(table.groups.is_empty() && table.integrations.is_empty()) => {
+                GroupMatch::find(table, space, topic, bridge)
+            }
+            _ => GroupMatch::None,
         }
-        found
     }
 
     /// The other nodes that are up.

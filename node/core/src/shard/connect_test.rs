@@ -358,7 +358,7 @@ fn mqtt_3_1_2_8_a_will_has_its_owners_rights() {
         };
         rig.shard.handle_login(rig.now, login).unwrap();
         match rig.requests().pop() {
-            Some(ControlRequest::Claim { claim }) => claim.will,
+            Some(ControlRequest::Claim { claim, .. }) => claim.will,
             other => panic!("{other:?}"),
         }
     };

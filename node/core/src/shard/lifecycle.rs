@@ -172,7 +172,7 @@ impl Shard {
         }
         if connection.phase == Phase::Claiming {
             let conn = of.in_shard(self.settings.id);
-            self.requests.abandon_claim(conn, key, publishes_will);
+            self.requests.abandon_claim(conn, key, publishes_will, why);
             return self.end_connection(now, slot, why);
         }
         let id = (why == CloseReason::ClientDisconnect)
@@ -186,6 +186,7 @@ impl Shard {
             publishes_will,
             sent,
             terms,
+            why,
         });
         self.end_connection(now, slot, why);
         if id.is_some()

@@ -1,6 +1,6 @@
 //! Takes a connection over, claims its session in the log, and accepts or refuses the client.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use crate::{
     cluster::shard_messages::{ControlRequest, ResumedSession},
@@ -20,6 +20,7 @@ use crate::{
     },
     state::{
         catalog::Credential,
+        integrations::ClientPeer,
         replica::{Claim, ReleaseTerms, SessionExpiry, SessionRequest, SessionTerms, StoredWill},
     },
     time::{ClusterTime, Moment},
@@ -39,6 +40,8 @@ pub struct Login {
     pub is_clean: bool,
     /// The caller admits MQTT 5 and bridges only from feature level 7 on.
     pub options: ConnectOptions,
+    /// The client's, for the events of integrations.
+    pub address: Option<SocketAddr>,
 }
 
 /// The will of a CONNECT, whose permissions are not checked yet.
@@ -144,7 +147,11 @@ impl Shard {
             will,
             session,
         };
-        self.request(ControlRequest::Claim { claim });
+        let peer = ClientPeer {
+            address: login.address,
+            version: options.version,
+        };
+        self.request(ControlRequest::Claim { claim, peer });
         Ok(conn)
     }
 
@@ -209,7 +216,7 @@ impl Shard {
         epoch: Epoch,
         session: Option<Box<ResumedSession>>,
     ) {
-        if let Some((key, publishes_will)) = self.requests.take_abandoned_claim(conn) {
+        if let Some((key, publishes_will, why)) = self.requests.take_abandoned_claim(conn) {
             let terms = self.cluster.has_mqtt5().then(|| ReleaseTerms {
                 at: self.cluster.clock.read(now),
                 expiry_secs: None,
@@ -221,6 +228,7 @@ impl Shard {
                 publishes_will,
                 sent: 0,
                 terms,
+                why,
             });
             return;
         }

@@ -109,7 +109,7 @@ use crate::{
     time::Moment,
 };
 
-pub use api_publish::{ApiPublishError, Submission};
+pub use api_publish::{ApiPublishError, Bridged, Submission};
 pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;
@@ -252,6 +252,7 @@ impl Shard {
         match event {
             ShardEvent::AdoptTable(table) => self.adopt(now, &table),
             ShardEvent::Clock(estimate) => self.cluster.clock = estimate,
+            ShardEvent::WallClock(clock) => self.cluster.wall_clock = clock,
             ShardEvent::Serve(_) => self.cluster.serve(),
             ShardEvent::Fence => self.fence(now),
             ShardEvent::Drain => self.drain(now),

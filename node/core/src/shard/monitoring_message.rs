@@ -4,7 +4,12 @@ use crate::{
     cluster::link::Message,
     ids::{Actor, Principal},
     protocol::{codec::QoS, reason::DropReason},
-    shard::{Shard, cluster_view::GroupMatch, delivery::LocalDelivery, groups::GroupPublish},
+    shard::{
+        Shard,
+        cluster_view::GroupMatch,
+        delivery::LocalDelivery,
+        groups::{GroupPublish, PublishSource},
+    },
     time::Moment,
 };
 
@@ -51,7 +56,7 @@ impl Shard {
                 body: message.body,
                 qos: message.qos,
                 is_retained: false,
-                publisher: None,
+                source: PublishSource::Node,
             };
             self.append(now, &shared, None);
         }

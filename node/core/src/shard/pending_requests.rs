@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use crate::{
     cluster::shard_messages::RequestId,
     ids::{ConnId, SessionKey},
-    protocol::{codec::PacketId, topic::HashKey},
+    protocol::{codec::PacketId, reason::CloseReason, topic::HashKey},
     shard::{connection::ConnectionRef, slab::Slab},
 };
 
@@ -36,9 +36,9 @@ pub(super) enum PendingRequest {
 #[derive(Debug)]
 pub(super) struct PendingRequests {
     requests: Slab<PendingRequest>,
-    /// Claims of connections that ended before the answer, and whether the will is published. Control's queue bounds
+    /// Claims of connections that ended before the answer, whether the will is published, and why they ended. Control's queue bounds
     /// them.
-    abandoned_claims: HashMap<ConnId, (SessionKey, bool), HashKey>,
+    abandoned_claims: HashMap<ConnId, (SessionKey, bool, CloseReason), HashKey>,
 }
 
 impl PendingRequests {
@@ -58,11 +58,21 @@ impl PendingRequests {
         self.requests.remove(id.0)
     }
 
-    pub(super) fn abandon_claim(&mut self, conn: ConnId, key: SessionKey, publishes_will: bool) {
-        self.abandoned_claims.insert(conn, (key, publishes_will));
+    pub(super) fn abandon_claim(
+        &mut self,
+        conn: ConnId,
+        key: SessionKey,
+        publishes_will: bool,
+        why: CloseReason,
+    ) {
+        self.abandoned_claims
+            .insert(conn, (key, publishes_will, why));
     }
 
-    pub(super) fn take_abandoned_claim(&mut self, conn: ConnId) -> Option<(SessionKey, bool)> {
+    pub(super) fn take_abandoned_claim(
+        &mut self,
+        conn: ConnId,
+    ) -> Option<(SessionKey, bool, CloseReason)> {
         self.abandoned_claims.remove(&conn)
     }
 

@@ -56,7 +56,7 @@ impl Home {
             .handle_login(rig.now, login)
             .expect("the shard serves");
         let limits = match rig.requests().pop() {
-            Some(ControlRequest::Claim { claim }) => match claim.session {
+            Some(ControlRequest::Claim { claim, .. }) => match claim.session {
                 crate::state::replica::SessionRequest::Persistent(limits) => limits,
                 other => panic!("no persistent session: {other:?}"),
             },

@@ -26,6 +26,7 @@ use crate::{
         cluster_view::RemoteReceivers,
         confirmations::Requester,
         connection::{Connection, ReadPause},
+        groups::PublishSource,
         input::PacketOutcome,
         paths::PublishPath,
         pending_requests::PendingRequest,
@@ -434,6 +435,7 @@ impl Shard {
             },
             payload: None,
             publisher,
+            bridge: None,
             requester: Requester::Publish(self.connections.reference(slot), number),
             receivers,
             same_topic: last.is_some_and(|last| last.version == self.subscriptions.version()),
@@ -470,7 +472,7 @@ impl Shard {
     ) -> PacketOutcome {
         let space = self.connections.get(slot).map(Connection::space_id);
         let groups = space
-            .map(|space| self.cluster.groups(&space, permit.topic()))
+            .map(|space| self.cluster.groups(&space, permit.topic(), None))
             .unwrap_or_default();
         if let Err(outcome) = self.await_spools(now, slot, groups, publish.qos) {
             return outcome;
@@ -508,7 +510,7 @@ impl Shard {
                 .filter(|_| publish.qos == QoS::ExactlyOnce),
         };
         let id = self.requests.add(PendingRequest::Publish(of, number));
-        self.send_by_log(now, id, (Some(slot), groups), message);
+        self.send_by_log(now, id, (PublishSource::Connection(slot), groups), message);
         self.answer_in_order(now, slot, publish.reply(), PublishWait::Log(id.0));
         PacketOutcome::Done
     }

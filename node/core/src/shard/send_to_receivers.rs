@@ -1,5 +1,5 @@
 //! A message that goes by the links: to the sessions of this shard, to other shards and nodes, and through the log to
-//! the queues of persistent sessions and the spools of groups. Used for clients and for the API.
+//! the queues of persistent sessions and the spools of groups and integrations. Used for clients and for the API.
 
 use bytes::Bytes;
 
@@ -19,10 +19,13 @@ use crate::{
         confirmations::Requester,
         connection::MessageSource,
         delivery::LocalDelivery,
-        groups::{AppendWaiter, GroupPublish},
+        groups::{AppendWaiter, GroupPublish, PublishSource},
         pending_requests::PendingRequest,
     },
-    state::replica::{DeliveryPath, LoggedPublish, Publisher},
+    state::{
+        replica::{DeliveryPath, LoggedPublish, Publisher},
+        spools::SpoolId,
+    },
     time::Moment,
 };
 
@@ -32,6 +35,8 @@ pub(super) struct LinkPublish<'a> {
     /// The payload, if it is in shared memory already.
     pub(super) payload: Option<&'a Bytes>,
     pub(super) publisher: Publisher,
+    /// The integration by which the message came in.
+    pub(super) bridge: Option<SpoolId>,
     /// Who waits for the confirmation of a message at QoS 1 or 2.
     pub(super) requester: Requester,
     /// At QoS 1 and 2 none of them is congested.
@@ -127,9 +132,10 @@ impl Shard {
             qos,
             ..
         } = publish.message;
-        let publisher = match publish.requester {
-            Requester::Publish(of, _) => Some(of.slot),
-            _ => None,
+        let source = match (publish.requester, publish.publisher) {
+            (Requester::Publish(of, _), _) => PublishSource::Connection(of.slot),
+            (_, Publisher::Api(principal)) => PublishSource::Api(principal.actor, publish.bridge),
+            _ => PublishSource::Node,
         };
         let message = GroupPublish {
             space,
@@ -137,7 +143,7 @@ impl Shard {
             body,
             qos,
             is_retained: false,
-            publisher,
+            source,
         };
         let appends = self.append(now, &message, key.map(AppendWaiter::Confirmation));
         if let Some(key) = key {
@@ -150,7 +156,7 @@ impl Shard {
         &mut self,
         now: Moment,
         id: RequestId,
-        (publisher, groups): (Option<u32>, GroupMatch),
+        (source, groups): (PublishSource, GroupMatch),
         message: LoggedPublish,
     ) {
         if groups != GroupMatch::None {
@@ -160,7 +166,7 @@ impl Shard {
                 body: message.body.at(self.cluster.clock.read(now)),
                 qos: message.qos,
                 is_retained: message.path == DeliveryPath::Retain,
-                publisher,
+                source,
             };
             self.append(now, &shared, Some(AppendWaiter::Request(id)));
             self.flush_appends();

@@ -29,7 +29,8 @@ impl Shard {
         let has_new_peers = old.is_none_or(|old| old.peers != table.peers);
         let may_have_room = old.is_some_and(|old| {
             let is_same = old.held_partitions.ptr_eq(&table.held_partitions)
-                && old.catalog.is_same(&table.catalog);
+                && old.catalog.is_same(&table.catalog)
+                && old.integrations.is_same(&table.integrations);
             !is_same && !old.held_partitions.is_empty()
         });
         let ended = self.cluster.adopt(table);

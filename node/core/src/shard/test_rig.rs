@@ -100,6 +100,7 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         .iter()
         .fold(NodeSet::default(), |set, peer| set.with(peer.slot));
     Arc::new(RoutingTable {
+        integrations: Default::default(),
         index: Index(index),
         as_of: LogPosition::new(Index(index), 0),
         me: ME,
@@ -296,7 +297,7 @@ impl Rig {
             .handle_login(self.now, login)
             .expect("the shard serves");
         let claim = self.requests().pop();
-        assert!(matches!(claim, Some(ControlRequest::Claim { claim }) if claim.conn == conn));
+        assert!(matches!(claim, Some(ControlRequest::Claim { claim, .. }) if claim.conn == conn));
         conn
     }
 

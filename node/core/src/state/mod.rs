@@ -5,6 +5,10 @@
 pub mod injected_bug;
 mod stored_qos;
 
+pub mod spools;
+
+pub mod integrations;
+
 pub mod catalog;
 
 pub mod interest;
@@ -12,8 +16,6 @@ pub mod interest;
 pub mod retained;
 
 pub mod persistent_sessions;
-
-pub mod spools;
 
 pub mod groups;
 

@@ -153,7 +153,7 @@ pub(super) fn record_groups(state: &Replica, now: Option<ClusterTime>) {
     gauge!(GROUPS).set(counts.groups as f64);
     gauge!(MEMBERS, "state" => "online").set(counts.connected as f64);
     gauge!(MEMBERS, "state" => "offline").set(counts.offline as f64);
-    let backlog = state.spools().backlog();
+    let backlog = state.spools().group_backlog(None);
     gauge!(BACKLOG).set(backlog.messages as f64);
     gauge!(BACKLOG_BYTES).set(backlog.bytes as f64);
     let age = now

@@ -127,7 +127,7 @@ async fn serve(shards: &Shards, requests: &mut mpsc::Receiver<(ShardId, ControlR
     loop {
         let (_, request) = requests.recv().await.unwrap();
         match request {
-            ControlRequest::Claim { claim } => {
+            ControlRequest::Claim { claim, .. } => {
                 let claimed = ShardEvent::Claimed {
                     conn: claim.conn,
                     epoch: Epoch(LogPosition(100)),
@@ -253,6 +253,7 @@ async fn a_link_never_overtakes_the_log() {
         incarnation: life(2),
     };
     let table = RoutingTable {
+        integrations: Default::default(),
         level: mainstay_core::state::replica::FeatureLevel::NEWEST,
         index: Index(1),
         as_of: LogPosition::default(),

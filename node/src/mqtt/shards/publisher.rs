@@ -69,6 +69,7 @@ impl Publisher {
         let units = (payload.len() / UNIT + LEAST).min(UNITS);
         let units = u32::try_from(units).map_err(|_| ApiPublishError::TooLarge)?;
         let submission = Submission {
+            bridged: None,
             principal,
             topic: topic.to_owned(),
             payload,

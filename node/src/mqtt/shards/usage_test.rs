@@ -44,6 +44,7 @@ fn catalog(created_at: i64) -> Catalog {
 
 fn adopt(shards: &Shards, incarnation: u64, catalog: Catalog, revoked: Option<RevokedAccess>) {
     let table = RoutingTable {
+        integrations: Default::default(),
         level: mainstay_core::state::replica::FeatureLevel::NEWEST,
         index: Index(1),
         as_of: LogPosition::default(),

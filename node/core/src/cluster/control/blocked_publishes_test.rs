@@ -98,7 +98,14 @@ impl Scenario {
 
     fn claim(&mut self, claim: Claim) -> Epoch {
         self.world.clear();
-        self.world.request(0, 1, ControlRequest::Claim { claim });
+        self.world.request(
+            0,
+            1,
+            ControlRequest::Claim {
+                claim,
+                peer: Default::default(),
+            },
+        );
         let events = self.world.nodes[0].events.iter();
         let mut epochs = events.filter_map(|(_, event)| match event {
             ShardEvent::Claimed { epoch, .. } => Some(*epoch),
@@ -115,6 +122,7 @@ impl Scenario {
 
     fn leave(&mut self, epoch: Epoch) {
         let release = ControlRequest::Release {
+            why: crate::protocol::reason::CloseReason::IoError,
             id: None,
             key: self.subscriber.key.clone(),
             epoch,
@@ -256,6 +264,7 @@ fn what_a_publisher_that_went_away_had_waiting_is_gone_with_it() {
     let epoch = scenario.publisher;
     let (publishes_will, sent) = (false, 0);
     let release = ControlRequest::Release {
+        why: crate::protocol::reason::CloseReason::IoError,
         id: None,
         key,
         epoch,
@@ -419,9 +428,14 @@ fn on_full_disks_old_sessions_go_on_and_new_ones_are_refused() {
     new.conn.slot = 9;
     scenario.world.clear();
     let claim = new.clone();
-    scenario
-        .world
-        .request(0, 1, ControlRequest::Claim { claim });
+    scenario.world.request(
+        0,
+        1,
+        ControlRequest::Claim {
+            claim,
+            peer: Default::default(),
+        },
+    );
     let events = &scenario.world.nodes[0].events;
     let refused = |(_, event): &(_, ShardEvent)| matches!(event, ShardEvent::ClaimFailed { why, .. } if *why == CloseReason::DiskFull);
     assert!(events.iter().any(refused), "{events:?}");

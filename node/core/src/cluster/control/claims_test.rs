@@ -34,6 +34,7 @@ fn claims_and_stores_are_answered_to_their_shard() {
         0,
         1,
         ControlRequest::Claim {
+            peer: Default::default(),
             claim: claim.clone(),
         },
     );
@@ -90,6 +91,7 @@ fn claims_and_stores_are_answered_to_their_shard() {
         0,
         1,
         ControlRequest::Claim {
+            peer: Default::default(),
             claim: Claim {
                 credential: Credential::Password(id(1)),
                 ..claim
@@ -116,6 +118,7 @@ fn a_claim_without_a_quorum_fails_and_is_given_up_if_it_is_applied_later() {
         0,
         1,
         ControlRequest::Claim {
+            peer: Default::default(),
             claim: claim.clone(),
         },
     );
@@ -151,10 +154,18 @@ fn a_claim_without_a_quorum_fails_and_is_given_up_if_it_is_applied_later() {
 fn a_disconnect_is_answered_when_no_later_claim_finds_the_session_owned() {
     let (mut world, claim) = with_broker();
     let key = claim.key.clone();
-    world.request(0, 1, ControlRequest::Claim { claim });
+    world.request(
+        0,
+        1,
+        ControlRequest::Claim {
+            claim,
+            peer: Default::default(),
+        },
+    );
     let epoch = claimed(&world).unwrap();
     world.nodes[0].does.propose = false;
     let release = ControlRequest::Release {
+        why: crate::protocol::reason::CloseReason::IoError,
         id: Some(RequestId(7)),
         key: key.clone(),
         epoch,

@@ -103,7 +103,14 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
         ..claim
     };
     let key = claim.key.clone();
-    world.request(0, 1, ControlRequest::Claim { claim });
+    world.request(
+        0,
+        1,
+        ControlRequest::Claim {
+            claim,
+            peer: Default::default(),
+        },
+    );
     let events = world.nodes[0].events.iter();
     let mut claimed = events.filter_map(|(_, event)| match event {
         ShardEvent::Claimed { epoch, .. } => Some(*epoch),
@@ -111,6 +118,7 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
     });
     let epoch: Epoch = claimed.next_back().unwrap();
     let release = ControlRequest::Release {
+        why: crate::protocol::reason::CloseReason::IoError,
         id: None,
         key,
         epoch,

@@ -10,12 +10,12 @@ use crate::{
         proposer::{Proposer, ProposerFull},
         shard_messages::{RequestId, ShardEvent},
     },
-    ids::ShardId,
+    ids::{SessionKey, ShardId},
     state::{
         injected_bug::InjectedBug,
         replica::{Command, Lane, LoggedPublish, Outcome, Refusal, Replica},
     },
-    time::{Moment, WallTime},
+    time::{Moment, WallClock, WallTime},
 };
 
 /// Borrowed from [`super::Control`] while one input is handled.
@@ -24,6 +24,7 @@ pub(super) struct Context<'a> {
     /// The time by which sessions end before the cluster has a clock. 0, by which none ends, unless a test injects
     /// [`ControlBug::TimeOfDayTrusted`].
     pub(super) wall: WallTime,
+    pub(super) wall_clock: WallClock,
     pub(super) config: &'a Config,
     /// The disks of the cluster are nearly full: nothing that makes the state larger is proposed.
     pub(super) disks_full: bool,
@@ -43,6 +44,12 @@ impl Context<'_> {
         for shard in self.config.all_shards().iter() {
             self.send_to_shard(shard, event.clone());
         }
+    }
+
+    /// The wall clock, if integrations need it for the events and wills of this session.
+    pub(super) fn event_time(&self, key: &SessionKey) -> Option<WallTime> {
+        let integrations = self.state.integrations().of_space(&key.principal.space);
+        (!integrations.is_empty()).then(|| self.wall_clock.read(self.now))
     }
 
     /// Proposes a command that cannot be refused to anybody, such as the end of a session.

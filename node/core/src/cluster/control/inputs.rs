@@ -23,7 +23,7 @@ use crate::{
     state::replica::{
         AppliedEntry, Command, Departure, Effect, FeatureLevel, Lane, Outcome, Refusal, Replica,
     },
-    time::{Moment, WallTime},
+    time::{Moment, WallClock, WallTime},
 };
 
 impl Control {
@@ -308,6 +308,17 @@ impl Control {
         }
     }
 
+    /// The wall clock, which dates messages and events for integrations. To be called before the first input, and then
+    /// about once a second.
+    pub fn handle_wall_clock(&mut self, now: Moment, wall: WallTime) {
+        let clock = WallClock::new(now, wall);
+        if clock.differs_from(self.wall_clock) {
+            self.wall_clock = clock;
+            let (_, mut context, _) = self.borrow_parts(now);
+            context.send_to_all_shards(&ShardEvent::WallClock(clock));
+        }
+    }
+
     /// Whether the disks or the memory of the cluster are nearly full. If so, commands that make the state larger are refused, and
     /// messages wait for a while.
     pub fn handle_disks(&mut self, full: bool) {
@@ -441,7 +452,7 @@ impl Control {
                 reason,
                 copies,
             } if *incarnation == own => running.dropped_messages.add(*reason, *copies),
-            Effect::GroupChanged(spool) => {
+            Effect::GroupChanged(spool) | Effect::IntegrationChanged(spool) => {
                 running.spools.handle_changed(*spool);
                 running.handle_routes_changed(index);
             }

@@ -120,6 +120,11 @@ impl LeaderDuties {
         command: Command,
     ) -> Result<(), ProposerFull> {
         if self.proposed.insert(duty) {
+            let may_publish = matches!(duty, Duty::Sweep(_) | Duty::Expire | Duty::Purge(_));
+            if may_publish && !context.state.integrations().is_empty() {
+                let clock = Command::SetWallClock(context.wall_clock.read(context.now));
+                context.propose_required(Lane::Liveness, clock, ReplyTarget::Nobody)?;
+            }
             context.propose_required(Lane::Liveness, command, ReplyTarget::Duty(duty))?;
         }
         Ok(())

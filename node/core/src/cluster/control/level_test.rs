@@ -113,6 +113,7 @@ fn a_node_with_too_many_commands_tells_its_settings_for_sessions_later() {
         ..claim.key
     };
     let release = ControlRequest::Release {
+        why: crate::protocol::reason::CloseReason::IoError,
         id: None,
         key,
         epoch: Epoch(LogPosition::default()),

@@ -80,7 +80,7 @@ use crate::{
         replica::{FeatureLevel, Replica, SpaceLimits},
         spools::SpoolLimits,
     },
-    time::{ClusterTime, Moment, Timing, WallTime},
+    time::{ClusterTime, Moment, Timing, WallClock, WallTime},
 };
 
 /// The settings that control needs.
@@ -133,6 +133,7 @@ pub struct Control {
     outputs: VecDeque<Output>,
     /// As [`Context`] has it.
     wall: WallTime,
+    wall_clock: WallClock,
     /// As [`Context`] has it.
     disks_full: bool,
     bug: InjectedBug<ControlBug>,
@@ -158,6 +159,7 @@ impl Control {
             next_read_round: 1,
             outputs: VecDeque::new(),
             wall: WallTime::default(),
+            wall_clock: WallClock::default(),
             disks_full: false,
             bug: InjectedBug::default(),
             config,
@@ -310,6 +312,7 @@ impl Control {
         let context = Context {
             now,
             wall: self.wall,
+            wall_clock: self.wall_clock,
             disks_full: self.disks_full,
             config: &self.config,
             state: &self.state,
@@ -345,6 +348,7 @@ impl Control {
             return;
         };
         self.next_read_round = running.read_indexes.next();
+        self.outputs.extend(running.spools.resignations());
         self.holder.stop();
         self.proposer.stop();
         self.outputs.push_back(Output::Links { links: None });

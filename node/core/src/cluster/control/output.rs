@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use crate::{
     cluster::{routing_table::Peer, shard_messages::ShardEvent},
+    forwarding::Assignment,
     ids::{Incarnation, Index, NodeId, NodeSet, ShardId},
-    state::replica::{Entry, FeatureLevel, Outcome},
+    state::{
+        replica::{Entry, FeatureLevel, Outcome},
+        spools::SpoolId,
+    },
 };
 
 /// A node's request for a lease.
@@ -73,6 +77,11 @@ pub enum Output {
     },
     /// Tell all peers at once that this node has applied the log up to this index, and that all its shards route by it.
     Report(Index),
+    /// This node owns the integration with this backlog, and this is its newest state. `None`: it owns it no longer.
+    Forward {
+        spool: SpoolId,
+        assignment: Option<Assignment>,
+    },
     /// The node has shut down in order: the process may exit.
     Drained,
 }

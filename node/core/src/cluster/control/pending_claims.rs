@@ -14,7 +14,10 @@ use crate::{
     },
     ids::{ConnId, Epoch, LogPosition, SessionKey},
     protocol::reason::CloseReason,
-    state::replica::{Claim, Command, Lane, Outcome, Refusal, Replica},
+    state::{
+        integrations::ClientPeer,
+        replica::{Claim, Command, Lane, Outcome, Refusal, Replica},
+    },
     time::Moment,
 };
 
@@ -34,7 +37,7 @@ struct WaitingClaim {
 }
 
 impl PendingClaims {
-    pub(super) fn add(&mut self, context: &mut Context<'_>, claim: Claim) {
+    pub(super) fn add(&mut self, context: &mut Context<'_>, claim: Claim, peer: ClientPeer) {
         let (conn, key) = (claim.conn, claim.key.clone());
         let id = self.next;
         // On a full disk, clients may still come back to sessions that exist, to consume their messages.
@@ -45,9 +48,13 @@ impl PendingClaims {
             context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
             return;
         }
+        let command = match context.event_time(&key) {
+            Some(at) => Command::ClaimAt(Box::new((claim, at, peer))),
+            None => Command::Claim(claim),
+        };
         if context
             .proposer
-            .submit(Lane::Work, Command::Claim(claim), ReplyTarget::Claim(id))
+            .submit(Lane::Work, command, ReplyTarget::Claim(id))
             .is_err()
         {
             let why = CloseReason::NoQuorum;
@@ -88,12 +95,10 @@ impl PendingClaims {
         let why = match outcome {
             Outcome::Done(position) if has_failed => {
                 // The client was told that its CONNECT failed, so its will must not be published.
-                let command = Command::Release {
-                    key,
-                    epoch: Epoch(position),
-                    publishes_will: false,
-                    sent: 0,
-                };
+                let cause = context
+                    .event_time(&key)
+                    .map(|at| (at, CloseReason::NoQuorum));
+                let command = Command::release(key, Epoch(position), false, 0, None, cause);
                 return context.propose_required(Lane::Work, command, ReplyTarget::Nobody);
             }
             Outcome::Done(position) => {

@@ -171,6 +171,7 @@ impl Routing {
                 up,
                 routes: self.routes.clone(),
                 groups: context.state.groups().clone(),
+                integrations: context.state.integrations().routes().clone(),
                 held_partitions: context.state.spools().held().clone(),
                 catalog: context.state.catalog().clone(),
                 revoked: std::mem::take(&mut self.revoked),

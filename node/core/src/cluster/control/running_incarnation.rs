@@ -156,8 +156,8 @@ impl RunningIncarnation {
                 self.routing.handle_adopted(shard, index);
                 Ok(())
             }
-            ControlRequest::Claim { claim } => {
-                self.claims.add(context, claim);
+            ControlRequest::Claim { claim, peer } => {
+                self.claims.add(context, claim, peer);
                 Ok(())
             }
             ControlRequest::Release {
@@ -167,23 +167,11 @@ impl RunningIncarnation {
                 publishes_will,
                 sent,
                 terms,
+                why,
             } => {
                 self.blocked_publishes.remove_connection(context, epoch);
-                let command = match terms {
-                    None => Command::Release {
-                        key,
-                        epoch,
-                        publishes_will,
-                        sent,
-                    },
-                    Some(terms) => Command::ReleaseAt {
-                        key,
-                        epoch,
-                        publishes_will,
-                        sent,
-                        terms,
-                    },
-                };
+                let cause = context.event_time(&key).map(|at| (at, why));
+                let command = Command::release(key, epoch, publishes_will, sent, terms, cause);
                 let target = id.map_or(ReplyTarget::Nobody, |id| ReplyTarget::SessionUpdate {
                     shard,
                     id,

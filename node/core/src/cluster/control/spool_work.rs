@@ -6,9 +6,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     cluster::{
-        control::{Context, reply_target::ReplyTarget},
+        control::{Context, ControlBug, Output, reply_target::ReplyTarget},
         shard_messages::{RequestId, ShardEvent},
     },
+    forwarding::{self, Assignment},
     ids::{Incarnation, ShardId},
     state::{
         replica::{Command, Lane, Outcome, Refusal},
@@ -19,6 +20,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct SpoolWork {
     changed: BTreeSet<SpoolId>,
+    /// The backlogs of the integrations that this node forwards.
+    forwarded: BTreeSet<SpoolId>,
     has_proposed_limits: bool,
 }
 
@@ -29,6 +32,10 @@ impl SpoolWork {
 
     pub(super) fn send_changes(&mut self, context: &mut Context<'_>, own: Incarnation) {
         while let Some(spool) = self.changed.pop_first() {
+            if spool.is_of_integration() {
+                self.send_assignment(context, own, spool);
+                continue;
+            }
             let (group, partition) = (context.state.groups().get(spool), spool.partition());
             if group.is_some_and(|group| group.consumer != Some(own)) {
                 continue;
@@ -43,9 +50,44 @@ impl SpoolWork {
         }
     }
 
-    /// Not before the first group, which also shows that all nodes know the command.
+    /// The outputs for the end of the incarnation.
+    pub(super) fn resignations(&self) -> impl Iterator<Item = Output> {
+        self.forwarded.iter().map(|&spool| Output::Forward {
+            spool,
+            assignment: None,
+        })
+    }
+
+    fn send_assignment(&mut self, context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
+        let integrations = context.state.integrations();
+        let status = integrations.status(spool).filter(|status| {
+            status.owner == Some(own) || context.bug.has(ControlBug::EveryNodeForwards)
+        });
+        let backlog = context.state.spools().partition(spool.partition());
+        let assignment = match (integrations.of_spool(spool), status, backlog) {
+            (Some(integration), Some(status), Some(backlog)) => {
+                self.forwarded.insert(spool);
+                Some(Assignment {
+                    integration: Arc::clone(integration),
+                    owner: own,
+                    backlog: Arc::clone(backlog),
+                    health: status.health.clone(),
+                    share: forwarding::share(self.forwarded.len()),
+                })
+            }
+            _ if self.forwarded.remove(&spool) => None,
+            _ => return,
+        };
+        context
+            .outputs
+            .push_back(Output::Forward { spool, assignment });
+    }
+
+    /// Not before the first group or integration, which also shows that all nodes know the command.
     pub(super) fn propose_limits(&mut self, context: &mut Context<'_>) {
-        if self.has_proposed_limits || context.state.groups().is_empty() {
+        if self.has_proposed_limits
+            || context.state.groups().is_empty() && context.state.integrations().is_empty()
+        {
             return;
         }
         let (node, limits) = (context.config.node, context.config.spool_limits);

@@ -13,6 +13,8 @@ pub(super) fn of(command: &Command) -> usize {
         + match command {
             Command::Change(change) => change.bytes(),
             Command::Claim(claim) => of_claim(claim),
+            Command::ClaimAt(claim) => of_claim(&claim.0) + 32,
+            Command::Forwarded(report) => report.bytes(),
             Command::Release { key, .. } | Command::ReleaseAt { key, .. } => key.client_id.0.len(),
             Command::AddInterest { filter, .. } | Command::RemoveInterest { filter, .. } => {
                 filter.as_str().len()
@@ -24,6 +26,7 @@ pub(super) fn of(command: &Command) -> usize {
             | Command::RaiseLevel { .. }
             | Command::AdvanceClock { .. }
             | Command::LimitSpaces(_)
+            | Command::SetWallClock(_)
             | Command::LimitSessions(_)
             | Command::LimitSpools { .. }
             | Command::RemoveMember { .. }

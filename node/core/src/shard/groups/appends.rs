@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
-    ids::SpaceId,
+    ids::{Actor, SpaceId},
     limits::BATCH_BYTES,
     protocol::{body::BodyRef, codec::QoS, reason::DropReason},
     shard::{
         Shard, cluster_view::GroupMatch, connection::ReadPause, input::PacketOutcome, slab::Slab,
     },
     state::{
+        integrations::IntegrationRecord,
         replica::Outcome,
-        spools::{Block, PartitionId, SpoolRecord},
+        spools::{Block, PartitionId, SpoolId, SpoolRecord},
     },
     time::{ClusterTime, Moment},
 };
@@ -22,7 +23,7 @@ const BLOCK_BYTES: usize = BATCH_BYTES / 2;
 /// Publishers wait for the next round when this much was encoded: each group gets a copy of a message.
 const ROUND_BYTES: usize = 16 * 1024 * 1024;
 
-/// A message for the groups that take its topic.
+/// A message for the groups and integrations that take its topic.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) struct GroupPublish<'a> {
     pub(in crate::shard) space: SpaceId,
@@ -31,8 +32,17 @@ pub(in crate::shard) struct GroupPublish<'a> {
     pub(in crate::shard) body: BodyRef<'a>,
     pub(in crate::shard) qos: QoS,
     pub(in crate::shard) is_retained: bool,
-    /// The slot of its connection, if it has one.
-    pub(in crate::shard) publisher: Option<u32>,
+    pub(in crate::shard) source: PublishSource,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) enum PublishSource {
+    /// By its slot.
+    Connection(u32),
+    /// With the integration by which the message came in, if any.
+    Api(Actor, Option<SpoolId>),
+    /// The broker itself.
+    Node,
 }
 
 /// Who learns the outcome for a message at QoS 1 or 2.
@@ -83,18 +93,18 @@ impl Appends {
 
     fn push(
         &mut self,
-        partition: PartitionId,
-        record: &SpoolRecord<'_>,
+        (partition, time): (PartitionId, ClusterTime),
+        encode: impl FnOnce(&mut Vec<u8>),
         waiter: Option<AppendWaiter>,
         requests: &mut Vec<ControlRequest>,
     ) {
         let block = self.open.entry(partition).or_insert_with(|| OpenBlock {
             data: Vec::with_capacity(512),
-            time: record.time,
+            time,
             waiters: Waiters::default(),
         });
         let before = block.data.len();
-        record.encode(&mut block.data);
+        encode(&mut block.data);
         block.waiters.add(waiter);
         self.round_bytes += block.data.len() - before;
         if block.data.len() >= BLOCK_BYTES {
@@ -172,7 +182,7 @@ impl Shard {
         Err(PacketOutcome::Stop)
     }
 
-    /// Adds a message to the blocks of its groups. Returns to how many. `waiter` is ignored at QoS 0.
+    /// Adds a message to the blocks of its spools. Returns to how many. `waiter` is ignored at QoS 0.
     pub(in crate::shard) fn append(
         &mut self,
         now: Moment,
@@ -186,13 +196,22 @@ impl Shard {
             space, topic, qos, ..
         } = *message;
         let waiter = waiter.filter(|_| qos != QoS::AtMostOnce);
-        let publisher = message
-            .publisher
-            .and_then(|slot| self.connections.get(slot));
-        let client_id = publisher.map_or("", |connection| &connection.key.client_id.0);
+        let (actor, client_id, bridge) = match message.source {
+            PublishSource::Connection(slot) => {
+                let key = self.connections.get(slot).map(|connection| &connection.key);
+                (
+                    key.map(|key| key.principal.actor),
+                    key.map_or("", |key| &key.client_id.0),
+                    None,
+                )
+            }
+            PublishSource::Api(actor, bridge) => (Some(actor), "", bridge),
+            PublishSource::Node => (None, "", None),
+        };
+        let time = self.cluster.clock.read(now);
         let mut record = SpoolRecord {
-            time: self.cluster.clock.read(now),
-            key: SpoolRecord::key_of(topic, client_id),
+            time,
+            key: 0,
             qos,
             is_retained: message.is_retained,
             topic: ["", ""],
@@ -208,15 +227,54 @@ impl Shard {
             if qos == QoS::AtMostOnce && table.holds(&space, spool) {
                 return self.counters.dropped(DropReason::SpoolFull, 1);
             }
+            if count == 0 {
+                record.key = SpoolRecord::key_of(topic, client_id);
+            }
             count += 1;
             record.topic = name;
             if record.body.bytes() < BLOCK_BYTES {
-                return appends.push(spool.partition(), &record, waiter, requests);
+                return appends.push(
+                    (spool.partition(), time),
+                    |out| record.encode(out),
+                    waiter,
+                    requests,
+                );
             }
             // Groups share the memory of a large record.
             let block = large.entry(name).or_insert_with(|| record.to_block());
             appends.push_block(spool.partition(), block.clone(), waiter, requests);
         });
+        let mut large = None;
+        for integration in table.integrations.find(&space, topic, bridge) {
+            if qos == QoS::AtMostOnce && table.holds_for(integration) {
+                self.counters.dropped(DropReason::SpoolFull, 1);
+                continue;
+            }
+            count += 1;
+            let record = IntegrationRecord {
+                at: self.cluster.wall_clock.read(now),
+                device: actor.and_then(Actor::device),
+                client_id,
+                topic,
+                qos,
+                is_retained: message.is_retained,
+                body: message.body,
+                event: None,
+                failure: None,
+            };
+            let partition = integration.spool.partition();
+            if message.body.bytes() < BLOCK_BYTES {
+                appends.push(
+                    (partition, time),
+                    |out| record.encode(out),
+                    waiter,
+                    requests,
+                );
+            } else {
+                let block = large.get_or_insert_with(|| record.to_block(time));
+                appends.push_block(partition, block.clone(), waiter, requests);
+            }
+        }
         count
     }
 

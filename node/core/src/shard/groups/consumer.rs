@@ -18,15 +18,12 @@ use crate::{
     session::SessionBug,
     shard::{
         counters::Counters,
-        groups::{
-            envelope::{self, Channel, Header, Kind, ShardAddress},
-            spool_reader::SpoolReader,
-        },
+        groups::envelope::{self, Channel, Header, Kind, ShardAddress},
     },
     state::{
         groups::{Group, MemberAddress},
         injected_bug::InjectedBug,
-        spools::{Partition, PartitionId, SpoolRecord},
+        spools::{Partition, PartitionId, SpoolReader, SpoolRecord},
     },
     time::{ClusterTime, Moment},
 };

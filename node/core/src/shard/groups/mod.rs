@@ -10,7 +10,6 @@ mod dispatch;
 mod envelope;
 mod members;
 mod membership;
-mod spool_reader;
 
 #[cfg(test)]
 mod consumer_test;
@@ -19,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{state::spools::PartitionId, time::Moment};
 
-pub(super) use appends::{AppendWaiter, GroupPublish};
+pub(super) use appends::{AppendWaiter, GroupPublish, PublishSource};
 
 use appends::Appends;
 use consumer::Consumer;

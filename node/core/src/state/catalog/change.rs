@@ -6,9 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{LogPosition, Principal, ResourceId, SpaceId},
-    state::catalog::{
-        Certificate, CertificateText, Credential, Export, Fingerprint, Operation, Password,
-        Resource, ServiceAccount, Settings, Token,
+    state::{
+        catalog::{
+            Certificate, CertificateText, Credential, Export, Fingerprint, Operation, Password,
+            Resource, ServiceAccount, Settings, Token,
+        },
+        integrations::IntegrationEdit,
     },
     time::WallTime,
 };
@@ -88,6 +91,8 @@ pub enum Edit {
         certificate: Certificate,
         text: Arc<str>,
     },
+    /// An edit of level 7.
+    Integration(Box<IntegrationEdit>),
 }
 
 /// Whose connections a change ends.
@@ -163,7 +168,11 @@ impl Edit {
 
     /// Whether it adds something. Other settings take the place of those before them.
     pub fn grows(&self) -> bool {
-        !matches!(self, Self::Update { .. }) && self.bytes() > 0
+        match self {
+            Self::Update { .. } => false,
+            Self::Integration(edit) => edit.grows(),
+            _ => self.bytes() > 0,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -180,6 +189,7 @@ impl Edit {
                 certificate, text, ..
             } => PART + certificate.der.len() + text.len(),
             Self::AddExport { export, .. } => export.bytes(),
+            Self::Integration(edit) => PART + edit.bytes(),
             Self::AddToken(token) => PART + token.name.len(),
             Self::AddServiceAccount(account) => {
                 PART + account.name.len() + account.public_key.len()

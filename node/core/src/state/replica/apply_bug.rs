@@ -20,4 +20,6 @@ pub enum ApplyBug {
     SlotBeforeSweep,
     /// A delayed will stays after it was published, and is published again when its session ends.
     DelayedWillTwice,
+    /// The progress of an integration counts whichever node reports it.
+    AnyNodeAdvances,
 }

@@ -12,11 +12,13 @@ use crate::{
     protocol::{
         body::Body,
         codec::{PacketId, QoS},
+        reason::CloseReason,
         topic::{TopicFilter, TopicName},
     },
     state::{
         catalog::{Change, Credential, Edit, Resource},
         groups::GroupSubscription,
+        integrations::{ClientPeer, ForwardingReport},
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{FeatureLevel, SpaceLimits},
         spools::{Block, PartitionId, SpoolLimits},
@@ -142,13 +144,15 @@ pub enum Command {
     ForgetNode {
         node: NodeId,
     },
-    /// `Release` with its time, which MQTT 5 needs. A command of level 7.
+    /// `Release` with what MQTT 5 or integrations need. A command of level 7.
     ReleaseAt {
         key: SessionKey,
         epoch: Epoch,
         publishes_will: bool,
         sent: u64,
-        terms: ReleaseTerms,
+        terms: Option<ReleaseTerms>,
+        /// When and why the connection was closed, if its space has an integration.
+        cause: Option<(WallTime, CloseReason)>,
     },
     /// A connection joins a group, or changes its subscription there. A command of level 7, as the next four.
     JoinGroup(Box<GroupJoin>),
@@ -171,6 +175,12 @@ pub enum Command {
         node: NodeId,
         limits: SpoolLimits,
     },
+    /// `Claim` in a space that has an integration: when and from where the client connected. A command of level 7, as the
+    /// next two.
+    ClaimAt(Box<(Claim, WallTime, ClientPeer)>),
+    /// The leader's wall clock, for the events and wills of the duty that follows.
+    SetWallClock(WallTime),
+    Forwarded(Box<ForwardingReport>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,6 +230,33 @@ impl Command {
             Self::Publish(store) => store.grows(),
             Self::Append { .. } => true,
             _ => false,
+        }
+    }
+
+    /// `Release`, which all levels know, unless there is more to say.
+    pub fn release(
+        key: SessionKey,
+        epoch: Epoch,
+        publishes_will: bool,
+        sent: u64,
+        terms: Option<ReleaseTerms>,
+        cause: Option<(WallTime, CloseReason)>,
+    ) -> Self {
+        match (terms, cause) {
+            (None, None) => Self::Release {
+                key,
+                epoch,
+                publishes_will,
+                sent,
+            },
+            _ => Self::ReleaseAt {
+                key,
+                epoch,
+                publishes_will,
+                sent,
+                terms,
+                cause,
+            },
         }
     }
 

@@ -155,7 +155,9 @@ pub enum Effect {
     },
     /// A group was created or has ended, or its members or its consumer changed.
     GroupChanged(SpoolId),
-    /// A spool got records or progress.
+    /// An integration was created, changed or deleted.
+    IntegrationChanged(SpoolId),
+    /// A spool got records or progress, or its integration another owner.
     SpoolChanged(SpoolId),
     /// A spool began or ceased to hold its publishers.
     HeldSpoolsChanged,

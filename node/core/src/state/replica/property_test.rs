@@ -48,7 +48,7 @@ proptest! {
         prop_assert_eq!(after.groups().counts(), run.log.replica.groups().counts());
         let spools = |replica: &Replica| {
             let spools = replica.spools();
-            (spools.backlog_of(&space()), spools.sealed_bytes(), spools.open_bytes())
+            (spools.group_backlog(Some(&space())), spools.sealed_bytes(), spools.open_bytes())
         };
         prop_assert_eq!(spools(&after), spools(&run.log.replica));
     }

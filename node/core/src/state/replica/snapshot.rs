@@ -18,7 +18,7 @@ use crate::{
     },
     state::{
         catalog::{CertificateText, Operation, Resource, ServiceAccount, Token},
-        groups,
+        groups, integrations,
         persistent_sessions::{self, SessionNumber},
         replica::{
             Departure, Error, FeatureLevel, Replica, SessionOwner, SpaceLimits, clock::Clock,
@@ -100,9 +100,10 @@ enum Record {
     Departure(NodeId, Departure),
     /// Absent before [`FeatureLevel::MQTT5`].
     DelayedWill(SessionNumber, DelayedWill),
-    /// Both are absent before [`FeatureLevel::MQTT5`].
+    /// These three are absent before [`FeatureLevel::MQTT5`].
     Spool(spools::Record),
     Group(groups::Record),
+    Integration(integrations::Record),
 }
 
 impl Replica {
@@ -339,6 +340,7 @@ impl Replica {
                     .map(|record| Ok(Record::Spool(record?))),
             )
             .chain(self.groups.records().map(Record::Group).map(Ok))
+            .chain(self.integrations.records().map(Record::Integration).map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
 }

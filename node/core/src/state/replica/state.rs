@@ -12,6 +12,7 @@ use crate::{
         catalog::{Catalog, Operations, Tokens},
         groups::Groups,
         injected_bug::InjectedBug,
+        integrations::Integrations,
         interest::Interest,
         persistent_sessions::{PersistentSessions, PersistentSubscription, SessionLimits},
         replica::{
@@ -49,6 +50,7 @@ pub struct Replica {
     pub(super) persistent_sessions: PersistentSessions,
     pub(super) groups: Groups,
     pub(super) spools: Spools,
+    pub(super) integrations: Integrations,
     pub(super) bug: InjectedBug<ApplyBug>,
 }
 
@@ -211,6 +213,10 @@ impl Replica {
 
     pub fn groups(&self) -> &Groups {
         &self.groups
+    }
+
+    pub fn integrations(&self) -> &Integrations {
+        &self.integrations
     }
 
     pub fn spools(&self) -> &Spools {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ids::LogPosition, time::ClusterTime};
 
-/// The position of the command that created a spool.
+/// Of a group, the position of the command that created it. Those of integrations are above all positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SpoolId(pub LogPosition);
 
@@ -27,6 +27,29 @@ pub struct PartitionId {
 }
 
 impl SpoolId {
+    const INTEGRATION: u64 = 1 << 63;
+
+    /// The backlog of the integration with this number. One command can create several, so they are counted.
+    pub(crate) fn of_integration(number: u64) -> Self {
+        Self(LogPosition(Self::INTEGRATION | (number << 1)))
+    }
+
+    pub fn is_of_integration(self) -> bool {
+        self.0.0 & Self::INTEGRATION != 0
+    }
+
+    /// The second spool of the integration that has this backlog.
+    #[must_use]
+    pub fn dead_letters(self) -> Self {
+        Self(LogPosition(self.0.0 | 1))
+    }
+
+    /// The first spool of the integration that has this one.
+    #[must_use]
+    pub fn backlog(self) -> Self {
+        Self(LogPosition(self.0.0 & !1))
+    }
+
     /// The only partition while the cluster has one Raft group.
     pub fn partition(self) -> PartitionId {
         PartitionId {

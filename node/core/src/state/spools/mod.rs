@@ -8,6 +8,7 @@ mod chunk;
 mod limits;
 mod offset_set;
 mod partition;
+mod reader;
 mod record;
 mod restore;
 #[expect(
@@ -19,6 +20,7 @@ mod spools;
 pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
 pub use limits::SpoolLimits;
 pub use partition::{Partition, Segment};
+pub use reader::SpoolReader;
 pub use record::{Block, SpoolRecord};
 pub use restore::{ChunkData, Record};
 pub use spools::{AtLimit, HeldPartitions, SpoolBacklog, SpoolChanges, Spools};

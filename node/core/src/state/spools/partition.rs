@@ -2,10 +2,14 @@
 
 use std::{ops::Range, sync::Arc};
 
+use bytes::Bytes;
 use imbl::OrdMap;
 
 use crate::{
-    state::spools::{Block, Chunk, ChunkInfo, PartitionId, offset_set::OffsetSet},
+    state::spools::{
+        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolLimits, SpoolRecord,
+        offset_set::OffsetSet,
+    },
     time::ClusterTime,
 };
 
@@ -23,6 +27,8 @@ pub struct Partition {
     pub(super) blocks: OrdMap<u64, Block>,
     pub(super) sealed_bytes: u64,
     pub(super) open_bytes: u64,
+    /// Its own limit, if that of all spools is not the only one.
+    pub(super) max_bytes: Option<u64>,
 }
 
 /// Where a record is.
@@ -71,6 +77,56 @@ impl Partition {
         self.next - self.done.count()
     }
 
+    /// How many of these offsets are pending.
+    pub fn pending_in(&self, ranges: &[Range<u64>]) -> u64 {
+        let mut done = self.done.clone();
+        done.add(
+            ranges
+                .iter()
+                .map(|range| range.start..range.end.min(self.next)),
+        );
+        done.count() - self.done.count()
+    }
+
+    /// The pending records from `offset` on: at most `count`, and none after they have reached `bytes`. Blocks while it
+    /// reads files.
+    ///
+    /// # Errors
+    /// [`ChunkReadError`]: a file is missing or damaged.
+    pub fn read_pending(
+        &self,
+        mut offset: u64,
+        count: usize,
+        bytes: usize,
+    ) -> Result<Vec<(u64, Bytes)>, ChunkReadError> {
+        let (mut records, mut total) = (Vec::new(), 0);
+        while let Some(segment) = self.segment(self.next_pending(offset)) {
+            let mut data = match segment {
+                Segment::Chunk(chunk) => chunk.read()?,
+                Segment::Block(_, block) => block.data.clone(),
+            };
+            for at in segment.offsets() {
+                let (record, _) = SpoolRecord::split(&data).ok_or(ChunkReadError)?;
+                let record = data.split_to(record.len());
+                if at >= offset && !self.is_done(at) {
+                    total += record.len();
+                    records.push((at, record));
+                    if records.len() >= count || total >= bytes {
+                        return Ok(records);
+                    }
+                }
+            }
+            offset = segment.offsets().end;
+        }
+        Ok(records)
+    }
+
+    /// The limits of all spools, lowered by its own.
+    pub fn limits(&self, all: SpoolLimits) -> SpoolLimits {
+        let spool_bytes = all.spool_bytes.min(self.max_bytes.unwrap_or(u64::MAX));
+        SpoolLimits { spool_bytes, ..all }
+    }
+
     /// What limits count. A chunk counts in full until all its records are done.
     pub fn bytes(&self) -> u64 {
         self.sealed_bytes + self.open_bytes
@@ -85,7 +141,8 @@ impl Partition {
         segment.offsets().contains(&offset).then_some(segment)
     }
 
-    pub(super) fn oldest_time(&self) -> Option<ClusterTime> {
+    /// When the oldest chunk or block that has a pending record began.
+    pub fn oldest_time(&self) -> Option<ClusterTime> {
         Some(match self.oldest()? {
             Segment::Chunk(chunk) => chunk.info().time,
             Segment::Block(_, block) => block.time,

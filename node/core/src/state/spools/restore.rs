@@ -34,6 +34,7 @@ enum Kind {
         open_from: u64,
         done: OffsetSet,
         is_held: bool,
+        max_bytes: Option<u64>,
     },
     Chunk(ChunkInfo, Option<Bytes>),
     Block(PartitionId, Block),
@@ -53,6 +54,7 @@ impl Spools {
                 open_from: first_block.map_or(partition.next, |(first, _)| *first),
                 done: partition.done.clone(),
                 is_held: self.held.contains(id),
+                max_bytes: partition.max_bytes,
             };
             let chunks = partition.chunks.values().map(move |chunk| {
                 let data = (data == ChunkData::Included).then(|| chunk.read());
@@ -80,6 +82,7 @@ impl Spools {
                 open_from,
                 done,
                 is_held,
+                max_bytes,
             } => {
                 if self.partitions.contains_key(&id) || !done.is_valid() || open_from > 1 << 62 {
                     return Err("a partition comes once, with valid offsets");
@@ -87,6 +90,7 @@ impl Spools {
                 let partition = Partition {
                     next: open_from,
                     done,
+                    max_bytes,
                     ..Partition::default()
                 };
                 self.partitions.insert(id, (space, Arc::new(partition)));

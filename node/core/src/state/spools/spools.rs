@@ -3,6 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{NodeId, SpaceId},
@@ -26,7 +27,7 @@ pub struct Spools {
     open_bytes: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AtLimit {
     DropOldest,
     /// Blocks that are in the log already are still appended.
@@ -76,13 +77,17 @@ impl Spools {
         SpoolBacklog::of(self.partitions.values().map(|(_, partition)| partition))
     }
 
-    /// Looks at every partition, unless the space has no backlog.
-    pub fn backlog_of(&self, space: &SpaceId) -> SpoolBacklog {
-        if !self.spaces.contains_key(space) {
+    /// Of shared subscriptions alone, in one space or in all. Looks at every partition, unless the space has no backlog.
+    pub fn group_backlog(&self, space: Option<&SpaceId>) -> SpoolBacklog {
+        if space.is_some_and(|space| !self.spaces.contains_key(space)) {
             return SpoolBacklog::default();
         }
-        let own = self.partitions.values().filter(|(of, _)| of == space);
-        SpoolBacklog::of(own.map(|(_, partition)| partition))
+        let groups = self
+            .partitions
+            .iter()
+            .take_while(|(id, _)| !id.spool.is_of_integration());
+        let own = groups.filter(|(_, (of, _))| space.is_none_or(|space| of == space));
+        SpoolBacklog::of(own.map(|(_, (_, partition))| partition))
     }
 
     /// The largest limits that any node has, so that one node with wrong settings drops no backlog.
@@ -108,6 +113,12 @@ impl Spools {
         self.partitions.insert(id, (space, Arc::default()));
     }
 
+    /// A lower limit drops nothing before the next append.
+    pub fn set_limit(&mut self, id: PartitionId, max_bytes: Option<u64>) {
+        self.update(id, |partition| partition.max_bytes = max_bytes);
+        self.release_held();
+    }
+
     /// Returns how many records were pending.
     pub fn remove(&mut self, id: PartitionId) -> u64 {
         let removed = self.update(id, std::mem::take);
@@ -124,7 +135,7 @@ impl Spools {
         let (limits, mut changes) = (self.limits(), SpoolChanges::default());
         self.update(id, |partition| {
             partition.append(block);
-            if partition.open_bytes >= limits.chunk_bytes() {
+            if partition.open_bytes >= partition.limits(limits).chunk_bytes() {
                 changes.sealed.extend(partition.seal(id));
             }
         });
@@ -159,7 +170,7 @@ impl Spools {
         };
         let is_space_full = self.spaces.get(space) > Some(&limits.space_bytes);
         let is_cluster_full = self.sealed_bytes + self.open_bytes > limits.cluster_bytes;
-        partition.bytes() > limits.spool_bytes
+        partition.bytes() > partition.limits(limits).spool_bytes
             || is_space_full && partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
             || is_cluster_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
     }

@@ -80,7 +80,17 @@ impl Replica {
                     None => ChangeEffect::Nothing,
                 }
             }
-            Edit::Delete { id } => ChangeEffect::Catalog(Some(self.catalog.delete(*id, version)?)),
+            Edit::Delete { id } => {
+                let revoked = self.catalog.delete(*id, version)?;
+                if let RevokedAccess::Space(space) = &revoked {
+                    self.delete_integrations_of(step, space);
+                }
+                ChangeEffect::Catalog(Some(revoked))
+            }
+            Edit::Integration(edit) => changed(
+                self.edit_integration(step, change.at, edit)?,
+                ChangeEffect::Unused,
+            ),
             Edit::Purge { id } => changed(self.purge(step, *id), plain),
             Edit::AddPassword { owner, password } => {
                 changed(self.catalog.add_password(*owner, password.clone())?, plain)
@@ -109,10 +119,12 @@ impl Replica {
             }
             Edit::AddExport { registry, export } => {
                 self.catalog.add_export(*registry, export.clone())?;
+                self.sync_export(step, change.at, *registry);
                 ChangeEffect::Unused
             }
             Edit::RemoveExport { registry, export } => {
                 self.catalog.remove_export(*registry, *export)?;
+                self.sync_export(step, change.at, *registry);
                 ChangeEffect::Unused
             }
             Edit::AddToken(token) => {
@@ -138,17 +150,20 @@ impl Replica {
     /// Creates a resource; whether it is new.
     fn create(
         &mut self,
-        step: &CommandContext<'_>,
+        step: &mut CommandContext<'_>,
         at: WallTime,
         resource: &Resource,
     ) -> Result<bool, Conflict> {
         let mut resource = resource.clone();
         resource.version = step.position;
-        let id = resource.id;
+        let (id, has_export) = (resource.id, !resource.exports.is_empty());
         let is_new = self.catalog.create(resource)? == Creation::Created;
         if is_new && self.level >= FeatureLevel::SPACES {
             self.catalog.set_made(id, at);
             self.operations.detach(id);
+        }
+        if is_new && has_export {
+            self.sync_export(step, at, id);
         }
         Ok(is_new)
     }

@@ -8,8 +8,10 @@ mod catalog;
 mod clock;
 #[cfg(any(test, feature = "plant"))]
 mod ended_batches;
+mod forwarding;
 mod groups;
 mod held_publishers;
+mod integrations;
 mod interest;
 mod limits;
 mod nodes;
@@ -160,20 +162,31 @@ impl Replica {
     fn apply_command(&mut self, step: &mut CommandContext<'_>, command: &Command) -> Outcome {
         match command {
             Command::Change(change) => self.change(step, change),
-            Command::Claim(claim) => self.claim(step, claim),
+            Command::Claim(claim) => self.claim(step, claim, None),
+            Command::ClaimAt(claim) => {
+                let (claim, at, peer) = &**claim;
+                self.integrations.set_wall_clock(*at);
+                self.claim(step, claim, Some(*peer))
+            }
+            Command::SetWallClock(at) => {
+                self.integrations.set_wall_clock(*at);
+                Outcome::Done(step.position)
+            }
+            Command::Forwarded(report) => self.report_forwarding(step, report),
             Command::Release {
                 key,
                 epoch,
                 publishes_will,
                 sent,
-            } => self.release(step, key, *epoch, *publishes_will, *sent, None),
+            } => self.release(step, (key, *epoch), *publishes_will, *sent, None, None),
             Command::ReleaseAt {
                 key,
                 epoch,
                 publishes_will,
                 sent,
                 terms,
-            } => self.release(step, key, *epoch, *publishes_will, *sent, Some(*terms)),
+                cause,
+            } => self.release(step, (key, *epoch), *publishes_will, *sent, *terms, *cause),
             Command::AddInterest { space, filter } => self.add_interest(step, *space, filter),
             Command::RemoveInterest { space, filter } => self.remove_interest(step, *space, filter),
             Command::Publish(message) => self.publish(step, message),

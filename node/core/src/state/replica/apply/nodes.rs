@@ -9,10 +9,13 @@ use std::sync::Arc;
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeId},
     limits::SWEEP_BATCH,
-    state::replica::{
-        ApplyBug, Departure, Effect, FeatureLevel, Outcome, Replica,
-        apply::CommandContext,
-        nodes::{Node, NodeIncarnation},
+    state::{
+        integrations::{ConnectionChange, DisconnectReason},
+        replica::{
+            ApplyBug, Departure, Effect, FeatureLevel, Outcome, Replica,
+            apply::CommandContext,
+            nodes::{Node, NodeIncarnation},
+        },
     },
 };
 
@@ -58,6 +61,7 @@ impl Replica {
             incarnation,
             nonce,
         });
+        self.assign_integrations(effects);
     }
 
     pub(super) fn end_node(
@@ -71,6 +75,7 @@ impl Replica {
             return Outcome::Unchanged;
         }
         self.end(id, step.effects);
+        self.assign_integrations(step.effects);
         self.agree_on_session_limits();
         Outcome::Done(step.position)
     }
@@ -136,6 +141,8 @@ impl Replica {
                 self.publish_or_delay_will(step, &key, &session, kept, now);
             }
             self.publish_or_delay_will(step, &key, &session, kept, now);
+            let change = ConnectionChange::Disconnected(DisconnectReason::NodeDown);
+            self.forward_event(step, (&key, session.epoch), change, now);
             left -= 1;
         }
         while left > 0 {

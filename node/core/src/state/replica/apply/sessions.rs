@@ -10,6 +10,7 @@ use crate::{
     limits::{CLOCK_STEP, DEADLINE_RESOLUTION},
     protocol::reason::CloseReason,
     state::{
+        integrations::{ClientPeer, ConnectionChange, DisconnectReason},
         persistent_sessions::SessionNumber,
         replica::{
             ApplyBug, Claim, Effect, Outcome, Refusal, ReleaseTerms, Replica, SessionExpiry,
@@ -17,11 +18,16 @@ use crate::{
             apply::{CommandContext, queues::add_filter_effects},
         },
     },
-    time::ClusterTime,
+    time::{ClusterTime, WallTime},
 };
 
 impl Replica {
-    pub(super) fn claim(&mut self, step: &mut CommandContext<'_>, claim: &Claim) -> Outcome {
+    pub(super) fn claim(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        claim: &Claim,
+        peer: Option<ClientPeer>,
+    ) -> Outcome {
         if !self
             .catalog
             .is_login_allowed(&claim.key.principal, claim.credential)
@@ -67,6 +73,16 @@ impl Replica {
             {
                 self.publish_will(step, &key, before.credential, will, now);
             }
+            let reason = match self.nodes.running_slot(before.incarnation) {
+                Some(_) => DisconnectReason::Closed(CloseReason::Takeover),
+                None => DisconnectReason::NodeDown,
+            };
+            self.forward_event(
+                step,
+                (&key, before.epoch),
+                ConnectionChange::Disconnected(reason),
+                now,
+            );
             self.forget_if_empty(before.incarnation);
             step.effects.push(Effect::SessionLost {
                 incarnation: before.incarnation,
@@ -75,6 +91,12 @@ impl Replica {
                 why: CloseReason::Takeover,
             });
         }
+        self.forward_event(
+            step,
+            (&key, Epoch(step.position)),
+            ConnectionChange::Connected(peer),
+            now,
+        );
         Outcome::Done(step.position)
     }
 
@@ -135,14 +157,17 @@ impl Replica {
     pub(super) fn release(
         &mut self,
         step: &mut CommandContext<'_>,
-        key: &SessionKey,
-        epoch: Epoch,
+        (key, epoch): (&SessionKey, Epoch),
         publishes_will: bool,
         sent: u64,
         terms: Option<ReleaseTerms>,
+        cause: Option<(WallTime, CloseReason)>,
     ) -> Outcome {
         if self.owners.owned(step.incarnation, epoch) != Some(key) {
             return Outcome::Refused(Refusal::StaleEpoch);
+        }
+        if let Some((at, _)) = cause {
+            self.integrations.set_wall_clock(at);
         }
         let owner = self.owners.remove(key);
         let now = self.time_of(terms.map(|terms| terms.at));
@@ -161,6 +186,15 @@ impl Replica {
         if publishes_will && let Some(owner) = owner {
             self.publish_or_delay_will(step, key, &owner, kept, now);
         }
+        let reason = cause.map_or(DisconnectReason::Unknown, |(_, why)| {
+            DisconnectReason::Closed(why)
+        });
+        self.forward_event(
+            step,
+            (key, epoch),
+            ConnectionChange::Disconnected(reason),
+            now,
+        );
         Outcome::Done(step.position)
     }
 

@@ -18,7 +18,7 @@ use crate::{
 const COPY_OVERHEAD: usize = 256;
 
 impl Replica {
-    /// A block for a group that has ended meanwhile has no receiver, which is no refusal.
+    /// A block for a spool that was removed meanwhile has no receiver, which is no refusal.
     pub(super) fn append(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -29,12 +29,25 @@ impl Replica {
             step.count_dropped(DropReason::SessionEnded, block.records.into());
             return Outcome::Unchanged;
         };
-        let at_limit = match self.catalog.holds_publishers(&space) {
+        let spool = partition.spool;
+        let holds_publishers = match spool.is_of_integration() {
+            // Nothing holds dead letters back.
+            true => self
+                .integrations
+                .of_spool(spool)
+                .is_some_and(|one| one.settings.at_limit == AtLimit::HoldPublishers),
+            false => self.catalog.holds_publishers(&space),
+        };
+        let at_limit = match holds_publishers {
             true => AtLimit::HoldPublishers,
             false => AtLimit::DropOldest,
         };
         let changes = self.change_spools(step, |spools| spools.append(partition, block, at_limit));
         step.count_dropped(DropReason::SpoolFull, changes.dropped);
+        if changes.dropped > 0 && spool.is_of_integration() {
+            self.integrations
+                .update_status(spool.backlog(), |status| status.dropped += changes.dropped);
+        }
         let sealed = changes.sealed.into_iter().map(Effect::ChunkSealed);
         step.effects.extend(sealed);
         step.effects.push(Effect::SpoolChanged(partition.spool));
@@ -104,7 +117,7 @@ impl Replica {
         }
     }
 
-    fn change_spools<T>(
+    pub(super) fn change_spools<T>(
         &mut self,
         step: &mut CommandContext<'_>,
         change: impl FnOnce(&mut Spools) -> T,

@@ -117,6 +117,7 @@ impl Replica {
             step.effects,
         );
         self.append_will(step, key, &message, now);
+        self.forward_will(step, key, &message, now);
         step.effects.push(Effect::Deliver(Arc::new(message)));
     }
 }

@@ -187,6 +187,7 @@ impl Replica {
             }
             Record::Spool(record) => return self.spools.restore(record),
             Record::Group(record) => self.groups.restore(record)?,
+            Record::Integration(record) => self.integrations.restore(record)?,
             Record::End => {
                 check(
                     self.spools.is_complete(),
@@ -200,6 +201,12 @@ impl Replica {
                     self.groups.iter().all(has_spool),
                     "a group has a spool and a member",
                 )?;
+                let has_spools = self.integrations.iter().all(|(one, _)| {
+                    [one.spool, one.spool.dead_letters()]
+                        .iter()
+                        .all(|spool| self.spools.space_of(spool.partition()) == Some(one.space))
+                });
+                check(has_spools, "an integration has a backlog and dead letters")?;
                 let left = |(incarnation, _)| {
                     self.owners.has(incarnation) || self.interest.has(incarnation)
                 };

@@ -13,8 +13,8 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct SpoolReader {
-    pub(super) partition: Arc<Partition>,
+pub struct SpoolReader {
+    pub partition: Arc<Partition>,
     /// The offset of the first record in `data`.
     next: u64,
     /// A part of one chunk or block; it may end within a record.
@@ -31,7 +31,7 @@ enum ChunkRead {
 }
 
 impl SpoolReader {
-    pub(super) fn new(partition: Arc<Partition>) -> Self {
+    pub fn new(partition: Arc<Partition>) -> Self {
         Self {
             partition,
             next: 0,
@@ -41,12 +41,12 @@ impl SpoolReader {
     }
 
     /// Starts again at the first pending record.
-    pub(super) fn rewind(&mut self) {
+    pub fn rewind(&mut self) {
         (self.next, self.data) = (0, Bytes::new());
     }
 
     /// The next record and its offset. It is a copy, so that it does not keep its chunk in memory.
-    pub(super) fn read(&mut self, now: Moment) -> Option<(u64, Box<[u8]>)> {
+    pub fn read(&mut self, now: Moment) -> Option<(u64, Box<[u8]>)> {
         loop {
             let Some((record, _)) = SpoolRecord::split(&self.data) else {
                 self.open_segment(now)?;
@@ -63,7 +63,7 @@ impl SpoolReader {
     }
 
     /// The chunk that has to be read from its file before the reader can go on.
-    pub(super) fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
+    pub fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
         let ChunkRead::Wanted(chunk) = &self.chunk_read else {
             return None;
         };
@@ -73,7 +73,7 @@ impl SpoolReader {
     }
 
     /// Keeps about `share` bytes of it, and asks for it again when those are read.
-    pub(super) fn handle_chunk(
+    pub fn handle_chunk(
         &mut self,
         now: Moment,
         info: &ChunkInfo,
@@ -96,7 +96,7 @@ impl SpoolReader {
         }
     }
 
-    pub(super) fn retry_at(&self, now: Moment) -> Option<Moment> {
+    pub fn retry_at(&self, now: Moment) -> Option<Moment> {
         match self.chunk_read {
             ChunkRead::RetryAt(at) if at > now => Some(at),
             _ => None,

@@ -1,0 +1,14 @@
+//! Forwards the backlog of an integration to its target: batches, retries, dead letters and progress.
+//!
+//! Control assigns an integration to this node. The node, or the simulation, then drives one [`Forwarder`] for it, and
+//! has the sockets.
+
+mod forwarder;
+#[cfg(test)]
+mod forwarder_test;
+mod pending;
+mod report;
+mod request;
+
+pub use forwarder::{Assignment, Forwarder, ForwarderBug, TargetLimits, share};
+pub use request::{Message, Request, Response, TargetFault};

@@ -1,0 +1,97 @@
+//! What a forwarder asks of a target, and what the target responds.
+
+use std::{fmt, time::Duration};
+
+use crate::state::integrations::{Integration, IntegrationRecord, MessageId};
+
+/// One attempt to deliver a batch. It must come back to the forwarder with its response.
+#[derive(Debug)]
+pub struct Request {
+    pub(super) batch: usize,
+    /// Not empty, and in the order of their offsets.
+    pub messages: Vec<Message>,
+}
+
+/// A record of the backlog.
+#[derive(Clone)]
+pub struct Message {
+    offset: u64,
+    pub(super) bytes: Box<[u8]>,
+}
+
+/// Error texts are shown to users, so they must not contain secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The target has all messages.
+    Delivered,
+    /// It has none, because of the content of one or more. The batch is split down to those, which become dead letters.
+    Rejected(String),
+    /// It is down, misconfigured or refuses the credentials. All messages are retried.
+    Failed(TargetFault),
+    /// From a target that responds for each message. No message may be delivered before an earlier one of its key is
+    /// delivered or rejected.
+    Partial {
+        /// Indexes into the request.
+        delivered: Vec<usize>,
+        rejected: Vec<(usize, String)>,
+        /// Why the others are retried. Without it they are sent again at once.
+        fault: Option<TargetFault>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetFault {
+    pub error: String,
+    /// The target wants no request for so long.
+    pub retry_after: Option<Duration>,
+}
+
+impl Message {
+    /// `bytes` is an encoded [`IntegrationRecord`].
+    pub fn new(offset: u64, bytes: Box<[u8]>) -> Self {
+        Self { offset, bytes }
+    }
+
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Records are checksummed on disk, so one that cannot be decoded is a bug; it is read as empty.
+    pub fn record(&self) -> IntegrationRecord<'_> {
+        IntegrationRecord::decode(&self.bytes).unwrap_or_default()
+    }
+
+    pub fn decode(&self, integration: &Integration) -> (MessageId, IntegrationRecord<'_>) {
+        let record = self.record();
+        (record.id(integration, self.offset), record)
+    }
+
+    /// The memory that it takes while it waits.
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len() + 64
+    }
+}
+
+// Debug output reaches logs, so it has no payload.
+impl fmt::Debug for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Message")
+            .field("offset", &self.offset)
+            .finish_non_exhaustive()
+    }
+}
+
+impl TargetFault {
+    pub fn new(error: impl fmt::Display) -> Self {
+        Self {
+            error: error.to_string(),
+            retry_after: None,
+        }
+    }
+}
+
+impl From<TargetFault> for Response {
+    fn from(fault: TargetFault) -> Self {
+        Self::Failed(fault)
+    }
+}

@@ -1,0 +1,79 @@
+//! The changes of integrations that the API proposes.
+
+use std::{ops::Range, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{FolderId, LogPosition, ResourceId, SpaceId},
+    state::{
+        integrations::{IntegrationSettings, StreamConnection},
+        spools::Block,
+    },
+};
+
+/// New variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IntegrationEdit {
+    /// One with the same ID, space and name is left as it is.
+    Create {
+        id: ResourceId,
+        space: SpaceId,
+        settings: IntegrationSettings,
+    },
+    /// Not for the integration of an export, nor is `Delete`.
+    Update {
+        id: ResourceId,
+        /// The version that was read.
+        expected: LogPosition,
+        settings: IntegrationSettings,
+    },
+    SetPaused {
+        id: ResourceId,
+        is_paused: bool,
+    },
+    /// Drops its backlog and its dead letters.
+    Delete {
+        id: ResourceId,
+    },
+    PurgeDeadLetters {
+        id: ResourceId,
+        offsets: Vec<Range<u64>>,
+    },
+    /// Moves dead letters to the end of the backlog. Apply reads no chunk, so `records` has them as they are stored.
+    /// Stale if one of them is gone.
+    ReplayDeadLetters {
+        id: ResourceId,
+        offsets: Vec<Range<u64>>,
+        records: Block,
+    },
+    /// Creates or replaces the connection for its folder and database.
+    SetConnection(StreamConnection),
+    /// Deletes the integrations of its exports too.
+    DeleteConnection {
+        folder: FolderId,
+        database: Arc<str>,
+    },
+}
+
+impl IntegrationEdit {
+    /// About how many bytes it takes in an entry.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Create { settings, .. } | Self::Update { settings, .. } => settings.bytes(),
+            Self::SetConnection(connection) => {
+                connection.database.len() + connection.settings.bytes()
+            }
+            Self::PurgeDeadLetters { offsets, .. } => offsets.len() * 20,
+            Self::ReplayDeadLetters {
+                offsets, records, ..
+            } => offsets.len() * 20 + records.data.len(),
+            Self::SetPaused { .. } | Self::Delete { .. } | Self::DeleteConnection { .. } => 0,
+        }
+    }
+
+    /// An update is not refused on full disks: it may be what lets a backlog drain.
+    pub fn grows(&self) -> bool {
+        matches!(self, Self::Create { .. } | Self::ReplayDeadLetters { .. })
+    }
+}

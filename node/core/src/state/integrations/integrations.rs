@@ -1,0 +1,210 @@
+//! All integrations, by their spool, ID and space, and the connections of exports.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{FolderId, ResourceId, SpaceId},
+    state::{
+        integrations::{Integration, IntegrationStatus, StreamConnection},
+        spools::SpoolId,
+    },
+    time::WallTime,
+};
+
+/// A clone is O(1). `ids` and `routes` are indexes of `spools`.
+#[derive(Clone, Debug, Default)]
+pub struct Integrations {
+    spools: OrdMap<SpoolId, (Arc<Integration>, IntegrationStatus)>,
+    ids: OrdMap<ResourceId, SpoolId>,
+    routes: IntegrationRoutes,
+    connections: OrdMap<(FolderId, Arc<str>), Arc<StreamConnection>>,
+    /// The wall clock that a node told last. It dates the events and wills that apply makes, and decides nothing.
+    wall_clock: WallTime,
+    /// How many were ever created.
+    created: u64,
+}
+
+/// The integrations of each space, oldest first. A space has few, so a topic is compared with each.
+#[derive(Clone, Debug, Default)]
+pub struct IntegrationRoutes(OrdMap<SpaceId, Vec<Arc<Integration>>>);
+
+/// A record of a snapshot. New kinds go to the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Record {
+    Totals { created: u64, wall_clock: WallTime },
+    Connection(Arc<StreamConnection>),
+    Integration(Arc<Integration>, IntegrationStatus),
+}
+
+impl IntegrationRoutes {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn of(&self, space: &SpaceId) -> &[Arc<Integration>] {
+        self.0.get(space).map_or(&[], Vec::as_slice)
+    }
+
+    /// Those that take a canonical topic. A message that came in by a `bridge` does not go out by it.
+    pub fn find(
+        &self,
+        space: &SpaceId,
+        topic: &str,
+        bridge: Option<SpoolId>,
+    ) -> impl Iterator<Item = &Integration> {
+        let all = self.of(space).iter().map(|integration| &**integration);
+        all.filter(move |integration| Some(integration.spool) != bridge && integration.takes(topic))
+    }
+
+    /// Whether nothing has changed from the other to this one. Cheap; false at times where nothing has.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0) || self.is_empty() && other.is_empty()
+    }
+}
+
+impl Integrations {
+    pub fn len(&self) -> usize {
+        self.spools.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.spools.is_empty()
+    }
+
+    pub fn get(&self, id: &ResourceId) -> Option<&Arc<Integration>> {
+        self.of_spool(*self.ids.get(id)?)
+    }
+
+    pub fn of_spool(&self, spool: SpoolId) -> Option<&Arc<Integration>> {
+        self.spools.get(&spool).map(|(integration, _)| integration)
+    }
+
+    pub fn status(&self, spool: SpoolId) -> Option<&IntegrationStatus> {
+        self.spools.get(&spool).map(|(_, status)| status)
+    }
+
+    /// Oldest first.
+    pub fn of_space(&self, space: &SpaceId) -> &[Arc<Integration>] {
+        self.routes.of(space)
+    }
+
+    /// Never that of an export.
+    pub fn named(&self, space: &SpaceId, name: &str) -> Option<&Arc<Integration>> {
+        let mut own = self.of_space(space).iter();
+        own.find(|one| one.stream.is_none() && *one.settings.name == *name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<Integration>, &IntegrationStatus)> {
+        self.spools
+            .values()
+            .map(|(integration, status)| (integration, status))
+    }
+
+    pub fn routes(&self) -> &IntegrationRoutes {
+        &self.routes
+    }
+
+    pub fn connection(&self, folder: &FolderId, database: &str) -> Option<&Arc<StreamConnection>> {
+        self.connections.get(&(folder.clone(), database.into()))
+    }
+
+    /// In the order of folder and database.
+    pub fn connections(&self) -> impl Iterator<Item = &Arc<StreamConnection>> {
+        self.connections.values()
+    }
+
+    pub fn wall_clock(&self) -> WallTime {
+        self.wall_clock
+    }
+
+    pub fn set_wall_clock(&mut self, time: WallTime) {
+        self.wall_clock = time;
+    }
+
+    /// The spool for a new integration; never used before.
+    pub fn next_spool(&mut self) -> SpoolId {
+        self.created += 1;
+        SpoolId::of_integration(self.created)
+    }
+
+    /// Adds an integration, or replaces that of the same spool and keeps its status.
+    pub fn set(&mut self, integration: Arc<Integration>) {
+        let spool = integration.spool;
+        let own = self.routes.0.entry(integration.space).or_default();
+        match own.binary_search_by_key(&spool, |one| one.spool) {
+            Ok(at) => own[at] = Arc::clone(&integration),
+            Err(at) => own.insert(at, Arc::clone(&integration)),
+        }
+        self.ids.insert(integration.id, spool);
+        let status = self.status(spool).cloned().unwrap_or_default();
+        self.spools.insert(spool, (integration, status));
+    }
+
+    pub fn update_status(&mut self, spool: SpoolId, change: impl FnOnce(&mut IntegrationStatus)) {
+        if let Some((_, status)) = self.spools.get_mut(&spool) {
+            change(status);
+        }
+    }
+
+    pub fn remove(&mut self, spool: SpoolId) {
+        let Some((integration, _)) = self.spools.remove(&spool) else {
+            return;
+        };
+        self.ids.remove(&integration.id);
+        let own = self.routes.0.entry(integration.space).or_default();
+        own.retain(|one| one.spool != spool);
+        if own.is_empty() {
+            self.routes.0.remove(&integration.space);
+        }
+    }
+
+    pub fn set_connection(&mut self, connection: Arc<StreamConnection>) {
+        let key = (connection.folder.clone(), Arc::clone(&connection.database));
+        self.connections.insert(key, connection);
+    }
+
+    /// Returns whether there was one.
+    pub fn remove_connection(&mut self, folder: &FolderId, database: &str) -> bool {
+        self.connections
+            .remove(&(folder.clone(), database.into()))
+            .is_some()
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = Record> {
+        let (created, wall_clock) = (self.created, self.wall_clock);
+        let totals = (created > 0 || wall_clock != WallTime::default()).then_some(Record::Totals {
+            created,
+            wall_clock,
+        });
+        let connections = self.connections().cloned().map(Record::Connection);
+        let integrations = self.spools.values().cloned();
+        let integrations =
+            integrations.map(|(integration, status)| Record::Integration(integration, status));
+        totals.into_iter().chain(connections).chain(integrations)
+    }
+
+    /// # Errors
+    /// The rule that the record breaks.
+    pub fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+        match record {
+            Record::Totals {
+                created,
+                wall_clock,
+            } => (self.created, self.wall_clock) = (created, wall_clock),
+            Record::Connection(connection) => self.set_connection(connection),
+            Record::Integration(integration, status) => {
+                let spool = integration.spool;
+                if self.get(&integration.id).is_some() || self.of_spool(spool).is_some() {
+                    return Err("an integration has an ID and a spool of its own");
+                }
+                self.set(integration);
+                self.update_status(spool, |own| *own = status);
+            }
+        }
+        Ok(())
+    }
+}

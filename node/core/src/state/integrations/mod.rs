@@ -1,0 +1,21 @@
+//! Integrations: which messages they take, the node that forwards them, and how that goes.
+//!
+//! Only apply changes them. Their backlog and their dead letters are in [`super::spools`]. The target is opaque here.
+
+mod edit;
+mod event;
+mod integration;
+#[expect(
+    clippy::module_inception,
+    reason = "a file has the name of its one main type"
+)]
+mod integrations;
+mod record;
+mod status;
+
+pub use edit::IntegrationEdit;
+pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};
+pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamConnection};
+pub use integrations::{IntegrationRoutes, Integrations, Record};
+pub use record::{Failure, IntegrationRecord, MessageId};
+pub use status::{ForwardingReport, Health, IntegrationStatus};

@@ -1,0 +1,146 @@
+//! A message or event as the spools of an integration store it.
+//!
+//! The length of the rest (u32, little-endian), the key (u64), the header in postcard, the properties, the payload.
+
+use std::{fmt, hash::Hasher};
+
+use serde::{Deserialize, Serialize};
+use siphasher::{
+    sip::SipHasher13,
+    sip128::{self, Hasher128},
+};
+
+use crate::{
+    ids::ResourceId,
+    protocol::{body::BodyRef, codec::QoS},
+    state::{
+        integrations::{ConnectionEvent, Integration},
+        spools::Block,
+    },
+    time::{ClusterTime, WallTime},
+};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IntegrationRecord<'a> {
+    /// When it was published, on the clock of the publisher's node.
+    pub at: WallTime,
+    /// The device that published or connected; `None` for a registry or broker.
+    pub device: Option<ResourceId>,
+    /// Empty for a message of the API or of a bridge.
+    pub client_id: &'a str,
+    /// Canonical. Empty for an event.
+    pub topic: &'a str,
+    pub qos: QoS,
+    pub is_retained: bool,
+    /// Its expiry is the publisher's interval. Empty for an event.
+    #[serde(skip)]
+    pub body: BodyRef<'a>,
+    pub event: Option<ConnectionEvent>,
+    /// Of a dead letter, also after it was replayed.
+    #[serde(borrow)]
+    pub failure: Option<Failure<'a>>,
+}
+
+/// Why a message became a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure<'a> {
+    /// The message's first offset in the backlog, which its ID depends on.
+    pub offset: u64,
+    pub at: WallTime,
+    pub error: &'a str,
+}
+
+/// A UUID of version 7 that stays the same when its message is repeated or replayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MessageId(pub [u8; 16]);
+
+impl<'a> IntegrationRecord<'a> {
+    /// Records with the same key stay in order. It is the device of the topic, else the publisher: its device, or its
+    /// client ID.
+    pub fn key(&self) -> &str {
+        let of_topic = self
+            .topic
+            .strip_prefix("$devices/")
+            .and_then(|rest| rest.split('/').next());
+        of_topic
+            .or_else(|| self.device.as_ref().map(ResourceId::as_str))
+            .unwrap_or(self.client_id)
+    }
+
+    /// `offset` is the record's own. The time is part of the ID, since offsets recur after a backup is restored.
+    pub fn id(&self, integration: &Integration, offset: u64) -> MessageId {
+        let offset = self.failure.map_or(offset, |failure| failure.offset);
+        let mut hasher = sip128::SipHasher13::new();
+        hasher.write(integration.id.as_str().as_bytes());
+        for number in [integration.spool.0.0, offset, self.at.0.cast_unsigned()] {
+            hasher.write(&number.to_le_bytes());
+        }
+        let mut id = hasher.finish128().as_bytes();
+        id[..6].copy_from_slice(&(self.at.0 / 1_000_000).to_be_bytes()[2..]);
+        id[6] = id[6] & 0x0f | 0x70;
+        id[8] = id[8] & 0x3f | 0x80;
+        MessageId(id)
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let (start, body) = (out.len(), self.body);
+        out.extend_from_slice(&[0; 4]);
+        out.extend_from_slice(&SipHasher13::new().hash(self.key().as_bytes()).to_le_bytes());
+        let header = (self, body.expiry, body.properties.len());
+        postcard::to_io(&header, &mut *out).expect("a Vec takes all bytes");
+        out.extend_from_slice(body.properties);
+        out.extend_from_slice(body.payload);
+        let length = (out.len() - start - 4) as u32;
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
+
+    pub fn decode(record: &'a [u8]) -> Option<Self> {
+        let (header, rest) = postcard::take_from_bytes(record.get(12..)?).ok()?;
+        let (record, expiry, properties): (Self, _, usize) = header;
+        let (properties, payload) = rest.split_at_checked(properties)?;
+        let body = BodyRef {
+            payload,
+            properties,
+            expiry,
+        };
+        Some(Self { body, ..record })
+    }
+
+    /// A hash of the [key](Self::key) of an encoded record.
+    pub fn key_hash(record: &[u8]) -> u64 {
+        let bytes = record.get(4..).and_then(|rest| rest.first_chunk());
+        bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
+    }
+
+    /// A block of this record alone.
+    pub fn to_block(&self, time: ClusterTime) -> Block {
+        let mut data = Vec::new();
+        self.encode(&mut data);
+        Block {
+            data: data.into(),
+            records: 1,
+            time,
+        }
+    }
+}
+
+impl MessageId {
+    /// The usual text of a UUID, in ASCII.
+    pub fn hyphenated(self) -> [u8; 36] {
+        const DIGITS: &[u8; 16] = b"0123456789abcdef";
+        let (mut text, mut at) = ([b'-'; 36], 0);
+        for (index, byte) in self.0.into_iter().enumerate() {
+            at += usize::from(matches!(index, 4 | 6 | 8 | 10));
+            text[at] = DIGITS[usize::from(byte >> 4)];
+            text[at + 1] = DIGITS[usize::from(byte & 0x0f)];
+            at += 2;
+        }
+        text
+    }
+}
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(std::str::from_utf8(&self.hyphenated()).map_err(|_| fmt::Error)?)
+    }
+}

@@ -1,0 +1,329 @@
+//! Changes of integrations, and which node forwards each.
+//!
+//! The integration of an export exists exactly while the export and a connection for its database do.
+
+use std::{ops::Range, sync::Arc};
+
+use crate::{
+    ids::{FolderId, Incarnation, ResourceId, SpaceId},
+    limits::SPACE_INTEGRATIONS,
+    protocol::{reason::DropReason, topic::TopicFilter},
+    state::{
+        catalog::{Conflict, ResourceParent, Status},
+        integrations::{Integration, IntegrationEdit, IntegrationSettings},
+        replica::{Effect, Replica, apply::CommandContext},
+        spools::{Block, SpoolId},
+    },
+    time::WallTime,
+};
+
+impl Replica {
+    /// Returns whether anything has changed.
+    pub(super) fn edit_integration(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        at: WallTime,
+        edit: &IntegrationEdit,
+    ) -> Result<bool, Conflict> {
+        match edit {
+            IntegrationEdit::Create {
+                id,
+                space,
+                settings,
+            } => {
+                if let Some(present) = self.integrations.get(id) {
+                    let is_same = present.space == *space && present.settings.name == settings.name;
+                    return is_same.then_some(false).ok_or(Conflict::IdTaken);
+                }
+                self.check_new_integration(space)?;
+                self.check_integration_name(*id, space, &settings.name)?;
+                self.create_integration(step, at, (*id, *space), None, settings.clone());
+            }
+            IntegrationEdit::Update {
+                id,
+                expected,
+                settings,
+            } => {
+                let present = self.editable_integration(id)?;
+                if present.version != *expected {
+                    return Err(Conflict::Stale);
+                }
+                self.check_integration_name(*id, &present.space, &settings.name)?;
+                self.store_integration(
+                    step,
+                    Integration {
+                        settings: settings.clone(),
+                        ..present
+                    },
+                );
+            }
+            IntegrationEdit::SetPaused { id, is_paused } => {
+                let present = self.integration(id)?;
+                if present.is_paused == *is_paused {
+                    return Ok(false);
+                }
+                self.store_integration(
+                    step,
+                    Integration {
+                        is_paused: *is_paused,
+                        ..present
+                    },
+                );
+            }
+            IntegrationEdit::Delete { id } => {
+                let spool = self.editable_integration(id)?.spool;
+                self.delete_integration(step, spool);
+            }
+            IntegrationEdit::PurgeDeadLetters { id, offsets } => {
+                let dead_letters = self.integration(id)?.spool.dead_letters();
+                self.progress(step, dead_letters.partition(), offsets);
+            }
+            IntegrationEdit::ReplayDeadLetters {
+                id,
+                offsets,
+                records,
+            } => {
+                self.replay(step, self.integration(id)?.spool, offsets, records)?;
+            }
+            IntegrationEdit::SetConnection(connection) => {
+                self.integrations
+                    .set_connection(Arc::new(connection.clone()));
+                self.sync_exports(step, at, &connection.folder);
+            }
+            IntegrationEdit::DeleteConnection { folder, database } => {
+                if !self.integrations.remove_connection(folder, database) {
+                    return Err(Conflict::NotFound);
+                }
+                self.sync_exports(step, at, folder);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A registry or broker is being deleted.
+    pub(super) fn delete_integrations_of(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        space: &SpaceId,
+    ) {
+        while let Some(integration) = self.integrations.of_space(space).last() {
+            self.delete_integration(step, integration.spool);
+        }
+    }
+
+    /// Creates, updates or deletes the integration of a registry's export.
+    pub(super) fn sync_export(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        at: WallTime,
+        registry: ResourceId,
+    ) {
+        let space = SpaceId::Registry(registry);
+        let mut own = self.integrations.of_space(&space).iter();
+        let present = own
+            .find(|one| one.stream.is_some())
+            .map(|one| Integration::clone(one));
+        match (present, self.wanted_export(registry)) {
+            (Some(present), Some((id, _, settings))) if present.id == id => {
+                if present.settings != settings {
+                    self.store_integration(
+                        step,
+                        Integration {
+                            settings,
+                            ..present
+                        },
+                    );
+                }
+            }
+            (present, wanted) => {
+                if let Some(present) = present {
+                    self.delete_integration(step, present.spool);
+                }
+                if let Some((id, stream, settings)) = wanted
+                    && self.integrations.get(&id).is_none()
+                {
+                    self.create_integration(step, at, (id, space), Some(stream), settings);
+                }
+            }
+        }
+    }
+
+    /// Gives each integration without a running owner to the node that has the fewest.
+    pub(super) fn assign_integrations(&mut self, effects: &mut Vec<Effect>) {
+        let running = self.nodes().filter_map(|node| node.incarnation);
+        let mut loads: Vec<(usize, Incarnation)> = running.map(|node| (0, node)).collect();
+        let mut orphans = Vec::new();
+        for (integration, status) in self.integrations.iter() {
+            match loads
+                .iter_mut()
+                .find(|(_, node)| Some(*node) == status.owner)
+            {
+                Some((load, _)) => *load += 1,
+                None => orphans.push(integration.spool),
+            }
+        }
+        for spool in orphans {
+            let owner = loads.iter_mut().min().map(|(load, node)| {
+                *load += 1;
+                *node
+            });
+            self.integrations
+                .update_status(spool, |status| status.owner = owner);
+            effects.push(Effect::SpoolChanged(spool));
+        }
+    }
+
+    fn sync_exports(&mut self, step: &mut CommandContext<'_>, at: WallTime, folder: &FolderId) {
+        let registries = self
+            .catalog
+            .list(&ResourceParent::Registry(folder.clone()), None);
+        let exporting = registries.filter(|registry| !registry.exports.is_empty());
+        for registry in exporting.map(|registry| registry.id).collect::<Vec<_>>() {
+            self.sync_export(step, at, registry);
+        }
+    }
+
+    /// The ID, stream and settings of the integration that a registry's export should have.
+    fn wanted_export(
+        &self,
+        registry: ResourceId,
+    ) -> Option<(ResourceId, Arc<str>, IntegrationSettings)> {
+        let registry = self
+            .catalog
+            .get(&registry)
+            .filter(|registry| registry.status != Status::Deleting)?;
+        let export = registry.exports.first()?;
+        let connection = self
+            .integrations
+            .connection(&self.catalog.folder(registry)?, &export.database)?;
+        let filter = if export.filter.is_empty() {
+            "#"
+        } else {
+            &export.filter
+        };
+        let settings = IntegrationSettings {
+            name: Arc::clone(&export.name),
+            filters: vec![TopicFilter::new(filter).ok()?],
+            takes_events: false,
+            ..connection.settings.clone()
+        };
+        Some((export.id, Arc::clone(&export.stream), settings))
+    }
+
+    fn create_integration(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        created_at: WallTime,
+        (id, space): (ResourceId, SpaceId),
+        stream: Option<Arc<str>>,
+        settings: IntegrationSettings,
+    ) {
+        let spool = self.integrations.next_spool();
+        self.spools.create(spool.partition(), space);
+        self.spools.create(spool.dead_letters().partition(), space);
+        self.integrations.set_wall_clock(created_at);
+        let integration = Integration {
+            id,
+            space,
+            spool,
+            created_at,
+            version: step.position,
+            is_paused: false,
+            stream,
+            settings,
+        };
+        self.store_integration(step, integration);
+        self.assign_integrations(step.effects);
+    }
+
+    fn store_integration(&mut self, step: &mut CommandContext<'_>, integration: Integration) {
+        let (spool, limit) = (integration.spool, integration.settings.backlog_bytes);
+        for spool in [spool, spool.dead_letters()] {
+            self.change_spools(step, |spools| spools.set_limit(spool.partition(), limit));
+        }
+        let version = step.position;
+        self.integrations.set(Arc::new(Integration {
+            version,
+            ..integration
+        }));
+        step.effects.push(Effect::IntegrationChanged(spool));
+    }
+
+    fn delete_integration(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
+        let pending = self.spools.remove(spool.partition());
+        step.count_dropped(DropReason::SessionEnded, pending);
+        self.spools.remove(spool.dead_letters().partition());
+        self.integrations.remove(spool);
+        step.effects.push(Effect::IntegrationChanged(spool));
+    }
+
+    fn replay(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        spool: SpoolId,
+        offsets: &[Range<u64>],
+        records: &Block,
+    ) -> Result<(), Conflict> {
+        let dead_letters = spool.dead_letters().partition();
+        let partition = self
+            .spools
+            .partition(dead_letters)
+            .ok_or(Conflict::NotFound)?;
+        if partition.pending_in(offsets) != u64::from(records.records) {
+            return Err(Conflict::Stale);
+        }
+        self.progress(step, dead_letters, offsets);
+        let time = self.clock.time;
+        self.append(
+            step,
+            spool.partition(),
+            &Block {
+                time,
+                ..records.clone()
+            },
+        );
+        Ok(())
+    }
+
+    fn integration(&self, id: &ResourceId) -> Result<Integration, Conflict> {
+        let present = self.integrations.get(id).ok_or(Conflict::NotFound)?;
+        Ok(Integration::clone(present))
+    }
+
+    fn editable_integration(&self, id: &ResourceId) -> Result<Integration, Conflict> {
+        let present = self.integration(id)?;
+        present
+            .stream
+            .is_none()
+            .then_some(present)
+            .ok_or(Conflict::NotFound)
+    }
+
+    fn check_new_integration(&self, space: &SpaceId) -> Result<(), Conflict> {
+        let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
+        let parent = self
+            .catalog
+            .get(id)
+            .filter(|parent| parent.space() == Some(*space));
+        if parent.ok_or(Conflict::NoParent)?.status == Status::Deleting {
+            return Err(Conflict::Deleting);
+        }
+        let own = self.integrations.of_space(space).iter();
+        if own.filter(|one| one.stream.is_none()).count() >= SPACE_INTEGRATIONS {
+            return Err(Conflict::TooMany);
+        }
+        Ok(())
+    }
+
+    fn check_integration_name(
+        &self,
+        id: ResourceId,
+        space: &SpaceId,
+        name: &str,
+    ) -> Result<(), Conflict> {
+        match self.integrations.named(space, name) {
+            Some(other) if other.id != id => Err(Conflict::NameTaken { by: other.id }),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Chooses the module for a target by its kind.
+
+use std::sync::Arc;
+
+use mainstay_core::{
+    forwarding::TargetLimits,
+    state::integrations::{EncodedTarget, Integration},
+};
+use mainstay_proto::mainstay::v1::{Target, target::Kind};
+use prost::Message;
+
+use crate::{
+    bridge, kafka, postgres,
+    sink::{InvalidTarget, Sink, SinkContext},
+    webhook,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeliveryDefaults {
+    pub batch_size: u32,
+    pub batch_cutoff_ms: u32,
+}
+
+pub fn encode(target: &Target) -> EncodedTarget {
+    EncodedTarget(target.encode_to_vec().into())
+}
+
+/// With its secrets, and with the stream of an export as its topic. It has no kind if this release does not know that.
+pub fn decode(integration: &Integration) -> Target {
+    let mut target = Target::decode(integration.settings.target.0.clone()).unwrap_or_default();
+    if let (Some(stream), Some(Kind::Kafka(kafka))) = (&integration.stream, &mut target.kind) {
+        kafka.topic = stream.to_string();
+    }
+    target
+}
+
+/// Those of a webhook are a Yandex Cloud trigger's.
+pub fn defaults(target: &Target) -> DeliveryDefaults {
+    let (batch_size, batch_cutoff_ms) = match target.kind {
+        Some(Kind::Webhook(_)) => (1, 1_000),
+        _ => (1_000, 10),
+    };
+    DeliveryDefaults { batch_size, batch_cutoff_ms }
+}
+
+pub fn limits(target: &Target) -> TargetLimits {
+    match target.kind {
+        Some(Kind::Webhook(_)) | None => webhook::LIMITS,
+        Some(Kind::Kafka(_)) => kafka::LIMITS,
+        Some(Kind::Postgres(_)) => postgres::LIMITS,
+        Some(Kind::Mqtt(_)) => bridge::LIMITS,
+    }
+}
+
+/// Makes a sink, without any I/O on the network.
+///
+/// # Errors
+/// The first setting that is not valid. An address that is written in the target and that the policy refuses is one.
+pub fn open(target: &Target, context: SinkContext) -> Result<Arc<dyn Sink>, InvalidTarget> {
+    Ok(match &target.kind {
+        Some(Kind::Webhook(target)) => Arc::new(webhook::Webhook::new(target, context)?),
+        Some(Kind::Kafka(target)) => Arc::new(kafka::Kafka::new(target, context)?),
+        Some(Kind::Postgres(target)) => Arc::new(postgres::Postgres::new(target, context)?),
+        Some(Kind::Mqtt(target)) => Arc::new(bridge::Bridge::new(target, context)?),
+        None => return Err(InvalidTarget::new("kind", "expected webhook, kafka, postgres or mqtt")),
+    })
+}
+
+/// # Errors
+/// As [`open`].
+pub fn check(target: &Target, context: SinkContext) -> Result<(), InvalidTarget> {
+    open(target, context).map(drop)
+}
+
+/// Who gets the target's secrets, as a text to compare: its kind, scheme, hosts and ports.
+pub fn destination(target: &Target) -> String {
+    let of_url = |url: &str| crate::url::TargetUrl::parse(url).map_or_else(|_| String::new(), |url| url.origin());
+    match &target.kind {
+        Some(Kind::Webhook(target)) => of_url(&target.url),
+        Some(Kind::Kafka(target)) => format!("kafka://{}", target.bootstrap_servers.join(",")),
+        Some(Kind::Postgres(target)) => of_url(&target.url),
+        Some(Kind::Mqtt(target)) => of_url(&target.url),
+        None => String::new(),
+    }
+}

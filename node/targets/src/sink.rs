@@ -1,0 +1,87 @@
+//! What the node needs of each kind of target.
+
+use std::{fmt, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use mainstay_core::{
+    forwarding::{Message, Response},
+    protocol::codec::QoS,
+    state::integrations::Integration,
+};
+use mainstay_outbound::AddressPolicy;
+
+/// A target. It connects when it has to, and never retries: the forwarder decides that.
+pub trait Sink: fmt::Debug + Send + Sync {
+    /// Called as often at a time as [`mainstay_core::forwarding::TargetLimits::requests`] allows. It returns within a bounded
+    /// time whatever the target does, and may be dropped at any point.
+    fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response>;
+
+    /// Sends one sample without disturbing a running sink of the same integration on any node. Both texts describe the
+    /// response to the user.
+    fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>>;
+
+    /// For a target that keeps a connection even without requests. It is polled for as long as the sink is used, and never
+    /// returns. It is not called for a test.
+    fn run(&self, _node: Arc<dyn LocalNode>) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+}
+
+/// What a sink is made with, beside its target.
+#[derive(Clone, Debug)]
+pub struct SinkContext {
+    pub integration: Arc<Integration>,
+    pub policy: AddressPolicy,
+}
+
+/// The node, as [`Sink::run`] sees it.
+pub trait LocalNode: fmt::Debug + Send + Sync {
+    /// Why there is no connection, for the integration's status; `None` when there is one again.
+    fn set_connection_error(&self, error: Option<String>);
+
+    /// Publishes in the integration's registry or broker. Returns when a PUBACK would be sent, and waits for as long as the
+    /// node cannot take the message. Calls for one topic must not overlap, or their order is lost.
+    ///
+    /// # Errors
+    /// The message can never be published here. It is counted and logged already.
+    fn publish(&self, message: InboundMessage) -> BoxFuture<'_, Result<(), Unpublishable>>;
+}
+
+#[derive(Clone)]
+pub struct InboundMessage {
+    /// As it is here.
+    pub topic: String,
+    pub qos: QoS,
+    pub retain: bool,
+    pub payload: Bytes,
+    /// Both as in [`mainstay_core::protocol::body::BodyRef`].
+    pub properties: Bytes,
+    pub expiry: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the message cannot be published in this registry or broker")]
+pub struct Unpublishable;
+
+/// A setting of a target that is not valid. It never quotes a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("target.{field}: {problem}")]
+pub struct InvalidTarget {
+    /// Such as `webhook.url`.
+    pub field: &'static str,
+    pub problem: String,
+}
+
+impl InvalidTarget {
+    pub fn new(field: &'static str, problem: impl fmt::Display) -> Self {
+        Self { field, problem: problem.to_string() }
+    }
+}
+
+// Debug output reaches logs, so it has no payload.
+impl fmt::Debug for InboundMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InboundMessage").field("topic", &self.topic).finish_non_exhaustive()
+    }
+}
