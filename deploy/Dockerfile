@@ -1,4 +1,4 @@
-# Mainstay as one static file in an empty image: no shell, no libc, no package manager. From the top folder:
+# Mainstay as one static file and a CA bundle in an empty image: no shell, no libc, no package manager. From the top folder:
 #   docker build -f deploy/Dockerfile -t mainstay .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src

@@ -143,6 +143,13 @@ def test_the_name_of_the_machine_is_one_variable():
     assert "9443:8443" in services["haproxy"]["ports"]
 
 
+def test_the_systemd_unit_lets_integrations_resolve_names_and_connect():
+    settings = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "mainstay.service").read_text(), re.MULTILINE))
+    # glibc's resolver asks netlink for the machine's addresses.
+    assert {"AF_INET", "AF_INET6", "AF_NETLINK"} <= set(settings["RestrictAddressFamilies"].split())
+    assert not settings.keys() & {"PrivateNetwork", "IPAddressDeny", "RestrictNetworkInterfaces"}
+
+
 def test_builds_for_arm64_serve_pages_of_64_kib():
     """jemalloc takes the page size of the machine that builds, unless its build script is told by this variable."""
     settings = tomllib.loads((ROOT / ".cargo" / "config.toml").read_text())["env"]

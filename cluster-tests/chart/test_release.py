@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import tarfile
 from pathlib import Path
@@ -132,6 +133,17 @@ def test_the_image_has_the_files_of_the_dockerfile(binary: str, release: Path, r
 def test_the_binary_runs_in_the_image(rootfs: Path, version: str) -> None:
     assert run("unshare", "--map-root-user", f"--root={rootfs}", "/mainstay", "-V") == f"mainstay {version}\n"
     assert all((rootfs / name).is_dir() for name in ["etc/mainstay", "var/lib/mainstay", "certs", "tmp"])
+
+
+def test_the_image_trusts_the_public_cas_and_none_of_the_build_machine(rootfs: Path) -> None:
+    def certificates(*files: Path) -> set[bytes]:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        for file in files:
+            context.load_verify_locations(file)
+        return set(context.get_ca_certs(binary_form=True))
+
+    trusted = certificates(rootfs / "etc/ssl/certs/ca-certificates.crt")
+    assert len(trusted) > 100 and trusted == certificates(*Path("/usr/share/ca-certificates/mozilla").glob("*.crt"))
 
 
 def test_only_an_image_takes_a_dynamic_binary(tmp_path: Path) -> None:
