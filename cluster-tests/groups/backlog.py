@@ -19,7 +19,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -30,6 +29,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from bench.parts.machine import build_generator  # noqa: E402
 from support import admin  # noqa: E402
 from support.cluster import binary  # noqa: E402
+from support.memory import MB, PeakMemory, anonymous_bytes  # noqa: E402
 from support.polling import until  # noqa: E402
 from support.ports import free_port  # noqa: E402
 from support.processes import Argument, ProcessGroup  # noqa: E402
@@ -40,7 +40,6 @@ FILTER = "$share/workers/telemetry/#"
 BROKER, PASSWORD = "arebacklogbroker0000", "Backlog-password-1"
 NAMES = ["n0", "n1", "n2", "n3"]
 BACKLOG, FETCHED = "mainstay_group_backlog_messages", "mainstay_spool_chunks_fetched_total"
-MB = 1_000_000
 
 MAX_GROWTH_BYTES = 200 * MB
 MAX_RESTART_DELAY = 5.0
@@ -54,15 +53,6 @@ DISK_BYTES_PER_MESSAGE, DISK_BYTES = 900, 1_000 * MB
 
 def say(text: str) -> None:
     print(f"backlog: {text}", flush=True)
-
-
-def anonymous_bytes(pid: int) -> int:
-    """Resident memory that is not backed by files; 0 for a process that has exited."""
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-            if line.startswith("RssAnon:"):
-                return int(line.split()[1]) * 1024
-    return 0
 
 
 class Node:
@@ -221,25 +211,11 @@ class Run:
     @contextlib.contextmanager
     def step(self, name: str) -> Iterator[None]:
         """Measures the time, and the most memory that any one node or command has meanwhile."""
-        peak, done = 0, threading.Event()
-
-        def sample() -> None:
-            nonlocal peak
-            while True:
-                peak = max([peak, *(anonymous_bytes(one.pid) for one in self.watched if one.returncode is None)])
-                if done.wait(0.05):
-                    return
-
-        sampler = threading.Thread(target=sample)
-        sampler.start()
-        begun = time.monotonic()
-        try:
+        with PeakMemory(lambda: [one.pid for one in self.watched if one.returncode is None]) as peak:
+            begun = time.monotonic()
             yield
-        finally:
             self.seconds[name] = time.monotonic() - begun
-            done.set()
-            sampler.join()
-        growth = peak - self.empty_bytes
+        growth = peak.bytes - self.empty_bytes
         say(f"{name:<18} {self.seconds[name]:6.1f} s, peak memory {growth / MB:+4.0f} MB")
         if growth >= MAX_GROWTH_BYTES:
             self.failures.append(f"{name} with {self.messages:,} messages: memory grows by {growth / MB:.0f} MB")

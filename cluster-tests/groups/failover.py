@@ -24,19 +24,16 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import member  # noqa: E402
-from support import packets  # noqa: E402
 from support.admin import counted, is_ready, number_of  # noqa: E402
 from support.api import Api  # noqa: E402
-from support.client import Client, Closed  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 from support.packets import Login  # noqa: E402
 from support.polling import until  # noqa: E402
 from support.processes import ProcessGroup  # noqa: E402
+from support.publisher import Publisher  # noqa: E402
 
 MESSAGES = 100_000
 WINDOW = member.RECEIVE_MAXIMUM
-# A publisher sends this many messages, then waits for their acknowledgements.
-BATCH = 50
 WAIT = 60.0
 PASSWORD = "Failover-password-1"
 ONLINE = 'mainstay_group_members{state="online"}'
@@ -62,49 +59,6 @@ class Delivery(NamedTuple):
     publisher: int
     number: int
     attempt: int
-
-
-class Publisher:
-    """Sends numbered messages at QoS 1. When its connection ends, it resends the unacknowledged ones on a new one."""
-
-    def __init__(self, cluster: Cluster, index: int, login: Login, topic: str) -> None:
-        self.cluster, self.index, self.login, self.topic = cluster, index, login, topic
-        self.node, self.attempt, self.acknowledged, self.resent = index % cluster.count, 0, 0, 0
-        self.client: Client | None = None
-
-    def publish(self, count: int, may_finish: threading.Event) -> None:
-        end = self.acknowledged + count
-        while self.acknowledged < end:
-            batch_end = min(self.acknowledged + BATCH, end)
-            assert batch_end < end or may_finish.wait(WAIT), "the fault was not injected"
-            client = self.client = self.client or until(f"publisher {self.index} connects", self.connect, WAIT, 0.1)
-            try:
-                self.send(client, range(self.acknowledged, batch_end))
-            except Closed:
-                self.close()
-                self.attempt += 1
-                self.resent += batch_end - self.acknowledged
-
-    def send(self, client: Client, numbers: range) -> None:
-        payloads = (b"%d %d %d" % (self.index, number, self.attempt) for number in numbers)
-        client.send(*(packets.publish(self.topic, payload, 1, packet_id) for packet_id, payload in enumerate(payloads, 1)))
-        for packet_id in range(1, len(numbers) + 1):
-            client.expect_id(packets.PUBACK, packet_id)
-            self.acknowledged += 1
-
-    def connect(self) -> Client | None:
-        try:
-            self.client = Client(self.cluster.nodes[self.node]["mqtt"], self.login, seconds=WAIT)
-            self.client.connect(f"publisher-{self.index}", keep_alive=0)
-        except (AssertionError, Closed, OSError):
-            self.close()
-            self.node = (self.node + 1) % self.cluster.count
-        return self.client
-
-    def close(self) -> None:
-        if self.client:
-            self.client.drop()
-        self.client = None
 
 
 class Group:
