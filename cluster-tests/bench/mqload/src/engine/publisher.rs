@@ -3,6 +3,7 @@
 
 use crate::args::fill;
 use crate::codec;
+use std::collections::VecDeque;
 
 /// timestamp ns (8), publisher (4), sequence (4)
 pub const MIN_PAYLOAD: usize = 16;
@@ -33,6 +34,8 @@ pub struct PubState {
     pub window: u64,
     /// the window also waits for the delivery, not only for the PUBACK
     pub on_delivery: bool,
+    /// if set, a PUBACK counts as the delivery; the timestamps of the messages that wait for theirs
+    pub unacked: Option<VecDeque<u64>>,
     pub sent: u64,
     pub acked: u64,
     pub(super) protocol: codec::Protocol,
@@ -57,6 +60,7 @@ impl PubState {
             limit: u64::MAX,
             window,
             on_delivery: true,
+            unacked: None,
             sent: 0,
             acked: 0,
             protocol: codec::Protocol::V3,
@@ -95,6 +99,9 @@ impl PubState {
                 self.topic = fill(tmpl, r % *n, r / *n, "p", run);
                 self.encode();
             }
+        }
+        if let Some(unacked) = &mut self.unacked {
+            unacked.push_back(ts);
         }
         let s = out.len();
         out.extend_from_slice(&self.tmpl);

@@ -280,6 +280,13 @@ impl Engine {
                     if let Some(p) = self.conns[ci].publ.as_mut() {
                         p.acked += 1;
                         self.puback += 1;
+                        if let Some(ts) = p.unacked.as_mut().and_then(|unacked| unacked.pop_front()) {
+                            recv += 1;
+                            // also while draining: those are the slowest
+                            if self.shared.phase.load(Relaxed) >= MEASURE {
+                                self.lat.rec(now.saturating_sub(ts));
+                            }
+                        }
                         if !p.dirty {
                             p.dirty = true;
                             self.dirty.push(ci);

@@ -1,4 +1,4 @@
-//! Publishers and subscribers that run for a time: pubsub, fanout, fanin, group and rate.
+//! Publishers and subscribers that run for a time: pubsub, fanout, fanin, group, rate and publish.
 
 use super::*;
 
@@ -9,13 +9,17 @@ pub enum Kind {
     Fanin,
     Group,
     Rate,
+    Publish,
 }
 
-/// pubsub, fanout, fanin, group and rate.
+/// pubsub, fanout, fanin, group, rate and publish.
 pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let cx = Cx::new(a)?;
     let n: u64 = a.num("n", if kind == Kind::Rate { 100 } else { 10 })?;
-    let qos: u8 = a.num("qos", 0)?;
+    let qos: u8 = a.num("qos", u8::from(kind == Kind::Publish))?;
+    if kind == Kind::Publish && qos == 0 {
+        return Err("publish needs --qos 1 or 2".into());
+    }
     let sub_qos: u8 = a.num("sub-qos", qos)?;
     if qos > 2 || sub_qos > 2 {
         return Err("--qos and --sub-qos are 0, 1 or 2".into());
@@ -30,11 +34,17 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         return Err("group runs on one thread".into());
     }
     let rate: f64 = a.num("rate", 10_000.0)?;
+    let is_open = kind == Kind::Rate || kind == Kind::Publish && a.get("rate").is_some();
+    let messages: Option<u64> = a.get("messages").map(|_| a.num("messages", 0)).transpose()?;
+    if is_open && messages.is_some() {
+        return Err("--messages does not go with a rate".into());
+    }
     let (np, ns, fan) = match kind {
         Kind::Pubsub | Kind::Rate => (n, n, 1),
         Kind::Fanout => (1, n, n),
         Kind::Fanin => (n, 1, 1),
         Kind::Group => (n, a.num("members", 9)?, 1),
+        Kind::Publish => (n, 0, 1),
     };
     let run = cx.run.clone();
     let topic = a.get("topic").unwrap_or("b/{run}/{i}");
@@ -71,12 +81,18 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     }
     for i in 0..np {
         let mut s = cx.spec("p", i, ns + i)?;
-        s.publ = Some(Box::new(PubState::new(i as u32, fill(topic, i, 0, "p", &run), qos, size, window)));
+        let mut p = PubState::new(i as u32, fill(topic, i, 0, "p", &run), qos, size, window);
+        p.limit = messages.unwrap_or(u64::MAX);
+        if kind == Kind::Publish {
+            p.on_delivery = false;
+            p.unacked = Some(Default::default());
+        }
+        s.publ = Some(Box::new(p));
         let t = i as usize % threads;
         per[t] += 1;
         engines[t].pending.push_back(s);
     }
-    if kind == Kind::Rate {
+    if is_open {
         for (t, e) in engines.iter_mut().enumerate() {
             let r = rate * per[t] as f64 / np as f64;
             e.open = Some(Open {
@@ -125,7 +141,14 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     std::thread::sleep(Duration::from_secs_f64(warm));
     let m0 = mark(&sh, &cx.pids);
     sh.phase.store(MEASURE, Relaxed);
-    std::thread::sleep(Duration::from_secs_f64(secs));
+    match messages {
+        None => std::thread::sleep(Duration::from_secs_f64(secs)),
+        Some(each) => {
+            while sh.sum(|s| &s.sent) < np * each && sh.sum(|s| &s.closed) == 0 {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        }
+    }
     let m1 = mark(&sh, &cx.pids);
     sh.phase.store(DRAIN, Relaxed);
     let (mut last, mut lt) = (0, Instant::now());
@@ -172,6 +195,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         Kind::Fanin => "fanin",
         Kind::Group => "group",
         Kind::Rate => "rate",
+        Kind::Publish => "publish",
     };
     let mut m = cx.head(name);
     let mut put = |k: &str, v: Value| {
@@ -183,7 +207,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     put("size", json!(size.max(MIN_PAYLOAD)));
     put("tls", json!(cx.tls.is_some()));
     put("ws", json!(a.get("ws").is_some()));
-    if kind == Kind::Rate {
+    if is_open {
         put("rate", json!(rate));
     } else {
         put("window", if a.flag("no-window") { json!("none") } else { json!(window) });
@@ -209,7 +233,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     put("lat_p99_us", json!(us(lat.q(0.99))));
     put("lat_p999_us", json!(us(lat.q(0.999))));
     put("lat_max_us", json!(us(lat.max)));
-    if kind == Kind::Rate {
+    if is_open {
         put("gen_lag_p50_us", json!(us(lag.q(0.5))));
         put("gen_lag_p99_us", json!(us(lag.q(0.99))));
         put("gen_lag_p999_us", json!(us(lag.q(0.999))));
