@@ -1,0 +1,178 @@
+//! One connection to PostgreSQL. It has no task: its socket is served only during a statement, and closes when it is
+//! dropped.
+
+use std::{future::poll_fn, io, pin::pin, time::Duration};
+
+use futures_util::FutureExt;
+use mainstay_outbound::ConnectError;
+use tokio::time::timeout;
+use tokio_postgres::{
+    Client,
+    error::{DbError, Severity},
+    tls::MakeTlsConnect,
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{
+    limited_stream::{LimitedStream, ReadBudget},
+    rows::Parameter,
+    server::Server,
+};
+
+/// For TLS and authentication, after the socket is connected.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Mostly the server's certificates.
+const LOGIN_BYTES: usize = 128 << 10;
+/// A response has about 100 bytes, but a trigger may add a notice for each row, and an error may quote a payload.
+const RESPONSE_BYTES: usize = 3 << 20;
+/// A connection is replaced when all its responses add up to this.
+const CONNECTION_BYTES: usize = 1 << 20;
+
+type TlsConnect = <MakeRustlsConnect as MakeTlsConnect<LimitedStream>>::TlsConnect;
+type TlsStream = <MakeRustlsConnect as MakeTlsConnect<LimitedStream>>::Stream;
+type Driver = tokio_postgres::Connection<LimitedStream, TlsStream>;
+
+pub(super) struct Connection {
+    client: Client,
+    driver: Box<Driver>,
+    budget: ReadBudget,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error("cannot connect to PostgreSQL at {address}: {reason}")]
+    Connect {
+        address: String,
+        reason: ConnectError,
+    },
+    #[error("cannot log in to PostgreSQL: {0}")]
+    Login(String),
+    #[error("PostgreSQL did not complete the login within {} s", LOGIN_TIMEOUT.as_secs())]
+    LoginTimeout,
+    #[error("the connection to PostgreSQL was lost: {0}")]
+    Lost(String),
+    #[error("PostgreSQL did not respond within {} s", STATEMENT_TIMEOUT.as_secs())]
+    StatementTimeout,
+    #[error("PostgreSQL refused the insert: {}", describe_response(.0))]
+    Statement(Box<DbError>),
+    #[error("the table is missing and cannot be created: {}", describe_response(.0))]
+    CreateTable(Box<DbError>),
+}
+
+impl Connection {
+    pub(super) async fn open(server: &Server) -> Result<Self, Error> {
+        let (stream, tls) = connect(server).await?;
+        let budget = stream.budget.clone();
+        let login = timeout(
+            LOGIN_TIMEOUT,
+            Box::pin(server.login.connect_raw(stream, tls)),
+        )
+        .await;
+        let (client, driver) = login
+            .map_err(|_| Error::LoginTimeout)?
+            .map_err(|error| Error::Login(describe(error)))?;
+        budget.set(RESPONSE_BYTES + CONNECTION_BYTES);
+        Ok(Self {
+            client,
+            driver: Box::new(driver),
+            budget,
+        })
+    }
+
+    pub(super) fn is_reusable(&self) -> bool {
+        self.budget.remaining() >= RESPONSE_BYTES
+    }
+
+    /// Parses and executes an unnamed statement in one exchange, so that a pooler may assign any server connection to it.
+    /// Returns the number of rows.
+    pub(super) async fn execute(
+        &mut self,
+        server: &Server,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<u64, Error> {
+        let Ok(result) = timeout(STATEMENT_TIMEOUT, self.exchange(statement, parameters)).await
+        else {
+            // A backend that waits for a lock does not notice a closed socket, so each retry would occupy another one.
+            let _ = timeout(CANCEL_TIMEOUT, Box::pin(self.cancel(server))).await;
+            return Err(Error::StatementTimeout);
+        };
+        result.map_err(|error| match error.as_db_error() {
+            Some(response)
+                if !matches!(
+                    response.parsed_severity(),
+                    Some(Severity::Fatal | Severity::Panic)
+                ) =>
+            {
+                Error::Statement(Box::new(response.clone()))
+            }
+            _ => Error::Lost(describe(error)),
+        })
+    }
+
+    async fn exchange(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<u64, tokio_postgres::Error> {
+        let mut response = pin!(self.client.execute_typed(statement, parameters));
+        let failure = async {
+            loop {
+                // Notices are discarded: they may quote payloads.
+                match poll_fn(|cx| self.driver.poll_message(cx)).await {
+                    Some(Ok(_)) => {}
+                    Some(Err(error)) => return error,
+                    // Only after the client is dropped.
+                    None => std::future::pending().await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = &mut response => result,
+            // The server's last message says more than the closed socket.
+            error = failure => response.now_or_never().unwrap_or(Err(error)),
+        }
+    }
+
+    async fn cancel(&mut self, server: &Server) {
+        let token = self.client.cancel_token();
+        if let Ok((stream, tls)) = connect(server).await {
+            let _ = token.cancel_query_raw(stream, tls).await;
+        }
+    }
+}
+
+async fn connect(server: &Server) -> Result<(LimitedStream, TlsConnect), Error> {
+    let stream = mainstay_outbound::connect(&server.host, server.port, &server.policy).await;
+    let stream = stream.map_err(|reason| Error::Connect {
+        address: server.address.clone(),
+        reason,
+    })?;
+    let Ok(tls) =
+        MakeTlsConnect::<LimitedStream>::make_tls_connect(&mut server.tls.clone(), &server.host);
+    let budget = ReadBudget::new(LOGIN_BYTES);
+    Ok((LimitedStream { stream, budget }, tls))
+}
+
+fn describe(error: tokio_postgres::Error) -> String {
+    if let Some(response) = error.as_db_error() {
+        return describe_response(response);
+    }
+    let kind = error.to_string();
+    match error
+        .into_source()
+        .map(|cause| cause.downcast::<io::Error>())
+    {
+        Some(Ok(cause)) => format!("{kind}: {}", ConnectError::from(*cause)),
+        Some(Err(cause)) => format!("{kind}: {cause}"),
+        None => kind,
+    }
+}
+
+/// Without its detail, which quotes the row: errors reach logs.
+fn describe_response(error: &DbError) -> String {
+    format!("{} (SQLSTATE {})", error.message(), error.code().code())
+}

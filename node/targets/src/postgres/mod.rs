@@ -1,0 +1,172 @@
+//! Inserts messages and events into a PostgreSQL table.
+//!
+//! A batch is one statement, and the message ID is the table's primary key, so a repeated message is stored once.
+
+mod connection;
+mod limited_stream;
+mod rows;
+mod server;
+mod table;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use std::{
+    fmt,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use futures_util::future::BoxFuture;
+use mainstay_core::forwarding::{Message, Response, TargetFault, TargetLimits};
+use mainstay_proto::mainstay::v1::PostgresTarget;
+use tokio_postgres::error::{DbError, SqlState};
+
+use self::{
+    connection::{Connection, Error},
+    server::Server,
+    table::Table,
+};
+use crate::sink::{InvalidTarget, Sink, SinkContext};
+
+/// One statement at a time, so that the column `seq` follows the order of the backlog.
+pub(crate) const LIMITS: TargetLimits = TargetLimits {
+    requests: 1,
+    request_bytes: 1 << 20,
+};
+
+pub(crate) struct Postgres {
+    server: Server,
+    table: Table,
+    context: SinkContext,
+    /// A request takes the connection out, so dropping the request closes it.
+    idle: Mutex<Option<Connection>>,
+}
+
+impl Postgres {
+    pub(crate) fn new(
+        target: &PostgresTarget,
+        context: SinkContext,
+    ) -> Result<Self, InvalidTarget> {
+        Ok(Self {
+            server: Server::new(target, context.policy.clone())?,
+            table: Table::parse(&target.table)
+                .map_err(|problem| InvalidTarget::new("postgres.table", problem))?,
+            context,
+            idle: Mutex::new(None),
+        })
+    }
+
+    async fn deliver(&self, messages: &[Message]) -> Result<u64, Error> {
+        let idle = self.idle().take();
+        if let Some(connection) = idle {
+            match self.insert_and_keep(connection, messages).await {
+                // The server may have closed it while it was idle, which is not a fault.
+                Err(Error::Lost(_)) => {}
+                result => return result,
+            }
+        }
+        let connection = Connection::open(&self.server).await?;
+        self.insert_and_keep(connection, messages).await
+    }
+
+    async fn insert_and_keep(
+        &self,
+        mut connection: Connection,
+        messages: &[Message],
+    ) -> Result<u64, Error> {
+        let result = self.insert(&mut connection, messages).await;
+        // After any other error, a new connection may reach another server, such as a promoted standby.
+        if result.as_ref().err().is_none_or(is_rejection) && connection.is_reusable() {
+            *self.idle() = Some(connection);
+        }
+        result
+    }
+
+    /// Returns the number of new rows. The table is created only after an insert has missed it, because even
+    /// `IF NOT EXISTS` needs the permission to create it.
+    async fn insert(
+        &self,
+        connection: &mut Connection,
+        messages: &[Message],
+    ) -> Result<u64, Error> {
+        let records = rows::decode(&self.context.integration, messages);
+        let columns = rows::Columns::new(&self.context.integration, &records);
+        let (server, parameters) = (&self.server, columns.parameters());
+        match connection
+            .execute(server, self.table.insert(), &parameters)
+            .await
+        {
+            Err(Error::Statement(error)) if *error.code() == SqlState::UNDEFINED_TABLE => {}
+            result => return result,
+        }
+        match connection.execute(server, &self.table.create(), &[]).await {
+            Ok(_) => {}
+            Err(Error::Statement(error)) if is_concurrent_creation(&error) => {}
+            Err(Error::Statement(error)) => return Err(Error::CreateTable(error)),
+            Err(error) => return Err(error),
+        }
+        connection
+            .execute(server, self.table.insert(), &parameters)
+            .await
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Option<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sink for Postgres {
+    fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            match self.deliver(messages).await {
+                Ok(_) => Response::Delivered,
+                Err(error) if is_rejection(&error) => Response::Rejected(error.to_string()),
+                Err(error) => TargetFault::new(error).into(),
+            }
+        })
+    }
+
+    fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move {
+            let inserted = async {
+                let mut connection = Connection::open(&self.server).await?;
+                self.insert(&mut connection, std::slice::from_ref(sample))
+                    .await
+            };
+            match inserted.await {
+                Ok(1) => Ok(format!("inserted 1 row into {}", self.table)),
+                Ok(rows) => Ok(format!("inserted {rows} rows into {}", self.table)),
+                Err(error) => Err(error.to_string()),
+            }
+        })
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Postgres")
+            .field("integration", &self.context.integration.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whether a row is at fault: SQLSTATE classes 22 (data), 23 (constraint) and 54 (limit, such as an index entry's size).
+fn is_rejection(error: &Error) -> bool {
+    let Error::Statement(error) = error else {
+        return false;
+    };
+    // Two errors in those classes refuse every row: no more sequence values, and no more transaction IDs.
+    let is_exhausted = *error.code() == SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
+        || error.routine() == Some("GetNewTransactionId");
+    matches!(error.code().code().get(..2), Some("22" | "23" | "54")) && !is_exhausted
+}
+
+/// `IF NOT EXISTS` does not see a table whose creation is not yet committed.
+fn is_concurrent_creation(error: &DbError) -> bool {
+    [
+        SqlState::UNIQUE_VIOLATION,
+        SqlState::DUPLICATE_TABLE,
+        SqlState::DUPLICATE_OBJECT,
+    ]
+    .contains(error.code())
+}

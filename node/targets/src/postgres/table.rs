@@ -1,0 +1,75 @@
+//! The target table: its name, and the statements that create and fill it.
+
+use std::fmt;
+
+/// PostgreSQL silently truncates longer names.
+const NAME_BYTES: usize = 63;
+
+/// The manual shows the same definition.
+pub(super) const COLUMNS: &str = "(
+  event_id    uuid PRIMARY KEY,
+  seq         bigint GENERATED ALWAYS AS IDENTITY,
+  created_at  timestamptz NOT NULL,
+  event       text NOT NULL,
+  resource_id text NOT NULL,
+  device_id   text,
+  client_id   text,
+  topic       text,
+  qos         smallint,
+  payload     bytea,
+  details     jsonb
+)";
+
+/// Its parameters are [`super::rows::Columns::parameters`]. Without a conflict target it needs no SELECT permission, and
+/// fits a partitioned table, whose primary key has more columns.
+const INSERT: &str = "(resource_id, event_id, created_at, event, device_id, client_id, topic, qos, payload, details) \
+    SELECT $1, event_id, created_at, event, device_id, client_id, topic, qos, payload, details::jsonb \
+    FROM unnest($2, $3, $4, $5, $6, $7, $8, $9, $10) WITH ORDINALITY \
+    AS batch (event_id, created_at, event, device_id, client_id, topic, qos, payload, details, n) \
+    ORDER BY n ON CONFLICT DO NOTHING";
+
+#[derive(Debug)]
+pub(super) struct Table {
+    quoted: String,
+    insert: String,
+}
+
+impl Table {
+    /// `TABLE` or `SCHEMA.TABLE`, each taken literally.
+    pub(super) fn parse(name: &str) -> Result<Self, String> {
+        let parts: Vec<_> = name.split('.').collect();
+        if parts.len() > 2 || parts.contains(&"") {
+            return Err(format!(
+                "{name:?} is not a table name; expected TABLE or SCHEMA.TABLE"
+            ));
+        }
+        if name.contains(|c: char| c == '"' || c.is_control()) {
+            return Err(format!(
+                "{name:?} contains a double quote or a control character; expected the name without quoting"
+            ));
+        }
+        if let Some(part) = parts.iter().find(|part| part.len() > NAME_BYTES) {
+            return Err(format!(
+                "{part:?} has {} bytes; expected at most {NAME_BYTES}",
+                part.len()
+            ));
+        }
+        let quoted = format!("\"{}\"", parts.join("\".\""));
+        let insert = format!("INSERT INTO {quoted} {INSERT}");
+        Ok(Self { quoted, insert })
+    }
+
+    pub(super) fn insert(&self) -> &str {
+        &self.insert
+    }
+
+    pub(super) fn create(&self) -> String {
+        format!("CREATE TABLE IF NOT EXISTS {self} {COLUMNS}")
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.quoted)
+    }
+}
