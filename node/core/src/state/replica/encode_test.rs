@@ -6,9 +6,13 @@ use super::testing::*;
 use crate::{
     ids::{Epoch, Incarnation, LogPosition, NodeId},
     limits::BATCH_COMMANDS,
-    protocol::codec::QoS,
+    protocol::{
+        codec::{QoS, Version},
+        reason::CloseReason,
+    },
     state::{
         catalog::Resource,
+        integrations::{ClientPeer, ForwardingReport, Health, IntegrationEdit},
         replica::{Command, Entry, Error, FeatureLevel, Lane, Replica, SessionUpdate},
         spools::{SpoolId, SpoolLimits},
     },
@@ -72,6 +76,10 @@ fn filled() -> Log {
     });
     log.run(one, commands);
     assert_eq!(log.replica.spools().chunks().count(), 1);
+    let connection = IntegrationEdit::SetConnection(stream_connection("folder", "database"));
+    log.one(one, integration_edit(connection));
+    log.one(one, create_integration(integration_settings("hook", "#")));
+    assert_eq!(log.replica.integrations().len(), 1);
     log.one(
         one,
         Command::EndNode {
@@ -121,7 +129,7 @@ fn every_command() -> Entry {
         },
         Command::ForgetNode { node: NodeId(1) },
     ];
-    let commands = [commands, group_commands()].concat();
+    let commands = [commands, group_commands(), integration_commands()].concat();
     Entry::Batch {
         incarnation,
         lane: Lane::Liveness,
@@ -156,6 +164,67 @@ fn group_commands() -> Vec<Command> {
             limits,
         },
     ]
+}
+
+fn integration_commands() -> Vec<Command> {
+    let (id, offsets) = (id("hook"), vec![1..2, 8..9]);
+    let settings = integration_settings("hook", "a/#");
+    let connection = stream_connection("f", "database");
+    let edits = [
+        IntegrationEdit::Update {
+            id,
+            expected: LogPosition(3),
+            settings: settings.clone(),
+        },
+        IntegrationEdit::SetPaused {
+            id,
+            is_paused: true,
+        },
+        IntegrationEdit::Delete { id },
+        IntegrationEdit::PurgeDeadLetters {
+            id,
+            offsets: offsets.clone(),
+        },
+        IntegrationEdit::ReplayDeadLetters {
+            id,
+            offsets,
+            records: block(2, 25),
+        },
+        IntegrationEdit::SetConnection(connection.clone()),
+        IntegrationEdit::DeleteConnection {
+            folder: connection.folder,
+            database: connection.database,
+        },
+    ];
+    let peer = ClientPeer {
+        address: Some("[2001:db8::1]:50000".parse().unwrap()),
+        version: Version::V5,
+    };
+    let cause = Some((WallTime(6), CloseReason::Takeover));
+    let report = ForwardingReport {
+        dead_letters: Some(block(1, 25)),
+        health: Some(Health {
+            is_failing: true,
+            last_error: Some((WallTime(7), "refused".into())),
+        }),
+        ..report(
+            SpoolId::of_integration(1),
+            Incarnation(LogPosition(2)),
+            3..4,
+        )
+    };
+    let others = [
+        create_integration(settings),
+        Command::ClaimAt(Box::new((claim("client", 3, None), WallTime(5), peer))),
+        Command::release(key("client"), Epoch(LogPosition(3)), true, 0, None, cause),
+        Command::SetWallClock(WallTime(-1)),
+        Command::Forwarded(Box::new(report)),
+    ];
+    edits
+        .map(integration_edit)
+        .into_iter()
+        .chain(others)
+        .collect()
 }
 
 #[test]
@@ -342,6 +411,15 @@ fn a_snapshot_of_a_state_that_cannot_be_is_refused() {
     let (spool, _) = replica.groups().iter().next().unwrap();
     replica.spools.remove(spool.partition());
     cases.push(("group without a spool", replica));
+    let spool = SpoolId::of_integration(1);
+    for (case, spool) in [
+        ("integration without a backlog", spool),
+        ("integration without dead letters", spool.dead_letters()),
+    ] {
+        let mut replica = filled().replica;
+        replica.spools.remove(spool.partition());
+        cases.push((case, replica));
+    }
     for (case, replica) in cases {
         let read = Replica::read_snapshot(&replica.write_snapshot());
         assert!(

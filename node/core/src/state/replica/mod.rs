@@ -43,6 +43,8 @@ mod groups_test;
 #[cfg(test)]
 mod hash_test;
 #[cfg(test)]
+mod integrations_test;
+#[cfg(test)]
 mod persistent_test;
 #[cfg(test)]
 mod property_test;

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{
     random_log::PlanResult,
     random_plan::plan,
-    testing::{sequences, space},
+    testing::{id, sequences, space},
 };
 use crate::{
     ids::{Epoch, Incarnation, Index},
@@ -51,6 +51,33 @@ proptest! {
             (spools.group_backlog(Some(&space())), spools.sealed_bytes(), spools.open_bytes())
         };
         prop_assert_eq!(spools(&after), spools(&run.log.replica));
+        let routes = |replica: &Replica| replica.integrations().of_space(&space()).to_vec();
+        prop_assert_eq!(routes(&after), routes(&run.log.replica));
+    }
+
+    #[test]
+    fn an_integration_has_a_running_owner_and_keeps_it(plan in plan()) {
+        let (mut replica, mut owners) = (Replica::default(), BTreeMap::new());
+        for (index, entry) in (1..).zip(PlanResult::of(&plan).log.entries) {
+            replica.apply(Index(index), &entry);
+            let running: Vec<_> = replica.nodes().filter_map(|node| node.incarnation).collect();
+            for (integration, status) in replica.integrations().iter() {
+                prop_assert!(status.owner.map_or(running.is_empty(), |owner| running.contains(&owner)));
+                let before = owners.insert(integration.spool, status.owner).flatten();
+                prop_assert!(before == status.owner || before.is_none_or(|before| !running.contains(&before)));
+            }
+        }
+    }
+
+    #[test]
+    fn an_export_has_an_integration_exactly_while_it_has_a_connection(plan in plan()) {
+        let mut replica = Replica::default();
+        for (index, entry) in (1..).zip(PlanResult::of(&plan).log.entries) {
+            replica.apply(Index(index), &entry);
+            let has_export = replica.catalog().get(&id("registry")).is_some_and(|registry| !registry.exports.is_empty());
+            let has_connection = replica.integrations().connections().next().is_some();
+            prop_assert_eq!(replica.integrations().get(&id("export")).is_some(), has_export && has_connection);
+        }
     }
 
     #[test]
@@ -97,9 +124,9 @@ proptest! {
                         |e| matches!(e, Effect::NodeDown { incarnation: i, .. } if *i == incarnation)
                     );
                     match own_end {
-                        // only its consumers move, and the answer to it is the last
+                        // only its consumers and integrations move, and the answer to it is the last
                         Some(place) => {
-                            let moves = effects[place + 1..].iter().take_while(|e| matches!(e, Effect::GroupChanged(_)));
+                            let moves = effects[place + 1..].iter().take_while(|e| matches!(e, Effect::GroupChanged(_) | Effect::SpoolChanged(_)));
                             prop_assert_eq!(place + moves.count() + 2, effects.len());
                             prop_assert!(wanted.starts_with(&answers));
                         }
@@ -156,6 +183,11 @@ proptest! {
                         Command::Claim(claim) => {
                             if let Outcome::Done(position) = outcome {
                                 owners.insert(claim.key.clone(), (*incarnation, Epoch(*position)));
+                            }
+                        }
+                        Command::ClaimAt(claim) => {
+                            if let Outcome::Done(position) = outcome {
+                                owners.insert(claim.0.key.clone(), (*incarnation, Epoch(*position)));
                             }
                         }
                         Command::Release { key, epoch, .. } | Command::ReleaseAt { key, epoch, .. } => {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    random_plan::{Action, GroupUpdate, PlannedMetadata, PlannedUpdate},
+    random_plan::{Action, GroupUpdate, IntegrationUpdate, PlannedMetadata, PlannedUpdate},
     testing::*,
 };
 use crate::{
@@ -14,17 +14,19 @@ use crate::{
     protocol::{
         body::{Body, BodyRef},
         codec::PacketId,
+        reason::CloseReason,
         topic::TopicName,
     },
     state::{
-        catalog::Credential,
+        catalog::{Credential, Edit},
+        integrations::{ClientPeer, ForwardingReport, IntegrationEdit, IntegrationSettings},
         persistent_sessions::SessionLimits,
         replica::{
-            Command, DeliveryPath, Effect, Entry, FeatureLevel, Lane, Outcome, ReleaseTerms,
+            Claim, Command, DeliveryPath, Effect, Entry, FeatureLevel, Lane, Outcome, ReleaseTerms,
             Replica, SessionRequest, SessionTerms, SpaceLimits,
         },
         retained::RetainedLimits,
-        spools::{SpoolId, SpoolLimits},
+        spools::{AtLimit, SpoolId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -98,9 +100,13 @@ impl PlanResult {
                 lost,
             } => {
                 let incarnation = self.incarnation(*who);
-                let has_groups = self.log.replica.level() >= FeatureLevel::MQTT5;
+                let has_spools = self.log.replica.level() >= FeatureLevel::MQTT5;
                 let is_known = |update: &&PlannedUpdate| {
-                    has_groups || !matches!(update, PlannedUpdate::Group(_))
+                    has_spools
+                        || !matches!(
+                            update,
+                            PlannedUpdate::Group(_) | PlannedUpdate::Integration(..)
+                        )
                 };
                 let known = commands.iter().filter(is_known);
                 let commands: Vec<_> = known.map(|update| self.command(update)).collect();
@@ -182,6 +188,8 @@ impl PlanResult {
         let has_mqtt5 = self.log.replica.level() >= FeatureLevel::MQTT5;
         // A node's estimate is ahead of the clock's last step.
         let now = self.log.replica.time().unwrap_or_default() + Duration::from_millis(1_234);
+        let has_integrations = !self.log.replica.integrations().is_empty();
+        let event_time = has_integrations.then_some(WallTime(self.log.index().0.cast_signed()));
         match update {
             PlannedUpdate::Claim {
                 client,
@@ -219,36 +227,23 @@ impl PlanResult {
                 if !good {
                     claim.credential = Credential::Password(id("nothing"));
                 }
-                Command::Claim(claim)
+                match event_time {
+                    Some(at) => Command::ClaimAt(Box::new((claim, at, ClientPeer::default()))),
+                    None => Command::Claim(claim),
+                }
             }
             PlannedUpdate::Release {
                 claim,
                 publishes_will,
                 terms,
             } => {
-                let ((key, epoch), publishes_will, sent) =
-                    (self.claimed(*claim), *publishes_will, 0);
-                match terms.filter(|_| has_mqtt5) {
-                    None => Command::Release {
-                        key,
-                        epoch,
-                        publishes_will,
-                        sent,
-                    },
-                    Some(expiry_secs) => {
-                        let terms = ReleaseTerms {
-                            at: now,
-                            expiry_secs,
-                        };
-                        Command::ReleaseAt {
-                            key,
-                            epoch,
-                            publishes_will,
-                            sent,
-                            terms,
-                        }
-                    }
-                }
+                let (key, epoch) = self.claimed(*claim);
+                let terms = terms.filter(|_| has_mqtt5).map(|expiry_secs| ReleaseTerms {
+                    at: now,
+                    expiry_secs,
+                });
+                let cause = event_time.map(|at| (at, CloseReason::IoError));
+                Command::release(key, epoch, *publishes_will, 0, terms, cause)
             }
             PlannedUpdate::Store {
                 claim,
@@ -319,7 +314,81 @@ impl PlanResult {
                 incarnation: self.incarnation(*who),
             },
             PlannedUpdate::Group(update) => self.group_command(update),
+            PlannedUpdate::Integration(number, update) => self.integration_command(*number, update),
         }
+    }
+
+    fn integration_command(&self, number: u8, update: &IntegrationUpdate) -> Command {
+        let name = format!("hook{number}");
+        let (registry, id, integrations) =
+            (id("registry"), id(&name), self.log.replica.integrations());
+        let present = integrations.get(&id);
+        let edit = match update.clone() {
+            IntegrationUpdate::Set {
+                backlog_bytes,
+                holds,
+            } => {
+                let settings = IntegrationSettings {
+                    takes_events: true,
+                    backlog_bytes,
+                    at_limit: if holds {
+                        AtLimit::HoldPublishers
+                    } else {
+                        AtLimit::DropOldest
+                    },
+                    ..integration_settings(&name, "will/#")
+                };
+                let Some(expected) = present.map(|present| present.version) else {
+                    return create_integration(settings);
+                };
+                IntegrationEdit::Update {
+                    id,
+                    expected,
+                    settings,
+                }
+            }
+            IntegrationUpdate::Pause(is_paused) => IntegrationEdit::SetPaused { id, is_paused },
+            IntegrationUpdate::Delete => IntegrationEdit::Delete { id },
+            IntegrationUpdate::Report { done, dead } => {
+                let spool = present.map_or(SpoolId::of_integration(1), |present| present.spool);
+                let owner = integrations.status(spool).and_then(|status| status.owner);
+                return Command::Forwarded(Box::new(ForwardingReport {
+                    dead_letters: (dead > 0).then(|| block(dead, 100)),
+                    ..report(spool, owner.unwrap_or_default(), done)
+                }));
+            }
+            IntegrationUpdate::Replay(offsets) => IntegrationEdit::ReplayDeadLetters {
+                id,
+                records: block((offsets.end - offsets.start) as u32, 100),
+                offsets: vec![offsets],
+            },
+            IntegrationUpdate::Purge(offsets) => IntegrationEdit::PurgeDeadLetters {
+                id,
+                offsets: vec![offsets],
+            },
+            IntegrationUpdate::Export(exists) => {
+                let export = export("database", "");
+                return catalog_edit(match exists {
+                    true => Edit::AddExport { registry, export },
+                    false => Edit::RemoveExport {
+                        registry,
+                        export: export.id,
+                    },
+                });
+            }
+            IntegrationUpdate::Connection(exists) => {
+                let connection = stream_connection("folder", "database");
+                match exists {
+                    true => IntegrationEdit::SetConnection(connection),
+                    false => IntegrationEdit::DeleteConnection {
+                        folder: connection.folder,
+                        database: connection.database,
+                    },
+                }
+            }
+            IntegrationUpdate::WallClock(at) => return Command::SetWallClock(WallTime(at)),
+        };
+        integration_edit(edit)
     }
 
     fn group_command(&self, update: &GroupUpdate) -> Command {
@@ -369,7 +438,9 @@ impl PlanResult {
                 } => {
                     self.incarnations.push((node.0, *incarnation));
                 }
-                Effect::GroupChanged(spool) if !self.spools.contains(spool) => {
+                Effect::GroupChanged(spool) | Effect::IntegrationChanged(spool)
+                    if !self.spools.contains(spool) =>
+                {
                     self.spools.push(*spool)
                 }
                 Effect::Deliver(delivery) => {
@@ -397,24 +468,10 @@ impl PlanResult {
     fn applied(&mut self, command: &Command, outcome: Outcome) {
         match (command, outcome) {
             (Command::Claim(claim), Outcome::Done(position)) => {
-                let may_resume = match &claim.session {
-                    SessionRequest::Negotiated(terms) => !terms.clean_start,
-                    other => other.is_persistent(),
-                };
-                let before = self
-                    .claims
-                    .iter_mut()
-                    .rfind(|claimed| claimed.client == claim.key);
-                if let Some(before) = before {
-                    before.released_silently |= may_resume && before.is_will_delayed;
-                }
-                self.claims.push(ClaimedSession {
-                    client: claim.key.clone(),
-                    epoch: Epoch(position),
-                    will: claim.will.as_ref().map(|will| will.topic.clone()),
-                    released_silently: false,
-                    is_will_delayed: claim.will.as_ref().is_some_and(|will| will.delay_secs > 0),
-                });
+                self.note_claim(claim, Epoch(position))
+            }
+            (Command::ClaimAt(claim), Outcome::Done(position)) => {
+                self.note_claim(&claim.0, Epoch(position))
             }
             (
                 Command::Release {
@@ -437,6 +494,27 @@ impl PlanResult {
             }
             _ => {}
         }
+    }
+
+    fn note_claim(&mut self, claim: &Claim, epoch: Epoch) {
+        let may_resume = match &claim.session {
+            SessionRequest::Negotiated(terms) => !terms.clean_start,
+            other => other.is_persistent(),
+        };
+        let before = self
+            .claims
+            .iter_mut()
+            .rfind(|claimed| claimed.client == claim.key);
+        if let Some(before) = before {
+            before.released_silently |= may_resume && before.is_will_delayed;
+        }
+        self.claims.push(ClaimedSession {
+            client: claim.key.clone(),
+            epoch,
+            will: claim.will.as_ref().map(|will| will.topic.clone()),
+            released_silently: false,
+            is_will_delayed: claim.will.as_ref().is_some_and(|will| will.delay_secs > 0),
+        });
     }
 
     /// A last node ends all others and sweeps until nothing is left, and delayed wills become due.

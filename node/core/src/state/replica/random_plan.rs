@@ -95,6 +95,31 @@ pub(super) enum PlannedUpdate {
     },
     /// Left out below level 7.
     Group(GroupUpdate),
+    /// Likewise. Of the integration with this number.
+    Integration(u8, IntegrationUpdate),
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum IntegrationUpdate {
+    /// Creates it, or updates it if it exists.
+    Set {
+        backlog_bytes: Option<u64>,
+        holds: bool,
+    },
+    Pause(bool),
+    Delete,
+    /// Names its owner, whoever proposes it. Some of the records that are done are dead letters.
+    Report {
+        done: Range<u64>,
+        dead: u32,
+    },
+    Replay(Range<u64>),
+    Purge(Range<u64>),
+    /// Whether the registry has an export.
+    Export(bool),
+    /// Whether there is a connection for that.
+    Connection(bool),
+    WallClock(i64),
 }
 
 /// `spool` chooses among the spools that were ever created.
@@ -216,6 +241,31 @@ fn group_update() -> impl Strategy<Value = GroupUpdate> {
     ]
 }
 
+fn set_integration() -> impl Strategy<Value = IntegrationUpdate> {
+    (prop::option::of(spool_bytes()), any::<bool>()).prop_map(|(backlog_bytes, holds)| {
+        IntegrationUpdate::Set {
+            backlog_bytes,
+            holds,
+        }
+    })
+}
+
+fn integration_update() -> impl Strategy<Value = PlannedUpdate> {
+    let range = || (0..4_u64, 0..4_u64).prop_map(|(start, length)| start..start + length);
+    let update = prop_oneof![
+        4 => set_integration(),
+        1 => any::<bool>().prop_map(IntegrationUpdate::Pause),
+        1 => Just(IntegrationUpdate::Delete),
+        5 => (range(), 0..3_u32).prop_map(|(done, dead)| IntegrationUpdate::Report { done, dead }),
+        2 => range().prop_map(IntegrationUpdate::Replay),
+        1 => range().prop_map(IntegrationUpdate::Purge),
+        2 => prop::bool::weighted(0.7).prop_map(IntegrationUpdate::Export),
+        2 => prop::bool::weighted(0.7).prop_map(IntegrationUpdate::Connection),
+        1 => any::<i64>().prop_map(IntegrationUpdate::WallClock),
+    ];
+    (0..2_u8, update).prop_map(|(number, update)| PlannedUpdate::Integration(number, update))
+}
+
 /// One limit that a few blocks exceed, and one under which a chunk has several.
 fn spool_bytes() -> impl Strategy<Value = u64> {
     prop::sample::select(&[600, 8_000][..])
@@ -273,6 +323,7 @@ fn update() -> impl Strategy<Value = PlannedUpdate> {
         1 => any::<usize>().prop_map(|who| PlannedUpdate::End { who }),
         2 => any::<usize>().prop_map(|who| PlannedUpdate::Sweep { who }),
         10 => group_update().boxed().prop_map(PlannedUpdate::Group),
+        8 => integration_update().boxed(),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! A cluster's log for the tests of this folder: names of things, and a replica that is fed entry by entry.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
@@ -16,16 +16,19 @@ use crate::{
     },
     state::{
         catalog::{
-            Change, Credential, Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Password, Resource,
-            TopicForm,
+            Change, Credential, Edit, Export, FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Password,
+            Resource, TopicForm,
         },
         groups::{GroupName, GroupSubscription},
+        integrations::{
+            EncodedTarget, ForwardingReport, IntegrationEdit, IntegrationSettings, StreamConnection,
+        },
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{
             Claim, Command, Delivery, DeliveryPath, Effect, Entry, GroupJoin, Lane, LoggedPublish,
             Outcome, Publisher, Replica, StoredWill,
         },
-        spools::{Block, SpoolRecord},
+        spools::{Block, SpoolId, SpoolRecord},
     },
     time::{ClusterTime, WallTime},
 };
@@ -278,15 +281,69 @@ pub(super) fn hold(replica: &Replica, id: ResourceId, holds: bool) -> Command {
     settings
         .labels
         .insert(FULL_QUEUE_LABEL.into(), value.into());
+    catalog_edit(Edit::Update {
+        id,
+        expected: resource.version,
+        settings: Box::new(settings),
+    })
+}
+
+pub(super) fn catalog_edit(edit: Edit) -> Command {
     Command::Change(Box::new(Change {
         at: WallTime(5),
-        edit: Edit::Update {
-            id,
-            expected: resource.version,
-            settings: Box::new(settings),
-        },
+        edit,
         operation: None,
     }))
+}
+
+pub(super) fn integration_edit(edit: IntegrationEdit) -> Command {
+    catalog_edit(Edit::Integration(Box::new(edit)))
+}
+
+pub(super) fn integration_settings(name: &str, filter: &str) -> IntegrationSettings {
+    let target = EncodedTarget(Bytes::from_static(b"secret"));
+    IntegrationSettings::new(name, vec![TopicFilter::new(filter).unwrap()], target)
+}
+
+/// In the registry, with the ID of its name.
+pub(super) fn create_integration(settings: IntegrationSettings) -> Command {
+    integration_edit(IntegrationEdit::Create {
+        id: id(&settings.name),
+        space: space(),
+        settings,
+    })
+}
+
+pub(super) fn stream_connection(folder: &str, database: &str) -> StreamConnection {
+    StreamConnection {
+        id: id("connection"),
+        folder: folder.parse().unwrap(),
+        database: database.into(),
+        created_at: WallTime(5),
+        settings: integration_settings("", "unused"),
+    }
+}
+
+pub(super) fn export(database: &str, filter: &str) -> Export {
+    Export {
+        id: id("export"),
+        name: "export".into(),
+        filter: filter.into(),
+        database: database.into(),
+        stream: "stream".into(),
+        service_account: "".into(),
+        created_at: WallTime(5),
+    }
+}
+
+pub(super) fn report(spool: SpoolId, owner: Incarnation, done: Range<u64>) -> ForwardingReport {
+    ForwardingReport {
+        spool,
+        owner,
+        done: vec![done],
+        dead_letters: None,
+        health: None,
+    }
 }
 
 pub(super) fn add(filter: &str) -> Command {
