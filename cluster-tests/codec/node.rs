@@ -182,6 +182,7 @@ impl Node {
             will: connect.will.as_ref().map(LoginWill::from),
             options: ConnectOptions::of(connect),
             is_clean: connect.clean_session,
+            address: None,
         })
     }
 
@@ -281,6 +282,7 @@ impl Node {
             | Output::AllNodesReached { .. }
             | Output::Links { .. }
             | Output::Report(_)
+            | Output::Forward { .. }
             | Output::Drained => {}
         }
     }

@@ -21,6 +21,7 @@ impl Simulation {
             note!(self, "index {}: effect {effect:?}", index.0);
         }
         self.follow_groups(effects);
+        self.follow_integrations(index);
         let mut just_ended: Vec<Incarnation> = Vec::new();
         for (ordinal, effect) in effects.iter().enumerate() {
             match effect {
@@ -79,6 +80,7 @@ impl Simulation {
                 | Effect::SlowSubscriber { .. }
                 | Effect::PathChanged { .. }
                 | Effect::GroupChanged(_)
+                | Effect::IntegrationChanged(_)
                 | Effect::SpoolChanged(_)
                 | Effect::HeldSpoolsChanged
                 | Effect::ChunkSealed(_)

@@ -5,6 +5,8 @@ use std::fmt;
 
 mod acknowledged_survives;
 pub(crate) mod clock_error;
+mod connection_events;
+pub(crate) mod integrations;
 mod log;
 mod members;
 mod memory_is_bounded;
@@ -41,6 +43,9 @@ pub(crate) enum Promise {
     SessionExpiry,
     Negotiated,
     SharedGroups,
+    Integrations,
+    OneForwarder,
+    ConnectionEvents,
 }
 
 impl fmt::Display for Promise {
@@ -63,6 +68,9 @@ impl fmt::Display for Promise {
             Self::SessionExpiry => "sessions end and delayed wills are published on time",
             Self::Negotiated => "negotiated terms hold",
             Self::SharedGroups => "a group loses no acknowledged message",
+            Self::Integrations => "an integration loses no acknowledged message",
+            Self::OneForwarder => "one node advances an integration",
+            Self::ConnectionEvents => "connection events are complete and in order",
         })
     }
 }

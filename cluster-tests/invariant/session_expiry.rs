@@ -77,17 +77,24 @@ impl Simulation {
                 }),
             ) = (entry, effects.last())
             {
-                match &commands[(sequence - first) as usize] {
-                    Command::Claim(claim) => {
-                        is_undated = !matches!(claim.session, SessionRequest::Negotiated(_));
-                        self.follow_claim(*incarnation, claim, Epoch(*position));
-                    }
+                let command = &commands[(sequence - first) as usize];
+                if let Some(claim) = claim_of(command) {
+                    is_undated = !matches!(claim.session, SessionRequest::Negotiated(_));
+                    self.follow_claim(*incarnation, claim, Epoch(*position));
+                }
+                match command {
                     Command::Release { epoch, .. } => self.follow_release(*epoch, false),
                     Command::ReleaseAt { epoch, terms, .. } => {
-                        self.follow_release(*epoch, terms.expiry_secs.is_some())
+                        let expiry = terms.and_then(|terms| terms.expiry_secs);
+                        self.follow_release(*epoch, expiry.is_some());
                     }
                     Command::Sweep { .. } | Command::Expire { .. } => self.follow_leader(),
-                    Command::Append { block, .. } => self.follow_append(block),
+                    Command::Append { partition, block }
+                        if !partition.spool.is_of_integration() =>
+                    {
+                        self.follow_append(block)
+                    }
+                    Command::Forwarded(report) => self.follow_report(*incarnation, report),
                     _ => {}
                 }
             }
@@ -264,5 +271,13 @@ impl Simulation {
         if let Some(text) = overdue {
             self.violate(Promise::SessionExpiry, &text);
         }
+    }
+}
+
+fn claim_of(command: &Command) -> Option<&Claim> {
+    match command {
+        Command::Claim(claim) => Some(claim),
+        Command::ClaimAt(claim) => Some(&claim.0),
+        _ => None,
     }
 }

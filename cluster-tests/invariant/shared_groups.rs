@@ -332,7 +332,7 @@ impl Simulation {
             return Some(format!("client {c} has not joined its groups"));
         }
         let spools = self.truth().spools();
-        let backlog = spools.backlog();
+        let backlog = spools.group_backlog(None);
         (backlog.messages > 0 || backlog.bytes > 0 || !spools.held().is_empty())
             .then(|| format!("the spools have {backlog:?}, and hold {:?}", spools.held()))
     }

@@ -11,6 +11,7 @@ use mainstay_core::{shard::Fetch, state::spools::Chunk};
 use crate::{
     client::ClientNo,
     conn::ConnNo,
+    integrations::{ForwarderIn, TargetRequest},
     link::{LinkId, StreamNo},
     node::{NodeNo, Part},
     raft::Mail,
@@ -42,6 +43,8 @@ pub(crate) enum Ev {
     Client(ClientNo),
     /// The operator does something.
     Operator,
+    /// The admin of integrations does something.
+    Admin,
     Fault,
     /// The membership takes its next step.
     Members,
@@ -55,6 +58,8 @@ pub(crate) enum Ev {
     Fetched(NodeNo, u64, usize, Box<Fetch>),
     /// A chunk that a shard wanted is read from its file.
     ChunkRead(NodeNo, u64, usize, Arc<Chunk>),
+    ToForwarders(NodeNo, u64, Box<ForwarderIn>),
+    ToTarget(Box<TargetRequest>),
     /// Invariants that hold at all times are looked at.
     Look,
 }

@@ -61,9 +61,25 @@ impl Simulation {
         if !self.nodes[n].is_alive || self.nodes[n].life != life {
             return;
         }
+        let data = self.read_chunk(n, chunk);
+        self.begin_input(n, shard);
+        let core = &mut self.nodes[n].shards[shard].core;
+        core.handle_chunk_read(Moment(self.now), chunk.info(), data);
+        self.wake_soon(n, Part::Shard(shard));
+    }
+
+    /// `None`: the read fails.
+    pub(crate) fn read_chunk(&mut self, n: NodeNo, chunk: &Chunk) -> Option<Bytes> {
         let Some(data) = chunk.read().ok().filter(|data| chunk.info().matches(data)) else {
-            let text = format!("n{n} does not have the data of {chunk:?}");
-            return self.violate(Promise::SharedGroups, &text);
+            let promise = match chunk.info().partition.spool.is_of_integration() {
+                true => Promise::Integrations,
+                false => Promise::SharedGroups,
+            };
+            self.violate(
+                promise,
+                &format!("n{n} does not have the data of {chunk:?}"),
+            );
+            return None;
         };
         let fails = !self.is_healing && self.p.fault_every > 0 && self.rng.chance(1, 40);
         note!(self, "n{n} reads {chunk:?}, fails {fails}");
@@ -71,9 +87,6 @@ impl Simulation {
             true => "fault: chunk cannot be read",
             false => "chunk read back",
         });
-        self.begin_input(n, shard);
-        let core = &mut self.nodes[n].shards[shard].core;
-        core.handle_chunk_read(Moment(self.now), chunk.info(), (!fails).then_some(data));
-        self.wake_soon(n, Part::Shard(shard));
+        (!fails).then_some(data)
     }
 }

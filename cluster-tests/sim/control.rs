@@ -6,6 +6,7 @@ use mainstay_core::{
 };
 
 use crate::{
+    integrations::ForwarderIn,
     node::{ControlIn, NodeNo, Part},
     raft::Body,
     shard::Item,
@@ -19,11 +20,18 @@ const INPUTS: u64 = 12;
 const START: i64 = 1_800_000_000_000;
 /// Inputs that may wait for control: as much as its clients and peers can have under way, and then some.
 pub(crate) const QUEUE: usize = 4_096;
+/// The reply number of commands whose outcome nobody waits for.
+pub(crate) const NO_REPLY: u64 = 1 << 40;
 
 impl Simulation {
     pub(crate) fn step_control(&mut self, n: NodeNo) {
         let of_day = self.time_of_day(n);
         self.nodes[n].control.handle_wall(of_day);
+        if self.p.integrations.is_some() {
+            let control = &mut self.nodes[n].control;
+            control.handle_wall_clock(Moment(self.now), of_day);
+            self.carry_out(n);
+        }
         let inputs = self.rng.within(1, INPUTS);
         for _ in 0..inputs {
             let Some(input) = self.nodes[n].control_in.pop_front() else {
@@ -54,7 +62,7 @@ impl Simulation {
     }
 
     /// The time of day as the node's machine shows it.
-    fn time_of_day(&self, n: NodeNo) -> WallTime {
+    pub(crate) fn time_of_day(&self, n: NodeNo) -> WallTime {
         let millis = START + self.now.cast_signed() + self.nodes[n].wrong_by;
         WallTime(millis * 1_000_000)
     }
@@ -85,9 +93,11 @@ impl Simulation {
             }
             ControlIn::Link(slot, life, state) => node.control.handle_link(now, slot, life, state),
             ControlIn::Committed(index) => node.control.handle_committed(index),
-            // What is not taken is not answered: the operator tries again.
+            // What is not taken is not answered: its sender tries again.
             ControlIn::Command(reply, command) => {
-                node.control.handle_command(now, reply, *command);
+                if !node.control.handle_command(now, reply, *command) {
+                    self.report_not_taken(n, reply);
+                }
             }
             ControlIn::Barrier(reply, index) => {
                 node.control.handle_barrier(now, reply, index);
@@ -139,9 +149,17 @@ impl Simulation {
                 Output::Links { links } => self.set_links(n, links),
                 Output::Report(index) => self.report(n, index),
                 Output::AnswerCommand { reply, outcome } => {
-                    self.operator_answered(n, reply, outcome)
+                    self.operator_answered(n, reply, outcome);
+                    self.report_applied(n, reply);
                 }
-                Output::AllNodesReached { reply } => self.operator_reached(reply),
+                Output::AllNodesReached { reply } => {
+                    self.operator_reached(reply);
+                    self.admin_reached(reply);
+                }
+                Output::Forward { spool, assignment } => {
+                    let input = ForwarderIn::Assigned(spool, assignment);
+                    self.tell_forwarders(n, self.nodes[n].life, input);
+                }
                 Output::Drained => {
                     self.counts.add("node drained");
                     self.nodes[n].has_drained = true;

@@ -26,6 +26,8 @@ const SERVING: u64 = 40_000;
 const CLIENTS: u64 = 30_000;
 /// Until nothing is on its way any more.
 const QUIET: u64 = 15_000;
+/// A forwarder's longest backoff, during which a full backlog may hold publishers.
+const BACKOFF: u64 = 30_000;
 
 /// How far the healing has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,7 +67,9 @@ impl Simulation {
                 _ => self.boot(n),
             }
             for part in Part::all() {
-                self.wake_soon(n, part);
+                if part != Part::Forwarders || self.p.integrations.is_some() {
+                    self.wake_soon(n, part);
+                }
             }
         }
         let mut names = BTreeSet::new();
@@ -101,6 +105,7 @@ impl Simulation {
             Some(groups) if groups.stalls => 2 * MEMBER_ACK_TIMEOUT.as_millis() as u64,
             _ => 0,
         };
+        let stall = stall + self.p.integrations.map_or(0, |_| BACKOFF);
         match self.healing.stage {
             Stage::Serving => {
                 let now = Moment(self.now);
@@ -282,7 +287,10 @@ impl Simulation {
         {
             return Some(format!("the session of client {c} does not expire"));
         }
-        if let Some(what) = self.find_unsettled_group() {
+        if let Some(what) = self
+            .find_unsettled_integration()
+            .or_else(|| self.find_unsettled_group())
+        {
             return Some(what);
         }
         self.excuse_all_expired();
@@ -342,6 +350,7 @@ impl Simulation {
         self.check_sessions();
         self.check_wills();
         self.check_groups();
+        self.check_integrations();
         self.check_conservation();
         self.counts.add("run that healed");
     }

@@ -13,6 +13,7 @@ mod control;
 mod counts;
 mod fault;
 mod heal;
+mod integrations;
 #[path = "../invariant/mod.rs"]
 mod invariant;
 mod link;

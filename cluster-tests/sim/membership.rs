@@ -10,6 +10,7 @@ use mainstay_core::state::replica::{Command, Departure, FeatureLevel};
 
 use crate::{
     agenda::Ev,
+    control::NO_REPLY,
     net::Lines,
     node::{ControlIn, Node, NodeNo},
     simulation::Simulation,
@@ -20,8 +21,6 @@ use crate::{
 const PERIOD: u64 = 1_000;
 /// The most nodes that are meant to be members at once.
 const MAX_MEMBERS: usize = 7;
-/// The reply number of departure commands; nobody waits for their outcome.
-const REPLY: u64 = 1 << 40;
 
 /// The members of the Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -170,7 +169,7 @@ impl Simulation {
         if self.truth().departure(node) != Some(departure) {
             let may_return = departure == Departure::Leaves;
             let command = Command::RemoveMember { node, may_return };
-            self.tell_control(through, ControlIn::Command(REPLY, Box::new(command)));
+            self.tell_control(through, ControlIn::Command(NO_REPLY, Box::new(command)));
         }
     }
 

@@ -25,6 +25,7 @@ use mainstay_core::{
 
 use crate::{
     agenda::Ev,
+    integrations::Forwarders,
     link::{LinkEnd, LinkId},
     membership::{Membership, Standing},
     params::SHARDS,
@@ -43,6 +44,7 @@ pub(crate) enum Part {
     /// The links that a shard carries.
     Links(usize),
     Shard(usize),
+    Forwarders,
 }
 
 impl Part {
@@ -50,7 +52,9 @@ impl Part {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let shards = 0..usize::from(SHARDS);
         let of_shards = shards.flat_map(|shard| [Self::Links(shard), Self::Shard(shard)]);
-        std::iter::once(Self::Control).chain(of_shards)
+        std::iter::once(Self::Control)
+            .chain(of_shards)
+            .chain([Self::Forwarders])
     }
 
     fn place(self) -> usize {
@@ -58,6 +62,7 @@ impl Part {
             Self::Control => 0,
             Self::Links(shard) => 1 + 2 * shard,
             Self::Shard(shard) => 2 + 2 * shard,
+            Self::Forwarders => 1 + 2 * usize::from(SHARDS),
         }
     }
 }
@@ -119,6 +124,7 @@ pub(crate) struct Node {
     pub(crate) control_in: VecDeque<ControlIn>,
     pub(crate) actors: Vec<Actor>,
     pub(crate) shards: Vec<ShardDriver>,
+    pub(crate) forwarders: Forwarders,
     pub(crate) me: Option<Incarnation>,
     pub(crate) links: BTreeMap<LinkId, LinkEnd>,
     /// When each renewal was sent.
@@ -161,6 +167,7 @@ impl Node {
             control_in: VecDeque::new(),
             actors: vec![Actor::default(); Part::all().count()],
             shards: Vec::new(),
+            forwarders: Forwarders::default(),
             me: None,
             links: BTreeMap::new(),
             renewals: BTreeMap::new(),
@@ -309,6 +316,7 @@ impl Simulation {
         node.window.set(mainstay_core::time::Moment(0));
         node.control_in.clear();
         node.shards.clear();
+        node.forwarders = Forwarders::default();
         node.links.clear();
         self.reset_streams_of(n);
         self.drop_conns_of(n);
@@ -385,6 +393,7 @@ impl Simulation {
             Part::Control => self.step_control(n),
             Part::Links(shard) => self.step_links(n, shard),
             Part::Shard(shard) => self.step_shard(n, shard),
+            Part::Forwarders => self.step_forwarders(n),
         }
     }
 

@@ -58,6 +58,14 @@ pub(crate) struct Params {
     pub(crate) mqtt5: bool,
     /// `None`: a run without shared subscriptions.
     pub(crate) groups: Option<GroupParams>,
+    /// `None`: a run without integrations.
+    pub(crate) integrations: Option<IntegrationParams>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IntegrationParams {
+    /// The most bytes that a forwarder reads ahead. A node's own share is never reached here.
+    pub(crate) share: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +117,7 @@ impl Params {
             is_finalized: rng.chance(3, 4),
             mqtt5: rng.chance(3, 4),
             groups: None,
+            integrations: None,
         };
         if calm && rng.chance(1, 2) {
             params.members_every = 0;
@@ -118,6 +127,12 @@ impl Params {
         }
         if params.is_finalized && rng.chance(3, 5) {
             params.groups = Some(groups(rng, holds));
+        }
+        // A generator of its own, so that the runs without integrations do not depend on these draws.
+        let mut own = Rng::new(rng.clone().next());
+        if params.is_finalized && own.chance(2, 5) {
+            let share = *own.pick(&[1_024, 16 * 1_024, usize::MAX]);
+            params.integrations = Some(IntegrationParams { share });
         }
         params
     }

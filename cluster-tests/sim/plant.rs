@@ -61,10 +61,19 @@ pub(crate) enum Plant {
     DepartedMemberLoses,
     /// A group's progress passes messages that no member has acknowledged.
     ProgressPastUnacked,
+    /// An integration's progress is recorded before its target has confirmed.
+    ProgressBeforeConfirmation,
+    /// Every node forwards an integration, and apply takes the progress of each.
+    TwoNodesAdvance,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 28] = [
+    pub(crate) const ALL: [(&'static str, Self); 30] = [
+        (
+            "progress-before-confirmation",
+            Self::ProgressBeforeConfirmation,
+        ),
+        ("two-nodes-advance", Self::TwoNodesAdvance),
         ("departed-member-loses", Self::DepartedMemberLoses),
         ("progress-past-unacked", Self::ProgressPastUnacked),
         ("delayed-will-twice", Self::DelayedWillTwice),
@@ -114,6 +123,7 @@ impl Plant {
             Self::ViewWithoutReadIndex => Some(Core::ViewWithoutReadIndex),
             Self::QueuesNotRouted => Some(Core::QueuesNotRouted),
             Self::TimeOfDayTrusted => Some(Core::TimeOfDayTrusted),
+            Self::TwoNodesAdvance => Some(Core::EveryNodeForwards),
             _ => None,
         }
     }
@@ -136,6 +146,13 @@ impl Plant {
         }
     }
 
+    /// The bug of a forwarder that it stands for.
+    #[cfg(feature = "plant")]
+    pub(crate) fn of_forwarder(self) -> Option<mainstay_core::forwarding::ForwarderBug> {
+        use mainstay_core::forwarding::ForwarderBug as Core;
+        (self == Self::ProgressBeforeConfirmation).then_some(Core::ProgressBeforeConfirmation)
+    }
+
     /// The bug of apply that it stands for.
     #[cfg(feature = "plant")]
     pub(crate) fn of_replica(self) -> Option<mainstay_core::state::replica::ApplyBug> {
@@ -150,6 +167,7 @@ impl Plant {
             Self::RemovedComesBack => Some(Core::RemovedComesBack),
             Self::SlotBeforeSweep => Some(Core::SlotBeforeSweep),
             Self::DelayedWillTwice => Some(Core::DelayedWillTwice),
+            Self::TwoNodesAdvance => Some(Core::AnyNodeAdvances),
             _ => None,
         }
     }

@@ -28,8 +28,8 @@ use crate::{
     counts::Counts,
     heal::Healing,
     invariant::{
-        clock_error::ClockError, revocation_complete::Revocation, shared_groups::Group,
-        time::Passed,
+        clock_error::ClockError, integrations::History, revocation_complete::Revocation,
+        shared_groups::Group, time::Passed,
     },
     link::{Stream, StreamNo},
     net::Net,
@@ -63,7 +63,9 @@ pub(crate) struct Simulation {
     pub(crate) pubs: Vec<Pub>,
     /// Empty in a run without shared subscriptions.
     pub(crate) groups: Vec<Group>,
-    /// Messages that the log has dropped at the limits of spools.
+    /// All that were ever created, oldest first.
+    pub(crate) integrations: Vec<History>,
+    /// Messages that the log has dropped at the limits of the groups' spools.
     pub(crate) spool_drops: u64,
     /// The newest acknowledged version of each stored topic.
     pub(crate) acked: BTreeMap<(SpaceId, Rc<str>), u64>,
@@ -140,6 +142,7 @@ impl Simulation {
             conns: Vec::new(),
             pubs: Vec::new(),
             groups: Vec::new(),
+            integrations: Vec::new(),
             spool_drops: 0,
             acked: BTreeMap::new(),
             operator: Operator::default(),
@@ -191,6 +194,10 @@ impl Simulation {
         let first = self.rng.within(1_000, 4_000);
         self.agenda.put(first, Ev::MemberEvent);
         self.agenda.put(first, Ev::Members);
+        if self.p.integrations.is_some() {
+            self.counts.add("run with integrations");
+            self.agenda.put(500, Ev::Admin);
+        }
         if self.p.nodes == 5 {
             self.counts.add("run with five nodes");
         }
@@ -211,6 +218,7 @@ impl Simulation {
             Ev::ToClient(conn) => self.arrives_at_client(conn),
             Ev::Client(c) => self.client_turn(c),
             Ev::Operator => self.operator_turn(),
+            Ev::Admin => self.admin_turn(),
             Ev::Fault => self.fault(),
             Ev::Members => self.step_membership(),
             Ev::MemberEvent => self.member_event(),
@@ -222,6 +230,8 @@ impl Simulation {
             Ev::Boot(n) => self.boot(n),
             Ev::Fetched(n, life, shard, fetch) => self.fetched(n, life, shard, *fetch),
             Ev::ChunkRead(n, life, shard, chunk) => self.chunk_read(n, life, shard, &chunk),
+            Ev::ToForwarders(n, life, input) => self.tell_forwarders(n, life, *input),
+            Ev::ToTarget(request) => self.arrives_at_target(request),
             Ev::Look => self.look(),
         }
     }

@@ -5,7 +5,10 @@ mod kept;
 mod mqtt5;
 mod worker;
 
-use std::time::Duration;
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use mainstay_core::{
     ids::{Actor, ClientId, Principal, SessionKey},
@@ -273,6 +276,7 @@ impl Simulation {
             will,
             is_clean: self.conns[conn].terms.is_clean,
             options: self.conns[conn].terms.options,
+            address: Some(address_of(conn)),
         }
     }
 
@@ -409,6 +413,10 @@ impl Simulation {
     pub(crate) fn set_lazy(&mut self, c: ClientNo, is_lazy: bool) {
         self.clients[c].is_lazy = is_lazy;
     }
+}
+
+pub(crate) fn address_of(conn: ConnNo) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, conn as u16).into()
 }
 
 /// The payload of a message; names it.

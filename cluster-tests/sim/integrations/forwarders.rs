@@ -1,0 +1,263 @@
+//! Drives the real [`Forwarder`]s of a node as the node does: one for each assignment, with requests only under a lease.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use mainstay_core::{
+    forwarding::{Assignment, Forwarder, Request, Response},
+    ids::Incarnation,
+    state::{
+        integrations::ForwardingReport,
+        replica::Command,
+        spools::{Chunk, SpoolId},
+    },
+    time::Moment,
+};
+
+use crate::{
+    agenda::Ev,
+    node::{ControlIn, NodeNo, Part},
+    simulation::Simulation,
+    trace::note,
+};
+
+/// The numbers of requests, chunk reads and reports are above all other reply numbers of commands.
+const FIRST_NUMBER: u64 = 3 << 40;
+/// Until the lease is checked again, or a report is offered to control again.
+const RETRY: u64 = 50;
+
+/// The forwarders of one process.
+#[derive(Debug, Default)]
+pub(crate) struct Forwarders {
+    inputs: VecDeque<ForwarderIn>,
+    running: BTreeMap<SpoolId, Driver>,
+    /// How many numbers were used.
+    numbers: u64,
+}
+
+/// An input with a number that no forwarder waits for is ignored.
+#[derive(Debug)]
+pub(crate) enum ForwarderIn {
+    Assigned(SpoolId, Option<Assignment>),
+    Response(u64, Response),
+    ChunkRead(u64, Arc<Chunk>),
+    ReportApplied(u64),
+    /// Control did not take the report.
+    ReportAgain(u64),
+}
+
+#[derive(Debug)]
+struct Driver {
+    core: Forwarder,
+    owner: Incarnation,
+    requests: BTreeMap<u64, Request>,
+    chunk_read: Option<u64>,
+    report: Option<(u64, ForwardingReport)>,
+}
+
+impl Forwarders {
+    pub(crate) fn spools(&self) -> impl Iterator<Item = SpoolId> {
+        self.running.keys().copied()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        let is_idle = |driver: &Driver| driver.requests.is_empty() && driver.report.is_none();
+        self.inputs.is_empty() && self.running.values().all(is_idle)
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.numbers += 1;
+        FIRST_NUMBER + self.numbers
+    }
+
+    fn find(&mut self, waits: impl Fn(&Driver) -> bool) -> Option<&mut Driver> {
+        self.running.values_mut().find(|driver| waits(driver))
+    }
+}
+
+impl Driver {
+    fn awaits_report(&self, number: u64) -> bool {
+        self.report.as_ref().is_some_and(|(own, _)| *own == number)
+    }
+}
+
+impl Simulation {
+    pub(crate) fn tell_forwarders(&mut self, n: NodeNo, life: u64, input: ForwarderIn) {
+        if self.nodes[n].is_alive && self.nodes[n].life == life {
+            self.nodes[n].forwarders.inputs.push_back(input);
+            self.wake_soon(n, Part::Forwarders);
+        }
+    }
+
+    pub(super) fn tell_forwarders_at(
+        &mut self,
+        at: u64,
+        (n, life): (NodeNo, u64),
+        input: ForwarderIn,
+    ) {
+        self.agenda
+            .put(at, Ev::ToForwarders(n, life, Box::new(input)));
+    }
+
+    /// Control has answered a command, which may be a report.
+    pub(crate) fn report_applied(&mut self, n: NodeNo, reply: u64) {
+        if reply > FIRST_NUMBER {
+            self.tell_forwarders(n, self.nodes[n].life, ForwarderIn::ReportApplied(reply));
+        }
+    }
+
+    /// Control has not taken a command, which may be a report.
+    pub(crate) fn report_not_taken(&mut self, n: NodeNo, reply: u64) {
+        if reply > FIRST_NUMBER {
+            let process = (n, self.nodes[n].life);
+            self.tell_forwarders_at(self.now + RETRY, process, ForwarderIn::ReportAgain(reply));
+        }
+    }
+
+    pub(crate) fn step_forwarders(&mut self, n: NodeNo) {
+        while let Some(input) = self.nodes[n].forwarders.inputs.pop_front() {
+            self.handle_forwarder_input(n, input);
+        }
+        if self.may_stall(n, Part::Forwarders) {
+            return self.wake_soon(n, Part::Forwarders);
+        }
+        for spool in self.nodes[n].forwarders.spools().collect::<Vec<_>>() {
+            if let Some(mut driver) = self.nodes[n].forwarders.running.remove(&spool) {
+                self.poll_forwarder(n, spool, &mut driver);
+                self.nodes[n].forwarders.running.insert(spool, driver);
+            }
+        }
+    }
+
+    fn handle_forwarder_input(&mut self, n: NodeNo, input: ForwarderIn) {
+        let now = Moment(self.now);
+        let forwarders = &mut self.nodes[n].forwarders;
+        match input {
+            ForwarderIn::Assigned(spool, Some(assignment)) => self.assign(n, spool, assignment),
+            ForwarderIn::Assigned(spool, None) => {
+                forwarders.running.remove(&spool);
+                note!(self, "n{n} stops forwarding {spool:?}");
+            }
+            ForwarderIn::Response(number, response) => self.handle_response(n, number, response),
+            ForwarderIn::ChunkRead(number, chunk) => {
+                let data = self.read_chunk(n, &chunk);
+                let forwarders = &mut self.nodes[n].forwarders;
+                if let Some(driver) = forwarders.find(|one| one.chunk_read == Some(number)) {
+                    driver.core.handle_chunk(now, chunk.info(), data);
+                    self.counts.add("chunk read by a forwarder");
+                }
+            }
+            ForwarderIn::ReportApplied(number) => {
+                if let Some(driver) = forwarders.find(|one| one.awaits_report(number)) {
+                    driver.report = None;
+                    driver.core.handle_reported();
+                }
+            }
+            ForwarderIn::ReportAgain(number) => {
+                let driver = forwarders.find(|one| one.awaits_report(number));
+                if let Some((_, report)) = driver.and_then(|driver| driver.report.clone()) {
+                    self.propose_report(n, number, report);
+                }
+            }
+        }
+    }
+
+    fn assign(&mut self, n: NodeNo, spool: SpoolId, mut assignment: Assignment) {
+        let params = self.p.integrations.expect("only such runs create any");
+        assignment.share = assignment.share.min(params.share);
+        let present = self.nodes[n].forwarders.running.get_mut(&spool);
+        if let Some(driver) = present.filter(|driver| driver.owner == assignment.owner) {
+            return driver.core.update(assignment);
+        }
+        let owner = assignment.owner;
+        note!(self, "n{n} forwards {spool:?} as {owner:?}");
+        self.counts.add("forwarder started");
+        let limits = self.history_of(spool).target.limits;
+        let core = Forwarder::new(assignment, limits, [self.rng.next(), self.rng.next()]);
+        let driver = Driver {
+            core: self.planted_forwarder(core),
+            owner,
+            requests: BTreeMap::new(),
+            chunk_read: None,
+            report: None,
+        };
+        self.nodes[n].forwarders.running.insert(spool, driver);
+    }
+
+    #[cfg(feature = "plant")]
+    fn planted_forwarder(&self, mut forwarder: Forwarder) -> Forwarder {
+        if let Some(plant) = self.plant.and_then(crate::plant::Plant::of_forwarder) {
+            forwarder.plant(plant);
+        }
+        forwarder
+    }
+
+    #[cfg(not(feature = "plant"))]
+    fn planted_forwarder(&self, forwarder: Forwarder) -> Forwarder {
+        forwarder
+    }
+
+    fn handle_response(&mut self, n: NodeNo, number: u64, response: Response) {
+        let (now, wall) = (Moment(self.now), self.time_of_day(n));
+        let forwarders = &mut self.nodes[n].forwarders;
+        let Some(driver) = forwarders.find(|one| one.requests.contains_key(&number)) else {
+            return;
+        };
+        let request = driver.requests.remove(&number).expect("it was just found");
+        let integration = Arc::clone(driver.core.integration());
+        let offsets: Vec<u64> = request.messages.iter().map(|one| one.offset()).collect();
+        driver
+            .core
+            .handle_response(now, wall, request, response.clone());
+        note!(self, "n{n} gets {response:?} for {offsets:?}");
+        if integration.settings.retry_attempts.is_some()
+            && matches!(response, Response::Failed(_) | Response::Partial { .. })
+        {
+            let history = self.history_of(integration.spool);
+            offsets.into_iter().for_each(|at| history.may_give_up(at));
+        }
+    }
+
+    fn poll_forwarder(&mut self, n: NodeNo, spool: SpoolId, driver: &mut Driver) {
+        let (now, process) = (Moment(self.now), (n, self.nodes[n].life));
+        let has_lease = self.is_open(n);
+        while has_lease && let Some(request) = driver.core.poll_request(now) {
+            self.check_lease(n, "a request to a target");
+            let number = self.nodes[n].forwarders.next_number();
+            self.send_to_target(process, number, spool, &request);
+            driver.requests.insert(number, request);
+        }
+        if let Some(chunk) = driver.core.poll_chunk() {
+            let number = self.nodes[n].forwarders.next_number();
+            driver.chunk_read = Some(number);
+            let at = self.now + self.read_delay();
+            self.tell_forwarders_at(at, process, ForwarderIn::ChunkRead(number, chunk));
+        }
+        if let Some(report) = driver.core.poll_report(now) {
+            let number = self.nodes[n].forwarders.next_number();
+            driver.report = Some((number, report.clone()));
+            self.propose_report(n, number, report);
+        }
+        if !has_lease {
+            self.wake(n, Part::Forwarders, self.now + RETRY);
+        } else if let Some(deadline) = driver.core.next_deadline(now) {
+            self.check_deadline(spool, deadline);
+            self.wake(n, Part::Forwarders, deadline.0);
+        }
+    }
+
+    /// A deadline that has passed after everything was polled would make the node's task spin.
+    fn check_deadline(&mut self, spool: SpoolId, deadline: Moment) {
+        if deadline.0 <= self.now {
+            let text = format!("the forwarder of {spool:?} is idle, and due at {deadline:?}");
+            self.violate("forwarder", &text);
+        }
+    }
+
+    fn propose_report(&mut self, n: NodeNo, number: u64, report: ForwardingReport) {
+        let command = Command::Forwarded(Box::new(report));
+        self.tell_control(n, ControlIn::Command(number, Box::new(command)));
+    }
+}

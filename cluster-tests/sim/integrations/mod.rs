@@ -1,0 +1,10 @@
+//! Integrations in a run: the admin who changes them, the forwarders of each node, and their targets.
+//!
+//! [`crate::invariant::integrations`] checks what they do. A run without integrations draws nothing here.
+
+mod admin;
+mod forwarders;
+mod target;
+
+pub(crate) use forwarders::{ForwarderIn, Forwarders};
+pub(crate) use target::{Target, TargetRequest};
