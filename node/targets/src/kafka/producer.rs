@@ -1,0 +1,316 @@
+//! The connections to one Kafka cluster, and one attempt to store messages there.
+
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+
+use krafka::{
+    CloseOptions, Compression, Kafka, KrafkaError, Record,
+    admin::ListTopicsOptions,
+    producer::{Acks, murmur2},
+};
+use mainstay_core::forwarding::Message;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    batch::{Batch, MAX_DELTA_BYTES},
+    errors,
+    record::Encoder,
+    settings::Settings,
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MISSING_TOPIC_TIMEOUT: Duration = Duration::from_secs(3);
+/// Allows for a request to a leader that has failed, and another to its successor. Throttled time does not count.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest throttle that krafka honours.
+const MAX_THROTTLE: Duration = Duration::from_secs(300);
+/// A shorter throttle is not shown in the status.
+const REPORTED_THROTTLE: Duration = Duration::from_secs(5);
+const THROTTLE_POLL: Duration = Duration::from_secs(1);
+/// krafka's producer does not look for added partitions. This is the interval of Java's.
+const METADATA_MAX_AGE: Duration = Duration::from_secs(300);
+/// The largest is the metadata of all topics.
+const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
+/// Above the largest payload in base64, and below Kafka's default request limit, at which it closes the connection.
+const MAX_RECORD_BYTES: usize = 32 * 1024 * 1024;
+/// What `Record::estimated_size` adds for the batch, beside the topic's name.
+const ESTIMATED_BATCH_BYTES: usize = 64;
+
+/// It must not be used again after a fault, or after [`Self::produce`] was cancelled: records may still be queued.
+pub(super) struct Producer {
+    settings: Arc<Settings>,
+    cluster: Kafka,
+    client: Arc<krafka::producer::Producer>,
+    /// See [`Batch`].
+    accepted: usize,
+    refreshed_at: Instant,
+}
+
+/// What became of the messages of an attempt, by their indexes. Those that it does not name can be sent again.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) delivered: Vec<usize>,
+    pub(super) rejected: Vec<(usize, String)>,
+    /// A batch was rejected for one of its records, and Kafka did not say which.
+    pub(super) batch_rejection: Option<&'static str>,
+    pub(super) fault: Option<String>,
+    /// The partition and offset of a delivered message.
+    pub(super) position: Option<(i32, i64)>,
+}
+
+/// The records for one partition, with the indexes of their messages.
+#[derive(Debug)]
+struct PartitionRecords {
+    records: Vec<(usize, Record)>,
+    bytes: usize,
+}
+
+impl Producer {
+    pub(super) async fn connect(settings: Arc<Settings>) -> Result<Self, String> {
+        let describe = |error: KrafkaError| errors::describe(&error, settings.topic());
+        let builder = Kafka::builder(settings.resolve().await?)
+            .client_id(format!(
+                "mainstay-{}",
+                settings.context().integration.id.as_str()
+            ))
+            .security(settings.security()?)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .request_timeout(REQUEST_TIMEOUT)
+            .metadata_topic_cache_ttl(None)
+            .max_response_size(MAX_RESPONSE_BYTES);
+        let cluster = timeout(CONFIRM_TIMEOUT, builder.connect())
+            .await
+            .unwrap_or_else(|_| Err(KrafkaError::timeout("connecting")))
+            .map_err(describe)?;
+        // Only `flush` ends a batch, and only `wait` gives up on it.
+        let builder = cluster
+            .producer()
+            .acks(Acks::All)
+            .idempotent(settings.is_idempotent())
+            .compression(Compression::None)
+            .metrics_push(false)
+            .linger(MAX_THROTTLE)
+            .delivery_timeout(2 * MAX_THROTTLE)
+            .max_block(MISSING_TOPIC_TIMEOUT)
+            .batch_size(MAX_RECORD_BYTES)
+            .max_request_size(2 * MAX_RECORD_BYTES)
+            .buffer_memory(2 * MAX_RECORD_BYTES);
+        let Ok(client) = timeout(REQUEST_TIMEOUT, builder.build()).await else {
+            return Err("the bootstrap server responded, but no Kafka broker issued a producer ID; check that the \
+                        addresses in advertised.listeners are reachable from every node"
+                .into());
+        };
+        let client = Arc::new(client.map_err(describe)?);
+        Ok(Self {
+            settings,
+            cluster,
+            client,
+            accepted: 0,
+            refreshed_at: Instant::now(),
+        })
+    }
+
+    /// Sends the first messages of each partition. `on_throttle` is called while a quota delays them for long.
+    pub(super) async fn produce(
+        &mut self,
+        messages: &[Message],
+        on_throttle: impl Fn(),
+    ) -> Result<Outcome, String> {
+        let mut outcome = Outcome::default();
+        let partitions = self.count_partitions().await?;
+        let batches = self.batches(messages, partitions, &mut outcome);
+        let largest = batches.iter().map(|batch| batch.bytes).max().unwrap_or(0);
+        let before = self.client.metrics();
+        let unsplit = before.producer.batches_sent + batches.len() as u64;
+
+        let mut handles = Vec::with_capacity(messages.len());
+        for PartitionRecords { records, .. } in batches {
+            let is_alone = records.len() == 1;
+            for (index, record) in records {
+                let handle = self
+                    .client
+                    .enqueue(record)
+                    .await
+                    .map_err(|error| self.describe(&error))?;
+                handles.push((index, is_alone, handle));
+            }
+        }
+        if !self
+            .wait(before.connections.throttle_delay_ms, on_throttle)
+            .await
+        {
+            outcome.fault = Some(self.describe_silence().await);
+            abort(&self.client).await;
+        }
+
+        let sent = handles.len();
+        for (index, is_alone, handle) in handles {
+            match handle.await {
+                Ok(stored) => {
+                    outcome.delivered.push(index);
+                    outcome.position = Some((stored.partition, stored.offset));
+                }
+                Err(error) => match errors::rejection(&error) {
+                    Some(reason) if is_alone => outcome.rejected.push((index, reason.into())),
+                    Some(reason) => outcome.batch_rejection = Some(reason),
+                    None if outcome.fault.is_none() => outcome.fault = Some(self.describe(&error)),
+                    None => {}
+                },
+            }
+        }
+        // After a failure or a split, start again: the topic's limit may have been lowered.
+        let is_accepted = outcome.delivered.len() == sent
+            && self.client.metrics().producer.batches_sent == unsplit;
+        self.accepted = if is_accepted {
+            self.accepted.max(largest)
+        } else {
+            0
+        };
+        Ok(outcome)
+    }
+
+    async fn count_partitions(&mut self) -> Result<usize, String> {
+        if self.refreshed_at.elapsed() >= METADATA_MAX_AGE {
+            self.refreshed_at = Instant::now();
+            // This refreshes krafka's cache. If it fails, the cached partitions still work.
+            let options = ListTopicsOptions::default().timeout(MISSING_TOPIC_TIMEOUT);
+            let _ = self.cluster.admin().list_topics(options).await;
+        }
+        let partitions = self.client.partitions_for(self.settings.topic()).await;
+        Ok(partitions
+            .map_err(|error| self.describe(&error))?
+            .len()
+            .max(1))
+    }
+
+    /// Records that no Kafka would take are rejected here.
+    fn batches(
+        &self,
+        messages: &[Message],
+        partitions: usize,
+        outcome: &mut Outcome,
+    ) -> Vec<PartitionRecords> {
+        let (topic, integration) = (self.settings.topic(), &self.settings.context().integration);
+        let mut encoder = Encoder::new(topic, self.settings.format());
+        let mut batches = BTreeMap::new();
+        for (index, message) in messages.iter().enumerate() {
+            let source = message.record();
+            // Java's default partitioner.
+            let partition =
+                ((murmur2(source.key().as_bytes()) & 0x7fff_ffff) as usize % partitions) as i32;
+            let (batch, records) = batches
+                .entry(partition)
+                .or_insert_with(|| (Batch::new(self.accepted), Vec::new()));
+            if batch.is_closed() {
+                continue;
+            }
+            let record = encoder
+                .encode(source.id(integration, message.offset()), &source)
+                .partition(partition);
+            let size =
+                record.estimated_size() - topic.len() - ESTIMATED_BATCH_BYTES - MAX_DELTA_BYTES;
+            if size > MAX_RECORD_BYTES {
+                let reason = format!(
+                    "the record is too large: {size} bytes, and the limit is {MAX_RECORD_BYTES}"
+                );
+                outcome.rejected.push((index, reason));
+            } else if let Err(error) = record.validate() {
+                outcome
+                    .rejected
+                    .push((index, format!("not a valid Kafka record: {error}")));
+            } else if batch.push(size) {
+                records.push((index, record));
+            }
+        }
+        let batches = batches
+            .into_values()
+            .filter(|(_, records)| !records.is_empty());
+        batches
+            .map(|(batch, mut records)| {
+                let sizes = batch.safe_prefix();
+                records.truncate(sizes.len());
+                PartitionRecords {
+                    records,
+                    bytes: sizes.iter().sum(),
+                }
+            })
+            .collect()
+    }
+
+    /// Sends what is queued, and returns whether every record got its result in time. Giving up during a throttle would
+    /// store the batch twice, and exceed the quota further.
+    async fn wait(&self, throttled_before_ms: u64, on_throttle: impl Fn()) -> bool {
+        let started = Instant::now();
+        let mut flush = std::pin::pin!(self.client.flush());
+        while timeout(THROTTLE_POLL, &mut flush).await.is_err() {
+            let total_ms = self.client.metrics().connections.throttle_delay_ms;
+            let throttled = Duration::from_millis(total_ms.saturating_sub(throttled_before_ms));
+            if throttled >= REPORTED_THROTTLE {
+                on_throttle();
+            }
+            if started.elapsed() >= CONFIRM_TIMEOUT + throttled.min(MAX_THROTTLE) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// krafka is still retrying and has reported nothing, but each retry has refreshed its metadata.
+    async fn describe_silence(&self) -> String {
+        let partitions = match self.client.partitions_for(self.settings.topic()).await {
+            Ok(partitions) => partitions,
+            Err(error @ KrafkaError::Broker { .. }) => return self.describe(&error),
+            Err(_) => Vec::new(),
+        };
+        let advice = if let Some(one) = partitions.iter().find(|one| one.leader < 0) {
+            format!(
+                "partition {} has no leader; check its brokers",
+                one.partition
+            )
+        } else if let Some(one) = partitions
+            .iter()
+            .find(|one| one.isr.len() < one.replicas.len())
+        {
+            let (number, in_sync, all) = (one.partition, one.isr.len(), one.replicas.len());
+            format!(
+                "partition {number} has {in_sync} of {all} replicas in sync; check its brokers and min.insync.replicas"
+            )
+        } else {
+            "check that its brokers run, and are reachable at their advertised.listeners".into()
+        };
+        format!(
+            "Kafka did not confirm the records within {} s: {advice}",
+            CONFIRM_TIMEOUT.as_secs()
+        )
+    }
+
+    fn describe(&self, error: &KrafkaError) -> String {
+        errors::describe(error, self.settings.topic())
+    }
+}
+
+impl Drop for Producer {
+    fn drop(&mut self) {
+        // Otherwise krafka would retry queued records until its delivery timeout. The task ends at once.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let client = Arc::clone(&self.client);
+            runtime.spawn(async move { abort(&client).await });
+        }
+    }
+}
+
+impl fmt::Debug for Producer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Producer")
+            .field("accepted", &self.accepted)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Fails every record that has no result yet.
+async fn abort(client: &krafka::producer::Producer) {
+    // The error only says that there were such records.
+    let _ = client
+        .close_with(CloseOptions::new().timeout(Duration::ZERO))
+        .await;
+}
