@@ -169,9 +169,10 @@ impl Batch {
         }
         let out = &mut self.bytes;
         out.reserve(message.bytes());
-        out.push(flags);
-        out.extend_from_slice(&(topic.len() as u16).to_le_bytes());
-        out.extend_from_slice(&(body.payload.len() as u32).to_le_bytes());
+        let mut head = [flags; HEAD];
+        head[1..3].copy_from_slice(&(topic.len() as u16).to_le_bytes());
+        head[3..].copy_from_slice(&(body.payload.len() as u32).to_le_bytes());
+        out.extend_from_slice(&head);
         if !same_space {
             let (kind, id) = match &space {
                 SpaceId::Registry(id) => (0, id),
@@ -322,6 +323,8 @@ impl<'a> Reader<'a> {
         self.offset == self.bytes.len()
     }
 
+    // Inlined, so that `check` builds no message and `iter` copies none.
+    #[inline(always)]
     fn next(&mut self) -> Result<Message<'a>, BadBatch> {
         let bad = BadBatch {
             offset: self.offset,
@@ -333,6 +336,7 @@ impl<'a> Reader<'a> {
         Ok(message)
     }
 
+    #[inline(always)]
     fn read(&self, bytes: &'a [u8]) -> Option<(Message<'a>, usize)> {
         let (head, mut rest) = bytes.split_at_checked(HEAD)?;
         let flags = head[0];
