@@ -15,6 +15,8 @@ pub mod cluster;
 
 pub mod mqtt;
 
+pub mod integrations;
+
 pub mod api;
 
 pub mod admin;

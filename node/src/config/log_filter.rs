@@ -7,12 +7,13 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 use crate::config::{Error, Log, error::rule};
 
 /// Crates whose modules log, or did so in earlier releases. A single word that is none of them was meant for a level.
-const CRATES: [&str; 15] = [
+const CRATES: [&str; 16] = [
     "axum",
     "h2",
     "hyper",
     "hyper_util",
     "jaq_std",
+    "krafka",
     "log",
     "mainstay",
     "mio",

@@ -14,6 +14,7 @@ use super::{
 const MODEL: &str = concat!(
     include_str!("model.rs"),
     include_str!("drain.rs"),
+    include_str!("integrations.rs"),
     include_str!("kubernetes.rs"),
     include_str!("login.rs")
 );

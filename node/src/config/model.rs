@@ -6,7 +6,9 @@ use mainstay_core::{ids::ShardId, limits::MAX_ALIASES};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Drain, Finalize, Kubernetes, LogFormat, Login, Network, Seed, socket_address};
+use crate::config::{
+    Drain, Finalize, Integrations, Kubernetes, LogFormat, Login, Network, Seed, socket_address,
+};
 
 /// Where clients ask for a WebSocket, unless the configuration says.
 pub(super) const WEBSOCKET_PATH: &str = "/mqtt";
@@ -60,6 +62,9 @@ pub struct Config {
     /// How clients are disconnected before the node shuts down.
     #[serde(default)]
     pub drain: Drain,
+    /// Outbound connections of integrations.
+    #[serde(default)]
+    pub integrations: Integrations,
     /// The log of connection events of devices, registries and brokers.
     #[serde(default)]
     pub connection_log: ConnectionLog,

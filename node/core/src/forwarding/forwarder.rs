@@ -233,6 +233,14 @@ impl Forwarder {
         }
     }
 
+    /// The driver has given up a request for a reason of its own. It is repeated at once, and counts as no attempt.
+    pub fn handle_cancelled(&mut self, request: Request) {
+        if let Some(batch) = &mut self.batches[request.batch] {
+            batch.is_in_flight = false;
+            batch.parts.push(request.messages);
+        }
+    }
+
     /// For a target that keeps a connection even without requests: why it has none, or `None` when it has one again.
     pub fn handle_connection(&mut self, wall: WallTime, error: Option<&str>) {
         self.is_disconnected = error.is_some();

@@ -65,6 +65,8 @@ mod exactly_once_test;
 #[cfg(test)]
 mod full_queue_test;
 #[cfg(test)]
+mod integrations_test;
+#[cfg(test)]
 mod missing_contents_test;
 #[cfg(test)]
 mod node_suspension_test;

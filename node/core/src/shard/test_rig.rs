@@ -286,6 +286,7 @@ impl Rig {
             client_id: ClientId(client.into()),
             keep_alive: Duration::from_secs(60),
             will: None,
+            address: None,
             is_clean: true,
             options: Default::default(),
         }

@@ -16,8 +16,12 @@ use mainstay_core::{
         lease::LeaseEnd,
         proposer,
     },
+    forwarding::Assignment,
     ids::{Incarnation, Index, NodeId, NodeSlot},
-    state::replica::{Outcome, Replica},
+    state::{
+        replica::{Outcome, Replica},
+        spools::SpoolId,
+    },
     time::Moment,
 };
 use tokio::{
@@ -64,6 +68,8 @@ pub struct Parts {
     pub raft: raft::RaftHandle,
     pub shards: Arc<dyn ShardSender>,
     pub hub: HubHandle,
+    /// Gets a channel for each integration that this node begins to own.
+    pub assignments: mpsc::UnboundedSender<watch::Receiver<Assignment>>,
     /// The shared end of the lease.
     pub lease_end: LeaseEnd,
     /// Where everything comes from.
@@ -96,6 +102,7 @@ pub struct Driver {
     barriers: HashMap<u64, oneshot::Sender<()>>,
     readers: Vec<(Index, oneshot::Sender<Arc<Replica>>)>,
     install: Option<raft::PrepareInstall>,
+    forwarders: HashMap<SpoolId, watch::Sender<Assignment>>,
     next: u64,
     state: Arc<Replica>,
     incarnation: Option<Incarnation>,
@@ -129,6 +136,7 @@ impl Driver {
             timing: config.timing,
             serving: AtomicBool::new(false),
             served_once: AtomicBool::new(false),
+            cluster_time: AtomicU64::new(0),
             state: ArcSwap::new(state.clone()),
             reports: [const { AtomicU64::new(0) }; NodeSlot::MAX as usize],
         });
@@ -152,6 +160,7 @@ impl Driver {
             barriers: HashMap::new(),
             readers: Vec::new(),
             install: None,
+            forwarders: HashMap::new(),
             next: 0,
             state,
             incarnation: None,
@@ -165,6 +174,7 @@ impl Driver {
 
     /// Runs until the channels of the node's other modules are closed.
     pub async fn run(mut self) -> Result<(), EndedModule> {
+        self.control.handle_wall_clock(clock::now(), clock::wall());
         self.handle_group_view();
         loop {
             self.carry_out().await;
@@ -232,7 +242,12 @@ impl Driver {
             if now >= self.measure_at {
                 self.measure_at = now + MEASURE_EVERY;
                 metrics::record(self.control.state(), &mut self.left_queues);
-                metrics::record_groups(self.control.state(), self.control.cluster_time(now));
+                let time = self.control.cluster_time(now);
+                metrics::record_groups(self.control.state(), time);
+                self.shared
+                    .cluster_time
+                    .store(time.unwrap_or_default().0, Ordering::Relaxed);
+                self.control.handle_wall_clock(clock::now(), clock::wall());
                 self.parts.raft.hear(self.control.linked_nodes());
                 self.parts.raft.set_level(self.control.state().level());
                 // A node that joins learns it from the members.
@@ -436,8 +451,22 @@ impl Driver {
             }
             Output::Links { links } => self.parts.hub.set_links(links).await,
             Output::Report(index) => self.parts.hub.report(index),
+            Output::Forward { spool, assignment } => self.assign(spool, assignment),
             Output::Drained => {
                 self.drained.send_replace(true);
+            }
+        }
+    }
+
+    fn assign(&mut self, spool: SpoolId, assignment: Option<Assignment>) {
+        match (assignment, self.forwarders.get(&spool)) {
+            (None, _) => drop(self.forwarders.remove(&spool)),
+            (Some(assignment), Some(forwarder)) => drop(forwarder.send_replace(assignment)),
+            (Some(assignment), None) => {
+                let (sender, receiver) = watch::channel(assignment);
+                self.forwarders.insert(spool, sender);
+                // Its receiver is gone only when the node stops.
+                let _gone = self.parts.assignments.send(receiver);
             }
         }
     }

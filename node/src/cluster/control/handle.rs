@@ -16,7 +16,7 @@ use mainstay_core::{
         catalog::Change,
         replica::{Command, Outcome, Refusal, Replica},
     },
-    time::Timing,
+    time::{ClusterTime, Timing},
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -57,6 +57,7 @@ pub(super) struct SharedControl {
     pub(super) timing: Timing,
     pub(super) serving: AtomicBool,
     pub(super) served_once: AtomicBool,
+    pub(super) cluster_time: AtomicU64,
     pub(super) state: ArcSwap<Replica>,
     /// By slot: the last index that the node there reported.
     pub(super) reports: [AtomicU64; NodeSlot::MAX as usize],
@@ -79,6 +80,11 @@ impl Handle {
     /// Whether the node has served since it started.
     pub fn is_started(&self) -> bool {
         self.shared.served_once.load(Ordering::Relaxed)
+    }
+
+    /// This node's estimate of the cluster clock, up to a second old.
+    pub fn cluster_time(&self) -> ClusterTime {
+        ClusterTime(self.shared.cluster_time.load(Ordering::Relaxed))
     }
 
     /// The newest state that control has seen.

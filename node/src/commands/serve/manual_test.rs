@@ -19,6 +19,7 @@ use crate::{
     api,
     cluster::{control, raft},
     config::manual_page::compare,
+    integrations,
     mqtt::listener,
     runtime::{open_files::Files, tls},
     storage::{connection_log, raft_log},
@@ -113,6 +114,15 @@ fn rows() -> String {
             ),
         };
         all.insert(name.to_owned(), metric);
+    }
+    for metric in &integrations::metrics::PER_INTEGRATION {
+        let labels = integrations::metrics::LABELS.map(|label| (label.to_owned(), BTreeSet::new()));
+        let described = Described {
+            kind: metric.kind(),
+            help: format!("{}; only on the node that forwards it", metric.help),
+            labels: Some(labels.into()),
+        };
+        all.insert(metric.name.to_owned(), described);
     }
     let row = |(name, metric): (String, Described)| {
         assert!(!metric.help.is_empty(), "{name} has no description");

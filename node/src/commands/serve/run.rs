@@ -58,11 +58,20 @@ pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Err
     }
     let general = build_runtime("general", None)?;
     let raft_runtime = build_runtime("raft", Some(RAFT_THREADS))?;
+    let integrations = build_runtime("integrations", None)?;
     let outcome = general.block_on(async {
-        let mut node = start(&config, &data, raft_runtime.handle(), &signals).await?;
+        let mut node = start(
+            &config,
+            &data,
+            raft_runtime.handle(),
+            integrations.handle(),
+            &signals,
+        )
+        .await?;
         node.run(options, signals, &manager).await
     });
     // What still waits on a socket or the disk is not waited for: everything that was promised is synced.
+    integrations.shutdown_background();
     general.shutdown_timeout(Duration::from_millis(100));
     raft_runtime.shutdown_timeout(Duration::from_millis(500));
     outcome

@@ -4,12 +4,16 @@ use std::{convert::Infallible, io, path::Path, sync::Arc, time::Duration};
 
 use mainstay_core::{
     cluster::{control::Config as ControlConfig, lease::LeaseEnd},
+    forwarding::Assignment,
     ids::{NodeId, ResourceId},
     limits::Limits,
     state::persistent_sessions::SessionLimits,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use tokio::{runtime, sync::mpsc};
+use tokio::{
+    runtime,
+    sync::{mpsc, watch},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -37,6 +41,7 @@ use crate::{
         socket,
     },
     config::Config,
+    integrations::{self, Forwarding},
     mqtt::{
         auth::{self, Authenticator},
         listener::{self, Bounds, ConnectedClients, Gate},
@@ -74,6 +79,7 @@ pub(super) async fn start(
     config: &Config,
     data: &Path,
     raft_runtime: &runtime::Handle,
+    integration_runtime: &runtime::Handle,
     signals: &Signals,
 ) -> Result<Node, Error> {
     let metrics = install_metrics()?;
@@ -144,7 +150,24 @@ pub(super) async fn start(
         requests: shard_requests,
         peers: peer_events,
     };
-    let control = start.control(&raft, &shards, hub, lease_end, inbox)?;
+    let (assign, assignments) = mpsc::unbounded_channel();
+    let control = start.control(&raft, &shards, hub, lease_end, inbox, assign)?;
+    let allowed = config
+        .integrations
+        .allowed_networks
+        .iter()
+        .map(|network| (*network).into());
+    let forwarding = Forwarding::new(
+        start.tasks.clone(),
+        integration_runtime.clone(),
+        allowed.collect(),
+    );
+    forwarding.start(integrations::Parts {
+        control: control.clone(),
+        publisher: shards::Publisher::new(shards.clone()),
+        assignments,
+        hash_key: [random_number()?, random_number()?],
+    });
     start.keep_activity(shards.activities(), &control).await?;
     let auth = start.logins(&control).await?;
     let connected = connected_clients(&control, raft.node());
@@ -157,7 +180,9 @@ pub(super) async fn start(
     open_listeners(
         config, tasks, &shards, &auth, &hangups, connected, accepting,
     )?;
-    let admin = start.probes(&control, metrics, traffic.clone()).await?;
+    let admin = start
+        .probes(&control, raft.node(), metrics, traffic.clone())
+        .await?;
     tasks.spawn(
         Kind::Watch,
         drainer.clone().run(admin.clone(), raft.clone()),
@@ -171,7 +196,9 @@ pub(super) async fn start(
     };
     let observer = node_services::observer(sources, consensus.channels, &raft, &control);
     start.keep_token_uses(token_uses.clone(), &control);
-    let api = start.api(&control, &observer, &shards, token_uses).await?;
+    let api = start
+        .api(&control, &observer, &shards, token_uses, &forwarding)
+        .await?;
     start.stop_serving_if_diverged(&raft, &control, api.clone());
     start.keep_last_heard(&raft);
     start.first_token(&control, &raft);
@@ -184,6 +211,7 @@ pub(super) async fn start(
         auth,
         observer,
         drainer: drainer.clone(),
+        spool_bytes: start.config.limits.spool_bytes,
         end,
     })?;
     admin.set_started();
@@ -272,6 +300,7 @@ impl Start<'_> {
         hub: HubHandle,
         lease_end: LeaseEnd,
         inbox: Inbox,
+        assignments: mpsc::UnboundedSender<watch::Receiver<Assignment>>,
     ) -> Result<control::Handle, Error> {
         let config = ControlConfig {
             node: raft.node(),
@@ -287,6 +316,7 @@ impl Start<'_> {
             raft: raft.clone(),
             shards: Arc::new(shards.clone()),
             hub,
+            assignments,
             lease_end,
             inbox,
             tasks: self.tasks.clone(),
@@ -313,6 +343,7 @@ impl Start<'_> {
     async fn probes(
         &self,
         control: &control::Handle,
+        node: NodeId,
         metrics: PrometheusHandle,
         traffic: Arc<dyn TrafficSource>,
     ) -> Result<admin::ProbeState, Error> {
@@ -327,9 +358,16 @@ impl Start<'_> {
             traffic,
             state: Box::new(move || state.state()),
         };
+        let control = control.clone();
         let render: admin::Render = Arc::new(move || {
             let mut text = metrics.render();
             of_spaces.write(&mut text);
+            integrations::metrics::write_owned(
+                &control.state(),
+                node,
+                control.cluster_time(),
+                &mut text,
+            );
             text
         });
         let slots = ConnectionSlots::new(self.files.for_probes());
@@ -349,6 +387,7 @@ impl Start<'_> {
         observer: &Observer,
         shards: &Shards,
         token_uses: TokenUses,
+        forwarding: &Forwarding,
     ) -> Result<CancellationToken, Error> {
         let drain = CancellationToken::new();
         if let Some(settings) = &self.config.api {
@@ -358,6 +397,7 @@ impl Start<'_> {
                 observer,
                 publisher: shards::Publisher::new(shards.clone()),
                 token_uses,
+                forwarding: forwarding.clone(),
                 tasks: &self.tasks,
                 files: &self.files,
                 hangups: self.signals.hangups(),
@@ -499,6 +539,7 @@ pub(super) fn describe_metrics() {
     shards::metrics::describe();
     transport::metrics::describe();
     drain::metrics::describe();
+    integrations::metrics::describe();
     raft_log::metrics::describe_metrics();
     spools::metrics::describe_metrics();
     tls::metrics::describe();

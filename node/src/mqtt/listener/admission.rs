@@ -416,6 +416,7 @@ async fn check(
         will,
         is_clean: connect.clean_session,
         options: ConnectOptions::of(connect),
+        address: Some(client),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Publishing in the name of a principal without a connection, for the API.
+//! Publishing in the name of a principal without a connection, for the API and for bridges.
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,8 +66,6 @@ impl Publisher {
         payload: Bytes,
         confirmed: bool,
     ) -> Result<(), PublishError> {
-        let units = (payload.len() / UNIT + LEAST).min(UNITS);
-        let units = u32::try_from(units).map_err(|_| ApiPublishError::TooLarge)?;
         let submission = Submission {
             bridged: None,
             principal,
@@ -76,6 +74,17 @@ impl Publisher {
             confirmed,
             quota: None,
         };
+        self.submit(submission).await
+    }
+
+    /// As [`Self::publish`].
+    ///
+    /// # Errors
+    /// As [`Self::publish`].
+    pub async fn submit(&self, submission: Submission) -> Result<(), PublishError> {
+        let principal = submission.principal;
+        let units = (submission.payload.len() / UNIT + LEAST).min(UNITS);
+        let units = u32::try_from(units).map_err(|_| ApiPublishError::TooLarge)?;
         let published = async {
             let room = self.units.clone().acquire_many_owned(units).await;
             let _room = room.map_err(|_| ApiPublishError::Unavailable)?;

@@ -61,13 +61,13 @@ pub enum Error {
 pub fn start(log: &Log) -> Result<(), Error> {
     // openraft repeats at each try what this node says once; what is fatal in it `cluster::raft` reports.
     let level = log.filter()?;
-    let quiet = if level.contains("openraft") {
-        ""
-    } else {
-        ",openraft=off"
-    };
+    // krafka does the same for the errors of an integration.
+    let quiet = ["openraft", "krafka"]
+        .into_iter()
+        .filter(|name| !level.contains(name));
+    let quiet: String = quiet.map(|name| format!(",{name}=off")).collect();
     let filter = EnvFilter::builder()
-        .parse(targets::filter_of_source(&level) + quiet)
+        .parse(targets::filter_of_source(&level) + &quiet)
         .map_err(|source| Error::Filter {
             found: level,
             source,

@@ -51,6 +51,8 @@ pub enum Kind {
     Activity,
     /// The connection log's thread: writes what is left when the node stops.
     ConnectionLog,
+    /// Forwards the messages of an integration, or tests its target.
+    Integration,
     /// Probes and metrics.
     Admin,
     /// The socket in the data folder.
@@ -79,6 +81,7 @@ impl Kind {
             Self::TokenUses => "token-uses",
             Self::Activity => "activity",
             Self::ConnectionLog => "connection-log",
+            Self::Integration => "integration",
             Self::Admin => "admin",
             Self::LocalSocket => "local-socket",
             Self::Request => "request",
@@ -98,6 +101,7 @@ impl Kind {
                 OnStop::Abort
             }
             Self::Admin | Self::LocalSocket | Self::Request | Self::Watch => OnStop::Abort,
+            Self::Integration => OnStop::Abort,
         }
     }
 
@@ -110,7 +114,7 @@ impl Kind {
             Self::PeerServer | Self::Links | Self::PeerLink => OnFailure::StopNode,
             // Without them nobody can log in, or nobody can see the node: running on would hide that.
             Self::Acceptor | Self::PasswordHash | Self::Admin => OnFailure::StopNode,
-            Self::Login | Self::LocalSocket => OnFailure::Log,
+            Self::Login | Self::LocalSocket | Self::Integration => OnFailure::Log,
             Self::Request | Self::Watch | Self::Passwords | Self::ConnectionLog => OnFailure::Log,
             Self::TokenUses | Self::Activity => OnFailure::Log,
         }

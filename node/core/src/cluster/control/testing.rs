@@ -369,7 +369,7 @@ impl TestCluster {
                         .handle_link(now, peer.slot, peer.incarnation, state);
                 }
             }
-            Output::Links { links: None } | Output::Drained => {}
+            Output::Links { links: None } | Output::Drained | Output::Forward { .. } => {}
         }
     }
 

@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use super::{
     consumer::{Consumer, Dispatch, share},
     envelope::{self, Channel, Header, Kind, ShardAddress},
-    spool_reader::SpoolReader,
 };
 use crate::{
     ids::{ClientId, ConnId, LogPosition, NodeId, SessionKey, ShardId},
@@ -18,7 +17,7 @@ use crate::{
     state::{
         catalog::TopicForm,
         groups::{GroupName, Groups, Member, MemberAddress, MemberConnection},
-        spools::{AtLimit, ChunkFile, SpoolId, SpoolLimits, SpoolRecord, Spools},
+        spools::{AtLimit, ChunkFile, SpoolId, SpoolLimits, SpoolReader, SpoolRecord, Spools},
     },
     time::{ClusterTime, Moment},
 };

@@ -1,0 +1,112 @@
+//! What a shard appends to the backlogs of integrations, and when it acknowledges.
+
+use super::test_rig::*;
+use super::*;
+use crate::{
+    cluster::{routing_table::Routes, shard_messages::RequestId},
+    ids::{LogPosition, SpaceId},
+    state::{
+        integrations::{
+            EncodedTarget, Integration, IntegrationRecord, IntegrationSettings, Integrations,
+        },
+        replica::Outcome,
+        spools::{AtLimit, Block, SpoolId},
+    },
+    time::{WallClock, WallTime},
+};
+
+/// With one integration, which takes all topics and holds publishers when it is full.
+fn rig(space: SpaceId, is_full: bool) -> (Rig, SpoolId) {
+    let mut integrations = Integrations::default();
+    let spool = integrations.next_spool();
+    let settings = IntegrationSettings::new("all", vec![filter("#")], EncodedTarget::default());
+    integrations.set(Arc::new(Integration {
+        id: id("all"),
+        space,
+        spool,
+        created_at: WallTime(0),
+        version: LogPosition(1),
+        is_paused: false,
+        stream: None,
+        settings: IntegrationSettings {
+            at_limit: AtLimit::HoldPublishers,
+            ..settings
+        },
+    }));
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), Routes::default()));
+    table.integrations = integrations.routes().clone();
+    table
+        .held_partitions
+        .extend(is_full.then(|| spool.partition()));
+    (Rig::new(1, Limits::default(), Arc::new(table)), spool)
+}
+
+fn appends(rig: &mut Rig) -> Vec<(RequestId, Block)> {
+    rig.shard.finish_round(rig.now);
+    let append = |request| match request {
+        ControlRequest::Append { id, block, .. } => Some((id, block)),
+        _ => None,
+    };
+    rig.requests().into_iter().filter_map(append).collect()
+}
+
+#[test]
+fn the_puback_waits_for_the_backlog_whose_record_names_the_device() {
+    let (mut rig, _) = rig(device().space, false);
+    let wall = WallTime(1_700_000_000_000_000_000);
+    rig.event(ShardEvent::WallClock(WallClock::new(rig.now, wall)));
+    let conn = rig.client(device(), "sensor");
+    rig.send(conn, &publish("$me/registry/events", b"21.5", 1, false));
+    let [(request, block)] = <[_; 1]>::try_from(appends(&mut rig)).unwrap();
+    let record = IntegrationRecord::decode(&block.data).unwrap();
+    assert_eq!(
+        (record.at, record.device, record.client_id),
+        (wall, Some(id("dev")), "sensor")
+    );
+    assert!(record.topic.starts_with("$registries/"));
+    assert_eq!(
+        (record.key(), record.body.payload),
+        (id("dev").as_str(), &b"21.5"[..])
+    );
+    assert_eq!(rig.read(conn), []);
+    rig.event(ShardEvent::AppendResult {
+        id: request,
+        outcome: Outcome::Done(LogPosition(9)),
+    });
+    assert_eq!(rig.read(conn), [ReceivedPacket::Puback(1)]);
+}
+
+#[test]
+fn monitoring_messages_are_not_forwarded() {
+    let (mut rig, _) = rig(device().space, false);
+    rig.shard
+        .publish_monitoring(rig.now, &device(), || "{}".to_owned());
+    assert!(appends(&mut rig).is_empty());
+}
+
+#[test]
+fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
+    let (mut rig, spool) = rig(device().space, true);
+    let conn = rig.client(device(), "one");
+    assert_eq!(
+        rig.feed(conn, &publish("$me/device/events", b"x", 1, false)),
+        0
+    );
+    let bridged = Bridged {
+        spool,
+        retain: false,
+        properties: Default::default(),
+        expiry: None,
+    };
+    let submission = Submission {
+        principal: device(),
+        topic: "$me/device/events".to_owned(),
+        payload: "x".into(),
+        confirmed: true,
+        quota: None,
+        bridged: Some(Box::new(bridged)),
+    };
+    rig.shard.handle_submission(rig.now, 5, &submission);
+    assert_eq!(rig.shard.outbox().published, [(5, Ok(()))]);
+    assert!(appends(&mut rig).is_empty());
+}

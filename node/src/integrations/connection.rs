@@ -1,0 +1,145 @@
+//! The sink of an integration while it is in use. Every error text passes through here, and loses its secrets.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use mainstay_core::{
+    forwarding::{Request, Response, TargetFault},
+    state::integrations::Integration,
+};
+use mainstay_outbound::AddressPolicy;
+use mainstay_targets::{Sink, SinkContext, secrets::Scrubber};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{
+    cluster::control,
+    integrations::{inbound::Inbound, metrics::RequestCounters},
+    mqtt::shards::Publisher,
+};
+
+/// Dropping it cancels its requests.
+pub(super) struct TargetConnection {
+    integration: Arc<Integration>,
+    shared: Arc<Shared>,
+    /// [`Sink::run`].
+    background: BoxFuture<'static, ()>,
+    errors: watch::Receiver<Option<String>>,
+    _cancel: DropGuard,
+}
+
+struct Shared {
+    /// An error if the target is no longer valid, as after the allow list has changed.
+    sink: Result<Arc<dyn Sink>, String>,
+    scrubber: Scrubber,
+    counters: RequestCounters,
+    cancelled: CancellationToken,
+}
+
+impl TargetConnection {
+    pub(super) fn open(
+        integration: Arc<Integration>,
+        policy: AddressPolicy,
+        control: control::Handle,
+        publisher: Publisher,
+    ) -> Self {
+        let target = mainstay_targets::decode(&integration);
+        let context = SinkContext {
+            integration: Arc::clone(&integration),
+            policy,
+        };
+        let sink = mainstay_targets::open(&target, context).map_err(|error| error.to_string());
+        let (error_sender, mut errors) = watch::channel(sink.as_ref().err().cloned());
+        errors.mark_changed();
+        let node = Arc::new(Inbound {
+            integration: Arc::clone(&integration),
+            control,
+            publisher,
+            errors: error_sender,
+        });
+        let running = sink.clone();
+        let background = Box::pin(async move {
+            if let Ok(sink) = &running {
+                sink.run(node.clone()).await;
+            }
+            // It keeps the channel of errors open.
+            let _node = node;
+            std::future::pending().await
+        });
+        let cancelled = CancellationToken::new();
+        let shared = Shared {
+            sink,
+            scrubber: Scrubber::new(&target),
+            counters: RequestCounters::of(&target),
+            cancelled: cancelled.clone(),
+        };
+        Self {
+            integration,
+            shared: Arc::new(shared),
+            background,
+            errors,
+            _cancel: cancelled.drop_guard(),
+        }
+    }
+
+    pub(super) fn is_for(&self, integration: &Integration) -> bool {
+        let (own, other) = (&self.integration.settings, &integration.settings);
+        self.integration.version == integration.version
+            || (&own.target, own.is_trusted, &own.filters)
+                == (&other.target, other.is_trusted, &other.filters)
+    }
+
+    /// The response is `None` if the connection was dropped first.
+    pub(super) fn send(
+        &self,
+        request: Request,
+    ) -> impl Future<Output = (Request, Option<Response>)> + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let mut response = match &shared.sink {
+                Ok(sink) => {
+                    shared
+                        .cancelled
+                        .run_until_cancelled(sink.send(&request.messages))
+                        .await
+                }
+                Err(error) => Some(TargetFault::new(error).into()),
+            };
+            if let Some(response) = &mut response {
+                shared.counters.count(response);
+                shared.scrub(response);
+            }
+            (request, response)
+        }
+    }
+
+    /// Runs the sink until it has lost its connection, for this reason, or has one again. Cancel-safe.
+    pub(super) async fn changed(&mut self) -> Option<String> {
+        tokio::select! {
+            () = &mut self.background => {}
+            _ = self.errors.changed() => {}
+        }
+        let error = self.errors.borrow_and_update();
+        error
+            .as_deref()
+            .map(|error| self.shared.scrubber.scrub(error))
+    }
+}
+
+impl Shared {
+    fn scrub(&self, response: &mut Response) {
+        let scrub = |error: &mut String| *error = self.scrubber.scrub(error);
+        match response {
+            Response::Delivered => {}
+            Response::Rejected(error) | Response::Failed(TargetFault { error, .. }) => scrub(error),
+            Response::Partial {
+                rejected, fault, ..
+            } => {
+                let rejected = rejected.iter_mut().map(|(_, error)| error);
+                rejected
+                    .chain(fault.iter_mut().map(|fault| &mut fault.error))
+                    .for_each(scrub);
+            }
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! The task around the core's forwarder for one integration.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use mainstay_core::{
+    forwarding::{Assignment, Forwarder, Request, Response, TargetLimits},
+    state::{
+        integrations::{ForwardingReport, Integration},
+        replica::Command,
+        spools::ChunkInfo,
+    },
+    time::Moment,
+};
+use mainstay_outbound::AddressPolicy;
+use tokio::sync::watch;
+
+use crate::{
+    cluster::control,
+    integrations::connection::TargetConnection,
+    mqtt::shards::Publisher,
+    runtime::tasks::{blocking, clock},
+};
+
+/// Between two checks whether the node serves again, and two attempts to propose a report.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_WAIT: Duration = Duration::from_secs(3_600);
+/// Between two log lines about the target of one integration.
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug)]
+pub(super) struct NodeAccess {
+    pub(super) control: control::Handle,
+    pub(super) publisher: Publisher,
+    /// For the targets of tenants, and for those of admins.
+    pub(super) policies: [AddressPolicy; 2],
+    pub(super) hash_key: [u64; 2],
+}
+
+struct Driver {
+    node: NodeAccess,
+    forwarder: Forwarder,
+    /// `None` while the integration is paused or the node does not serve.
+    connection: Option<TargetConnection>,
+    running: FuturesUnordered<BoxFuture<'static, Done>>,
+    /// How many of those are requests.
+    requests: usize,
+    next_warning: Moment,
+    has_warned: bool,
+}
+
+enum Done {
+    /// Without a response if it was cancelled.
+    Request(Request, Option<Response>),
+    Report,
+    Chunk(ChunkInfo, Option<Bytes>),
+}
+
+/// Returns when the node owns the integration no longer, or when its target needs another forwarder.
+pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: NodeAccess) {
+    let first = assignments.borrow_and_update().clone();
+    let limits = limits_of(&first.integration);
+    let mut driver = Driver {
+        forwarder: Forwarder::new(first, limits, node.hash_key),
+        node,
+        connection: None,
+        running: FuturesUnordered::new(),
+        requests: 0,
+        next_warning: Moment(0),
+        has_warned: false,
+    };
+    loop {
+        let wait = driver.start_due_work();
+        tokio::select! {
+            changed = assignments.changed() => {
+                let assignment = assignments.borrow_and_update().clone();
+                let is_edited = assignment.integration.version != driver.forwarder.integration().version;
+                if changed.is_err() || is_edited && limits_of(&assignment.integration) != limits {
+                    return;
+                }
+                driver.forwarder.update(assignment);
+            }
+            Some(done) = driver.running.next() => driver.handle_done(done),
+            error = connection_change(&mut driver.connection) => {
+                driver.forwarder.handle_connection(clock::wall(), error.as_deref());
+            }
+            () = tokio::time::sleep(wait) => {}
+        }
+    }
+}
+
+impl Driver {
+    /// Returns how long to wait if nothing happens.
+    fn start_due_work(&mut self) -> Duration {
+        let (now, is_serving) = (clock::now(), self.node.control.is_serving());
+        self.update_connection(is_serving);
+        if let Some(connection) = self.connection.as_ref().filter(|_| is_serving) {
+            while let Some(request) = self.forwarder.poll_request(now) {
+                let sent = connection.send(request);
+                self.requests += 1;
+                self.running.push(Box::pin(async move {
+                    let (request, response) = sent.await;
+                    Done::Request(request, response)
+                }));
+            }
+        }
+        if let Some(chunk) = self.forwarder.poll_chunk() {
+            let info = *chunk.info();
+            let read = blocking(move || chunk.read().ok());
+            self.running.push(Box::pin(async move {
+                Done::Chunk(info, read.await.ok().flatten())
+            }));
+        }
+        if let Some(report) = self.forwarder.poll_report(now) {
+            self.log(now, &report);
+            self.running
+                .push(Box::pin(propose(self.node.control.clone(), report)));
+        }
+        match self.forwarder.next_deadline(now) {
+            _ if !is_serving => RETRY_PAUSE,
+            deadline => {
+                deadline.map_or(IDLE_WAIT, |at| at.since(now).max(Duration::from_millis(1)))
+            }
+        }
+    }
+
+    /// A pause lets requests finish, so that they are not repeated. A changed target does not wait for them.
+    fn update_connection(&mut self, is_serving: bool) {
+        let integration = self.forwarder.integration();
+        let is_wanted = is_serving && !integration.is_paused;
+        self.connection.take_if(|connection| {
+            !connection.is_for(integration) || !is_wanted && self.requests == 0
+        });
+        if is_wanted && self.connection.is_none() {
+            let NodeAccess {
+                control,
+                publisher,
+                policies,
+                ..
+            } = &self.node;
+            let policy = policies[usize::from(integration.settings.is_trusted)].clone();
+            self.connection = Some(TargetConnection::open(
+                Arc::clone(integration),
+                policy,
+                control.clone(),
+                publisher.clone(),
+            ));
+        }
+    }
+
+    fn handle_done(&mut self, done: Done) {
+        match done {
+            Done::Request(request, response) => {
+                self.requests -= 1;
+                match response {
+                    Some(response) => self.forwarder.handle_response(
+                        clock::now(),
+                        clock::wall(),
+                        request,
+                        response,
+                    ),
+                    None => self.forwarder.handle_cancelled(request),
+                }
+            }
+            Done::Report => self.forwarder.handle_reported(),
+            Done::Chunk(info, data) => self.forwarder.handle_chunk(clock::now(), &info, data),
+        }
+    }
+
+    fn log(&mut self, now: Moment, report: &ForwardingReport) {
+        let Some(health) = &report.health else { return };
+        let integration = self.forwarder.integration();
+        let (name, integration) = (&*integration.settings.name, integration.id);
+        let error = health.last_error.as_ref().map_or("", |(_, error)| error);
+        let dead_letters = report
+            .dead_letters
+            .as_ref()
+            .map_or(0, |block| block.records);
+        if (health.is_failing || dead_letters > 0) && now >= self.next_warning {
+            (self.next_warning, self.has_warned) = (now + LOG_PAUSE, health.is_failing);
+            match dead_letters {
+                0 => {
+                    tracing::warn!(%integration, name, error, "the target of an integration fails; retrying")
+                }
+                _ => {
+                    tracing::warn!(%integration, name, error, dead_letters, "messages of an integration became dead letters")
+                }
+            }
+        } else if !health.is_failing && std::mem::take(&mut self.has_warned) {
+            tracing::info!(%integration, name, "the target of an integration has recovered");
+        }
+    }
+}
+
+/// A refusal means that the node owns the integration no longer, which ends the driver.
+async fn propose(control: control::Handle, report: ForwardingReport) -> Done {
+    let command = Command::Forwarded(Box::new(report));
+    while control.propose(command.clone()).await.is_err() {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Done::Report
+}
+
+async fn connection_change(connection: &mut Option<TargetConnection>) -> Option<String> {
+    match connection {
+        Some(connection) => connection.changed().await,
+        None => std::future::pending().await,
+    }
+}
+
+fn limits_of(integration: &Integration) -> TargetLimits {
+    mainstay_targets::limits(&mainstay_targets::decode(integration))
+}

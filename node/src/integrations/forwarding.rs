@@ -1,0 +1,157 @@
+//! Starts a driver for each integration that control assigns to this node, and tests targets for the API.
+
+use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use ipnet::IpNet;
+use mainstay_core::{
+    forwarding::{Assignment, Message},
+    ids::SpaceId,
+    protocol::codec::QoS,
+    state::integrations::{Integration, IntegrationRecord},
+};
+use mainstay_outbound::AddressPolicy;
+use mainstay_targets::{SinkContext, secrets::Scrubber};
+use tokio::{
+    runtime,
+    sync::{mpsc, oneshot, watch},
+};
+
+use crate::{
+    cluster::control,
+    integrations::driver::{self, NodeAccess},
+    mqtt::shards::Publisher,
+    runtime::tasks::{Kind, Tasks, clock},
+};
+
+/// Before a driver that has panicked starts again.
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
+const SAMPLE_PAYLOAD: &[u8] = br#"{"mainstay":"test"}"#;
+
+#[derive(Debug)]
+pub struct Parts {
+    pub control: control::Handle,
+    pub publisher: Publisher,
+    /// One for each integration that this node begins to own. Its sender is dropped when it ceases to.
+    pub assignments: mpsc::UnboundedReceiver<watch::Receiver<Assignment>>,
+    /// Seeds the hash tables of the forwarders.
+    pub hash_key: [u64; 2],
+}
+
+/// A clone shares everything.
+#[derive(Clone, Debug)]
+pub struct Forwarding {
+    tasks: Tasks,
+    runtime: runtime::Handle,
+    allowed_networks: Arc<[IpNet]>,
+}
+
+impl Forwarding {
+    /// `allowed_networks`: the private addresses that tenants may name.
+    pub fn new(tasks: Tasks, runtime: runtime::Handle, allowed_networks: Arc<[IpNet]>) -> Self {
+        Self {
+            tasks,
+            runtime,
+            allowed_networks,
+        }
+    }
+
+    pub fn start(&self, parts: Parts) {
+        let Parts {
+            control,
+            publisher,
+            mut assignments,
+            hash_key,
+        } = parts;
+        let policies = [self.policy(false), self.policy(true)];
+        let node = NodeAccess {
+            control,
+            publisher,
+            policies,
+            hash_key,
+        };
+        let this = self.clone();
+        self.spawn(async move {
+            while let Some(assignment) = assignments.recv().await {
+                this.spawn(supervise(assignment, node.clone()));
+            }
+        });
+    }
+
+    /// `is_trusted`: an admin of all folders set the target.
+    pub fn policy(&self, is_trusted: bool) -> AddressPolicy {
+        match is_trusted {
+            true => AddressPolicy::admin(),
+            false => AddressPolicy::tenant(Arc::clone(&self.allowed_networks)),
+        }
+    }
+
+    /// Sends one sample to the target. Both texts describe its response.
+    ///
+    /// # Errors
+    /// The target did not take the sample.
+    pub async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
+        let target = mainstay_targets::decode(&integration);
+        let scrubber = Scrubber::new(&target);
+        let (policy, sample) = (
+            self.policy(integration.settings.is_trusted),
+            sample(&integration),
+        );
+        let sink = mainstay_targets::open(
+            &target,
+            SinkContext {
+                integration,
+                policy,
+            },
+        );
+        let sink = sink.map_err(|error| error.to_string())?;
+        let (mut reply, response) = oneshot::channel();
+        self.spawn(async move {
+            tokio::select! {
+                result = sink.test(&sample) => drop(reply.send(result)),
+                () = reply.closed() => {}
+            }
+        });
+        match response.await {
+            Ok(Ok(text)) => Ok(scrubber.scrub(&text)),
+            Ok(Err(text)) => Err(scrubber.scrub(&text)),
+            Err(_) => Err("the test was interrupted".to_owned()),
+        }
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let work = work.map(Ok::<(), Infallible>);
+        self.tasks.spawn_on(&self.runtime, Kind::Integration, work);
+    }
+}
+
+/// A panic in the client library of a target must neither stop the node nor end the integration.
+async fn supervise(assignment: watch::Receiver<Assignment>, node: NodeAccess) {
+    while assignment.has_changed().is_ok() {
+        let run = Box::pin(driver::run(assignment.clone(), node.clone()));
+        if AssertUnwindSafe(run).catch_unwind().await.is_err() {
+            let integration = assignment.borrow().integration.id;
+            tracing::error!(%integration, "forwarding has panicked and is restarted");
+            tokio::time::sleep(RESTART_PAUSE).await;
+        }
+    }
+}
+
+fn sample(integration: &Integration) -> Message {
+    let topic = match integration.space {
+        SpaceId::Registry(id) => format!("$registries/{id}/events/mainstay-test"),
+        SpaceId::Broker(_) => "mainstay/test".to_owned(),
+    };
+    let record = IntegrationRecord {
+        at: clock::wall(),
+        client_id: "mainstay-test",
+        topic: &topic,
+        qos: QoS::AtLeastOnce,
+        body: SAMPLE_PAYLOAD.into(),
+        ..IntegrationRecord::default()
+    };
+    let mut bytes = Vec::new();
+    record.encode(&mut bytes);
+    // No real message has this offset, so the ID is new.
+    Message::new(u64::MAX, bytes.into())
+}

@@ -1,0 +1,14 @@
+//! Runs the integrations that this node owns, on a runtime of their own, so that no target can delay a client.
+//!
+//! The core's [`mainstay_core::forwarding::Forwarder`] decides what is sent, and `mainstay_targets` has the sockets.
+
+pub mod metrics;
+
+mod inbound;
+
+mod connection;
+mod driver;
+
+mod forwarding;
+
+pub use forwarding::{Forwarding, Parts};
