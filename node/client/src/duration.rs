@@ -1,23 +1,82 @@
 //! Durations as people write them.
 
-/// Reads `90s`, `2h`, `1h30m` or `3d` as seconds.
-pub fn seconds(text: &str) -> Option<i64> {
-    let (mut total, mut number) = (0_i64, String::new());
-    for c in text.chars() {
-        if c.is_ascii_digit() {
-            number.push(c);
-            continue;
-        }
-        let unit = match c {
-            's' => 1,
-            'm' => 60,
-            'h' => 3_600,
-            'd' => 86_400,
-            _ => return None,
-        };
-        let count: i64 = number.parse().ok()?;
-        total = total.checked_add(count.checked_mul(unit)?)?;
-        number.clear();
+use std::time::Duration;
+
+/// Each unit with its milliseconds, largest first.
+const UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
+
+/// Reads `500ms`, `90s`, `2h`, `1h30m` or `3d`.
+pub fn parse(text: &str) -> Option<Duration> {
+    let (mut millis, mut rest) = (0_u64, text);
+    while !rest.is_empty() {
+        let (count, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+        let next = after.find(|c: char| c.is_ascii_digit());
+        let (unit, after) = after.split_at(next.unwrap_or(after.len()));
+        let (_, unit) = UNITS.iter().find(|(name, _)| *name == unit)?;
+        millis = millis.checked_add(count.parse::<u64>().ok()?.checked_mul(*unit)?)?;
+        rest = after;
     }
-    (number.is_empty() && !text.is_empty()).then_some(total)
+    (!text.is_empty()).then(|| Duration::from_millis(millis))
+}
+
+/// As [`parse`], for whole seconds.
+pub fn seconds(text: &str) -> Option<i64> {
+    let whole = parse(text).filter(|duration| duration.subsec_nanos() == 0)?;
+    whole.as_secs().try_into().ok()
+}
+
+/// Its two largest units, such as `2h5m` or `1s250ms`.
+pub fn text(duration: Duration) -> String {
+    let mut rest = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let largest = UNITS.iter().position(|(_, unit)| rest >= *unit);
+    let Some(largest) = largest else {
+        return "0ms".to_owned();
+    };
+    let mut text = String::new();
+    for (name, unit) in UNITS.iter().skip(largest).take(2) {
+        if rest >= *unit {
+            text += &format!("{}{name}", rest / unit);
+        }
+        rest %= unit;
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_are_read_and_written() {
+        for (written, millis) in [
+            ("0ms", 0),
+            ("1s250ms", 1_250),
+            ("1m", 60_000),
+            ("2h5m", 7_500_000),
+        ] {
+            assert_eq!(parse(written), Some(Duration::from_millis(millis)));
+            assert_eq!(text(Duration::from_millis(millis)), written);
+        }
+        assert_eq!(text(Duration::from_secs(86_400 + 59)), "1d");
+        assert_eq!((seconds("2000ms"), seconds("1500ms")), (Some(2), None));
+        for bad in [
+            "",
+            "5",
+            "s",
+            "1.5s",
+            "-1s",
+            "1 s",
+            "1sm",
+            "1é",
+            "99999999999999999d",
+        ] {
+            assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
 }

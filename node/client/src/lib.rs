@@ -8,6 +8,7 @@
 pub mod duration;
 pub mod key_proof;
 mod random;
+pub mod size;
 
 pub mod output;
 

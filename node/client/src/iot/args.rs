@@ -32,7 +32,7 @@ fn alias(text: &str) -> Result<(String, String), String> {
     pair(text, "--clear-topic-aliases")
 }
 
-/// Names a registry or broker.
+/// Names a resource.
 #[derive(Clone, Debug, Args)]
 pub struct ResourceSelector {
     /// Name or ID of the resource.
@@ -73,16 +73,16 @@ pub struct InRegistry {
 }
 
 impl InRegistry {
-    pub(super) fn given(&self) -> Option<ResourceArgument> {
+    pub(super) fn given(&self) -> Option<Reference> {
         let id = self.registry_id.clone().map(ResourceArgument::Id);
-        id.or_else(|| self.registry_name.clone().map(ResourceArgument::Name))
+        let given = id.or_else(|| self.registry_name.clone().map(ResourceArgument::Name))?;
+        Some(Reference::new(Kind::Registry, given))
     }
 
     pub(super) fn required(&self) -> Result<Reference, Error> {
-        let given = self.given().ok_or_else(|| {
+        self.given().ok_or_else(|| {
             Error::Usage("name the registry by --registry-id or --registry-name".into())
-        })?;
-        Ok(Reference::new(Kind::Registry, given))
+        })
     }
 }
 
@@ -164,14 +164,19 @@ pub struct OfBroker {
     broker_name: Option<String>,
 }
 
+impl OfBroker {
+    pub(super) fn given(&self) -> Option<Reference> {
+        let id = self.broker_id.clone().map(ResourceArgument::Id);
+        let given = id.or_else(|| self.broker_name.clone().map(ResourceArgument::Name))?;
+        Some(Reference::new(Kind::Broker, given))
+    }
+}
+
 impl Owner for OfBroker {
     fn owner(&self) -> Result<OwnerReference, Error> {
-        let id = self.broker_id.clone().map(ResourceArgument::Id);
-        let given = id.or_else(|| self.broker_name.clone().map(ResourceArgument::Name));
-        let given = given.ok_or_else(|| {
-            Error::Usage("name the broker by --broker-id or --broker-name".into())
-        })?;
-        Ok(OwnerReference(Reference::new(Kind::Broker, given)))
+        self.given()
+            .map(OwnerReference)
+            .ok_or_else(|| Error::Usage("name the broker by --broker-id or --broker-name".into()))
     }
 }
 

@@ -66,7 +66,7 @@ pub(super) async fn device(session: &Session<'_>, command: &Device) -> Result<()
             limit,
             full,
         } => {
-            let registry = registry.given().map(|_| registry.required()).transpose()?;
+            let registry = registry.given();
             if *full {
                 return resources::list_full(session, registry, *limit).await;
             }

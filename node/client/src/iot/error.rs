@@ -33,6 +33,12 @@ pub enum Error {
     /// A file that is no certificate.
     #[error("cannot use {}: {why}", path.display())]
     Certificate { path: PathBuf, why: String },
+    /// Named by its flag: what was given as the path may be the secret itself.
+    #[error("cannot use the file of --{flag}: {why}")]
+    FlagFile { flag: &'static str, why: String },
+    /// The target's response was printed.
+    #[error("the sample message was not delivered")]
+    NotDelivered,
     /// The terminal, standard input or the system's randomness failed.
     #[error("reading a password")]
     Secret(#[source] std::io::Error),

@@ -24,7 +24,7 @@ const COLUMNS: &[Column] = &[
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Exports {
-    /// Add an export (at most one per registry); it is stored, but no data is delivered.
+    /// Add an export (at most one per registry); it delivers once its database has a connection.
     Add {
         #[command(flatten)]
         registry: InRegistry,
@@ -100,7 +100,7 @@ pub(super) async fn run(session: &Session<'_>, command: &Exports) -> Result<(), 
             // Standard error may be closed.
             let _ = writeln!(
                 io::stderr(),
-                "note: the export is kept, and nothing is delivered to the stream yet"
+                "note: the export delivers only while its database has a connection; see `mainstay iot integration connection`"
             );
             Ok(())
         }

@@ -1,6 +1,6 @@
 //! Values of requests, made from what flags say.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use prost_reflect::{DynamicMessage, MapKey, Value};
 use prost_types::Timestamp;
@@ -9,6 +9,10 @@ use crate::api::{Error, pool};
 
 pub(super) fn text(text: impl Into<String>) -> Value {
     Value::String(text.into())
+}
+
+pub(super) fn texts(texts: &[impl AsRef<str>]) -> Value {
+    Value::List(texts.iter().map(|one| text(one.as_ref())).collect())
 }
 
 pub(super) fn map(entries: &BTreeMap<String, String>) -> Value {
@@ -35,12 +39,26 @@ pub(super) fn message(name: &str, fields: Vec<(&str, Value)>) -> Result<Value, E
     Ok(Value::Message(message))
 }
 
-pub(super) fn mask(paths: &[&str]) -> Result<Value, Error> {
-    let paths = paths.iter().map(|path| text(*path)).collect();
+pub(super) fn mask(paths: &[impl AsRef<str>]) -> Result<Value, Error> {
+    message("google.protobuf.FieldMask", vec![("paths", texts(paths))])
+}
+
+pub(super) fn duration(duration: Duration) -> Result<Value, Error> {
+    let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
     message(
-        "google.protobuf.FieldMask",
-        vec![("paths", Value::List(paths))],
+        "google.protobuf.Duration",
+        vec![
+            ("seconds", Value::I64(seconds)),
+            ("nanos", Value::I32(duration.subsec_nanos().cast_signed())),
+        ],
     )
+}
+
+/// An answer as its generated type.
+pub(super) fn typed<T: prost::Message + Default>(message: &DynamicMessage) -> Result<T, Error> {
+    message.transcode_to().map_err(|_| Error::Answer {
+        what: "a message of another type",
+    })
 }
 
 pub(super) fn time(time: &Timestamp) -> Result<Value, Error> {

@@ -1,4 +1,4 @@
-//! What differs between registries, devices and brokers in the API: names alone.
+//! What differs between registries, devices, brokers and integrations in the API: names alone.
 
 /// What a command works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -6,6 +6,7 @@ pub(super) enum Kind {
     Registry,
     Device,
     Broker,
+    Integration,
 }
 
 impl Kind {
@@ -15,6 +16,7 @@ impl Kind {
             Self::Registry => "registry",
             Self::Device => "device",
             Self::Broker => "broker",
+            Self::Integration => "integration",
         }
     }
 
@@ -24,6 +26,7 @@ impl Kind {
             Self::Registry => "yandex.cloud.iot.devices.v1.RegistryService",
             Self::Device => "yandex.cloud.iot.devices.v1.DeviceService",
             Self::Broker => "yandex.cloud.iot.broker.v1.BrokerService",
+            Self::Integration => "mainstay.v1.IntegrationService",
         }
     }
 
@@ -32,16 +35,15 @@ impl Kind {
         match self {
             Self::Registry | Self::Device => format!("yandex.cloud.iot.devices.v1.{name}"),
             Self::Broker => format!("yandex.cloud.iot.broker.v1.{name}"),
+            Self::Integration => format!("mainstay.v1.{name}"),
         }
     }
 
     /// The full name of its Create method's certificates.
     pub(super) fn certificate_message(self) -> String {
-        self.message(match self {
-            Self::Registry => "CreateRegistryRequest.Certificate",
-            Self::Device => "CreateDeviceRequest.Certificate",
-            Self::Broker => "CreateBrokerRequest.Certificate",
-        })
+        let (first, rest) = self.word().split_at(1);
+        let first = first.to_ascii_uppercase();
+        self.message(&format!("Create{first}{rest}Request.Certificate"))
     }
 
     /// The field of requests that names one.
@@ -50,6 +52,7 @@ impl Kind {
             Self::Registry => "registry_id",
             Self::Device => "device_id",
             Self::Broker => "broker_id",
+            Self::Integration => "integration_id",
         }
     }
 
@@ -59,6 +62,7 @@ impl Kind {
             Self::Registry => "registries",
             Self::Device => "devices",
             Self::Broker => "brokers",
+            Self::Integration => "integrations",
         }
     }
 }

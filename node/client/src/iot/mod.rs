@@ -1,5 +1,5 @@
 //! `mainstay iot`: registries, devices and brokers through the API, with the tree and flags of the service's command
-//! line; and an MQTT client for trying things out.
+//! line; integrations; and an MQTT client for trying things out.
 //!
 //! Called by `cli`. It decides nothing that the server decides: it finds IDs by names, puts flags into requests and
 //! prints what comes back. Passwords are printed only where this program made them, once.
@@ -11,6 +11,7 @@ mod dispatch;
 mod error;
 mod exports;
 mod fields;
+mod integration;
 mod kind;
 mod labels;
 mod limit;
@@ -54,6 +55,7 @@ pub async fn run(command: &IotCommand, flags: &Flags, printer: &Printer) -> Resu
         IotCommand::Registry { command } => dispatch::registry(&session, command).await,
         IotCommand::Device { command } => dispatch::device(&session, command).await,
         IotCommand::Broker { command } => dispatch::broker(&session, command).await,
+        IotCommand::Integration { command } => Box::pin(integration::run(&session, command)).await,
         IotCommand::Mqtt { .. } => Ok(()),
     }
 }

@@ -20,8 +20,8 @@ pub(super) enum ResourceArgument {
 pub(super) struct Reference {
     kind: Kind,
     given: ResourceArgument,
-    /// Of a device whose name is not unique in the folder.
-    registry: Option<ResourceArgument>,
+    /// Of a device or integration whose name is not unique in the folder.
+    parent: Option<Box<Reference>>,
 }
 
 impl Reference {
@@ -29,13 +29,14 @@ impl Reference {
         Self {
             kind,
             given,
-            registry: None,
+            parent: None,
         }
     }
 
-    /// The same, of this registry.
-    pub(super) fn within(self, registry: Option<ResourceArgument>) -> Self {
-        Self { registry, ..self }
+    /// The same, of this registry or broker.
+    pub(super) fn within(self, parent: Option<Self>) -> Self {
+        let parent = parent.map(Box::new);
+        Self { parent, ..self }
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -84,7 +85,7 @@ impl Reference {
     }
 
     async fn by_name(&self, session: &Session<'_>, name: &str) -> Result<DynamicMessage, Error> {
-        match (self.kind, &self.registry) {
+        match (self.kind, &self.parent) {
             (Kind::Registry, _) => {
                 let folder = session.settings().folder()?;
                 let fields = vec![
@@ -95,7 +96,6 @@ impl Reference {
                 self.get_by_name(session, fields, name, place).await
             }
             (Kind::Device, Some(registry)) => {
-                let registry = Self::new(Kind::Registry, registry.clone());
                 let registry = Box::pin(registry.id(session)).await?;
                 let place = format!("registry {registry}");
                 let fields = vec![
@@ -104,7 +104,9 @@ impl Reference {
                 ];
                 self.get_by_name(session, fields, name, place).await
             }
-            (Kind::Device | Kind::Broker, _) => self.in_folder(session, name).await,
+            (Kind::Device | Kind::Broker | Kind::Integration, _) => {
+                self.in_list(session, name).await
+            }
         }
     }
 
@@ -122,16 +124,20 @@ impl Reference {
         }
     }
 
-    /// By all of the folder: brokers have no other way, devices if no registry is named.
-    async fn in_folder(&self, session: &Session<'_>, name: &str) -> Result<DynamicMessage, Error> {
-        let folder = session.settings().folder()?;
+    /// Brokers and integrations have no GetByName, and that of devices needs a registry.
+    async fn in_list(&self, session: &Session<'_>, name: &str) -> Result<DynamicMessage, Error> {
+        let (field, id) = Box::pin(parent(session, self.parent.as_deref())).await?;
+        let within = self
+            .parent
+            .as_ref()
+            .map_or("folder", |parent| parent.kind.word());
+        let place = format!("{within} {}", id.as_str().unwrap_or_default());
         let mut found = Vec::new();
-        let place = vec![("folder_id", fields::text(folder))];
         session
             .pages(
                 self.kind.service(),
                 "List",
-                place,
+                vec![(field, id)],
                 self.kind.list_field(),
                 |item| {
                     if fields::text_of(&item, "name") == name {
@@ -143,12 +149,18 @@ impl Reference {
             )
             .await?;
         if found.len() > 1 {
+            let advice = match (self.kind, &self.parent) {
+                // An export may have the name of another integration.
+                (_, Some(_)) => "give the ID",
+                (Kind::Integration, None) => "give the ID, or --registry-name or --broker-name too",
+                (_, None) => "give --registry-id or --registry-name too",
+            };
             return Err(Error::Usage(format!(
-                "several devices of the folder are named {name:?}: give --registry-id or --registry-name too"
+                "several {} of the {within} are named {name:?}: {advice}",
+                self.kind.list_field()
             )));
         }
-        let none = || self.none(name, format!("folder {folder}"));
-        found.pop().ok_or_else(none)
+        found.pop().ok_or_else(|| self.none(name, place))
     }
 
     fn none(&self, name: &str, place: String) -> Error {
@@ -158,4 +170,18 @@ impl Reference {
             place,
         }
     }
+}
+
+/// The request field that names the registry or broker, or else the folder.
+pub(super) async fn parent(
+    session: &Session<'_>,
+    parent: Option<&Reference>,
+) -> Result<(&'static str, Value), Error> {
+    Ok(match parent {
+        Some(parent) => (
+            parent.kind.id_field(),
+            fields::text(parent.id(session).await?),
+        ),
+        None => ("folder_id", fields::text(session.settings().folder()?)),
+    })
 }

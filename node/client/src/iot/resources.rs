@@ -16,7 +16,7 @@ use super::{
     kind::Kind,
     limit::Limit,
     map_change::MapChange,
-    reference::Reference,
+    reference::{Reference, parent},
     secrets,
     session::{Column, Session},
 };
@@ -132,17 +132,6 @@ pub(super) async fn list_full(
     ];
     let items = session.list(kind.service(), "List", request, kind.list_field(), limit);
     session.print_list(items.await?, limit, &[COLUMNS, MONITORING_COLUMNS].concat())
-}
-
-/// The request field that names the registry, or else the folder.
-async fn parent(
-    session: &Session<'_>,
-    registry: Option<&Reference>,
-) -> Result<(&'static str, Value), Error> {
-    Ok(match registry {
-        Some(registry) => ("registry_id", fields::text(registry.id(session).await?)),
-        None => ("folder_id", fields::text(session.settings().folder()?)),
-    })
 }
 
 /// What an update changes; what is not given stays.

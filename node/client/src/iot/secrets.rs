@@ -1,11 +1,13 @@
-//! Where a password comes from: a flag, the terminal without echo, a line of standard input, or chance.
+//! Where a password comes from: a flag, a file, the terminal without echo, a line of standard input, or chance.
 
 use std::{
     fs::File,
     io::{self, IsTerminal, Read, Write},
     os::fd::AsFd,
+    path::Path,
 };
 
+use mainstay_files::text;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use super::{Error, args::PasswordFrom};
@@ -54,7 +56,7 @@ pub(super) fn choose_or_ask(from: &PasswordFrom) -> Result<ChosenPassword, Error
 }
 
 /// Asks at the terminal, or reads a line of standard input.
-fn read() -> Result<ChosenPassword, Error> {
+pub(super) fn read() -> Result<ChosenPassword, Error> {
     let stdin = io::stdin();
     // Not through the buffer of the standard library: what follows the line belongs to others.
     let mut input = File::from(stdin.as_fd().try_clone_to_owned().map_err(Error::Secret)?);
@@ -72,6 +74,21 @@ fn read() -> Result<ChosenPassword, Error> {
         secret: line?.into(),
         made: false,
     })
+}
+
+/// The one line of the file that `flag` names, without the white space around it.
+pub(super) fn of_file(flag: &'static str, path: &Path) -> Result<Secret, Error> {
+    let unusable = |why: String| Error::FlagFile { flag, why };
+    let text = text::read(path).map_err(|error| unusable(error.to_string()))?;
+    let why = match text.trim() {
+        "" => "it is empty; expected the secret",
+        line if line.contains(['\n', '\r']) => "it has several lines; expected the secret alone",
+        line if line.contains(char::is_control) => {
+            "it has a control character; expected the secret alone"
+        }
+        line => return Ok(line.to_owned().into()),
+    };
+    Err(unusable(why.to_owned()))
 }
 
 /// Takes one line and not a byte more.

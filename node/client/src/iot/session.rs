@@ -204,18 +204,34 @@ impl<'a> Session<'a> {
     /// Prints what `limit` lets through.
     pub(super) fn print_list(
         &self,
-        mut messages: Vec<DynamicMessage>,
+        messages: Vec<DynamicMessage>,
         limit: Limit,
         columns: &[Column],
     ) -> Result<(), Error> {
+        let headers: Vec<&'static str> = columns.iter().map(|(header, _)| *header).collect();
+        self.print_rows(messages, limit, &headers, |message| {
+            let value = of_message(message, Names::Fields);
+            Ok(columns
+                .iter()
+                .map(|(_, field)| cell(&value, field))
+                .collect())
+        })
+    }
+
+    /// As [`Session::print_list`], for cells that are not plain fields.
+    pub(super) fn print_rows(
+        &self,
+        mut messages: Vec<DynamicMessage>,
+        limit: Limit,
+        headers: &[&'static str],
+        row: impl Fn(&DynamicMessage) -> Result<Vec<String>, Error>,
+    ) -> Result<(), Error> {
         let is_cut = limit.hides(messages.len());
         messages.truncate(limit.most());
-        let headers: Vec<&'static str> = columns.iter().map(|(header, _)| *header).collect();
-        let mut table = Table::new(&headers);
+        let mut table = Table::new(headers);
         if self.printer.is_text() {
             for message in &messages {
-                let value = of_message(message, Names::Fields);
-                table.push(columns.iter().map(|(_, field)| cell(&value, field)));
+                table.push(row(message)?);
             }
         }
         let names = self.printer.names();

@@ -10,6 +10,7 @@ use super::{
     },
     certificates::Certificates,
     exports::Exports,
+    integration::IntegrationCommand,
     kind::Kind,
     labels,
     limit::Limit,
@@ -37,6 +38,11 @@ pub enum IotCommand {
     Broker {
         #[command(subcommand)]
         command: Broker,
+    },
+    /// Manage integrations: forward messages to a webhook, Kafka, PostgreSQL or another MQTT broker.
+    Integration {
+        #[command(subcommand)]
+        command: Box<IntegrationCommand>,
     },
     /// Publish and subscribe with the built-in MQTT client.
     Mqtt {
@@ -240,7 +246,7 @@ pub enum Registry {
         #[command(subcommand)]
         command: Passwords<OfRegistry>,
     },
-    /// Manage the registry's Data Streams exports (stored for compatibility; no data is delivered).
+    /// Manage the registry's Data Streams exports, which deliver to Kafka; see `integration connection`.
     YdsExport {
         #[command(subcommand)]
         command: Exports,

@@ -1,7 +1,7 @@
 //! A message as a value, by its descriptor: fields in the order in which they are declared, empty ones left out.
 //!
-//! It follows proto3's JSON mapping: times are RFC 3339, 64-bit integers are texts, bytes are base64, an `Any` shows
-//! the message in it behind `@type`.
+//! It follows proto3's JSON mapping: times are RFC 3339, durations are seconds, 64-bit integers are texts, bytes are base64,
+//! an `Any` shows the message in it behind `@type`.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +25,7 @@ pub enum Names {
 pub fn of_message(message: &DynamicMessage, names: Names) -> Value {
     match message.descriptor().full_name() {
         "google.protobuf.Timestamp" => time(message),
+        "google.protobuf.Duration" => duration(message),
         "google.protobuf.Any" => any(message, names),
         _ => Value::Map(fields(message, names)),
     }
@@ -116,6 +117,11 @@ fn key_text(key: &MapKey) -> String {
 fn time(message: &DynamicMessage) -> Value {
     let time: Timestamp = message.transcode_to().unwrap_or_default();
     Value::Text(time.to_string())
+}
+
+fn duration(message: &DynamicMessage) -> Value {
+    let duration: prost_types::Duration = message.transcode_to().unwrap_or_default();
+    Value::Text(duration.to_string())
 }
 
 /// The message in it, if it is one of the API's; else its type alone.

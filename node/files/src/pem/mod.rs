@@ -313,6 +313,16 @@ pub fn write_certificates<T: AsRef<[u8]>>(certificates: &[T]) -> String {
     all.map(|der| write("CERTIFICATE", der.as_ref())).collect()
 }
 
+/// A private key as a text that every library reads.
+pub fn write_key(key: &PrivateKeyDer<'_>) -> String {
+    let label = match key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    write(label, key.secret_der())
+}
+
 fn write(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut pem = format!("{BEGIN}{label}{DASHES}\n");

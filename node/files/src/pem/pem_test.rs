@@ -4,7 +4,7 @@
 
 use rustls::pki_types::PrivateKeyDer;
 
-use super::{certificates, key, write_certificates};
+use super::{certificates, key, write_certificates, write_key};
 
 const FIRST: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
 const SECOND: &str = "-----BEGIN CERTIFICATE-----\nBAUG\nBwgJ\n-----END CERTIFICATE-----\n";
@@ -217,5 +217,13 @@ fn certificates_and_keys_in_der_are_read() {
             errors[0].contains(certificate) && errors[1].contains(key_),
             "{errors:?}"
         );
+    }
+}
+
+#[test]
+fn a_key_is_written_in_the_form_that_it_has() {
+    for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"] {
+        let text = format!("-----BEGIN {label}-----\nAQID\n-----END {label}-----\n");
+        assert_eq!(write_key(&key(text.as_bytes()).unwrap()), text);
     }
 }

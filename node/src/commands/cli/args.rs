@@ -108,7 +108,7 @@ pub(super) enum Command {
         command: NodeCommand,
     },
     // Of a flag that is given again the last counts, as wrappers of the service's command line expect.
-    /// Manage registries, devices and brokers; publish and subscribe.
+    /// Manage registries, devices, brokers and integrations; publish and subscribe.
     #[command(args_override_self = true)]
     Iot {
         #[command(flatten)]
@@ -439,7 +439,7 @@ impl From<UsageColumn> for UsageOrder {
 }
 
 /// The form of a seed file.
-const SEED_HELP: &str = r#"Example:
+const SEED_HELP: &str = r##"Example:
   mainstay node seed --data /var/lib/mainstay --file seed.toml
 
 A seed file lists any number of registries, devices and brokers:
@@ -462,7 +462,14 @@ folder       folder ID (default: the cluster's first folder, or a new one)
 name         1 to 50 Latin letters, digits, '-' and '_'; required
 id           20 characters; also the MQTT user name (default: generated and printed)
 password     at least 14 characters from three of these classes: lower case, upper case, digits, other
-certificate  client certificate (PEM), as a TOML multi-line string"#;
+certificate  client certificate (PEM), as a TOML multi-line string
+
+[[registry.integration]], [[broker.integration]] and [[stream_connection]] have the fields of the API's requests:
+
+[[broker.integration]]
+name = "hook"
+mqtt_topics = ["#"]
+target.webhook.url = "https://example.org/iot""##;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {

@@ -9,16 +9,13 @@ use std::{
 use mainstay_client::{
     api::{self, API_PORT, ApiClient, Settings},
     output::{Printer, Value, escape},
+    size,
 };
 
 use crate::{
     commands::{
         backup::{self, BackupSummary, CreatedBackup, RestoredBackup, StateStream, StoredBackup},
-        cli::{
-            Failure,
-            backup_args::BackupCommand,
-            output::{bytes, map},
-        },
+        cli::{Failure, backup_args::BackupCommand, output::map},
     },
     runtime::logging,
 };
@@ -88,7 +85,7 @@ async fn of_api(flags: &api::Flags) -> Result<StateStream, Failure> {
 fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Result<(), Failure> {
     let seconds = started.elapsed().as_secs_f64();
     let description = &made.description;
-    let (cluster, size) = (&description.cluster_id, bytes(made.state_bytes as f64));
+    let (cluster, size) = (&description.cluster_id, size::text(made.state_bytes as f64));
     let Some(file) = &made.file else {
         // Standard output may carry the backup itself, also under a name such as /dev/stdout.
         logging::plain_line(&format!(
@@ -99,7 +96,7 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
     let file_bytes = file.metadata().map(|found| found.len()).unwrap_or_default();
     let file = file.display().to_string();
     if printer.is_text() {
-        let packed = bytes(file_bytes as f64);
+        let packed = size::text(file_bytes as f64);
         let mut text = format!(
             "{file}\ncluster {cluster} as of {}: {size}, {packed} in the file, in {seconds:.1} s\n",
             description.made_at
@@ -126,7 +123,7 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
 fn show_stored(backups: &[StoredBackup], printer: &Printer) -> Result<(), Failure> {
     if printer.is_text() {
         let line = |backup: &StoredBackup| {
-            let (file, size) = (backup.file.display(), bytes(backup.file_bytes as f64));
+            let (file, size) = (backup.file.display(), size::text(backup.file_bytes as f64));
             let line = match &backup.description {
                 Ok(found) => format!(
                     "{file}  {}  {size}  cluster {}",

@@ -10,7 +10,10 @@ use mainstay_proto::{
     mainstay::v1::ListUsageResponse,
 };
 
-use mainstay_client::output::{Error, Names, Printer, Value};
+use mainstay_client::{
+    output::{Error, Names, Printer, Value},
+    size,
+};
 
 /// Warns after a member has gone, if no learner takes over its vote. `before` is the status with that member.
 pub(super) fn warn_of_lost_tolerance(before: &StatusResponse) {
@@ -307,10 +310,10 @@ pub(super) fn usage(usage: &ListUsageResponse, printer: &Printer) -> Result<(), 
             of.connections.to_string(),
             of.sessions.to_string(),
             format!("{:.1}", of.messages_per_second),
-            bytes(of.received_bytes_per_second),
-            bytes(of.sent_bytes_per_second),
-            bytes(of.queued_bytes as f64),
-            bytes(of.retained_bytes as f64),
+            size::text(of.received_bytes_per_second),
+            size::text(of.sent_bytes_per_second),
+            size::text(of.queued_bytes as f64),
+            size::text(of.retained_bytes as f64),
             of.limits_reached.to_string(),
         ]
     }));
@@ -331,21 +334,6 @@ fn number(count: i64) -> Value {
 fn rate(a_second: f64) -> Value {
     let rounded = serde_json::Number::from_f64((a_second * 1_000.0).round() / 1_000.0);
     rounded.map_or(Value::Null, Value::Number)
-}
-
-/// A size as people read it, such as `1.5 MiB`.
-pub(super) fn bytes(count: f64) -> String {
-    let mut count = count;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if count < 1024.0 {
-            return match unit {
-                "B" => format!("{count:.0} B"),
-                _ => format!("{count:.1} {unit}"),
-            };
-        }
-        count /= 1024.0;
-    }
-    format!("{count:.1} TiB")
 }
 
 /// Prints how fast the log was.

@@ -5,7 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mainstay_client::output::{Printer, Value};
+use mainstay_client::{
+    output::{Printer, Value},
+    size,
+};
 use mainstay_core::time::WallTime;
 
 use crate::{
@@ -16,7 +19,7 @@ use crate::{
             Failure,
             backup_args::{CONFIGURATION, RecoverOptions},
             environment,
-            output::{bytes, map},
+            output::map,
         },
     },
     config,
@@ -226,7 +229,7 @@ fn show_recovered(
          Its former log and snapshots ({}) are kept in {former}. Delete that directory when all is well.\n\n\
          Next:\n{}",
         recovered.cluster_id,
-        bytes(recovered.former_bytes as f64),
+        size::text(recovered.former_bytes as f64),
         next_steps(&data.to_string(), kubernetes::is_pod()),
     );
     Ok(printer.raw(text.as_bytes())?)

@@ -1,0 +1,137 @@
+//! `integration dead-letters`.
+
+use clap::{Args, Subcommand, value_parser};
+use mainstay_proto::mainstay::v1::{DeadLetter, DeadLetterCount};
+use prost_reflect::Value;
+
+use super::{selector::WhichIntegration, show};
+use crate::iot::{Error, args::AsyncFlag, fields, kind::Kind, limit::Limit, session::Session};
+
+const HEADERS: &[&str] = &[
+    "NUMBER",
+    "EVENT ID",
+    "FAILED AT",
+    "TOPIC OR EVENT",
+    "PAYLOAD",
+    "ERROR",
+];
+/// Characters of a payload and of an error in the table; the other formats have more.
+const PAYLOAD_WIDTH: usize = 32;
+const ERROR_WIDTH: usize = 100;
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct DeadLetters {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    list: List,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List dead letters, oldest first.
+    List(List),
+    /// Move dead letters to the end of the backlog; they keep their event IDs.
+    Replay(Selection),
+    /// Delete dead letters.
+    Purge(Selection),
+}
+
+#[derive(Debug, Args)]
+struct List {
+    #[command(flatten)]
+    which: WhichIntegration,
+    #[command(flatten)]
+    limit: Limit,
+}
+
+#[derive(Debug, Args)]
+struct Selection {
+    #[command(flatten)]
+    which: WhichIntegration,
+    /// Only these dead letters, by their numbers in the list; can be repeated (default: all).
+    #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = value_parser!(i64).range(0..))]
+    number: Vec<i64>,
+    #[command(flatten)]
+    waiting: AsyncFlag,
+}
+
+impl DeadLetters {
+    pub(super) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        match &self.action {
+            None => self.list.run(session).await,
+            Some(Action::List(list)) => list.run(session).await,
+            Some(Action::Replay(chosen)) => {
+                chosen.run(session, "ReplayDeadLetters", "replayed").await
+            }
+            Some(Action::Purge(chosen)) => chosen.run(session, "PurgeDeadLetters", "purged").await,
+        }
+    }
+}
+
+impl List {
+    async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        let id = self.which.reference()?.id(session).await?;
+        let (service, request) = (
+            Kind::Integration.service(),
+            vec![("integration_id", fields::text(id))],
+        );
+        let letters = session.list(
+            service,
+            "ListDeadLetters",
+            request,
+            "dead_letters",
+            self.limit,
+        );
+        session.print_rows(letters.await?, self.limit, HEADERS, |letter| {
+            Ok(row(fields::typed(letter)?))
+        })
+    }
+}
+
+impl Selection {
+    async fn run(&self, session: &Session<'_>, method: &str, done: &str) -> Result<(), Error> {
+        let id = self.which.reference()?.id(session).await?;
+        let numbers = self.number.iter().copied().map(Value::I64).collect();
+        let request = vec![
+            ("integration_id", fields::text(id)),
+            ("numbers", Value::List(numbers)),
+        ];
+        let operation = session
+            .api()
+            .call(Kind::Integration.service(), method, request)
+            .await?;
+        if self.waiting.no_wait || !session.printer().is_text() {
+            return session.finish(operation, self.waiting.no_wait, None).await;
+        }
+        let response = session.response(operation).await?;
+        let count = response.as_ref().map(fields::typed::<DeadLetterCount>);
+        let count = show::counted(count.transpose()?.unwrap_or_default().count, "dead letter");
+        Ok(session
+            .printer()
+            .raw(format!("{done} {count}\n").as_bytes())?)
+    }
+}
+
+fn row(letter: DeadLetter) -> Vec<String> {
+    let subject = match letter.event.as_str() {
+        "" => letter.mqtt_topic,
+        event => format!("{event}: {}", letter.client_id),
+    };
+    vec![
+        letter.number.to_string(),
+        letter.event_id,
+        show::moment(letter.failed_at),
+        subject,
+        shorten(&String::from_utf8_lossy(&letter.payload), PAYLOAD_WIDTH),
+        shorten(&letter.error, ERROR_WIDTH),
+    ]
+}
+
+fn shorten(text: &str, width: usize) -> String {
+    match text.char_indices().nth(width) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,124 @@
+//! Which field of the API each flag sets.
+
+use super::target_kind::TargetKind::{self, Kafka, Mqtt, Postgres, Webhook};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Field {
+    /// Without its hyphens.
+    pub(super) flag: &'static str,
+    pub(super) place: Place,
+    /// Within its place; a dot leads into a nested message.
+    pub(super) path: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Integration,
+    Delivery,
+    /// The target, which must be of one of these kinds.
+    Target(&'static [TargetKind]),
+}
+
+const ALL: &[TargetKind] = &[Webhook, Kafka, Postgres, Mqtt];
+
+pub(super) const NEW_NAME: Field = own("new-name", "name");
+pub(super) const DESCRIPTION: Field = own("description", "description");
+pub(super) const TOPICS: Field = own("mqtt-topic", "mqtt_topics");
+pub(super) const EVENTS: Field = own("connection-events", "connection_events");
+
+pub(super) const BATCH_SIZE: Field = delivery("batch-size", "batch_size");
+pub(super) const BATCH_CUTOFF: Field = delivery("batch-cutoff", "batch_cutoff");
+pub(super) const RETRY_ATTEMPTS: Field = delivery("retry-attempts", "retry_attempts");
+pub(super) const RETRY_INTERVAL: Field = delivery("retry-interval", "retry_interval");
+pub(super) const BACKLOG_LIMIT: Field = delivery("backlog-limit", "backlog_bytes");
+pub(super) const FULL_BACKLOG: Field = delivery("full-backlog", "full_backlog");
+
+pub(super) const WEBHOOK: Field = target("webhook", &[Webhook], "url");
+pub(super) const HEADERS: Field = target("header", &[Webhook], "headers");
+pub(super) const BEARER_TOKEN: Field = target("bearer-token", &[Webhook], "bearer_token");
+pub(super) const SIGNING_SECRET: Field = target("signing-secret", &[Webhook], "signing_secret");
+
+pub(super) const KAFKA: Field = target("kafka", &[Kafka], "bootstrap_servers");
+pub(super) const KAFKA_TOPIC: Field = target("kafka-topic", &[Kafka], "topic");
+pub(super) const KAFKA_FORMAT: Field = target("kafka-format", &[Kafka], "format");
+pub(super) const SASL_MECHANISM: Field = target("sasl-mechanism", &[Kafka], "sasl_mechanism");
+pub(super) const KAFKA_TLS: Field = target("kafka-tls", &[Kafka], "tls");
+pub(super) const NO_IDEMPOTENCE: Field = target("no-idempotence", &[Kafka], "disable_idempotence");
+
+pub(super) const POSTGRES: Field = target("postgres", &[Postgres], "url");
+pub(super) const TABLE: Field = target("table", &[Postgres], "table");
+
+pub(super) const MQTT: Field = target("mqtt", &[Mqtt], "url");
+pub(super) const INBOUND_TOPICS: Field = target("inbound-topic", &[Mqtt], "inbound_topics");
+pub(super) const LOCAL_PREFIX: Field = target("local-prefix", &[Mqtt], "local_prefix");
+pub(super) const REMOTE_PREFIX: Field = target("remote-prefix", &[Mqtt], "remote_prefix");
+pub(super) const CLIENT_ID: Field = target("client-id", &[Mqtt], "client_id");
+
+pub(super) const USERNAME: Field = target("username", &[Webhook, Kafka, Mqtt], "username");
+pub(super) const PASSWORD: Field = target("password", ALL, "password");
+pub(super) const CA: Field = target("target-ca-file", ALL, "tls.ca_certificate");
+pub(super) const CERTIFICATE: Field = target("target-cert-file", ALL, "tls.client_certificate");
+pub(super) const KEY: Field = target("target-key-file", ALL, "tls.client_key");
+
+/// The field that selects each kind of target.
+pub(super) const ADDRESSES: [(TargetKind, Field); 4] = [
+    (Webhook, WEBHOOK),
+    (Kafka, KAFKA),
+    (Postgres, POSTGRES),
+    (Mqtt, MQTT),
+];
+
+/// What `update --clear` takes.
+pub(super) const OPTIONAL: &[Field] = &[
+    DESCRIPTION,
+    TOPICS,
+    EVENTS,
+    HEADERS,
+    BEARER_TOKEN,
+    SIGNING_SECRET,
+    KAFKA_FORMAT,
+    SASL_MECHANISM,
+    KAFKA_TLS,
+    NO_IDEMPOTENCE,
+    INBOUND_TOPICS,
+    LOCAL_PREFIX,
+    REMOTE_PREFIX,
+    CLIENT_ID,
+    USERNAME,
+    PASSWORD,
+    CA,
+    CERTIFICATE,
+    KEY,
+    BATCH_SIZE,
+    BATCH_CUTOFF,
+    RETRY_ATTEMPTS,
+    RETRY_INTERVAL,
+    BACKLOG_LIMIT,
+    FULL_BACKLOG,
+];
+
+impl Field {
+    /// The same field, as another flag sets it.
+    pub(super) fn by(self, flag: &'static str) -> Self {
+        Self { flag, ..self }
+    }
+
+    pub(super) fn is_same(self, other: Self) -> bool {
+        self.by(other.flag) == other
+    }
+}
+
+const fn own(flag: &'static str, path: &'static str) -> Field {
+    let place = Place::Integration;
+    Field { flag, place, path }
+}
+
+const fn delivery(flag: &'static str, path: &'static str) -> Field {
+    let place = Place::Delivery;
+    Field { flag, place, path }
+}
+
+const fn target(flag: &'static str, kinds: &'static [TargetKind], path: &'static str) -> Field {
+    let place = Place::Target(kinds);
+    Field { flag, place, path }
+}

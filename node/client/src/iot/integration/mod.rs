@@ -1,0 +1,17 @@
+//! `mainstay iot integration`: integrations, their dead letters, and the Kafka connections of exports.
+//!
+//! Flags become [`changes::Changes`], from which `create`, `update` and `connection set` build their requests.
+
+mod changes;
+mod connections;
+mod dead_letters;
+mod edit;
+mod field;
+mod flags;
+mod selector;
+mod show;
+mod target_flags;
+mod target_kind;
+mod tree;
+
+pub(super) use tree::{IntegrationCommand, run};

@@ -1,0 +1,178 @@
+//! `integration list`, `status` and `test`, and their text for people.
+
+use std::collections::BTreeMap;
+
+use mainstay_proto::mainstay::v1::{
+    Integration, IntegrationStatus, TestIntegrationResponse, integration_status::State, target,
+};
+use prost_reflect::DynamicMessage;
+use prost_types::Timestamp;
+use tonic::Code;
+
+use crate::{
+    api, duration,
+    iot::{
+        Error, fields,
+        kind::Kind,
+        limit::Limit,
+        reference::{self, Reference},
+        session::Session,
+    },
+    output::escape,
+    size,
+};
+
+const HEADERS: &[&str] = &[
+    "ID",
+    "NAME",
+    "REGISTRY OR BROKER",
+    "TARGET",
+    "STATE",
+    "BACKLOG",
+    "DEAD LETTERS",
+];
+
+/// Lists those of a registry or broker, or else of the folder.
+pub(super) async fn list(
+    session: &Session<'_>,
+    parent: Option<Reference>,
+    limit: Limit,
+) -> Result<(), Error> {
+    const KIND: Kind = Kind::Integration;
+    let request = vec![reference::parent(session, parent.as_ref()).await?];
+    let items = session
+        .list(KIND.service(), "List", request, KIND.list_field(), limit)
+        .await?;
+    let mut statuses = BTreeMap::<String, IntegrationStatus>::new();
+    if session.printer().is_text() {
+        for item in &items {
+            let id = fields::text_of(item, "id");
+            match call(session, "GetStatus", &id).await {
+                // It was deleted meanwhile.
+                Err(error) if error.code() == Some(Code::NotFound) => {}
+                status => statuses.extend([(id, fields::typed(&status?)?)]),
+            }
+        }
+    }
+    session.print_rows(items, limit, HEADERS, |item| {
+        let integration: Integration = fields::typed(item)?;
+        let status = statuses.get(&integration.id);
+        let target = integration.target.and_then(|target| target.kind);
+        let mut row = vec![
+            integration.id,
+            integration.name,
+            integration.registry_id + &integration.broker_id,
+            target.as_ref().map(describe_target).unwrap_or_default(),
+        ];
+        if let Some(status) = status {
+            row.push(status.state().as_str_name().to_owned());
+            row.extend(
+                [status.backlog_messages, status.dead_letters].map(|count| count.to_string()),
+            );
+        }
+        Ok(row)
+    })
+}
+
+pub(super) async fn status(session: &Session<'_>, reference: &Reference) -> Result<(), Error> {
+    let status = call(session, "GetStatus", &reference.id(session).await?).await?;
+    if !session.printer().is_text() {
+        return session.print(&status);
+    }
+    let text = describe_status(&fields::typed(&status)?);
+    Ok(session.printer().raw(text.as_bytes())?)
+}
+
+pub(super) async fn test(session: &Session<'_>, reference: &Reference) -> Result<(), Error> {
+    let response = call(session, "Test", &reference.id(session).await?).await?;
+    let result: TestIntegrationResponse = fields::typed(&response)?;
+    if session.printer().is_text() {
+        let outcome = if result.delivered {
+            "delivered in"
+        } else {
+            "not delivered after"
+        };
+        let (took, said) = (length(result.duration), escape::text(&result.response));
+        session
+            .printer()
+            .raw(format!("{outcome} {took}: {said}\n").as_bytes())?;
+    } else {
+        session.print(&response)?;
+    }
+    result.delivered.then_some(()).ok_or(Error::NotDelivered)
+}
+
+/// RFC 3339 without fractions.
+pub(super) fn moment(time: Option<Timestamp>) -> String {
+    let whole = time.map(|time| Timestamp { nanos: 0, ..time });
+    whole.map(|time| time.to_string()).unwrap_or_default()
+}
+
+/// Such as `1 message` or `2 messages`.
+pub(super) fn counted(count: i64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+async fn call(session: &Session<'_>, method: &str, id: &str) -> Result<DynamicMessage, api::Error> {
+    let request = vec![("integration_id", fields::text(id))];
+    session
+        .api()
+        .call(Kind::Integration.service(), method, request)
+        .await
+}
+
+/// The server has masked the secrets of URLs.
+fn describe_target(target: &target::Kind) -> String {
+    match target {
+        target::Kind::Webhook(webhook) => webhook.url.clone(),
+        target::Kind::Kafka(kafka) => format!(
+            "kafka://{}/{}",
+            kafka.bootstrap_servers.join(","),
+            kafka.topic
+        ),
+        target::Kind::Postgres(postgres) => format!("{} {}", postgres.url, postgres.table),
+        target::Kind::Mqtt(mqtt) => mqtt.url.clone(),
+    }
+}
+
+fn describe_status(status: &IntegrationStatus) -> String {
+    let mut state = status.state().as_str_name().to_owned();
+    if !status.node.is_empty() {
+        state += &format!(" on node {}", status.node);
+    }
+    let error = match (status.last_error.as_str(), status.state()) {
+        ("", _) => "none".to_owned(),
+        (error, State::Retrying) => format!("{error} (since {})", moment(status.last_error_at)),
+        (error, _) => format!("{error} (at {})", moment(status.last_error_at)),
+    };
+    let mut backlog = format!(
+        "{}, {} of {}",
+        counted(status.backlog_messages, "message"),
+        size::text(status.backlog_bytes as f64),
+        size::text(status.backlog_limit_bytes as f64)
+    );
+    if status.backlog_messages > 0 {
+        backlog += &format!(", the oldest is {} old", length(status.backlog_age));
+    }
+    if status.holds_publishers {
+        backlog += "; it is full, and publishers are held";
+    }
+    let lines = [
+        ("state:", state),
+        ("last error:", error),
+        ("backlog:", backlog),
+        ("dead letters:", status.dead_letters.to_string()),
+        ("delivered:", status.delivered.to_string()),
+        ("dropped:", status.dropped.to_string()),
+    ];
+    lines
+        .map(|(name, value)| format!("{name:<14}{}\n", escape::text(&value)))
+        .concat()
+}
+
+fn length(time: Option<prost_types::Duration>) -> String {
+    duration::text(
+        time.and_then(|time| time.try_into().ok())
+            .unwrap_or_default(),
+    )
+}

@@ -1,0 +1,298 @@
+//! The flags that describe a target.
+//!
+//! clap quotes what it cannot parse, so it must never refuse a word that may be a secret. Such flags take any value, also
+//! one with a leading hyphen, and are checked here.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use clap::{ArgGroup, Args, ValueEnum};
+use http::HeaderName;
+use mainstay_files::pem;
+use mainstay_proto::mainstay::v1::kafka_target;
+use prost_reflect::Value;
+
+use super::{
+    changes::Changes,
+    field::{self, Field},
+};
+use crate::{
+    api::Secret,
+    iot::{Error, fields, secrets},
+};
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("address").args(["webhook", "kafka", "postgres", "mqtt"])))]
+pub(super) struct TargetFlags {
+    /// Send to a webhook: http://… or https://….
+    #[arg(long, value_name = "URL")]
+    webhook: Option<Secret>,
+    /// Webhook: a request header; can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
+    header: Vec<Secret>,
+    /// Webhook: the token for bearer authentication.
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
+    bearer_token: Option<Secret>,
+    /// Webhook: a file that contains the bearer token.
+    #[arg(long, value_name = "FILE", conflicts_with = "bearer_token")]
+    bearer_token_file: Option<PathBuf>,
+    /// Webhook: the key of the HMAC-SHA256 signature of each request.
+    #[arg(long, value_name = "SECRET", allow_hyphen_values = true)]
+    signing_secret: Option<Secret>,
+    /// Webhook: a file that contains the signing secret.
+    #[arg(long, value_name = "FILE", conflicts_with = "signing_secret")]
+    signing_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: KafkaFlags,
+    /// Kafka: the topic to write to.
+    #[arg(long, value_name = "TOPIC")]
+    kafka_topic: Option<String>,
+    /// Insert into PostgreSQL: postgres://USER@HOST:PORT/DATABASE?sslmode=MODE.
+    #[arg(long, value_name = "URL")]
+    postgres: Option<Secret>,
+    /// PostgreSQL: TABLE or SCHEMA.TABLE; it is created if it is missing.
+    #[arg(long)]
+    table: Option<String>,
+    /// Bridge to another broker: mqtt://HOST:PORT or mqtts://HOST:PORT.
+    #[arg(long, value_name = "URL")]
+    mqtt: Option<Secret>,
+    /// MQTT: topic filter of the messages to fetch from the other broker, as their topics are here; can be repeated.
+    #[arg(long, value_name = "FILTER")]
+    inbound_topic: Vec<String>,
+    /// MQTT: the topic prefix here that corresponds to --remote-prefix.
+    #[arg(long, value_name = "PREFIX")]
+    local_prefix: Option<String>,
+    /// MQTT: the topic prefix on the other broker that corresponds to --local-prefix.
+    #[arg(long, value_name = "PREFIX")]
+    remote_prefix: Option<String>,
+    /// MQTT: the client ID on the other broker (default: mainstay-ID).
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    #[command(flatten)]
+    credentials: CredentialFlags,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct KafkaFlags {
+    /// Write to Kafka: bootstrap servers, separated by commas.
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    kafka: Vec<String>,
+    /// Kafka: a JSON record, or the raw payload with headers (default: json).
+    #[arg(long, value_name = "FORMAT", value_enum)]
+    kafka_format: Option<KafkaFormat>,
+    /// Kafka: the SASL mechanism for --username (default: scram-sha-512).
+    #[arg(long, value_name = "MECHANISM", value_enum)]
+    sasl_mechanism: Option<SaslMechanism>,
+    /// Kafka: use TLS; implied by --target-ca-file and --target-cert-file.
+    #[arg(long)]
+    kafka_tls: bool,
+    /// Kafka: turn off the idempotent producer, for servers that lack it.
+    #[arg(long)]
+    no_idempotence: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CredentialFlags {
+    /// User name at the target; for PostgreSQL it is part of the URL.
+    #[arg(long)]
+    username: Option<String>,
+    /// Password at the target; other users can see it in the process list.
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["password_file", "read_password"])]
+    password: Option<Secret>,
+    /// File that contains the password.
+    #[arg(long, value_name = "FILE", conflicts_with = "read_password")]
+    password_file: Option<PathBuf>,
+    /// Prompt for the password, or read one line from standard input if it is not a terminal.
+    #[arg(long)]
+    read_password: bool,
+    /// CA certificates to trust for the target, PEM or DER (default: the system CAs of the nodes).
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
+    target_ca_file: Option<PathBuf>,
+    /// Client certificate to present to the target, PEM or DER.
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
+    target_cert_file: Option<PathBuf>,
+    /// Private key of the client certificate, PEM or DER; it is stored in the cluster.
+    #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
+    target_key_file: Option<PathBuf>,
+    /// The rest of a secret with spaces that was not quoted.
+    #[arg(hide = true)]
+    surplus: Vec<Secret>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum KafkaFormat {
+    Json,
+    Raw,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum SaslMechanism {
+    Plain,
+    #[value(name = "scram-sha-256")]
+    ScramSha256,
+    #[value(name = "scram-sha-512")]
+    ScramSha512,
+}
+
+impl TargetFlags {
+    pub(super) fn add_to(&self, changes: &mut Changes) -> Result<(), Error> {
+        changes.set(
+            field::WEBHOOK,
+            secret(field::WEBHOOK, self.webhook.as_ref())?,
+        );
+        let headers = self.headers()?;
+        changes.set(
+            field::HEADERS,
+            (!headers.is_empty()).then(|| fields::map(&headers)),
+        );
+        let (token, file) = (self.bearer_token.as_ref(), self.bearer_token_file.as_ref());
+        changes.set(field::BEARER_TOKEN, secret(field::BEARER_TOKEN, token)?);
+        add_secret_file(changes, field::BEARER_TOKEN.by("bearer-token-file"), file)?;
+        let (key, file) = (
+            self.signing_secret.as_ref(),
+            self.signing_secret_file.as_ref(),
+        );
+        changes.set(field::SIGNING_SECRET, secret(field::SIGNING_SECRET, key)?);
+        add_secret_file(
+            changes,
+            field::SIGNING_SECRET.by("signing-secret-file"),
+            file,
+        )?;
+
+        self.cluster.add_to(changes)?;
+        changes.set_text(field::KAFKA_TOPIC, self.kafka_topic.as_deref());
+
+        changes.set(
+            field::POSTGRES,
+            secret(field::POSTGRES, self.postgres.as_ref())?,
+        );
+        changes.set_text(field::TABLE, self.table.as_deref());
+
+        changes.set(field::MQTT, secret(field::MQTT, self.mqtt.as_ref())?);
+        changes.set_list(field::INBOUND_TOPICS, &self.inbound_topic);
+        changes.set_text(field::LOCAL_PREFIX, self.local_prefix.as_deref());
+        changes.set_text(field::REMOTE_PREFIX, self.remote_prefix.as_deref());
+        changes.set_text(field::CLIENT_ID, self.client_id.as_deref());
+
+        self.credentials.add_to(changes)
+    }
+
+    /// Also as curl takes them, `NAME: VALUE`. Of two with the same name the last counts.
+    pub(super) fn headers(&self) -> Result<BTreeMap<String, String>, Error> {
+        let mut headers = BTreeMap::<String, String>::new();
+        for (header, number) in self.header.iter().zip(1..) {
+            let parts = header.reveal().split_once(['=', ':']);
+            let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
+            let (name, value) = parts
+                .filter(|(name, value)| name.parse::<HeaderName>().is_ok() && !value.is_empty())
+                .ok_or_else(|| {
+                    Error::Usage(format!(
+                        "--header number {number}: expected NAME=VALUE, with the name of an HTTP header and a value"
+                    ))
+                })?;
+            headers.retain(|other, _| !other.eq_ignore_ascii_case(name));
+            headers.insert(name.to_owned(), value.to_owned());
+        }
+        Ok(headers)
+    }
+}
+
+impl KafkaFlags {
+    /// Call it before [`CredentialFlags::add_to`], which fills the `tls` that this sets empty.
+    pub(super) fn add_to(&self, changes: &mut Changes) -> Result<(), Error> {
+        let servers = self.kafka.iter().map(|server| server.trim().to_owned());
+        changes.set_list(field::KAFKA, &servers.collect::<Vec<_>>());
+        let format = self.kafka_format.map(|format| match format {
+            KafkaFormat::Json => kafka_target::Format::Json as i32,
+            KafkaFormat::Raw => kafka_target::Format::Raw as i32,
+        });
+        changes.set(field::KAFKA_FORMAT, format.map(Value::EnumNumber));
+        let mechanism = self.sasl_mechanism.map(|mechanism| match mechanism {
+            SaslMechanism::Plain => kafka_target::SaslMechanism::Plain as i32,
+            SaslMechanism::ScramSha256 => kafka_target::SaslMechanism::ScramSha256 as i32,
+            SaslMechanism::ScramSha512 => kafka_target::SaslMechanism::ScramSha512 as i32,
+        });
+        changes.set(field::SASL_MECHANISM, mechanism.map(Value::EnumNumber));
+        let tls = fields::message("mainstay.v1.TargetTls", Vec::new())?;
+        changes.set(field::KAFKA_TLS, self.kafka_tls.then_some(tls));
+        changes.set_switch(field::NO_IDEMPOTENCE, self.no_idempotence);
+        Ok(())
+    }
+}
+
+impl CredentialFlags {
+    pub(super) fn add_to(&self, changes: &mut Changes) -> Result<(), Error> {
+        changes.set(
+            field::PASSWORD,
+            secret(field::PASSWORD, self.password.as_ref())?,
+        );
+        if !self.surplus.is_empty() {
+            return Err(Error::Usage(
+                "unexpected argument, not shown since it may be a secret; quote a value that contains spaces".into(),
+            ));
+        }
+        if self.read_password {
+            let password = secrets::read()?.secret;
+            changes.set_text(field::PASSWORD.by("read-password"), Some(password.reveal()));
+        }
+        add_secret_file(
+            changes,
+            field::PASSWORD.by("password-file"),
+            self.password_file.as_ref(),
+        )?;
+        changes.set_text(field::USERNAME, self.username.as_deref());
+
+        // Written anew, so that a key in the same file as a certificate is not sent in a field that can be read.
+        for (field, file) in [
+            (field::CA, &self.target_ca_file),
+            (field::CERTIFICATE, &self.target_cert_file),
+        ] {
+            let read = file.as_deref().map(pem::certificates_of_file);
+            add_pem(
+                changes,
+                field,
+                read.map(|read| read.map(|all| pem::write_certificates(&all))),
+            )?;
+        }
+        let read = self.target_key_file.as_deref().map(pem::key_of_file);
+        add_pem(
+            changes,
+            field::KEY,
+            read.map(|read| read.map(|key| pem::write_key(&key))),
+        )
+    }
+}
+
+/// Refuses what a variable that is not set leaves behind: an empty value, or the next flag in its place.
+fn secret(field: Field, given: Option<&Secret>) -> Result<Option<Value>, Error> {
+    let flag = field.flag;
+    match given.map(Secret::reveal) {
+        Some("") => Err(Error::Usage(format!("--{flag} is empty; expected a value"))),
+        Some(text) if text.starts_with("--") => Err(Error::Usage(format!(
+            "--{flag} is followed by an option; expected a value. Give one that begins with -- by --{flag}-file"
+        ))),
+        text => Ok(text.map(fields::text)),
+    }
+}
+
+fn add_secret_file(
+    changes: &mut Changes,
+    field: Field,
+    file: Option<&PathBuf>,
+) -> Result<(), Error> {
+    let read = file.map(|file| secrets::of_file(field.flag, file));
+    changes.set_text(field, read.transpose()?.as_ref().map(Secret::reveal));
+    Ok(())
+}
+
+fn add_pem(
+    changes: &mut Changes,
+    field: Field,
+    read: Option<Result<String, pem::Error>>,
+) -> Result<(), Error> {
+    let text = read.transpose().map_err(|error| Error::FlagFile {
+        flag: field.flag,
+        why: error.to_string(),
+    })?;
+    changes.set_text(field, text.as_deref());
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! The commands of `mainstay iot integration`, and who runs each.
+
+use clap::{Args, Subcommand};
+
+use super::{
+    connections::Connections,
+    dead_letters::DeadLetters,
+    edit::{Create, Update},
+    selector::{Parent, WhichIntegration},
+    show,
+};
+use crate::iot::{Error, args::AsyncFlag, limit::Limit, resources, session::Session};
+
+#[derive(Debug, Subcommand)]
+pub enum IntegrationCommand {
+    /// Create an integration in a registry or broker; give one of --webhook, --kafka, --postgres and --mqtt.
+    #[command(after_help = "Examples:
+  mainstay iot integration create hook --registry-name sensors --webhook https://example.org/iot --bearer-token-file token
+  mainstay iot integration create stream --registry-name sensors --kafka kafka.example.org:9092 --kafka-topic telemetry
+  mainstay iot integration create db --broker-name home --mqtt-topic 'meters/#' --postgres postgres://iot@db.example.org/iot --table readings --read-password
+  mainstay iot integration create old --broker-name home --mqtt mqtts://old.example.org --mqtt-topic 'commands/#' --inbound-topic 'meters/#'")]
+    Create(Box<Create>),
+    /// Show an integration, without its secrets.
+    Get(WhichIntegration),
+    /// List the integrations of a registry, a broker or the folder.
+    List {
+        #[command(flatten)]
+        parent: Parent,
+        #[command(flatten)]
+        limit: Limit,
+    },
+    /// Update an integration; only the given options change, and the backlog is kept.
+    #[command(
+        after_help = "--mqtt-topic and --inbound-topic replace their lists; --header keeps the other headers.
+If the target's server or CA changes, or its TLS gets weaker, give its secrets again or clear them.
+
+Examples:
+  mainstay iot integration update hook --batch-size 100 --bearer-token-file new-token
+  mainstay iot integration update hook --clear bearer-token,retry-attempts --remove-header X-Site"
+    )]
+    Update(Box<Update>),
+    /// Delete an integration, with its backlog and its dead letters.
+    Delete(SelectedIntegration),
+    /// Stop forwarding; messages are still added to the backlog.
+    Pause(SelectedIntegration),
+    /// Resume forwarding.
+    Resume(SelectedIntegration),
+    /// Show the state, the last error and the backlog.
+    Status(WhichIntegration),
+    /// Send one sample message and show the target's response; the exit code is 1 if it was not delivered.
+    Test(WhichIntegration),
+    /// List, replay or purge the messages that could not be delivered.
+    #[command(after_help = "Examples:
+  mainstay iot integration dead-letters hook
+  mainstay iot integration dead-letters replay hook --number 3,4
+  mainstay iot integration dead-letters purge hook")]
+    DeadLetters(Box<DeadLetters>),
+    /// Manage the Kafka connections through which the exports of `registry yds-export` deliver.
+    Connection {
+        #[command(subcommand)]
+        command: Connections,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SelectedIntegration {
+    #[command(flatten)]
+    which: WhichIntegration,
+    #[command(flatten)]
+    waiting: AsyncFlag,
+}
+
+pub(in crate::iot) async fn run(
+    session: &Session<'_>,
+    command: &IntegrationCommand,
+) -> Result<(), Error> {
+    match command {
+        IntegrationCommand::Create(create) => create.run(session).await,
+        IntegrationCommand::Get(which) => resources::get(session, &which.reference()?).await,
+        IntegrationCommand::List { parent, limit } => {
+            show::list(session, parent.given(), *limit).await
+        }
+        IntegrationCommand::Update(update) => update.run(session).await,
+        IntegrationCommand::Delete(one) => one.run(session, "Delete").await,
+        IntegrationCommand::Pause(one) => one.run(session, "Pause").await,
+        IntegrationCommand::Resume(one) => one.run(session, "Resume").await,
+        IntegrationCommand::Status(which) => show::status(session, &which.reference()?).await,
+        IntegrationCommand::Test(which) => show::test(session, &which.reference()?).await,
+        IntegrationCommand::DeadLetters(letters) => letters.run(session).await,
+        IntegrationCommand::Connection { command } => command.run(session).await,
+    }
+}
+
+impl SelectedIntegration {
+    async fn run(&self, session: &Session<'_>, method: &str) -> Result<(), Error> {
+        resources::simple(
+            session,
+            &self.which.reference()?,
+            method,
+            self.waiting.no_wait,
+        )
+        .await
+    }
+}
