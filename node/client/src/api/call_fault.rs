@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::ConnectFault;
+use super::ConnectError;
 
 /// The largest answer that is read: a page of 1,000 resources with labels stays far below.
 pub(super) const MAX_ANSWER: usize = 64 * 1024 * 1024;
@@ -11,7 +11,7 @@ pub(super) const MAX_ANSWER: usize = 64 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallFault {
     #[error("{0}")]
-    NoConnection(ConnectFault),
+    NoConnection(ConnectError),
     /// The server took the call, and then nothing came for so long.
     #[error("nothing came for {} s", .0.as_secs_f32())]
     Silent(Duration),

@@ -21,16 +21,15 @@ use hyper::{
     client::conn::http2::{self, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use mainstay_outbound::{AddressPolicy, Proxy, Stream, connect_within, handshake_within};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 use super::{
-    Address, ConnectFault,
+    Address, ConnectError,
     answer_stream::{AnswerStream, STATUS},
     call_fault::{CallFault, MAX_ANSWER},
-    connect,
-    proxy::{Proxy, Stream},
 };
 
 /// A server that is there answers pings however long a call takes. One that vanished is noticed after the two together.
@@ -75,7 +74,7 @@ pub struct ApiChannel {
 struct Connection {
     sender: Option<SendRequest<Upload>>,
     /// When the last try failed, and why.
-    failed: Option<(Instant, ConnectFault)>,
+    failed: Option<(Instant, ConnectError)>,
 }
 
 impl ApiChannel {
@@ -99,7 +98,7 @@ impl ApiChannel {
         &self.route.address
     }
 
-    async fn sender(&self) -> Result<SendRequest<Upload>, ConnectFault> {
+    async fn sender(&self) -> Result<SendRequest<Upload>, ConnectError> {
         let asked = Instant::now();
         let mut connection = self.connection.lock().await;
         if let Some(sender) = &connection.sender
@@ -160,7 +159,7 @@ impl ApiChannel {
         }
         let (message, trailers) = whole(body, &progress).await?;
         if is_other {
-            return Err(CallFault::NoConnection(ConnectFault::OtherProtocol));
+            return Err(CallFault::NoConnection(ConnectError::OtherProtocol));
         }
         if needs_status && !trailers.contains_key(STATUS) {
             return Err(CallFault::cut());
@@ -186,15 +185,18 @@ impl tower::Service<Request<Body>> for ApiChannel {
 }
 
 impl Route {
-    async fn connect(&self) -> Result<SendRequest<Upload>, ConnectFault> {
-        let step = self.limits.step;
+    async fn connect(&self) -> Result<SendRequest<Upload>, ConnectError> {
+        let (Address { host, port }, step) = (&self.address, self.limits.step);
         let stream: Box<dyn Stream> = match &self.proxy {
             Some(proxy) => proxy.connect(&self.address, step).await?,
-            None => Box::new(connect::tcp(&self.address, step).await?),
+            None => {
+                Box::new(connect_within(host, *port, &AddressPolicy::unrestricted(), step).await?)
+            }
         };
-        let stream = connect::tls(stream, self.name.clone(), Arc::clone(&self.tls), step).await?;
+        let stream =
+            handshake_within(stream, self.name.clone(), Arc::clone(&self.tls), step).await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-            return Err(ConnectFault::OtherProtocol);
+            return Err(ConnectError::OtherProtocol);
         }
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -204,7 +206,7 @@ impl Route {
         // It sends its settings, and waits for nothing.
         let (sender, connection) = handshake
             .await
-            .map_err(|error| ConnectFault::Other(cause(&error)))?;
+            .map_err(|error| ConnectError::Other(cause(&error)))?;
         tokio::spawn(connection);
         Ok(sender)
     }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use http::uri::PathAndQuery;
+use mainstay_outbound::{ProxyVariables, STEP_TIMEOUT, tls};
 use mainstay_proto::{
     PUBLIC_DESCRIPTORS, key_proof,
     mainstay::v1::{BackupPart, CreateBackupRequest, backup_service_client::BackupServiceClient},
@@ -23,9 +24,7 @@ use super::{
     call_fault::{CallFault, MAX_ANSWER},
     channel::{ApiChannel, Limits, Route},
     codec::Codec,
-    connect,
     error::code_name,
-    proxy::ProxyVariables,
     trust,
 };
 use crate::random;
@@ -35,7 +34,7 @@ use crate::random;
 const CALL_WITHIN: Duration = Duration::from_secs(60);
 /// A server that is there has said by then that the time of a call is over.
 const LIMITS: Limits = Limits {
-    step: connect::STEP_WITHIN,
+    step: STEP_TIMEOUT,
     answer: CALL_WITHIN.saturating_add(Duration::from_secs(10)),
 };
 /// Waits between tries: doubled from the first, up to the last.
@@ -89,10 +88,9 @@ impl ApiClient {
             // The CA that was given is that of the cluster, if not of both.
             let mut all = trust::authorities(None).unwrap_or_default();
             all.extend(authorities.iter().cloned());
-            let tls = connect::tls_config(all).map_err(Error::Tls)?;
-            Ok(Arc::new(tls.with_no_client_auth()))
+            Ok(Arc::new(tls::trusting(all)?.with_no_client_auth()))
         })?;
-        let tls = connect::tls_config(authorities).map_err(Error::Tls)?;
+        let tls = tls::trusting(authorities).map_err(Error::Tls)?;
         let mut tls = tls.with_no_client_auth();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let mut authorization: AsciiMetadataValue = format!("Bearer {}", token.reveal())

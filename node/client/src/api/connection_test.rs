@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use mainstay_outbound::{ProxyVariables, Step};
 use prost_reflect::{DynamicMessage, Value};
 use rcgen::CertifiedKey;
 use rustls::{ServerConfig, pki_types::PrivateKeyDer};
@@ -16,12 +17,10 @@ use tokio_rustls::TlsAcceptor;
 use tonic::Code;
 
 use super::{
-    ApiClient, CallFault, ConnectFault, Error, Flags, Settings,
+    ApiClient, CallFault, ConnectError, Error, Flags, Settings,
     channel::Limits,
-    connect_fault::Step,
     fake::{FOLDER, Fake},
     fake_connections::Break,
-    proxy::ProxyVariables,
 };
 
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
@@ -304,10 +303,10 @@ async fn a_proxy_that_refuses_is_named_without_its_password() {
     let error = create(&client(&flags, &proxies, limits), "a")
         .await
         .unwrap_err();
-    let fault = Box::new(ConnectFault::Silent(Step::Proxy, SOON));
+    let fault = Box::new(ConnectError::Silent(Step::Proxy, SOON));
     let proxy = format!("http://{address}");
     assert!(
-        matches!(&error, Error::NoConnection { fault: found, .. } if *found == ConnectFault::Proxy { proxy, fault }),
+        matches!(&error, Error::NoConnection { fault: found, .. } if *found == ConnectError::Proxy { proxy, fault }),
         "{error}"
     );
 }
@@ -344,4 +343,20 @@ async fn a_proxy_may_be_reached_over_tls() {
         .await
         .unwrap();
     assert_eq!(*count.lock().unwrap(), 1);
+}
+
+#[tokio::test]
+async fn an_invalid_proxy_is_a_usage_error_that_shows_no_password() {
+    let fake = Fake::start().await;
+    let mut flags = fake.flags();
+    flags.endpoint = Some(BEHIND.to_owned());
+    let proxies = ProxyVariables {
+        https: "http://u:se/cret@p".to_owned(),
+        no: String::new(),
+    };
+    let error = ApiClient::with(&Settings::load(&flags).unwrap(), &proxies, LIMITS).unwrap_err();
+    assert!(
+        error.is_usage() && !error.to_string().contains("cret"),
+        "{error}"
+    );
 }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use tonic::Code;
 
 use mainstay_files::pem;
+use mainstay_outbound::{NoAddress, ProxyError};
 
-use super::{CallFault, ConnectFault, address::NoAddress};
+use super::{CallFault, ConnectError, advice};
 
 /// A call, or what it needs, failed.
 #[derive(Debug, thiserror::Error)]
@@ -59,10 +60,10 @@ pub enum Error {
     #[error("{name} is not part of the API")]
     Unknown { name: String },
     /// There is no connection to the server.
-    #[error("UNAVAILABLE: no connection to {address}: {fault}; {}", fault.advice())]
+    #[error("UNAVAILABLE: no connection to {address}: {fault}; {}", advice(fault))]
     NoConnection {
         address: String,
-        fault: ConnectFault,
+        fault: ConnectError,
     },
     /// The server was reached, and there is no whole answer.
     #[error("UNAVAILABLE: no answer from {address}: {}", no_answer(fault))]
@@ -92,6 +93,16 @@ pub enum Error {
 impl From<NoAddress> for Error {
     fn from(NoAddress { found }: NoAddress) -> Self {
         Self::Address { found }
+    }
+}
+
+impl From<ProxyError> for Error {
+    fn from(error: ProxyError) -> Self {
+        match error {
+            ProxyError::Address(found) => Self::Address { found },
+            ProxyError::Variable => Self::Proxy,
+            ProxyError::Tls(error) => Self::Tls(error),
+        }
     }
 }
 

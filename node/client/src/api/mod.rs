@@ -2,21 +2,18 @@
 //!
 //! Called by `iot` and `fleet`. It prints nothing but what `--debug` asks for, and never a token.
 
-mod address;
 mod answer_stream;
 mod call_fault;
 mod channel;
 mod client;
 mod codec;
-pub(crate) mod connect;
-mod connect_fault;
+mod connect_advice;
 mod error;
 mod flags;
+mod ports;
 mod profile;
-mod proxy;
 mod retries;
 mod secret;
-mod server_verifier;
 mod settings;
 mod source;
 mod trust;
@@ -35,13 +32,14 @@ mod remote_test;
 #[cfg(test)]
 mod settings_test;
 
-pub use address::{API_PORT, Address, MQTT_PORT, PLAIN_MQTT_PORT};
 pub use call_fault::CallFault;
 pub use channel::ApiChannel;
 pub use client::{ApiClient, Dynamic, pool};
-pub use connect_fault::ConnectFault;
+pub(crate) use connect_advice::advice;
 pub use error::Error;
 pub use flags::Flags;
+pub use mainstay_outbound::{Address, ConnectError};
+pub use ports::{API_PORT, MQTT_PORT, PLAIN_MQTT_PORT};
 pub use retries::Retries;
 pub use secret::Secret;
 pub use settings::Settings;

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt;
 use tonic::Code;
 
 use super::{
-    API_PORT, Address, ApiClient, ConnectFault, Error, Flags, Secret, Settings, fake::Fake,
+    API_PORT, Address, ApiClient, ConnectError, Error, Flags, Secret, Settings, fake::Fake,
     profile::Profile,
 };
 use tempfile::TempDir;
@@ -166,20 +166,20 @@ async fn a_server_with_another_ca_is_not_believed() {
     let mut flags = fake.flags();
     flags.ca = Some(other.ca.clone());
     let fault = fault_of(&flags).await;
-    assert_eq!(fault, ConnectFault::UnknownAuthority);
+    assert_eq!(fault, ConnectError::UnknownAuthority);
     assert!(fake.state().calls.is_empty());
 
     flags = fake.flags();
     flags.endpoint = Some(format!("[::ffff:127.0.0.1]:{}", fake.address.port()));
     let fault = fault_of(&flags).await;
     assert!(
-        matches!(&fault, ConnectFault::OtherNames(names) if fault.to_string().contains("localhost") && names.len() == 2),
+        matches!(&fault, ConnectError::OtherNames(names) if fault.to_string().contains("localhost") && names.len() == 2),
         "{fault:?}"
     );
 }
 
 /// Why there is no connection; found at the first try if another one can only fail again.
-async fn fault_of(flags: &Flags) -> ConnectFault {
+async fn fault_of(flags: &Flags) -> ConnectError {
     let mut flags = flags.clone();
     // With the waits between them these would take hours.
     flags.retry = Some(10_000);
@@ -208,7 +208,7 @@ async fn what_is_no_server_of_the_api_is_told_from_one_that_is_away() {
         }
     });
     flags.endpoint = Some(address);
-    assert_eq!(fault_of(&flags).await, ConnectFault::OtherProtocol);
+    assert_eq!(fault_of(&flags).await, ConnectError::OtherProtocol);
 
     let free = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = free.local_addr().unwrap().to_string();

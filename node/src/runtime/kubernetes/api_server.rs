@@ -1,7 +1,7 @@
 //! One call of the API server, with the ServiceAccount of this pod.
 
 use std::{
-    env, io,
+    env,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -13,10 +13,10 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use mainstay_files::pem;
-use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use mainstay_outbound::{AddressPolicy, ConnectError, connect, handshake, tls};
+use rustls::ClientConfig;
 use serde::Deserialize;
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::TlsConnector;
+use tokio::time::timeout;
 
 use super::{Error, PodCount};
 
@@ -108,11 +108,9 @@ impl ApiServer {
             .body(Empty::<Bytes>::new())
             .map_err(|error| self.bad_file("namespace", &error))?;
 
-        let tls = TlsConnector::from(self.tls().await?);
-        let name = ServerName::try_from(host.clone());
-        let name = name.map_err(|error| Error::Connect(io::Error::other(error)))?;
-        let stream = TcpStream::connect((host.as_str(), *port)).await;
-        let stream = tls.connect(name, stream.map_err(Error::Connect)?).await;
+        let tls = self.tls().await?;
+        let stream = connect(host, *port, &AddressPolicy::unrestricted()).await;
+        let stream = handshake(stream.map_err(Error::Connect)?, host, tls).await;
         let stream = TokioIo::new(stream.map_err(Error::Connect)?);
         let broken = |error: hyper::Error| Error::Broken(error.into());
         let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
@@ -137,13 +135,8 @@ impl ApiServer {
     async fn tls(&self) -> Result<Arc<ClientConfig>, Error> {
         let text = self.read("ca.crt").await?;
         let trusted = pem::certificates(&text).map_err(|error| self.bad_file("ca.crt", &error))?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| Error::Connect(io::Error::other(error)))?;
-        let config = builder.with_root_certificates(roots);
+        let config = tls::trusting(trusted)
+            .map_err(|error| Error::Connect(ConnectError::Other(error.to_string())))?;
         Ok(Arc::new(config.with_no_client_auth()))
     }
 

@@ -2,6 +2,8 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
+use mainstay_outbound::ConnectError;
+
 /// A failure to read an object. The token is in none of them.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -23,7 +25,7 @@ pub enum Error {
     Silent(Duration),
     /// There is no connection, or no trust.
     #[error("cannot connect")]
-    Connect(#[source] io::Error),
+    Connect(#[source] ConnectError),
     /// The connection broke before the whole answer was there.
     #[error("the connection failed")]
     Broken(#[source] Box<dyn std::error::Error + Send + Sync>),

@@ -2,13 +2,6 @@
 
 use std::fmt;
 
-/// The port of the API where an address names none.
-pub const API_PORT: u16 = 8443;
-/// The port of MQTT over TLS where an address names none.
-pub const MQTT_PORT: u16 = 8883;
-/// The port of plain MQTT where an address names none.
-pub const PLAIN_MQTT_PORT: u16 = 1883;
-
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
@@ -17,10 +10,10 @@ pub struct Address {
     pub port: u16,
 }
 
-/// A text that is no address. It becomes an [`Error`](super::Error).
+/// A text that is not a valid address.
 #[derive(Debug)]
 pub struct NoAddress {
-    pub(super) found: String,
+    pub found: String,
 }
 
 impl Address {

@@ -1,15 +1,16 @@
-//! Why there is no connection to a node's API or broker, in words and with what to do next.
+//! Why a connection failed, in words. The caller adds the address.
 
 use std::{fmt, io, time::Duration};
 
 use http::StatusCode;
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
-use super::server_verifier::is_marked_as_ca;
+use crate::{address_policy::RefusedAddress, server_verifier::is_marked_as_ca};
 
-/// What stands between this program and the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConnectFault {
+pub enum ConnectError {
+    /// The policy allows no address of the host.
+    Forbidden(RefusedAddress),
     /// Nothing listens at the address.
     Refused,
     /// The host has no address, by the words of the system.
@@ -48,7 +49,7 @@ pub enum Step {
     Tls,
 }
 
-impl From<io::Error> for ConnectFault {
+impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {
         let wrapped = error.get_ref();
         match wrapped.and_then(|error| error.downcast_ref()) {
@@ -58,7 +59,7 @@ impl From<io::Error> for ConnectFault {
     }
 }
 
-impl ConnectFault {
+impl ConnectError {
     fn of_tls(error: &TlsError) -> Self {
         match error {
             TlsError::InvalidCertificate(
@@ -93,7 +94,7 @@ impl ConnectFault {
     }
 
     /// Whether the next try would only fail again. A node that restarts refuses connections for a moment.
-    pub(crate) fn lasts(&self) -> bool {
+    pub fn lasts(&self) -> bool {
         match self {
             // Kubernetes and Docker know the name of a node only while it runs.
             Self::Name(_) | Self::Refused | Self::Closed | Self::Silent(..) | Self::Other(_) => {
@@ -102,7 +103,8 @@ impl ConnectFault {
             Self::Proxy { fault, .. } => fault.lasts(),
             // Such as 502 and 503, while what is behind the proxy starts again.
             Self::Denied(status) => !status.is_server_error(),
-            Self::UnknownAuthority
+            Self::Forbidden(_)
+            | Self::UnknownAuthority
             | Self::OtherNames(_)
             | Self::MarkedAsCa
             | Self::Certificate(_)
@@ -111,47 +113,21 @@ impl ConnectFault {
     }
 
     /// Whether it took the whole time of a step to find out.
-    pub(crate) fn is_silence(&self) -> bool {
+    pub fn is_silence(&self) -> bool {
         match self {
             Self::Silent(..) => true,
             Self::Proxy { fault, .. } => fault.is_silence(),
             _ => false,
         }
     }
-
-    /// What to do about it.
-    pub(crate) fn advice(&self) -> &'static str {
-        match self {
-            Self::Refused => "check the address (--endpoint), and whether a node listens there",
-            Self::Name(_) => "check the name (--endpoint)",
-            Self::Silent(Step::Name, _) => "check the name (--endpoint), and the DNS servers here",
-            Self::Silent(..) => "check the address (--endpoint), and the firewalls on the way",
-            Self::Proxy { .. } | Self::Denied(_) => {
-                "check HTTPS_PROXY, or name the host in NO_PROXY if no proxy leads there"
-            }
-            Self::UnknownAuthority => {
-                "give the CA of the server's certificate with --ca FILE or SSL_CERT_FILE"
-            }
-            Self::OtherNames(_) => {
-                "use one of these names as --endpoint, or a certificate that has the other"
-            }
-            Self::MarkedAsCa => {
-                "give that certificate itself with --ca FILE, or give the server one with CA:FALSE"
-            }
-            Self::Certificate(_) => {
-                "renew the certificate of the server, or correct the clock here"
-            }
-            Self::OtherProtocol | Self::Closed => {
-                "check the port (--endpoint): unless configured otherwise, the API has 8443, MQTT over TLS 8883"
-            }
-            Self::Other(_) => "try again; if this lasts, see the log of the node there",
-        }
-    }
 }
 
-impl fmt::Display for ConnectFault {
+impl std::error::Error for ConnectError {}
+
+impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Forbidden(refused) => write!(f, "{refused}"),
             Self::Refused => f.write_str("nothing listens there (connection refused)"),
             Self::Name(why) => write!(f, "its name was not found ({why})"),
             Self::Silent(step, limit) => {

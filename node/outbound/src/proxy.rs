@@ -10,30 +10,39 @@ use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper_util::{client::proxy::matcher::Matcher, rt::TokioIo};
 use rustls::{ClientConfig, pki_types::ServerName};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::timeout,
+use tokio::time::timeout;
+
+use crate::{
+    address::Address,
+    address_policy::AddressPolicy,
+    connect::{Stream, connect_within, handshake_within},
+    error::{ConnectError, Step},
 };
 
-use super::{Address, ConnectFault, Error, connect, connect_fault::Step};
-
-/// Bytes to and from a server, whatever is on the way.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+#[derive(Debug, thiserror::Error)]
+pub enum ProxyError {
+    /// The address to be reached is not valid in a URL.
+    #[error("{0} is not a valid address")]
+    Address(String),
+    /// The value is not shown, since it may contain a password.
+    #[error("HTTPS_PROXY is not the address of an HTTP proxy")]
+    Variable,
+    #[error("cannot set up TLS")]
+    Tls(#[source] rustls::Error),
+}
 
 /// What the variables hold.
 #[derive(Clone, Default)]
-pub(super) struct ProxyVariables {
+pub struct ProxyVariables {
     /// `HTTPS_PROXY`, which may hold a password.
-    pub(super) https: String,
+    pub https: String,
     /// `NO_PROXY`.
-    pub(super) no: String,
+    pub no: String,
 }
 
 /// A proxy of HTTP.
 #[derive(Clone)]
-pub(super) struct Proxy {
+pub struct Proxy {
     address: Address,
     /// For one that is reached over TLS.
     tls: Option<(ServerName<'static>, Arc<ClientConfig>)>,
@@ -41,7 +50,7 @@ pub(super) struct Proxy {
 }
 
 impl ProxyVariables {
-    pub(super) fn of_environment() -> Self {
+    pub fn of_environment() -> Self {
         let first = |names: [&str; 2]| {
             let values = names.into_iter().filter_map(|name| env::var(name).ok());
             values
@@ -56,20 +65,18 @@ impl ProxyVariables {
     }
 
     /// The proxy that leads to an address, if one does. `tls` makes what is needed to reach it over TLS.
-    pub(super) fn proxy_to(
+    pub fn proxy_to(
         &self,
         address: &Address,
-        tls: impl FnOnce() -> Result<Arc<ClientConfig>, Error>,
-    ) -> Result<Option<Proxy>, Error> {
+        tls: impl FnOnce() -> Result<Arc<ClientConfig>, rustls::Error>,
+    ) -> Result<Option<Proxy>, ProxyError> {
         // The gRPC of other languages does not use a proxy of SOCKS either.
         let is_socks = self.https.to_ascii_lowercase().starts_with("socks");
         if self.https.is_empty() || is_socks || is_loopback(&address.host) {
             return Ok(None);
         }
         let to = format!("https://{address}/").parse::<Uri>();
-        let to = to.map_err(|_| Error::Address {
-            found: address.to_string(),
-        })?;
+        let to = to.map_err(|_| ProxyError::Address(address.to_string()))?;
         let any = Matcher::builder().https("http://any");
         if any
             .no(self.exceptions(address))
@@ -82,15 +89,15 @@ impl ProxyVariables {
         // A password with one of these would end the address before the host.
         let (_, bare) = self.https.split_once("://").unwrap_or(("", &self.https));
         if bare.trim_end_matches('/').contains(['/', '?', '#']) {
-            return Err(Error::Proxy);
+            return Err(ProxyError::Variable);
         }
         let named = Matcher::builder().https(&self.https).build();
-        let found = named.intercept(&to).ok_or(Error::Proxy)?;
+        let found = named.intercept(&to).ok_or(ProxyError::Variable)?;
         let uri = found.uri();
         let is_tls = match uri.scheme_str() {
             Some("http") => false,
             Some("https") => true,
-            _ => return Err(Error::Proxy),
+            _ => return Err(ProxyError::Variable),
         };
         let host = uri.host().unwrap_or_default();
         let host = host
@@ -98,8 +105,8 @@ impl ProxyVariables {
             .trim_end_matches(']')
             .to_owned();
         let tls = if is_tls {
-            let name = ServerName::try_from(host.clone()).map_err(|_| Error::Proxy)?;
-            Some((name, tls()?))
+            let name = ServerName::try_from(host.clone()).map_err(|_| ProxyError::Variable)?;
+            Some((name, tls().map_err(ProxyError::Tls)?))
         } else {
             None
         };
@@ -146,24 +153,31 @@ fn is_loopback(host: &str) -> bool {
 
 impl Proxy {
     /// A connection through the proxy, on which TLS with the server can begin.
-    pub(super) async fn connect(
+    pub async fn connect(
         &self,
         to: &Address,
         limit: Duration,
-    ) -> Result<Box<dyn Stream>, ConnectFault> {
+    ) -> Result<Box<dyn Stream>, ConnectError> {
         let connected = self.open(to, limit).await;
-        connected.map_err(|fault| ConnectFault::Proxy {
+        connected.map_err(|fault| ConnectError::Proxy {
             proxy: self.to_string(),
             fault: Box::new(fault),
         })
     }
 
-    async fn open(&self, to: &Address, limit: Duration) -> Result<Box<dyn Stream>, ConnectFault> {
-        let socket = connect::tcp(&self.address, limit).await?;
+    async fn open(&self, to: &Address, limit: Duration) -> Result<Box<dyn Stream>, ConnectError> {
+        let socket = connect_within(
+            &self.address.host,
+            self.address.port,
+            &AddressPolicy::unrestricted(),
+            limit,
+        )
+        .await?;
         match &self.tls {
             None => self.ask(socket, to, limit).await,
             Some((name, config)) => {
-                let stream = connect::tls(socket, name.clone(), Arc::clone(config), limit).await?;
+                let stream =
+                    handshake_within(socket, name.clone(), Arc::clone(config), limit).await?;
                 self.ask(stream, to, limit).await
             }
         }
@@ -174,13 +188,13 @@ impl Proxy {
         stream: impl Stream + 'static,
         to: &Address,
         limit: Duration,
-    ) -> Result<Box<dyn Stream>, ConnectFault> {
+    ) -> Result<Box<dyn Stream>, ConnectError> {
         let asked = async {
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             tokio::spawn(connection.with_upgrades());
             let answer = sender.send_request(self.request(to)).await?;
             if !answer.status().is_success() {
-                return Ok(Err(ConnectFault::Denied(answer.status())));
+                return Ok(Err(ConnectError::Denied(answer.status())));
             }
             let stream = hyper::upgrade::on(answer).await?;
             Ok(Ok(Box::new(TokioIo::new(stream)) as Box<dyn Stream>))
@@ -188,7 +202,7 @@ impl Proxy {
         match timeout(limit, asked).await {
             Ok(Ok(answered)) => answered,
             Ok(Err(error)) => Err(fault(&error)),
-            Err(_) => Err(ConnectFault::Silent(Step::Proxy, limit)),
+            Err(_) => Err(ConnectError::Silent(Step::Proxy, limit)),
         }
     }
 
@@ -209,11 +223,11 @@ impl Proxy {
     }
 }
 
-fn fault(error: &hyper::Error) -> ConnectFault {
+fn fault(error: &hyper::Error) -> ConnectError {
     if error.is_parse() {
-        return ConnectFault::OtherProtocol;
+        return ConnectError::OtherProtocol;
     }
-    ConnectFault::Other("it closed the connection without an answer".to_owned())
+    ConnectError::Other("it closed the connection without an answer".to_owned())
 }
 
 /// Without user and password.
@@ -221,6 +235,12 @@ impl fmt::Display for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         write!(f, "{scheme}://{}", self.address)
+    }
+}
+
+impl fmt::Debug for ProxyVariables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProxyVariables").finish_non_exhaustive()
     }
 }
 
@@ -235,19 +255,19 @@ mod tests {
     use super::*;
 
     /// The proxy to an address, as text.
-    fn found(https: &str, no: &str, address: &str) -> Result<Option<String>, Error> {
+    fn found(https: &str, no: &str, address: &str) -> Result<Option<String>, ProxyError> {
         let variables = ProxyVariables {
             https: https.to_owned(),
             no: no.to_owned(),
         };
         let tls = || {
             Ok(Arc::new(
-                connect::tls_config(Vec::new())
+                crate::tls::trusting(Vec::new())
                     .unwrap()
                     .with_no_client_auth(),
             ))
         };
-        let proxy = variables.proxy_to(&Address::parse(address, 8443)?, tls)?;
+        let proxy = variables.proxy_to(&Address::parse(address, 8443).unwrap(), tls)?;
         Ok(proxy.map(|proxy| proxy.to_string()))
     }
 
@@ -268,7 +288,7 @@ mod tests {
         for https in ["ftp://proxy.test", "http://", "a b", "http://u:se/cret@p"] {
             let error = found(https, "", "api.test").unwrap_err();
             assert!(
-                error.is_usage() && !error.to_string().contains("cret"),
+                matches!(error, ProxyError::Variable) && !error.to_string().contains("cret"),
                 "{https}: {error}"
             );
         }

@@ -15,7 +15,7 @@ use rustls::{
 };
 
 #[derive(Debug)]
-pub(super) struct ServerVerifier {
+pub(crate) struct ServerVerifier {
     chains: Arc<WebPkiServerVerifier>,
     given: Vec<CertificateDer<'static>>,
 }
@@ -23,7 +23,7 @@ pub(super) struct ServerVerifier {
 impl ServerVerifier {
     /// # Errors
     /// If none of the given certificates can be used.
-    pub(super) fn new(
+    pub(crate) fn new(
         given: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, VerifierBuilderError> {
@@ -91,7 +91,7 @@ impl ServerCertVerifier for ServerVerifier {
 }
 
 /// Whether a server's certificate was refused for `CA:TRUE`, which `openssl req -x509` sets by default.
-pub(super) fn is_marked_as_ca(why: &CertificateError) -> bool {
+pub(crate) fn is_marked_as_ca(why: &CertificateError) -> bool {
     let CertificateError::Other(other) = why else {
         return false;
     };
@@ -106,7 +106,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
     use super::*;
-    use crate::api::ConnectFault;
+    use crate::ConnectError;
 
     fn self_signed(is_ca: bool, until_year: i32) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(["iot.test".to_owned()]).unwrap();
@@ -122,7 +122,7 @@ mod tests {
         given: &CertificateDer<'static>,
         shown: &CertificateDer<'_>,
         name: &str,
-    ) -> Result<(), ConnectFault> {
+    ) -> Result<(), ConnectError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = ServerVerifier::new(vec![given.clone()], provider).unwrap();
         let name = ServerName::try_from(name).unwrap();
@@ -141,7 +141,7 @@ mod tests {
             let expired = self_signed(is_ca, 2000);
             assert!(matches!(
                 verify(&expired, &expired, "iot.test"),
-                Err(ConnectFault::Certificate(_))
+                Err(ConnectError::Certificate(_))
             ));
         }
     }
@@ -155,7 +155,7 @@ mod tests {
                 "iot.test",
             )
         };
-        assert_eq!(refused(false), Err(ConnectFault::UnknownAuthority));
-        assert_eq!(refused(true), Err(ConnectFault::MarkedAsCa));
+        assert_eq!(refused(false), Err(ConnectError::UnknownAuthority));
+        assert_eq!(refused(true), Err(ConnectError::MarkedAsCa));
     }
 }
