@@ -1,0 +1,9 @@
+//! The secrets of a target: which fields have them, and how they are kept out of responses, errors and logs.
+
+mod fields;
+mod scrubber;
+#[cfg(test)]
+mod secrets_test;
+
+pub use fields::{MASK, masked, present, redact};
+pub use scrubber::Scrubber;

@@ -1,0 +1,9 @@
+//! The webhook target: one HTTP/1.1 POST for each batch, with the body of a Yandex Cloud trigger.
+
+mod body;
+mod connection;
+mod endpoint;
+mod reply;
+mod sink;
+
+pub(crate) use sink::{LIMITS, Webhook};

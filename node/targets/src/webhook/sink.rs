@@ -1,0 +1,155 @@
+//! Sends batches over a pool of kept-alive connections.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use mainstay_core::{
+    forwarding::{Message, Response, TargetFault, TargetLimits},
+    state::integrations::Integration,
+};
+use mainstay_proto::mainstay::v1::{Target, WebhookTarget, target::Kind};
+use tokio::time::timeout;
+
+use super::{
+    body,
+    connection::{Connection, describe},
+    endpoint::Endpoint,
+    reply::Reply,
+};
+use crate::{
+    secrets::Scrubber,
+    sink::{InvalidTarget, Sink, SinkContext},
+};
+
+/// With base64 and the metadata of 1,000 messages, a body stays below the 3.5 MB that a cloud function accepts.
+pub(crate) const LIMITS: TargetLimits = TargetLimits {
+    requests: 16,
+    request_bytes: 2 * 1024 * 1024,
+};
+/// Until the headers of the response have arrived, including a new connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Webhook {
+    integration: Arc<Integration>,
+    endpoint: Endpoint,
+    scrubber: Scrubber,
+    /// The most recently used one last. A connection is opened only when there is none, so there are as many as requests.
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Webhook {
+    pub(crate) fn new(target: &WebhookTarget, context: SinkContext) -> Result<Self, InvalidTarget> {
+        Ok(Self {
+            integration: context.integration,
+            endpoint: Endpoint::new(target, context.policy)?,
+            scrubber: Scrubber::new(&Target {
+                kind: Some(Kind::Webhook(target.clone())),
+            }),
+            idle: Mutex::default(),
+        })
+    }
+
+    async fn post(&self, messages: &[Message]) -> Result<Reply, String> {
+        let body = body::encode(&self.integration, messages);
+        let Ok(exchanged) = timeout(REQUEST_TIMEOUT, self.exchange(body)).await else {
+            // The others are unlikely to do better, and each would cost a timeout.
+            self.idle().clear();
+            let (origin, seconds) = (self.endpoint.url.origin(), REQUEST_TIMEOUT.as_secs());
+            return Err(format!("no response from {origin} within {seconds} s"));
+        };
+        let (mut connection, response) = exchanged?;
+        let (head, body) = response.into_parts();
+        let body = connection.read(body).await;
+        if connection.is_reusable() {
+            self.idle().push(connection);
+        }
+        Ok(Reply {
+            status: head.status,
+            headers: head.headers,
+            body,
+        })
+    }
+
+    async fn exchange(
+        &self,
+        body: Bytes,
+    ) -> Result<(Connection, http::Response<Incoming>), String> {
+        let endpoint = &self.endpoint;
+        // A server may close an idle connection at any time, so a failure on one says nothing about the target.
+        if let Some(mut connection) = self.take_idle()
+            && let Ok(response) = connection.send(endpoint.request(&body, unix_time())).await
+        {
+            return Ok((connection, response));
+        }
+        // Boxed, since the state of a TLS handshake is large and rarely needed.
+        let stream = Box::pin(endpoint.connect()).await;
+        let stream = stream
+            .map_err(|error| format!("cannot connect to {}: {error}", endpoint.url.origin()))?;
+        let failed = |error: hyper::Error| {
+            format!(
+                "the request to {} failed: {}",
+                endpoint.url.origin(),
+                describe(&error)
+            )
+        };
+        let mut connection = Connection::new(stream).await.map_err(failed)?;
+        let response = connection
+            .send(endpoint.request(&body, unix_time()))
+            .await
+            .map_err(failed)?;
+        Ok((connection, response))
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle();
+        idle.retain(Connection::is_reusable);
+        idle.pop()
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sink for Webhook {
+    fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            match self.post(messages).await {
+                Ok(reply) => reply.outcome(&self.scrubber, unix_time()),
+                Err(error) => TargetFault::new(error).into(),
+            }
+        })
+    }
+
+    fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move {
+            let reply = self.post(std::slice::from_ref(sample)).await?;
+            let text = reply.describe(&self.scrubber);
+            if reply.status.is_success() {
+                Ok(text)
+            } else {
+                Err(text)
+            }
+        })
+    }
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook")
+            .field("url", &self.endpoint.url)
+            .finish_non_exhaustive()
+    }
+}
+
+fn unix_time() -> u64 {
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |time| time.as_secs())
+}
