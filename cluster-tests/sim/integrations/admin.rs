@@ -87,6 +87,7 @@ impl Simulation {
         settings.takes_events = self.rng.chance(2, 3);
         // Half of them never fill, so that every loss is found.
         if self.rng.chance(1, 2) {
+            // `draw_tuning` chooses the size.
             settings.backlog_bytes = Some(0);
             settings.at_limit = *self
                 .rng
