@@ -1,56 +1,14 @@
 //! What can go wrong between this client and a broker.
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use mainstay_core::protocol::{
-    codec::{self, ConnackCode, Reason, ReasonCode, Version},
+    codec::{self, ConnackCode, Version},
     topic::{self, TopicFilter},
 };
+use mainstay_outbound::mqtt::{self, BrokerReason, RESPONSE_TIMEOUT};
 
-use crate::api::ConnectFault;
-
-/// Longer than an election and a node's death together, for which a broker holds answers back.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-
-/// The reason code and reason string of MQTT 5.
-#[derive(Debug)]
-pub struct BrokerReason {
-    code: ReasonCode,
-    text: String,
-}
-
-impl BrokerReason {
-    /// Whether a new connection may do better. Full disks and connection limits are reported as an exceeded quota.
-    pub(super) fn is_temporary(&self) -> bool {
-        matches!(
-            self.code,
-            ReasonCode::UNSPECIFIED_ERROR
-                | ReasonCode::SERVER_UNAVAILABLE
-                | ReasonCode::SERVER_BUSY
-                | ReasonCode::SERVER_SHUTTING_DOWN
-                | ReasonCode::KEEP_ALIVE_TIMEOUT
-                | ReasonCode::QUOTA_EXCEEDED
-                | ReasonCode::USE_ANOTHER_SERVER
-        )
-    }
-}
-
-impl From<Reason<'_>> for BrokerReason {
-    fn from(Reason { code, text }: Reason<'_>) -> Self {
-        let text = text.to_owned();
-        Self { code, text }
-    }
-}
-
-impl fmt::Display for BrokerReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.text {
-            "" => write!(f, "{}", self.code),
-            // Quoted and escaped: it comes from the network.
-            text => write!(f, "{}: {text:?}", self.code),
-        }
-    }
-}
+use crate::api::{ConnectError, advice};
 
 #[derive(Debug, thiserror::Error)]
 pub enum MqttError {
@@ -63,10 +21,10 @@ pub enum MqttError {
     /// A file cannot be read, or is not what it should be.
     #[error("cannot use {}: {why}", path.display())]
     File { path: PathBuf, why: String },
-    #[error("cannot connect to {address}: {fault}; {}", fault.advice())]
+    #[error("cannot connect to {address}: {fault}; {}", advice(fault))]
     Connect {
         address: String,
-        fault: ConnectFault,
+        fault: ConnectError,
     },
     /// Certificate, key or name make no client.
     #[error("cannot set up TLS")]
@@ -135,7 +93,7 @@ pub enum MqttError {
     #[error("a message of more than {max} bytes cannot be sent")]
     TooLong { max: u64 },
     /// The broker does not answer.
-    #[error("the broker did not answer within {} s", ANSWER_WITHIN.as_secs())]
+    #[error("the broker did not answer within {} s", RESPONSE_TIMEOUT.as_secs())]
     Silent,
     #[error("the connection failed")]
     Socket(#[source] std::io::Error),
@@ -173,6 +131,28 @@ impl MqttError {
         match self {
             Self::Disconnected { reason, .. } => reason.is_temporary(),
             other => matches!(other, Self::Closed | Self::Socket(_)),
+        }
+    }
+}
+
+/// The CLI has its own messages, with advice about its flags.
+impl From<mqtt::Error> for MqttError {
+    fn from(error: mqtt::Error) -> Self {
+        match error {
+            mqtt::Error::Refused(code) => Self::Refused(code),
+            mqtt::Error::Refused5(reason) => Self::Refused5(reason),
+            mqtt::Error::Disconnected { reason, server } => Self::Disconnected { reason, server },
+            mqtt::Error::Closed => Self::Closed,
+            mqtt::Error::Timeout => Self::Silent,
+            mqtt::Error::Socket(error) => Self::Socket(error),
+            mqtt::Error::SpeaksHttp => Self::OtherProtocol("HTTP and not MQTT:"),
+            mqtt::Error::SpeaksTls => Self::OtherProtocol("TLS: leave --plain out, or"),
+            mqtt::Error::Protocol { version, error } => Self::Protocol {
+                version,
+                source: error,
+            },
+            mqtt::Error::PacketTooLarge { bytes, max } => Self::PacketTooLarge { bytes, max },
+            mqtt::Error::Encode(error) => Self::Encode(error),
         }
     }
 }

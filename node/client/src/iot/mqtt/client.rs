@@ -3,63 +3,40 @@
 //! MQTT has no answer to a message at QoS 0, and a broker that refuses one can only close the connection. So each is
 //! followed by a PINGREQ: packets are handled in their order, and a closed connection answers none.
 
-use std::{collections::VecDeque, io, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
-use bytes::{Buf, BytesMut};
-use mainstay_core::{
-    limits::PROPERTY_BYTES,
-    protocol::codec::{
-        ConnackCode, Connect, Packet, PacketId, PropertyId, PublishHead, PublishProperties, QoS,
-        SubackCode, SubscriptionOptions, Version, encode_connect, encode_disconnect,
-        encode_pingreq, encode_puback, encode_publish, encode_subscribe, encode_subscribe5, frame,
+use mainstay_core::protocol::{
+    body::BodyRef,
+    codec::{
+        ConnackCode, Connect, Packet, PacketId, PropertyId, QoS, SubackCode, SubscriptionOptions,
+        Version,
     },
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    time::{Instant, timeout, timeout_at},
+use mainstay_outbound::{
+    Stream,
+    mqtt::{BrokerReason, Connection, OutgoingMessage},
 };
+use tokio::time::timeout;
 
-use super::{Login, MqttError, properties, stream::Stream};
-use crate::{
-    iot::mqtt_error::{ANSWER_WITHIN, BrokerReason},
-    output::Value,
-    random,
-};
+use super::{Login, MqttError, properties};
+use crate::{output::Value, random};
 
 /// Seconds of the CONNECT.
 const KEEP_ALIVE: u16 = 60;
-/// A ping goes when nothing else was sent for so long: half of [`KEEP_ALIVE`].
-const PING_AFTER: Duration = Duration::from_secs(30);
 /// Messages at QoS 0 that the broker has not confirmed yet: more would only wait in buffers.
 const UNCONFIRMED: usize = 100;
 /// How long to look for confirmations that arrived before the connection ended.
 const LAST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// The largest payload that the broker's `limits.max_payload_bytes` allows.
-const MAX_PAYLOAD: usize = 16 * 1024 * 1024;
-/// The largest packet that is taken: header, topic with its length, packet ID, properties with their length and the
-/// remaining expiry, and payload.
-const MAX_PACKET: usize = 5 + 2 + u16::MAX as usize + 2 + 4 + PROPERTY_BYTES + 5 + MAX_PAYLOAD;
-
-/// How the alert begins with which a server of TLS answers a CONNECT.
-const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// A connection that has logged in.
 pub(super) struct Client {
-    stream: Box<dyn Stream>,
-    version: Version,
-    /// The broker's Maximum Packet Size.
-    max_packet: usize,
-    received: BytesMut,
-    next_id: u16,
+    pub(super) connection: Connection,
     /// Messages that were sent, whole or in part.
     published: u64,
     /// Of these the first so many were taken by the broker.
     confirmed: u64,
     /// For each PINGREQ without an answer: how many messages were sent before it.
     pings: VecDeque<u64>,
-    last_sent: Instant,
-    /// [`PING_AFTER`], or half of the Server Keep Alive.
-    pub(super) ping_after: Duration,
     /// Messages that came before the answer to the subscription, as they may.
     early: VecDeque<Message>,
 }
@@ -81,7 +58,6 @@ enum Event {
     MessageRefused(BrokerReason),
     /// With the reason, if MQTT 5 gave one for a failure.
     Subscribed(SubackCode, Option<BrokerReason>),
-    Connected,
     Other,
 }
 
@@ -96,40 +72,35 @@ impl Client {
             "mainstay-{}",
             random::text::<12>().map_err(MqttError::Local)?
         );
-        let mut client = Self {
-            stream,
+        let connect = Connect {
             version: if login.mqtt5 {
                 Version::V5
             } else {
                 Version::V3_1_1
             },
-            max_packet: usize::MAX,
-            received: BytesMut::new(),
-            next_id: 1,
+            clean_session: true,
+            keep_alive: KEEP_ALIVE,
+            client_id: &client_id,
+            username: login.username.as_deref(),
+            password: password.as_ref().map(|secret| secret.reveal().as_bytes()),
+            ..Connect::default()
+        };
+        let connection = match Connection::open(stream, &connect)
+            .await
+            .map_err(MqttError::from)
+        {
+            Err(MqttError::Refused(ConnackCode::UnacceptableProtocolVersion)) if login.mqtt5 => {
+                return Err(MqttError::NoMqtt5);
+            }
+            opened => opened?,
+        };
+        Ok(Self {
+            connection,
             published: 0,
             confirmed: 0,
             pings: VecDeque::new(),
-            last_sent: Instant::now(),
-            ping_after: PING_AFTER,
             early: VecDeque::new(),
-        };
-        let mut packet = Vec::new();
-        let password = password.as_ref().map(|secret| secret.reveal().as_bytes());
-        encode_connect(
-            &mut packet,
-            &Connect {
-                version: client.version,
-                clean_session: true,
-                keep_alive: KEEP_ALIVE,
-                client_id: &client_id,
-                username: login.username.as_deref(),
-                password,
-                ..Connect::default()
-            },
-        )?;
-        client.send(&packet).await?;
-        while !matches!(client.answer().await?, Event::Connected) {}
-        Ok(client)
+        })
     }
 
     /// Sends a message. At QoS 1 it returns when the broker has acknowledged it; at QoS 0 [`Client::confirm`] tells.
@@ -141,27 +112,19 @@ impl Client {
         properties: &[u8],
         payload: &[u8],
     ) -> Result<(), MqttError> {
-        let id = (qos != QoS::AtMostOnce).then(|| self.take_id()).flatten();
-        let mut packet = Vec::new();
-        let head = PublishHead {
-            dup: false,
+        let sent = self.connection.publish(&OutgoingMessage {
+            topic: &[topic],
             qos,
             retain: false,
-            topic: &[topic],
-            packet_id: id,
-            properties: (self.version == Version::V5).then(|| PublishProperties {
-                encoded: properties,
-                ..PublishProperties::default()
-            }),
-        };
-        encode_publish(&mut packet, &head, payload)?;
-        if packet.len() > self.max_packet {
-            let (bytes, max) = (packet.len(), self.max_packet);
-            return Err(MqttError::PacketTooLarge { bytes, max });
-        }
+            body: BodyRef {
+                payload,
+                properties,
+                expiry: None,
+            },
+        })?;
         self.published += 1;
-        if let Some(sent) = id {
-            self.send(&packet).await?;
+        if qos != QoS::AtMostOnce {
+            self.flush().await?;
             loop {
                 match self.answer().await? {
                     Event::Acknowledged(acked) if acked == sent => break,
@@ -175,9 +138,9 @@ impl Client {
             self.confirmed = self.published;
             return Ok(());
         }
-        encode_pingreq(&mut packet);
+        self.connection.ping();
         self.pings.push_back(self.published);
-        self.send(&packet).await?;
+        self.flush().await?;
         while self.pings.len() > UNCONFIRMED {
             self.answer().await?;
         }
@@ -205,18 +168,9 @@ impl Client {
 
     /// Subscribes to one filter.
     pub(super) async fn subscribe(&mut self, filter: &str, qos: QoS) -> Result<(), MqttError> {
-        let Some(id) = self.take_id() else {
-            return Err(MqttError::Silent);
-        };
-        let mut packet = Vec::new();
-        let filters = [(filter, qos)];
-        match self.version {
-            Version::V5 => {
-                encode_subscribe5(&mut packet, id, &filters, SubscriptionOptions::default())?;
-            }
-            _ => encode_subscribe(&mut packet, id, &filters)?,
-        }
-        self.send(&packet).await?;
+        self.connection
+            .subscribe(&[(filter, qos)], SubscriptionOptions::default())?;
+        self.flush().await?;
         loop {
             match self.answer().await? {
                 Event::Subscribed(SubackCode::Granted(_), _) => return Ok(()),
@@ -254,58 +208,34 @@ impl Client {
 
     /// Waits until something arrives or a ping is due. Nothing is lost if it is given up.
     pub(super) async fn wait(&mut self) -> Result<(), MqttError> {
-        if self.pings.is_empty() {
-            self.read_until(self.last_sent + self.ping_after).await?;
-        } else if !self.read_until(Instant::now() + ANSWER_WITHIN).await? {
-            return Err(MqttError::Silent);
-        }
-        Ok(())
+        Ok(self.connection.wait().await?)
     }
 
     /// Sends a ping if one is due.
     async fn keep_alive(&mut self) -> Result<(), MqttError> {
-        if !self.pings.is_empty() || self.last_sent.elapsed() < self.ping_after {
-            return Ok(());
+        if self.connection.keep_alive() {
+            self.pings.push_back(self.published);
+            self.flush().await?;
         }
-        let mut packet = Vec::new();
-        encode_pingreq(&mut packet);
-        self.pings.push_back(self.published);
-        self.send(&packet).await
+        Ok(())
     }
 
     /// Acknowledges a message after it was printed.
     pub(super) async fn taken(&mut self, message: &Message) -> Result<(), MqttError> {
         if let Some(id) = message.id {
-            let mut packet = Vec::new();
-            encode_puback(&mut packet, id);
-            self.send(&packet).await?;
+            self.connection.acknowledge(id);
+            self.flush().await?;
         }
         Ok(())
     }
 
-    /// Ends the session in order. All that matters was answered before, so nothing can fail any more.
-    pub(super) async fn disconnect(mut self) {
-        let mut packet = Vec::new();
-        encode_disconnect(&mut packet);
-        let ended = async {
-            self.send(&packet).await?;
-            self.stream.shutdown().await.map_err(failed)?;
-            let mut rest = [0; 1024];
-            while self.stream.read(&mut rest).await.map_err(failed)? > 0 {}
-            Ok::<(), MqttError>(())
-        };
-        let _ = timeout(Duration::from_secs(2), ended).await;
+    pub(super) async fn disconnect(self) {
+        self.connection.disconnect().await;
     }
 
-    fn take_id(&mut self) -> Option<PacketId> {
-        let id = PacketId::new(self.next_id);
-        self.next_id = self.next_id.checked_add(1).unwrap_or(1);
-        id
-    }
-
-    async fn send(&mut self, packet: &[u8]) -> Result<(), MqttError> {
-        let sent = self.write(packet).await;
-        if self.version != Version::V5 || !matches!(sent, Err(MqttError::Closed)) {
+    async fn flush(&mut self) -> Result<(), MqttError> {
+        let sent = self.connection.flush().await.map_err(MqttError::from);
+        if self.connection.version() != Version::V5 || !matches!(sent, Err(MqttError::Closed)) {
             return sent;
         }
         // The broker's DISCONNECT, which has the reason, may still wait to be read.
@@ -320,61 +250,23 @@ impl Client {
         Err(error.unwrap_or(MqttError::Closed))
     }
 
-    /// Writes a packet; it may take as long as it goes on.
-    async fn write(&mut self, packet: &[u8]) -> Result<(), MqttError> {
-        let mut rest = packet;
-        while !rest.is_empty() {
-            let written = timeout(ANSWER_WITHIN, self.stream.write(rest)).await;
-            match written.map_err(|_| MqttError::Silent)? {
-                Ok(0) => return Err(MqttError::Closed),
-                Ok(written) => rest = &rest[written..],
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        let flushed = timeout(ANSWER_WITHIN, self.stream.flush()).await;
-        flushed.map_err(|_| MqttError::Silent)?.map_err(failed)?;
-        self.last_sent = Instant::now();
-        Ok(())
-    }
-
     /// The next packet, within the time that answers have.
     async fn answer(&mut self) -> Result<Event, MqttError> {
         loop {
             if let Some(event) = self.buffered()? {
                 return Ok(event);
             }
-            if !self.read_until(Instant::now() + ANSWER_WITHIN).await? {
-                return Err(MqttError::Silent);
-            }
-        }
-    }
-
-    /// Whether anything came before that time.
-    async fn read_until(&mut self, end: Instant) -> Result<bool, MqttError> {
-        let read = self.stream.read_buf(&mut self.received);
-        match timeout_at(end, read).await {
-            Err(_) => Ok(false),
-            Ok(Ok(0)) => Err(MqttError::Closed),
-            Ok(Ok(_)) => Ok(true),
-            Ok(Err(error)) => Err(failed(error)),
+            self.connection.read().await?;
         }
     }
 
     /// The next packet of what has arrived.
     fn buffered(&mut self) -> Result<Option<Event>, MqttError> {
-        if self.received.starts_with(b"HTTP/") {
-            return Err(MqttError::OtherProtocol("HTTP and not MQTT:"));
-        }
-        if self.received.starts_with(&TLS_ALERT) {
-            let advice = "TLS: leave --plain out, or";
-            return Err(MqttError::OtherProtocol(advice));
-        }
-        let version = self.version;
-        let malformed = |source| MqttError::Protocol { version, source };
-        let Some(found) = frame(&self.received, MAX_PACKET).map_err(malformed)? else {
+        let version = self.connection.version();
+        let Some(packet) = self.connection.next_packet()? else {
             return Ok(None);
         };
-        let event = match found.decode(version).map_err(malformed)? {
+        let event = match packet {
             Packet::Publish(publish) => Event::Message(Message {
                 topic: publish.topic.to_owned(),
                 qos: publish.qos,
@@ -392,33 +284,6 @@ impl Client {
                 }
                 None => Event::Other,
             },
-            Packet::Connack(connack) => match connack.code {
-                ConnackCode::Accepted => Event::Connected,
-                ConnackCode::UnacceptableProtocolVersion if version == Version::V5 => {
-                    return Err(MqttError::NoMqtt5);
-                }
-                code => return Err(MqttError::Refused(code)),
-            },
-            Packet::Connack5(connack) if connack.reason.code.is_failure() => {
-                return Err(MqttError::Refused5(connack.reason.into()));
-            }
-            Packet::Connack5(connack) => {
-                let number = |id| connack.properties.number(id);
-                if let Some(seconds @ 1..) = number(PropertyId::ServerKeepAlive) {
-                    self.ping_after = Duration::from_secs(seconds.into()) / 2;
-                }
-                if let Some(bytes) = number(PropertyId::MaximumPacketSize) {
-                    self.max_packet = bytes as usize;
-                }
-                Event::Connected
-            }
-            Packet::Disconnect5(disconnect) => {
-                let server = disconnect.properties.text(PropertyId::ServerReference);
-                return Err(MqttError::Disconnected {
-                    reason: disconnect.reason.into(),
-                    server: server.map(str::to_owned),
-                });
-            }
             Packet::Pingresp => {
                 if let Some(published) = self.pings.pop_front() {
                     self.confirmed = published;
@@ -427,20 +292,6 @@ impl Client {
             }
             _ => Event::Other,
         };
-        let length = found.len;
-        self.received.advance(length);
         Ok(Some(event))
-    }
-}
-
-/// What a failed read or write means. A broker that closes while something is on its way to it resets the connection.
-fn failed(error: io::Error) -> MqttError {
-    match error.kind() {
-        io::ErrorKind::BrokenPipe
-        | io::ErrorKind::ConnectionReset
-        | io::ErrorKind::ConnectionAborted
-        | io::ErrorKind::NotConnected
-        | io::ErrorKind::UnexpectedEof => MqttError::Closed,
-        _ => MqttError::Socket(error),
     }
 }

@@ -394,7 +394,7 @@ async fn a_subscriber_keeps_its_connection_while_messages_come_and_loses_none() 
     let mut client = Client::login(Box::new(ours), publish.login())
         .await
         .unwrap();
-    client.ping_after = Duration::from_millis(50);
+    client.connection.set_ping_after(Duration::from_millis(50));
     client.subscribe("t", QoS::AtMostOnce).await.unwrap();
     let mut payloads = Vec::new();
     while payloads.last().is_none_or(|last| last != b"pinged") {

@@ -1,0 +1,222 @@
+//! The outbound request in progress. A message is delivered only when its PUBACK has arrived.
+//!
+//! A broker may refuse a message by closing the connection, and in MQTT 3.1.1 it has no other way. The messages that were
+//! in flight are then repeated one at a time, and one that keeps ending connections is rejected.
+
+use std::collections::VecDeque;
+
+use mainstay_core::{
+    forwarding::{Message, Response, TargetFault},
+    protocol::codec::{self, Kind, PacketId, ReasonCode},
+};
+use mainstay_outbound::mqtt::{self, BrokerReason, Connection, RESPONSE_TIMEOUT};
+use tokio::{sync::oneshot, time::Instant};
+
+use super::topics::Topics;
+
+/// Messages in flight, unless the remote's Receive Maximum is lower.
+const WINDOW: usize = 256;
+/// Connections in a row that must end at one message, so that a restart of the remote is not taken for a rejection.
+const CLOSES_TO_REJECT: u32 = 3;
+pub(super) const NO_QOS_1: &str =
+    "the broker does not support QoS 1, so it cannot confirm messages";
+
+pub(super) struct Request {
+    pub(super) messages: Vec<Message>,
+    pub(super) reply: oneshot::Sender<Response>,
+}
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    current: Option<Progress>,
+    /// How many of the next messages are sent one at a time.
+    singly: usize,
+    /// The offset of the last message that was alone in flight at a close, and how often it was.
+    suspect: Option<(u64, u32)>,
+}
+
+struct Progress {
+    request: Request,
+    /// One for each message that was started.
+    outcomes: Vec<Outcome>,
+    /// With their indexes.
+    in_flight: VecDeque<(PacketId, usize)>,
+    /// Nothing more is sent after one.
+    fault: Option<String>,
+    /// For the next PUBACK.
+    deadline: Instant,
+}
+
+enum Outcome {
+    Unconfirmed,
+    Delivered,
+    Rejected(String),
+}
+
+impl Request {
+    pub(super) fn fail(self, error: &str) {
+        let _ = self.reply.send(TargetFault::new(error).into());
+    }
+}
+
+impl Outbox {
+    pub(super) fn is_idle(&self) -> bool {
+        self.current.is_none()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.current.as_ref().map(|progress| progress.deadline)
+    }
+
+    pub(super) fn start(&mut self, request: Request) {
+        self.current = Some(Progress {
+            outcomes: Vec::with_capacity(request.messages.len()),
+            request,
+            in_flight: VecDeque::new(),
+            fault: None,
+            deadline: Instant::now() + RESPONSE_TIMEOUT,
+        });
+    }
+
+    /// Fills the window, and responds to the request if nothing is in flight after that.
+    pub(super) fn send(&mut self, connection: &mut Connection, topics: &Topics) {
+        let Some(progress) = &mut self.current else {
+            return;
+        };
+        if !connection.limits().has_qos_1 {
+            progress.fault = Some(NO_QOS_1.to_owned());
+        }
+        let window = match self.singly {
+            0 => WINDOW.min(connection.limits().receive_maximum),
+            _ => 1,
+        };
+        while progress.fault.is_none()
+            && progress.in_flight.len() < window
+            && let Some(message) = progress.request.messages.get(progress.outcomes.len())
+        {
+            let outcome = match topics.publish(connection, message) {
+                Ok(id) => {
+                    progress.in_flight.push_back((id, progress.outcomes.len()));
+                    Outcome::Unconfirmed
+                }
+                Err(error) => Outcome::Rejected(error),
+            };
+            progress.outcomes.push(outcome);
+        }
+        if let Some(progress) = self
+            .current
+            .take_if(|progress| progress.in_flight.is_empty())
+        {
+            // Each retry would otherwise repeat the messages behind the refused one.
+            self.singly = self.singly.max(usize::from(progress.fault.is_some()));
+            progress.respond();
+        }
+    }
+
+    /// Returns whether it was for a message in flight.
+    pub(super) fn handle_puback(&mut self, id: PacketId, refusal: Option<BrokerReason>) -> bool {
+        let Some(progress) = &mut self.current else {
+            return false;
+        };
+        let position = progress.in_flight.iter().position(|(sent, _)| *sent == id);
+        let Some((_, index)) = position.and_then(|at| progress.in_flight.remove(at)) else {
+            return false;
+        };
+        progress.deadline = Instant::now() + RESPONSE_TIMEOUT;
+        self.singly = self.singly.saturating_sub(1);
+        match refusal {
+            None => progress.outcomes[index] = Outcome::Delivered,
+            Some(reason) => {
+                let error = describe_refusal(&progress.request.messages[index], &reason);
+                if is_about_content(reason.code) {
+                    progress.outcomes[index] = Outcome::Rejected(error);
+                } else {
+                    progress.fault.get_or_insert(error);
+                }
+            }
+        }
+        true
+    }
+
+    pub(super) fn handle_disconnect(&mut self, error: &mqtt::Error) {
+        let Some(mut progress) = self.current.take() else {
+            return;
+        };
+        if may_be_refusal(error) {
+            self.singly = self.singly.max(progress.in_flight.len());
+            if let [(_, index)] = *progress.in_flight.make_contiguous() {
+                let offset = progress.request.messages[index].offset();
+                let before = self.suspect.filter(|(suspect, _)| *suspect == offset);
+                let closes = before.map_or(0, |(_, closes)| closes) + 1;
+                self.suspect = Some((offset, closes));
+                if closes >= CLOSES_TO_REJECT {
+                    let error =
+                        format!("{closes} connections in a row ended at this message: {error}");
+                    progress.outcomes[index] = Outcome::Rejected(error);
+                }
+            }
+        }
+        progress.fault = Some(error.to_string());
+        progress.respond();
+    }
+}
+
+impl Progress {
+    /// Messages behind an unconfirmed one are repeated with it, so that the last delivery of each is in order.
+    fn respond(self) {
+        let (mut delivered, mut rejected) = (Vec::new(), Vec::new());
+        for (index, outcome) in self.outcomes.into_iter().enumerate() {
+            match outcome {
+                Outcome::Unconfirmed => break,
+                Outcome::Delivered => delivered.push(index),
+                Outcome::Rejected(error) => rejected.push((index, error)),
+            }
+        }
+        let response = match self.fault.map(TargetFault::new) {
+            _ if delivered.len() == self.request.messages.len() => Response::Delivered,
+            Some(fault) if delivered.is_empty() && rejected.is_empty() => Response::Failed(fault),
+            fault => Response::Partial {
+                delivered,
+                rejected,
+                fault,
+            },
+        };
+        let _ = self.request.reply.send(response);
+    }
+}
+
+pub(super) fn describe_refusal(message: &Message, reason: &BrokerReason) -> String {
+    match message.record().topic {
+        "" => format!("the broker refused a connection event: {reason}"),
+        topic => format!("the broker refused a message of {topic:?}: {reason}"),
+    }
+}
+
+/// Permissions and quotas are not: they would turn the whole backlog into dead letters.
+fn is_about_content(code: ReasonCode) -> bool {
+    matches!(
+        code,
+        ReasonCode::MALFORMED_PACKET
+            | ReasonCode::PROTOCOL_ERROR
+            | ReasonCode::TOPIC_NAME_INVALID
+            | ReasonCode::PACKET_TOO_LARGE
+            | ReasonCode::PAYLOAD_FORMAT_INVALID
+    )
+}
+
+fn may_be_refusal(error: &mqtt::Error) -> bool {
+    match error {
+        mqtt::Error::Closed => true,
+        mqtt::Error::Disconnected { reason, .. } => is_about_content(reason.code),
+        // Mosquitto reports its `message_size_limit` with a code that a PUBACK may not have.
+        mqtt::Error::Protocol {
+            error:
+                codec::Error::ReasonCode {
+                    kind: Kind::Puback,
+                    value,
+                },
+            ..
+        } => is_about_content(ReasonCode(*value)),
+        _ => false,
+    }
+}

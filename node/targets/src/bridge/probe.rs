@@ -1,0 +1,70 @@
+//! `test`: logs in with a session of its own, subscribes to the inbound filters and publishes the sample.
+
+use mainstay_core::{forwarding::Message, protocol::codec::Packet};
+use mainstay_outbound::mqtt::{self, Connection, RESPONSE_TIMEOUT};
+use tokio::time::timeout;
+
+use super::{
+    outbox::{NO_QOS_1, describe_refusal},
+    remote::{Remote, Session},
+    subscriptions::Subscriptions,
+    topics::Topics,
+};
+
+pub(super) async fn run(
+    remote: &Remote,
+    topics: &Topics,
+    sample: &Message,
+) -> Result<String, String> {
+    let (mut connection, dialect) = remote.connect(Session::Test, None).await?;
+    let mut response = format!("connected with {dialect}");
+    if !topics.inbound.is_empty() {
+        let mut subscriptions = Subscriptions::new(&topics.inbound);
+        subscriptions
+            .send(&mut connection)
+            .map_err(|error| error.to_string())?;
+        expect(&mut connection, |packet| match packet {
+            Packet::Suback(suback) => subscriptions.handle_suback(&suback),
+            _ => None,
+        })
+        .await?;
+        response.push_str("; the broker granted the subscriptions");
+    }
+    // A bridge that only fetches needs no permission to publish.
+    let settings = &topics.integration.settings;
+    if !settings.filters.is_empty() || settings.takes_events {
+        if !connection.limits().has_qos_1 {
+            return Err(NO_QOS_1.to_owned());
+        }
+        topics.publish(&mut connection, sample)?;
+        expect(&mut connection, |packet| match packet {
+            Packet::Puback(_) => Some(Ok(())),
+            Packet::NegativeAck(ack) => Some(Err(describe_refusal(sample, &ack.reason.into()))),
+            _ => None,
+        })
+        .await?;
+        response.push_str("; the broker acknowledged the sample");
+    }
+    connection.disconnect().await;
+    Ok(response)
+}
+
+/// Reads until `verdict` has one for a packet.
+async fn expect(
+    connection: &mut Connection,
+    mut verdict: impl FnMut(Packet<'_>) -> Option<Result<(), String>>,
+) -> Result<(), String> {
+    let reading = async {
+        loop {
+            while let Some(packet) = connection.next_packet()? {
+                if let Some(verdict) = verdict(packet) {
+                    return Ok(verdict);
+                }
+            }
+            connection.read().await?;
+        }
+    };
+    let read = timeout(RESPONSE_TIMEOUT, reading).await;
+    read.unwrap_or(Err(mqtt::Error::Timeout))
+        .map_err(|error| error.to_string())?
+}

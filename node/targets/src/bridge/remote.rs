@@ -1,0 +1,237 @@
+//! The remote's address and credentials, and the choice of a protocol version.
+
+use std::{fmt, sync::Arc};
+
+use mainstay_core::{
+    protocol::codec::{
+        ConnackCode, Connect, Kind, Properties, PropertyId, ReasonCode, Version, encode_properties,
+    },
+    state::integrations::Integration,
+};
+use mainstay_outbound::{
+    Address, AddressPolicy, ConnectError, Stream,
+    mqtt::{self, Connection, MAX_PACKET},
+};
+use mainstay_proto::mainstay::v1::MqttTarget;
+use rustls::ClientConfig;
+
+use crate::{sink::InvalidTarget, tls, url::TargetUrl};
+
+const KEEP_ALIVE_SECONDS: u16 = 30;
+/// As Mainstay's own default. The session of a deleted integration must not fill the remote forever.
+const SESSION_EXPIRY_SECONDS: u32 = 7 * 24 * 3_600;
+/// Inbound QoS 1 messages that an MQTT 5 remote may send ahead.
+const RECEIVE_MAXIMUM: u16 = 256;
+
+pub(super) struct Remote {
+    address: Address,
+    tls: Option<Arc<ClientConfig>>,
+    policy: AddressPolicy,
+    client_id: String,
+    username: Option<String>,
+    password: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Session {
+    Persistent,
+    Clean,
+    /// Clean, and with a client ID of its own, so that it does not take the bridge's session over.
+    Test,
+}
+
+/// In the order in which they are tried. Only the last cannot stop the remote from echoing our messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Mqtt5,
+    /// With the bridge flag of Mosquitto.
+    Bridge311,
+    Plain311,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Mqtt(#[from] mqtt::Error),
+}
+
+impl Remote {
+    pub(super) fn new(
+        target: &MqttTarget,
+        integration: &Integration,
+        policy: AddressPolicy,
+    ) -> Result<Self, InvalidTarget> {
+        let invalid_url = |problem: String| InvalidTarget::new("mqtt.url", problem);
+        let url = TargetUrl::parse(&target.url).map_err(invalid_url)?;
+        let (has_tls, default_port) = match &*url.scheme {
+            "mqtt" => (false, 1883),
+            "mqtts" => (true, 8883),
+            _ => {
+                return Err(invalid_url(
+                    "expected the scheme mqtt:// or mqtts://".into(),
+                ));
+            }
+        };
+        if !matches!(&*url.path, "" | "/") || url.query.is_some() {
+            return Err(invalid_url(
+                "expected no path or query after HOST:PORT".into(),
+            ));
+        }
+        url.check_host(&policy).map_err(invalid_url)?;
+        if !has_tls
+            && target
+                .tls
+                .as_ref()
+                .is_some_and(|tls| *tls != Default::default())
+        {
+            return Err(InvalidTarget::new("mqtt.tls", "needs a URL with mqtts://"));
+        }
+        let tls = has_tls.then(|| tls::client_config(target.tls.as_ref(), "mqtt.tls"));
+        let username = credential("mqtt.username", &target.username, &url.username)?;
+        let password = credential("mqtt.password", &target.password, &url.password)?;
+        if password.is_some() && username.is_none() {
+            return Err(InvalidTarget::new("mqtt.password", "needs a username"));
+        }
+        let client_id = match &*target.client_id {
+            "" => format!("mainstay-{}", integration.id.as_str()),
+            given => given.to_owned(),
+        };
+        let texts = [
+            ("mqtt.client_id", &*client_id),
+            ("mqtt.username", username.as_deref().unwrap_or_default()),
+        ];
+        if let Some((field, _)) = texts
+            .iter()
+            .find(|(_, text)| text.contains(char::is_control))
+        {
+            return Err(InvalidTarget::new(
+                field,
+                "must not contain control characters",
+            ));
+        }
+        Ok(Self {
+            address: Address {
+                port: url.port.unwrap_or(default_port),
+                host: url.host,
+            },
+            tls: tls.transpose()?.map(Arc::new),
+            policy,
+            client_id,
+            username,
+            password,
+        })
+    }
+
+    /// Logs in with the best dialect that the remote takes. `known` is one that it took before.
+    pub(super) async fn connect(
+        &self,
+        session: Session,
+        known: Option<Dialect>,
+    ) -> Result<(Connection, Dialect), String> {
+        let mut dialect = Dialect::Mqtt5;
+        loop {
+            let error = match self.login(session, dialect).await {
+                Ok(connection) => return Ok((connection, dialect)),
+                Err(LoginError::Connect(error)) => {
+                    return Err(format!("cannot connect to {}: {error}", self.address));
+                }
+                Err(LoginError::Mqtt(error)) => error,
+            };
+            let may_be_unsupported = match &error {
+                mqtt::Error::Refused(code) => *code == ConnackCode::UnacceptableProtocolVersion,
+                mqtt::Error::Refused5(reason) => reason.code == ReasonCode::UNSUPPORTED_VERSION,
+                // Some brokers close without a CONNACK, but so does any that is restarting.
+                mqtt::Error::Closed => known != Some(dialect),
+                _ => false,
+            };
+            dialect = match dialect {
+                Dialect::Mqtt5 if may_be_unsupported => Dialect::Bridge311,
+                Dialect::Bridge311 if may_be_unsupported => Dialect::Plain311,
+                _ => return Err(self.describe(&error)),
+            };
+        }
+    }
+
+    fn describe(&self, error: &mqtt::Error) -> String {
+        match (error, &self.tls) {
+            (mqtt::Error::SpeaksTls, _) => format!("{error}; use mqtts://"),
+            (mqtt::Error::Closed, None) => format!("{error} at login; it may expect mqtts://"),
+            (mqtt::Error::Closed, Some(_)) => {
+                format!("{error} at login; it may expect a client certificate that it trusts")
+            }
+            _ => error.to_string(),
+        }
+    }
+
+    async fn login(&self, session: Session, dialect: Dialect) -> Result<Connection, LoginError> {
+        let Address { host, port } = &self.address;
+        let socket = mainstay_outbound::connect(host, *port, &self.policy).await?;
+        let stream: Box<dyn Stream> = match &self.tls {
+            Some(config) => {
+                Box::new(mainstay_outbound::handshake(socket, host, config.clone()).await?)
+            }
+            None => Box::new(socket),
+        };
+        let is_persistent = session == Session::Persistent;
+        let expiry = if is_persistent {
+            SESSION_EXPIRY_SECONDS
+        } else {
+            0
+        };
+        let properties = encode_properties([
+            PropertyId::SessionExpiry.number(expiry),
+            PropertyId::ReceiveMaximum.number(RECEIVE_MAXIMUM),
+            PropertyId::MaximumPacketSize.number(MAX_PACKET as u32),
+        ]);
+        let properties = properties.map_err(mqtt::Error::Encode)?;
+        let suffix = if session == Session::Test {
+            "-test"
+        } else {
+            ""
+        };
+        let client_id = format!("{}{suffix}", self.client_id);
+        let connect = Connect {
+            version: match dialect {
+                Dialect::Mqtt5 => Version::V5,
+                Dialect::Bridge311 | Dialect::Plain311 => Version::V3_1_1,
+            },
+            is_bridge: dialect == Dialect::Bridge311,
+            properties: Properties::parse(&properties, Kind::Connect)
+                .expect("the constants are valid in a CONNECT"),
+            clean_session: !is_persistent,
+            keep_alive: KEEP_ALIVE_SECONDS,
+            client_id: &client_id,
+            will: None,
+            username: self.username.as_deref(),
+            password: self.password.as_deref().map(str::as_bytes),
+        };
+        Ok(Connection::open(stream, &connect).await?)
+    }
+}
+
+impl fmt::Display for Dialect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Mqtt5 => "MQTT 5",
+            Self::Bridge311 => "MQTT 3.1.1 as a bridge",
+            Self::Plain311 => "MQTT 3.1.1 as an ordinary client",
+        })
+    }
+}
+
+fn credential(
+    field: &'static str,
+    given: &str,
+    in_url: &str,
+) -> Result<Option<String>, InvalidTarget> {
+    match (given, in_url) {
+        ("", "") => Ok(None),
+        (text, "") | ("", text) => Ok(Some(text.to_owned())),
+        _ => Err(InvalidTarget::new(
+            field,
+            "is in the URL too; expected only one",
+        )),
+    }
+}
