@@ -23,8 +23,8 @@ use crate::{
         serve,
     },
     config::{
-        Admin, Api, Cluster, Config, ConnectionLog, Drain, Finalize, Kubernetes, Limits, Listener,
-        Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing, Tls,
+        Admin, Api, Cluster, Config, ConnectionLog, Drain, Finalize, Integrations, Kubernetes,
+        Limits, Listener, Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing, Tls,
     },
 };
 
@@ -237,6 +237,7 @@ impl Folder {
             timing: Timing::default(),
             login: Login::default(),
             limits: Limits::default(),
+            integrations: Integrations::default(),
             // No load balancer has to notice anything.
             drain: Drain {
                 delay_seconds: 0,
