@@ -18,6 +18,8 @@ PROCESS_LOADS = {
 }
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
+# The files of cluster-tests/integrations that are not LIGHT.
+INTEGRATION_LOADS = dict.fromkeys(["faults", "kafka", "bad_targets"], HEAVY)
 
 # Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice.
 BUILD_RELEASE = """
@@ -34,6 +36,7 @@ UNIT_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/unit-tests.js
 PROCESS_TESTS = 'python3 cluster-tests/runner/cargo_tests.py "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
+INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
 BUILD_MQLOAD = "cd cluster-tests && python3 -c 'from bench.parts import machine; machine.build_generator()'"
@@ -73,7 +76,7 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
-    jobs = [*builds(is_long), *process_tests(), *suites(), *static_checks(), *long_checks(), *quick()]
+    jobs = [*builds(is_long), *process_tests(), *suites(), *integration_tests(), *static_checks(), *long_checks(), *quick()]
     return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, LIGHT, EXCLUSIVE].index(job.load))
 
 
@@ -147,6 +150,17 @@ def suites() -> list[Job]:
     ]
 
 
+def integration_tests() -> list[Job]:
+    jobs = []
+    for path in sorted(Path("cluster-tests/integrations").glob("test_*.py")):
+        name = path.stem.removeprefix("test_")
+        # Its long forms are jobs of their own.
+        command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
+        load, job = INTEGRATION_LOADS.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
+        jobs.append(Job(job, "integrations", command, load, ("build", "python"), after=("packages",)))
+    return jobs
+
+
 def released_data() -> dict[str, str]:
     """A command for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
     commands = {}
@@ -163,6 +177,8 @@ def long_checks() -> list[Job]:
     jobs = [
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
         Job("groups-backlog-long", "groups", f"{GROUP_BACKLOG} --long", EXCLUSIVE, ("build", "python", "mqload-build")),
+        *(Job(f"integrations-{name}-long", "integrations", f"MAINSTAY_LONG=1 {INTEGRATION_FAULTS} -k {test}", EXCLUSIVE,
+              ("build", "python", "packages")) for name, test in (("faults", "no_message_is_lost"), ("catch-up", "catch_up"))),
         Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.

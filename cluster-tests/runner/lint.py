@@ -8,7 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 EXEMPT = Path(__file__).with_name("lint-exempt.txt")
-TYPED = [f"cluster-tests/{name}" for name in ("groups/failover.py", "groups/member.py", "kubernetes", "runner", "support")]
+TYPED = [
+    f"cluster-tests/{name}"
+    for name in ("groups/failover.py", "groups/member.py", "integrations", "kubernetes", "runner", "support")
+]
+TESTS = "/(test_|conftest)"
 GENERATED = {".git", ".venv", "node_modules", "target"}
 
 
@@ -38,7 +42,7 @@ def main() -> int:
     python, shell = ([str(path) for path in checked if language(path) == kind] for kind in ("python", "shell"))
     commands = [
         [sys.executable, "-m", "ruff", "check", "--no-cache", "--config", "cluster-tests/ruff.toml", *python],
-        [sys.executable, "-m", "mypy", "--strict", "--cache-dir", f"{os.environ['TARGET']}/mypy", "--exclude", "/test_", *TYPED],
+        [sys.executable, "-m", "mypy", "--strict", "--cache-dir", f"{os.environ['TARGET']}/mypy", "--exclude", TESTS, *TYPED],
     ]
     if shutil.which("shellcheck"):
         commands.append(["shellcheck", *shell])

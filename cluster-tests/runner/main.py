@@ -99,12 +99,12 @@ def summarize(results: list[Result], seconds: float, is_ci: bool) -> int:
     for result in results:
         sys.stdout.writelines(f"{line}\n" for line in skips(result))
 
-    print(f"\n{'part':<12}{'jobs':>5}{'wall s':>8}{'CPU s':>8}  result")
+    print(f"\n{'part':<14}{'jobs':>5}{'wall s':>8}{'CPU s':>8}  result")
     for part in dict.fromkeys(result.job.part for result in results):
         own = [result for result in results if result.job.part == part]
         wall, cpu = sum(result.wall_seconds for result in own), sum(result.cpu_seconds for result in own)
         problems = [f"{result.job.name} {result.outcome.value}" for result in own if result.outcome is not Outcome.PASSED]
-        print(f"{part:<12}{len(own):>5}{wall:>8.0f}{cpu:>8.0f}  {', '.join(problems) or 'ok'}")
-    print(f"{'all':<12}{len(results):>5}{seconds:>8.0f}{sum(result.cpu_seconds for result in results):>8.0f}  (parts overlap)")
+        print(f"{part:<14}{len(own):>5}{wall:>8.0f}{cpu:>8.0f}  {', '.join(problems) or 'ok'}")
+    print(f"{'all':<14}{len(results):>5}{seconds:>8.0f}{sum(result.cpu_seconds for result in results):>8.0f}  (parts overlap)")
     print(f"parts: {len(results) - len(failed) - len(skipped)} passed, {len(failed)} failed, {len(skipped)} skipped")
     return int(bool(failed) or (is_ci and bool(skipped)))

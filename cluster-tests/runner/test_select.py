@@ -3,7 +3,10 @@
 from runner.jobs import all_jobs
 from runner.main import select
 
-LONG_JOBS = {"kubernetes", "api-go", "groups-backlog-long", "advisories", "sim-plants"}
+LONG_JOBS = {
+    "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
+    "sim-plants",
+}
 
 
 def selected(*names: str, is_long: bool = False) -> set[str]:

@@ -22,6 +22,9 @@ class Target:
     def __init__(self, name, broker, options):
         self.name, self.broker, self.options = name, broker, options
 
+    def run(self, mqload, scenario):
+        return run_once(mqload, scenario, self.options)
+
 
 class Cell:
     """The kept results of one target in one row."""
@@ -80,7 +83,7 @@ def run_quiet(mqload, scenario, target, cell, patience):
     best = None
     for _ in range(patience.retries + 1):
         target.broker.settle()
-        result, error = run_once(mqload, scenario, target.options)
+        result, error = target.run(mqload, scenario)
         cell.attempts += 1
         if error:
             cell.errors.append(error)

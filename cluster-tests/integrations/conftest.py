@@ -1,0 +1,47 @@
+"""Clusters, registries and brokers for the tests of integrations."""
+
+import pytest
+
+pytest.register_assert_rewrite("support.client", "integration", "source")
+
+from source import Broker, Registry  # noqa: E402
+from support.cluster import Cluster  # noqa: E402
+
+
+@pytest.fixture(scope="session")
+def cluster():
+    """One node that all tests share. A test that stops it must start it again."""
+    with Cluster(1) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
+@pytest.fixture
+def three_nodes():
+    """A cluster of the test's own."""
+    with Cluster(3) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
+@pytest.fixture
+def broker(cluster):
+    with Broker(cluster) as broker:
+        yield broker
+
+
+@pytest.fixture
+def registry(cluster):
+    with Registry(cluster) as registry:
+        yield registry
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the end of the nodes' log to a failure."""
+    report = yield
+    if report.failed:
+        for name, value in getattr(item, "funcargs", {}).items():
+            if isinstance(value, Cluster):
+                report.sections.append((f"log of {name}", value.tail()))
+    return report

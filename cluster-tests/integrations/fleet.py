@@ -1,0 +1,98 @@
+"""A hundred devices that publish through faults, and an integration for each target."""
+
+import contextlib
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+
+from audit import audit
+from servers.received import Server
+from source import Registry
+from support.polling import until
+from support.publisher import WAIT, Publisher
+
+DEVICES = 100
+PAYLOAD_BYTES = 100
+
+
+class Fleet:
+    def __init__(self, registry: Registry, servers: Mapping[str, Server], batch: int, *flags: str) -> None:
+        """Each device has `batch` messages in flight. The flags are for every integration."""
+        self.servers = servers
+        devices = [registry.device() for _ in range(DEVICES)]
+        self.publishers = [
+            Publisher(registry.cluster, index, device.login, device.topic, batch, PAYLOAD_BYTES)
+            for index, device in enumerate(devices)
+        ]
+        # A webhook's default is one message in a request, which would only measure the test's server.
+        self.integrations = {
+            name: registry.integration(*server.flags(), "--batch-size", "500", "--batch-cutoff", "10ms", *flags, name=name)
+            for name, server in servers.items()
+        }
+
+    def acknowledged(self) -> int:
+        return sum(publisher.acknowledged for publisher in self.publishers)
+
+    def publish(self, count: int) -> None:
+        with ThreadPoolExecutor(DEVICES) as pool:
+            list(pool.map(lambda publisher: publisher.publish(count // DEVICES), self.publishers))
+
+    @contextlib.contextmanager
+    def publishing(self, count: int) -> Iterator[None]:
+        """Publishes `count` messages. The block runs after a third of them, and before the last ones."""
+        third, may_finish = self.acknowledged() + count // 3, threading.Event()
+        with ThreadPoolExecutor(DEVICES) as pool:
+            futures = [pool.submit(publisher.publish, count // DEVICES, may_finish) for publisher in self.publishers]
+            try:
+                until("a third of the messages is acknowledged", lambda: self.acknowledged() >= third, WAIT, 0.005)
+                yield
+            finally:
+                may_finish.set()
+            for future in futures:
+                future.result()
+
+    @contextlib.contextmanager
+    def publishing_at(self, rate: int) -> Iterator[None]:
+        """Publishes at most `rate` messages per second until the block ends."""
+        done = threading.Event()
+
+        def publish(publisher: Publisher) -> None:
+            interval = DEVICES * publisher.batch / rate
+            due = time.monotonic() + interval * publisher.index / DEVICES
+            while not done.wait(due - time.monotonic()):
+                publisher.publish(publisher.batch)
+                due += interval
+
+        with ThreadPoolExecutor(DEVICES) as pool:
+            futures = [pool.submit(publish, publisher) for publisher in self.publishers]
+            try:
+                yield
+            finally:
+                done.set()
+            for future in futures:
+                future.result()
+
+    def wait_drained(self, seconds: float) -> None:
+        for integration in self.integrations.values():
+            integration.wait_drained(seconds)
+
+    def check(self) -> None:
+        """Checks what each target has, once the backlogs are empty."""
+        sent = {one.topic: [one.payload(*pair) for pair in enumerate(one.attempts)] for one in self.publishers}
+        problems = []
+        for name, server in self.servers.items():
+            found, status = audit(sent, server.received()), self.integrations[name].status()
+            print(f"{name}: {self.acknowledged():,} acknowledged, {found.distinct:,} distinct, {found.repeats:,} repeated")
+            problems += [f"{name}: {problem}" for problem in found.problems]
+            if name == "postgres" and found.repeats:
+                problems.append(f"{name}: {found.repeats} duplicate rows")
+            if name != "mosquitto" and not found.has_ids:
+                problems.append(f"{name}: a message has no ID")
+            if (status.delivered, status.dead_letters, status.dropped) != (found.distinct, 0, 0):
+                problems.append(f"{name}: {found.distinct} distinct messages arrived, but the status is {status}")
+        assert not problems, "\n".join(problems)
+
+    def close(self) -> None:
+        for publisher in self.publishers:
+            publisher.close()
