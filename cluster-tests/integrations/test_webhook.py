@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import threading
 import time
 import uuid
 from datetime import datetime
@@ -186,6 +187,22 @@ def test_authentication_and_headers(broker, hook, user, flags, expected):
     assert request.headers["host"] == f"127.0.0.1:{hook.port}"
 
 
+def test_the_receiver_of_the_manual_prints_signed_messages(broker, capsys):
+    example = manual_example()
+    with example["ThreadingHTTPServer"](("127.0.0.1", 0), example["Receiver"]) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            url = ["--webhook", f"http://127.0.0.1:{server.server_port}/iot"]
+            integration = broker.integration(*url, "--signing-secret", example["SECRET"].decode())
+            broker.publish("t", [b"a", b"b"])
+            assert integration.wait_drained().last_error == ""
+            is_delivered, response = probe(broker.integration(*url))
+            assert not is_delivered and response.startswith("HTTP 401 ")
+        finally:
+            server.shutdown()
+    assert capsys.readouterr().out == "t b'a'\nt b'b'\n"
+
+
 def test_the_receiver_of_the_manual_verifies_the_signature(broker, hook):
     broker.integration(*hook.flags(), "--signing-secret", "signing-key")
     broker.publish("t", [b"a"])
@@ -363,6 +380,7 @@ def test_no_secret_is_shown_even_if_the_target_echoes_it(hook):
         with_password = broker.integration("--webhook", url.replace("://", f"://user:{secret}-password@"), *common)
         # The end of an excerpt is inside this token.
         with_token = broker.integration("--webhook", url, "--bearer-token", secret * 100, *common)
+        hook.behave("401")
         broker.publish("t", [b"a"])
         for echo, integration, expected in [
             ("path", with_password, "/hook?***"),
