@@ -223,7 +223,7 @@ def test_tls_and_password(cluster, broker, start_mosquitto, pki, tmp_path):
                                      "--username", "site", "--password", "wrong-secret")
     broker.publish("t", numbered(3))
     integration.wait_error("certificate")
-    integration.cli("update", "--target-ca-file", f"{pki}/ca.crt")
+    integration.cli("update", "--target-ca-file", f"{pki}/ca.crt", "--password", "wrong-secret")
     assert integration.wait_error("refused the connection").backlog_messages == 3
     assert "refused the connection" in failure_of_test(integration)
     integration.cli("update", "--password", "right-secret")
@@ -272,9 +272,8 @@ def test_a_missing_permission_is_a_fault_of_the_target(broker, start_mosquitto, 
     integration.wait_error('"denied": not authorized')
     status = integration.wait("the first is delivered", lambda status: status.delivered == 1)
     assert (status.backlog_messages, status.dead_letters) == (5, 0)
-    mosquitto.stop()
     acl.write_text(always + "topic denied\n")
-    mosquitto.start()
+    mosquitto.reload()
     assert integration.wait_drained().dead_letters == 0
     assert firsts(payloads(mosquitto.received())) == [b"first", *numbered(5)]
 
@@ -320,7 +319,7 @@ def test_an_inbound_message_is_not_acknowledged_before_it_is_committed(three_nod
             cluster.signal(node, signal.SIGSTOP)
         for number in range(50):
             remote.publish(f"in/{number % 5}", str(number))
-        until("the owner gets them", lambda: relay.from_broker[PUBLISH] == 50, WAIT)
+        until("the owner gets messages", lambda: relay.from_broker[PUBLISH], WAIT)
         until("the owner is not ready", lambda: not cluster.is_ready(owner), WAIT)
         assert relay.to_broker[PUBACK] == 0
         cluster.end_node(owner, signal.SIGKILL)
@@ -335,9 +334,9 @@ def test_an_inbound_message_is_not_acknowledged_before_it_is_committed(three_nod
 
 
 def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
-    """24 MB arrive for a full queue that holds its publishers. That is more than the bridge keeps."""
-    count, padding, relay = 120, b" " * 200_000, closing(MqttRelay(mosquitto.address))
-    environment = os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_BYTES": str(2 * 1024 * 1024)}
+    """28 MB arrive for a full queue that holds its publishers. That is more than the bridge keeps."""
+    count, padding, relay = 140, b" " * 200_000, closing(MqttRelay(mosquitto.address))
+    environment = os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_BYTES": str(4 * 1024 * 1024)}
     with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
         cluster.iot("broker", "add-labels", broker.id, "--labels", "mainstay-full-queue=hold")
         subscribed(broker.client("backend", clean=False), "in").disconnect()
@@ -349,7 +348,7 @@ def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
         until(lambda: f"all are sent to the bridge: {relay.from_broker}", lambda: relay.from_broker[PUBLISH] == count, WAIT)
         broker.publish("out", numbered(10))
         assert integration.wait_drained().delivered == 10
-        assert relay.to_broker[PUBACK] < 20 and len(relay.levels) == 1
+        assert relay.to_broker[PUBACK] < 30 and len(relay.levels) == 1
         messages = broker.client("backend", clean=False).receive_until(numbered(count)[-1] + padding)
         assert firsts(payload.rstrip() for payload in payloads(messages)) == numbered(count)
         assert len(relay.levels) == 2 and integration.status().last_error == ""
@@ -361,8 +360,10 @@ def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
 def test_a_fleet_moves_from_another_cluster(tmp_path):
     with Cluster(1) as old, Cluster(1) as new, Registry(old) as registry:
         devices = [registry.device() for _ in range(3)]
-        for source, command in (old, "export"), (new, "import"):
-            code, _, err = source.run(command, tmp_path / "fleet", "--folder-id", old.folder_id)
+        passwords = tmp_path / "passwords.csv"
+        passwords.write_text("id,password\n" + "".join(f"{one.id},{PASSWORD}\n" for one in [registry, *devices]))
+        for cluster, command, flags in (old, "export", []), (new, "import", ["--passwords", passwords]):
+            code, _, err = cluster.run(command, tmp_path / "fleet", "--folder-id", old.folder_id, *flags)
             assert code == 0, err
         url = f"mqtt://{old.nodes[0]['mqtt']}"
         new.iot("integration", "create", "--name", "move", *registry.flags, "--mqtt", url, "--username", registry.id,

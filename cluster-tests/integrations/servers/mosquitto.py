@@ -79,6 +79,11 @@ class Mosquitto:
             server.wait(WAIT)
             self._server = None
 
+    def reload(self) -> None:
+        """Has it read its password and ACL files again."""
+        assert self._server, "Mosquitto is not running"
+        self._server.send_signal(signal.SIGHUP)
+
     def freeze(self) -> None:
         assert self._server, "Mosquitto is not running"
         self._server.send_signal(signal.SIGSTOP)
