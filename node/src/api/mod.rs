@@ -18,8 +18,8 @@ pub use self::{
     context::{
         api_context::{ApiContext, Options},
         node_services::{
-            ConnectionLogReader, DataPublisher, Monitoring, NoLog, NoMonitoring, NoPublisher,
-            NotPublished,
+            ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring, NoLog,
+            NoMonitoring, NoPublisher, NotPublished,
         },
     },
     identity::{

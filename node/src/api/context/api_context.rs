@@ -24,8 +24,8 @@ use crate::{
     api::{
         context::{
             authenticated_request::AuthenticatedRequest,
-            conflict, etag,
-            node_services::{ConnectionLogReader, DataPublisher, Monitoring},
+            conflict,
+            node_services::{ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring},
             repeated_request::Comparison,
             resource_kind::ResourceKind,
             to_proto,
@@ -53,12 +53,15 @@ pub struct Options {
     /// Publishes in a principal's name.
     pub publisher: Arc<dyn DataPublisher>,
     pub log: Arc<dyn ConnectionLogReader>,
+    pub targets: Arc<dyn IntegrationTargets>,
     /// Where the use of tokens is noted.
     pub token_uses: TokenUses,
     /// Whether certificates are added only with a proof of their key.
     pub requires_key_proof: bool,
     /// Aliases of a device at most.
     pub device_aliases: usize,
+    /// `limits.spool_bytes`, the largest backlog limit that an integration can get.
+    pub spool_bytes: u64,
     /// Our own address as clients know it (`host:port`), if it is configured.
     pub advertised: Option<String>,
     /// Further audiences of assertions.
@@ -80,7 +83,7 @@ struct Inner {
 #[derive(Debug)]
 pub(crate) struct PlannedChange {
     pub(crate) edit: Edit,
-    /// The password, certificate or export that is added or removed, as the operation's metadata name it.
+    /// The password, certificate, export or integration that is changed, as the operation's metadata name it.
     pub(crate) part: String,
     /// What the operation returns.
     pub(crate) response: prost_types::Any,
@@ -168,16 +171,7 @@ impl ApiContext {
         compare: impl Fn(&Replica, &Operation) -> Result<Comparison<'a>, Status> + Send + Sync,
         plan: impl Fn(&Replica) -> Result<(ResourceId, FolderId, PlannedChange), Status> + Send + Sync,
     ) -> Result<operation::Operation, Status> {
-        let names_etag = request
-            .precondition
-            .as_ref()
-            .is_some_and(etag::Precondition::names_etag);
-        if names_etag && !request.method.is_update() {
-            return Err(Status::invalid_argument(format!(
-                "{}: only updates of a registry, device or broker can have it",
-                etag::IF_MATCH
-            )));
-        }
+        request.check_precondition()?;
         for _ in 0..STALE_TRIES {
             let state = self.cluster().read().await?;
             if let Some(done) = self.done_before(request, &state, id, &compare).await? {

@@ -9,14 +9,16 @@ use mainstay_core::{
         replica::Replica,
     },
 };
-use mainstay_proto::yandex::cloud::operation;
 use prost::Name;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
     api::{
         context::{
-            audit, change_method::ChangeMethod, etag::Precondition, resource_kind::ResourceKind,
+            audit,
+            change_method::ChangeMethod,
+            etag::{self, Precondition},
+            resource_kind::ResourceKind,
         },
         identity::{caller::TokenIdentity, cluster_state::ClusterState, rights::Action},
         transport::request_id,
@@ -107,6 +109,21 @@ impl AuthenticatedRequest {
         Ok(folder)
     }
 
+    /// Refuses an etag that the method would ignore.
+    pub(crate) fn check_precondition(&self) -> Result<(), Status> {
+        let names_etag = self
+            .precondition
+            .as_ref()
+            .is_some_and(Precondition::names_etag);
+        if names_etag && !self.method.is_resource_update() {
+            return Err(Status::invalid_argument(format!(
+                "{}: only updates of a registry, device or broker can have it",
+                etag::IF_MATCH
+            )));
+        }
+        Ok(())
+    }
+
     /// The operation that is kept for this key. `id` is that of the resource that is to be changed, unless it is new.
     /// Only method and resource are compared here.
     pub(crate) fn kept<'a>(
@@ -136,10 +153,7 @@ impl AuthenticatedRequest {
     }
 
     /// Writes the audit line of a change and answers.
-    pub(crate) fn answer(
-        &self,
-        result: Result<operation::Operation, Status>,
-    ) -> Result<Response<operation::Operation>, Status> {
+    pub(crate) fn answer<T>(&self, result: Result<T, Status>) -> Result<Response<T>, Status> {
         let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
         let resource = self.changed.get().or(self.requested.get());
         audit::change(

@@ -38,9 +38,9 @@ impl ChangeMethod {
         self.name.starts_with("Get") || self.name.starts_with("List")
     }
 
-    /// Whether it replaces settings of a resource.
-    pub(crate) fn is_update(self) -> bool {
-        self.name.starts_with("Update")
+    /// Whether it replaces settings of a registry, device or broker.
+    pub(crate) fn is_resource_update(self) -> bool {
+        self.name.starts_with("Update") && self.package.starts_with("yandex.")
     }
 
     /// `Add device password`, as the operation says it.
@@ -63,7 +63,7 @@ impl ChangeMethod {
         format!("{}.{}", package.trim_end_matches(".v1"), self.name)
     }
 
-    /// The operation's metadata; `part` is a password, certificate or export of the resource, or empty.
+    /// The operation's metadata; `part` is a password, certificate, export or integration of the resource, or empty.
     pub(crate) fn metadata(self, resource: ResourceId, part: String) -> Any {
         let fields = Metadata {
             resource: resource.to_string(),
@@ -76,7 +76,7 @@ impl ChangeMethod {
     }
 }
 
-/// The password, certificate or export that a kept operation added or removed; empty if it was none.
+/// The password, certificate, export or integration that a kept operation changed; empty if it was none.
 pub(crate) fn part_of(kept: &Operation) -> String {
     let metadata = Any::decode(&kept.metadata[..]);
     let metadata = metadata.and_then(|any| Metadata::decode(&any.value[..]));
@@ -120,10 +120,16 @@ mod tests {
             for (field, number) in fields.iter().zip(1..) {
                 assert_eq!((field.number(), field.kind()), (number, Kind::String));
             }
-            let kinds = ["registry_id", "device_id", "broker_id"];
+            let kinds = [
+                "registry_id",
+                "device_id",
+                "broker_id",
+                "resource_id",
+                "connection_id",
+            ];
             assert!(kinds.contains(&fields[0].name()), "{name}");
             count += 1;
         }
-        assert_eq!(count, 7 * 3 + 4);
+        assert_eq!(count, 7 * 3 + 4 + 9);
     }
 }

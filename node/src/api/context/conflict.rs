@@ -6,10 +6,11 @@
 use std::fmt::Write;
 
 use mainstay_core::{
-    ids::ResourceId,
-    limits::{MAX_ALIASES, MAX_CERTIFICATES, MAX_EXPORTS, MAX_PASSWORDS},
+    ids::{FolderId, ResourceId, SpaceId},
+    limits::{MAX_ALIASES, MAX_CERTIFICATES, MAX_EXPORTS, MAX_PASSWORDS, SPACE_INTEGRATIONS},
     state::{
         catalog::{Alias, Conflict, Edit, Resource, ResourceParent},
+        integrations::IntegrationEdit,
         replica::Replica,
     },
 };
@@ -27,6 +28,9 @@ pub(crate) fn status(
     caller: &TokenIdentity,
 ) -> Status {
     let edit = &*edit.without_texts();
+    if let Edit::Integration(edit) = edit {
+        return of_integration(conflict, edit);
+    }
     match conflict {
         Conflict::IdTaken => Status::already_exists("id: the ID belongs to another resource"),
         Conflict::NameTaken { by } => Status::already_exists(name_taken(edit, state, by)),
@@ -42,6 +46,47 @@ pub(crate) fn status(
             Status::already_exists(certificate_taken(edit, state, caller, by))
         }
         Conflict::TooMany => Status::failed_precondition(too_many(edit)),
+    }
+}
+
+pub(crate) fn no_connection(folder: &FolderId, database: &str) -> Status {
+    let database = quoted(database);
+    Status::not_found(format!(
+        "database: folder {folder} has no stream connection for {database}"
+    ))
+}
+
+fn of_integration(conflict: Conflict, edit: &IntegrationEdit) -> Status {
+    use IntegrationEdit::{Create, DeleteConnection, Update};
+    match (conflict, edit) {
+        (Conflict::NameTaken { by }, Create { settings, .. } | Update { settings, .. }) => {
+            Status::already_exists(format!(
+                "name: {} belongs to integration {by}; an integration's name is unique in its registry or broker",
+                quoted(&settings.name)
+            ))
+        }
+        (_, Create { space, .. }) => {
+            let (kind, id) = match space {
+                SpaceId::Registry(id) => ("registry", id),
+                SpaceId::Broker(id) => ("broker", id),
+            };
+            match conflict {
+                Conflict::TooMany => Status::failed_precondition(format!(
+                    "{kind}_id: {kind} {id} has as many as it can: at most {SPACE_INTEGRATIONS} integrations"
+                )),
+                Conflict::NoParent => {
+                    Status::not_found(format!("{kind}_id: the {kind} does not exist"))
+                }
+                _ => Status::failed_precondition(format!("{kind}_id: {kind} {id}: {conflict}")),
+            }
+        }
+        (Conflict::NotFound, DeleteConnection { folder, database }) => {
+            no_connection(folder, database)
+        }
+        (Conflict::NotFound, _) => {
+            Status::not_found("integration_id: the integration does not exist")
+        }
+        _ => Status::aborted(conflict.to_string()),
     }
 }
 
@@ -108,7 +153,8 @@ fn target(edit: &Edit) -> String {
         | Edit::AddCertificateWithText { owner, .. }
         | Edit::RemoveCertificate { owner, .. } => owner,
         Edit::Create(resource) | Edit::CreateWithTexts { resource, .. } => &resource.id,
-        Edit::AddToken(_)
+        Edit::Integration(_)
+        | Edit::AddToken(_)
         | Edit::RemoveToken { .. }
         | Edit::AddServiceAccount(_)
         | Edit::RemoveServiceAccount { .. } => return "it".to_owned(),

@@ -1,13 +1,15 @@
 //! What the services need of the node besides its cluster's state. `mainstay serve` connects them; a test or a node
 //! without one of them uses those that do nothing.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use mainstay_core::{
     ids::{Principal, ResourceId},
     protocol::topic::TopicName,
+    state::integrations::Integration,
 };
+use mainstay_outbound::AddressPolicy;
 use mainstay_proto::{
     mainstay::v1::{ListLogRequest, ListLogResponse},
     yandex::cloud::iot::devices::v1::DeviceMonitoringData,
@@ -58,6 +60,16 @@ impl DataPublisher for NoPublisher {
     async fn publish(&self, _: Principal, _: TopicName, _: Bytes) -> Result<(), NotPublished> {
         Err(NotPublished::Unavailable)
     }
+}
+
+/// The way of this node to the targets of integrations.
+#[tonic::async_trait]
+pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
+    /// The addresses that a target may have. `is_trusted`: an admin of all folders set it.
+    fn policy(&self, is_trusted: bool) -> AddressPolicy;
+
+    /// Sends one sample. Both texts describe the response, without secrets.
+    async fn test(&self, integration: Arc<Integration>) -> Result<String, String>;
 }
 
 /// Reads connection logs from all nodes.

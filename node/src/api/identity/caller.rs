@@ -85,6 +85,11 @@ impl TokenIdentity {
         rights::check(&self.grant, action, Some(folder))
     }
 
+    /// Refuses all but an admin of all folders.
+    pub(crate) fn check_admin(&self) -> Result<(), Status> {
+        rights::check(&self.grant, Action::Administer, None)
+    }
+
     /// Whether the token counts in a folder, whatever its role.
     pub(crate) fn reaches(&self, folder: &FolderId) -> bool {
         rights::reaches(&self.grant, folder)

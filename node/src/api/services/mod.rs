@@ -4,6 +4,7 @@ pub mod backup;
 pub(crate) mod endpoint;
 pub(crate) mod fleet;
 pub(crate) mod iam;
+pub(crate) mod integrations;
 pub(crate) mod monitoring;
 pub(crate) mod operations;
 pub(crate) mod publish;
@@ -12,6 +13,7 @@ pub(crate) mod resources;
 use mainstay_proto::{
     mainstay::v1::{
         backup_service_server::BackupServiceServer, fleet_service_server::FleetServiceServer,
+        integration_service_server::IntegrationServiceServer,
     },
     yandex::cloud::{
         endpoint::api_endpoint_service_server::ApiEndpointServiceServer,
@@ -37,7 +39,8 @@ use tonic::Status;
 
 use self::{
     backup::Backups, endpoint::Endpoints, fleet::Fleet, iam::IamTokens,
-    operations::OperationHandler, publish::DataServices, resources::ResourceService,
+    integrations::IntegrationHandler, operations::OperationHandler, publish::DataServices,
+    resources::ResourceService,
 };
 use crate::api::{
     context::api_context::ApiContext,
@@ -83,6 +86,9 @@ impl ApiContext {
             }))
             .with(IamTokenServiceServer::new(IamTokens { context: context() }))
             .with(FleetServiceServer::new(Fleet { context: context() }))
+            .with(IntegrationServiceServer::new(IntegrationHandler::new(
+                context(),
+            )))
             .with(BackupServiceServer::new(Backups { context: context() }))
     }
 }

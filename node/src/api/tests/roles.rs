@@ -8,11 +8,18 @@ use bytes::Bytes;
 use http::{Request, Version, header};
 use http_body_util::{BodyExt, Full};
 use mainstay_core::{
-    ids::{FolderId, ResourceId},
-    state::catalog::{Edit, Grant, Resource, Role, ServiceAccount},
+    ids::{FolderId, ResourceId, SpaceId},
+    protocol::topic::TopicFilter,
+    state::{
+        catalog::{Edit, Grant, Resource, Role, ServiceAccount},
+        integrations::{IntegrationEdit, IntegrationSettings},
+    },
 };
 use mainstay_proto::{
-    mainstay::v1::{ImportItem, ImportRequest, import_item::Item},
+    mainstay::v1::{
+        CreateIntegrationRequest, ImportItem, ImportRequest, ListIntegrationsRequest, Target,
+        WebhookTarget, import_item::Item, target,
+    },
     yandex::cloud::{iot::devices::v1::Device, operation::Operation},
 };
 use prost::Message;
@@ -42,14 +49,16 @@ const ROLES: [Role; 5] = [
     Role::Editor,
     Role::Admin,
 ];
-/// Whoever calls these proves in the request who it is, or learns addresses only. A backup is of no folder: `backup` has its
-/// test.
-const WITHOUT_ROLE: [&str; 5] = [
+/// Whoever calls these proves in the request who it is, or learns addresses only. Backups and changes of stream connections
+/// need an admin of all folders, and have their own tests.
+const WITHOUT_ROLE: [&str; 7] = [
     "ApiEndpointService.Get",
     "ApiEndpointService.List",
     "BackupService.Create",
     "IamTokenService.Create",
     "IamTokenService.Revoke",
+    "IntegrationService.DeleteStreamConnection",
+    "IntegrationService.SetStreamConnection",
 ];
 
 /// The IDs that a request can name.
@@ -59,6 +68,7 @@ struct Customer {
     registry: String,
     device: String,
     broker: String,
+    integration: String,
     account: String,
     operation: String,
 }
@@ -72,6 +82,7 @@ impl Customer {
             registry: id('r'),
             device: id('d'),
             broker: id('b'),
+            integration: id('i'),
             account: id('s'),
             operation: id('o'),
         }
@@ -89,6 +100,13 @@ impl Customer {
         ] {
             node.cluster.run(Edit::Create(Box::new(resource)));
         }
+        let filters = vec![TopicFilter::new("#").unwrap()];
+        let integration = IntegrationEdit::Create {
+            id: id(&made.integration),
+            space: SpaceId::Broker(id(&made.broker)),
+            settings: IntegrationSettings::new("i", filters, mainstay_targets::encode(&webhook())),
+        };
+        node.cluster.run(Edit::Integration(Box::new(integration)));
         node.cluster
             .run(Edit::AddServiceAccount(Box::new(ServiceAccount {
                 id: id(&made.account),
@@ -127,6 +145,24 @@ impl Customer {
             let dry_run = false;
             return ImportRequest { dry_run, items }.encode_to_vec();
         }
+        if method.input.name() == "CreateIntegrationRequest" {
+            let request = CreateIntegrationRequest {
+                broker_id: self.broker.clone(),
+                name: "new".to_owned(),
+                connection_events: true,
+                target: Some(webhook()),
+                ..Default::default()
+            };
+            return request.encode_to_vec();
+        }
+        if method.input.name() == "ListIntegrationsRequest" {
+            let broker_id = self.broker.clone();
+            return ListIntegrationsRequest {
+                broker_id,
+                ..Default::default()
+            }
+            .encode_to_vec();
+        }
         let mut message = DynamicMessage::new(method.input.clone());
         for field in method.input.fields().filter(|field| !field.is_list()) {
             let in_registry = field.name() == "folder_id" && field.containing_oneof().is_some();
@@ -146,6 +182,7 @@ impl Customer {
             "registry_id" => &self.registry,
             "device_id" | "resource_id" | "password_id" | "data_stream_export_id" => &self.device,
             "broker_id" => &self.broker,
+            "integration_id" => &self.integration,
             "service_account_id" => &self.account,
             "operation_id" => &self.operation,
             "name" | "registry_name" | "device_name" | "broker_name" => "r",
@@ -175,12 +212,23 @@ impl Customer {
             &self.registry,
             &self.device,
             &self.broker,
+            &self.integration,
             &self.account,
             &self.operation,
         ] {
             text = text.replace(id.as_str(), "ID");
         }
         (status.code(), text)
+    }
+}
+
+fn webhook() -> Target {
+    let url = "http://hooks.invalid/".to_owned();
+    Target {
+        kind: Some(target::Kind::Webhook(WebhookTarget {
+            url,
+            ..Default::default()
+        })),
     }
 }
 
@@ -211,6 +259,7 @@ async fn call(
 /// Whether each role may use a method in its folder.
 async fn roles_of(method: &Method) -> [bool; ROLES.len()] {
     let node = TestNode::new();
+    node.cluster.raise_level();
     let api = node.context.add_to(builder().await).build().unwrap();
     let own = Customer::create(&node, &api, 'a').await;
     let foreign = Customer::create(&node, &api, 'b').await;

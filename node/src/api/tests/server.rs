@@ -233,6 +233,7 @@ async fn reflection_answers_under_both_names_with_all_options() {
         "grpc.health.v1.Health",
         "grpc.reflection.v1alpha.ServerReflection",
         "mainstay.v1.FleetService",
+        "mainstay.v1.IntegrationService",
         "yandex.cloud.iot.broker.v1.BrokerService",
     ] {
         assert!(names.contains(&name), "{name} in {names:?}");

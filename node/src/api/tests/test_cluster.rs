@@ -9,17 +9,19 @@ use mainstay_core::{
     protocol::topic::TopicName,
     state::{
         catalog::{Change, Edit, Grant, Role, TokenParent},
+        integrations::Integration,
         replica::{Command, Effect, Entry, FeatureLevel, Lane, Outcome, Replica},
     },
     time::WallTime,
 };
+use mainstay_outbound::AddressPolicy;
 use tonic::{Request, Status};
 
 use crate::{
     api::{
         context::{
             api_context::{ApiContext, Options},
-            node_services::{DataPublisher, NoLog, NoMonitoring, NotPublished},
+            node_services::{DataPublisher, IntegrationTargets, NoLog, NoMonitoring, NotPublished},
         },
         identity::{cluster_state::ClusterState, tokens},
     },
@@ -106,6 +108,10 @@ impl SingleNodeCluster {
             let level = inner.replica.level().next();
             inner.apply_command(Command::RaiseLevel { level });
         }
+    }
+
+    pub(super) fn command(&self, command: Command) -> Outcome {
+        self.0.lock().unwrap().apply_command(command)
     }
 
     pub(super) fn run(&self, edit: Edit) -> Outcome {
@@ -207,6 +213,28 @@ impl DataPublisher for Publisher {
     }
 }
 
+/// Connects to nothing. The test of an integration named `hangs` never ends, and that of `fails` fails.
+#[derive(Debug)]
+struct Targets;
+
+#[tonic::async_trait]
+impl IntegrationTargets for Targets {
+    fn policy(&self, is_trusted: bool) -> AddressPolicy {
+        if is_trusted {
+            return AddressPolicy::admin();
+        }
+        AddressPolicy::tenant(Arc::new([]))
+    }
+
+    async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
+        match &*integration.settings.name {
+            "hangs" => std::future::pending().await,
+            "fails" => Err("HTTP 500".to_owned()),
+            _ => Ok("HTTP 200".to_owned()),
+        }
+    }
+}
+
 /// The context of the services, and an admin's token.
 #[derive(Debug)]
 pub(super) struct TestNode {
@@ -228,9 +256,11 @@ impl TestNode {
             monitoring: Arc::new(NoMonitoring),
             publisher: Arc::new(Publisher(cluster.clone())),
             log: Arc::new(NoLog),
+            targets: Arc::new(Targets),
             token_uses: TokenUses::default(),
             requires_key_proof: false,
             device_aliases: 5,
+            spool_bytes: 1 << 30,
             advertised: Some("iot.example:8443".to_owned()),
             audiences: vec!["https://more.example/token".to_owned()],
         };

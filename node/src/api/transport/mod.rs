@@ -13,6 +13,7 @@ pub(crate) mod grpc;
 pub(crate) mod metrics;
 pub(crate) mod reflection;
 pub(crate) mod request_id;
+pub(crate) mod request_reader;
 pub(crate) mod server;
 pub(crate) mod token_check;
 pub(crate) mod validate;

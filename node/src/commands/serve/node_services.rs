@@ -1,12 +1,16 @@
-//! What the API needs of the shards and of other nodes, put together: connection log, activity, publishing.
+//! What the API needs of the shards and of other nodes, put together: connection log, activity, publishing, targets.
 
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use mainstay_core::{ids::Principal, protocol::topic::TopicName, shard::ApiPublishError};
+use mainstay_core::{
+    ids::Principal, protocol::topic::TopicName, shard::ApiPublishError,
+    state::integrations::Integration,
+};
+use mainstay_outbound::AddressPolicy;
 
 use crate::{
-    api::{DataPublisher, NotPublished},
+    api::{DataPublisher, IntegrationTargets, NotPublished},
     cluster::{
         control,
         monitoring::{self, ActivitySource, ClientSource, Observer, TokenUses, TrafficSource},
@@ -15,6 +19,7 @@ use crate::{
     },
     commands::serve::Error,
     config::Config,
+    integrations::Forwarding,
     mqtt::shards::{self, PublishError},
     runtime::tasks::Tasks,
     storage::connection_log,
@@ -68,6 +73,17 @@ impl DataPublisher for ThroughShards {
                 NotPublished::Unavailable
             }
         })
+    }
+}
+
+#[tonic::async_trait]
+impl IntegrationTargets for Forwarding {
+    fn policy(&self, is_trusted: bool) -> AddressPolicy {
+        Forwarding::policy(self, is_trusted)
+    }
+
+    async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
+        Forwarding::test(self, integration).await
     }
 }
 

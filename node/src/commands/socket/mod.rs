@@ -10,6 +10,7 @@ mod measure;
 mod members;
 mod move_clients;
 mod seed_file;
+mod seed_integrations;
 mod service;
 mod status;
 mod tokens;

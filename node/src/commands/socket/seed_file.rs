@@ -1,4 +1,5 @@
-//! `SEED.toml`: a folder, registries with their devices, and brokers, each with passwords.
+//! `SEED.toml`: a folder, registries with their devices, and brokers, each with passwords. Its integrations and stream
+//! connections are checked in `seed_integrations`.
 
 use mainstay_core::ids::{BadResourceId, FolderId, ResourceId};
 use mainstay_files::text;
@@ -22,8 +23,14 @@ pub struct SeedFile {
     pub registry: Vec<Registry>,
     /// `[[broker]]`
     #[serde(default)]
-    pub broker: Vec<Account>,
+    pub broker: Vec<Broker>,
+    /// `[[stream_connection]]`
+    #[serde(default)]
+    pub stream_connection: Vec<RequestTable>,
 }
+
+/// A table with the fields of a request of the API.
+pub(super) type RequestTable = serde_json::Map<String, serde_json::Value>;
 
 /// `[[registry]]`
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -39,9 +46,26 @@ pub struct Registry {
     /// `[[registry.device]]`
     #[serde(default)]
     pub device: Vec<Account>,
+    /// `[[registry.integration]]`
+    #[serde(default)]
+    pub integration: Vec<RequestTable>,
 }
 
-/// `[[registry.device]]` and `[[broker]]`
+/// `[[broker]]`
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Broker {
+    /// Its ID; made unless given.
+    pub id: Option<String>,
+    pub name: String,
+    pub password: Option<String>,
+    pub certificate: Option<String>,
+    /// `[[broker.integration]]`
+    #[serde(default)]
+    pub integration: Vec<RequestTable>,
+}
+
+/// `[[registry.device]]`
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
@@ -100,7 +124,12 @@ impl SeedFile {
             }
         }
         for (at, broker) in seed.broker.iter().enumerate() {
-            check(&[("broker", at)], broker.fields())?;
+            let fields = Fields {
+                id: broker.id.as_deref(),
+                password: broker.password.as_deref(),
+                certificate: broker.certificate.as_deref(),
+            };
+            check(&[("broker", at)], fields)?;
         }
         Ok(seed)
     }
@@ -152,7 +181,8 @@ pub fn name_warnings(response: &SeedResponse) -> Vec<String> {
     let fits =
         |name: &str| (1..=NAME_CHARACTERS).contains(&name.len()) && name.bytes().all(is_plain);
     let new = response.seeded.iter().filter(|one| one.created);
-    let unusual = new.filter(|one| one.kind != "folder" && !fits(&one.name));
+    let unusual = new
+        .filter(|one| ["registry", "device", "broker"].contains(&&*one.kind) && !fits(&one.name));
     let warn = |one: &Seeded| {
         format!(
             "{} {}: the API cannot find it by its name, which should be 1 to {NAME_CHARACTERS} Latin letters, digits, '-' and '_'",

@@ -6,7 +6,7 @@ use std::{
 };
 
 use mainstay_core::{
-    ids::{BadFolderId, FolderId, ResourceId},
+    ids::{BadFolderId, FolderId, ResourceId, SpaceId},
     state::{
         catalog::{Catalog, Change, Conflict, Edit, Password, Resource, ResourceParent},
         replica::{Command, FeatureLevel, Outcome, Refusal},
@@ -43,7 +43,8 @@ use crate::{
             client::{Error as ClientError, socket_path},
             consistency::{self, DivergedState},
             finalize, measure, members, move_clients,
-            seed_file::{Account, check_certificate, parse_id},
+            seed_file::{Account, Broker, check_certificate, parse_id},
+            seed_integrations::{self, SeedIntegrations},
             status, tokens,
         },
     },
@@ -74,6 +75,8 @@ pub struct Service {
     pub auth: Authenticator,
     pub observer: Observer,
     pub drainer: Drainer,
+    /// `limits.spool_bytes`
+    pub spool_bytes: u64,
     /// Has the node end.
     pub end: mpsc::Sender<EndRequest>,
 }
@@ -307,6 +310,7 @@ impl Service {
             .linearizable_state()
             .await
             .map_err(unavailable)?;
+        let integrations = SeedIntegrations::check(seed, &state, self.spool_bytes)?;
         let catalog = state.catalog();
         let folder = match &seed.folder {
             Some(folder) => folder
@@ -340,6 +344,8 @@ impl Service {
                 certificate: registry.certificate.as_deref(),
             };
             self.create_account(catalog, plan, make, seeded).await?;
+            let (space, own) = (SpaceId::Registry(id), integrations.of_registries.get(at));
+            seed_integrations::create(&self.control, (space, &place), own, seeded).await?;
             for (below, account) in registry.device.iter().enumerate() {
                 let Account {
                     id: given,
@@ -362,26 +368,32 @@ impl Service {
             }
         }
         for (at, account) in seed.broker.iter().enumerate() {
-            let Account {
+            let Broker {
                 id: given,
                 name,
                 password,
                 certificate,
+                ..
             } = account;
+            let place = format!("broker {}", at + 1);
             let known = catalog.named(&in_brokers, name);
             let id = choose(given.as_deref(), known)?;
             let make = Resource::new(id, in_brokers.clone(), name);
             let plan = SeedStep {
                 kind: "broker",
-                place: format!("broker {}", at + 1),
+                place: place.clone(),
                 name,
                 id,
                 password: password.as_deref(),
                 certificate: certificate.as_deref(),
             };
             self.create_account(catalog, plan, make, seeded).await?;
+            let (space, own) = (SpaceId::Broker(id), integrations.of_brokers.get(at));
+            seed_integrations::create(&self.control, (space, &place), own, seeded).await?;
         }
-        Ok(())
+        integrations
+            .create_connections(&self.control, &folder, seeded)
+            .await
     }
 
     async fn create_account(

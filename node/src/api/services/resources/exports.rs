@@ -1,4 +1,4 @@
-//! Exports of a registry to a stream: kept as they are asked for; nothing is delivered.
+//! Exports of a registry to a stream. One runs as an integration while its folder has a stream connection for its database.
 
 use mainstay_core::{
     ids::ResourceId,

@@ -26,7 +26,7 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIEN
 type Outcome<T> = Result<T, Violations>;
 
 /// Sets the fields of `message` that `object` names; `path` leads to the message and ends with a dot, or is empty.
-pub(super) fn fill(
+pub(in crate::api::transport) fn fill(
     message: &mut DynamicMessage,
     object: &Map<String, Json>,
     path: &str,

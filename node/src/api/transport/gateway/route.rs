@@ -11,7 +11,7 @@ use prost_reflect::FieldDescriptor;
 
 use crate::api::transport::descriptors::{Binding, Descriptors, Error, Method};
 
-/// All routes. Some fifty, so that looking at each costs less than a message's first field.
+/// All routes. Some seventy, so that looking at each costs less than a message's first field.
 #[derive(Debug)]
 pub(super) struct Table {
     routes: Vec<Route>,
@@ -205,7 +205,7 @@ mod tests {
                 count += 1;
             }
         }
-        assert_eq!(count, 51 + 3);
+        assert_eq!(count, 51 + 3 + 15);
     }
 
     #[test]

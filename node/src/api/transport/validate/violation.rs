@@ -13,7 +13,7 @@ const SHOWN: usize = 64;
 const NAMED: usize = 4;
 
 /// Fields whose values are never shown, whatever message they are in.
-const SECRET: [&str; 6] = [
+const SECRET: [&str; 17] = [
     "password",
     // Some clients send the password itself.
     "password_id",
@@ -21,6 +21,18 @@ const SECRET: [&str; 6] = [
     "yandex_passport_oauth_token",
     "iam_token",
     "certificate_data",
+    "bearer_token",
+    "client_key",
+    "headers",
+    "signing_secret",
+    "url",
+    // Messages of a target: a mistaken request has a URL or a key in their place.
+    "target",
+    "webhook",
+    "kafka",
+    "postgres",
+    "mqtt",
+    "tls",
 ];
 
 /// Whether values of fields with this name stay out of messages and logs.

@@ -1,0 +1,197 @@
+//! Creates, updates, pauses and deletes integrations.
+
+use mainstay_core::state::{
+    catalog::{Edit, Operation as Kept},
+    integrations::{Integration, IntegrationEdit},
+    replica::Replica,
+};
+use mainstay_proto::{
+    mainstay::v1::{CreateIntegrationRequest, Target, UpdateIntegrationRequest, target::Kind},
+    yandex::cloud::operation::Operation,
+};
+use prost_types::Any;
+use tonic::Status;
+
+use crate::api::{
+    context::{
+        api_context::{ApiContext, PlannedChange, new_id},
+        authenticated_request::AuthenticatedRequest,
+        change_method::part_of,
+        repeated_request::{Comparison, by_id_alone},
+        to_proto,
+    },
+    identity::rights::Action,
+    services::integrations::{
+        lookup, messages, repeated,
+        settings::{self, SettingsRules},
+        update::Update,
+    },
+};
+
+pub(super) async fn create(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    asked: &CreateIntegrationRequest,
+) -> Result<Operation, Status> {
+    let id = new_id()?;
+    let compare = |state: &_, kept: &_| repeated::integration(state, kept, |_| Ok(asked.clone()));
+    let plan = |state: &Replica| {
+        let ids = (&*asked.registry_id, &*asked.broker_id);
+        let (space, folder) = lookup::find_space(caller, state, Action::Change, ids)?;
+        settings::check_level(state)?;
+        check_kafka(caller, asked.target.as_ref())?;
+        let rules = rules(context, caller.identity.check_admin().is_ok());
+        let settings = rules.integration(id, space, asked)?;
+        let created = settings::unsaved(id, space, context.cluster().now(), settings.clone());
+        caller.changed.get_or_init(|| id);
+        let change = PlannedChange {
+            edit: Edit::Integration(Box::new(IntegrationEdit::Create {
+                id,
+                space,
+                settings,
+            })),
+            part: id.to_string(),
+            response: to_proto::any(&messages::integration(state, &created)),
+        };
+        Ok((lookup::parent(space).1, folder, change))
+    };
+    context.write(caller, None, compare, plan).await
+}
+
+pub(super) async fn update(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    asked: &UpdateIntegrationRequest,
+) -> Result<Operation, Status> {
+    let compare = |state: &_, kept: &_| {
+        repeated::integration(state, kept, |made| Update::new(asked, made)?.apply(made))
+    };
+    let plan = |state: &Replica, stored: &Integration| {
+        check_not_export(
+            stored,
+            "change its stream connection, or replace the export",
+        )?;
+        let before = messages::as_request(stored);
+        let update = Update::new(asked, &before)?;
+        let after = update.apply(&before)?;
+        let mut is_trusted = stored.settings.is_trusted;
+        if update.names_target() {
+            check_kafka(caller, before.target.as_ref())?;
+            check_kafka(caller, after.target.as_ref())?;
+            is_trusted = caller.identity.check_admin().is_ok();
+        }
+        let mut rules = rules(context, is_trusted);
+        // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.
+        let own_limit = stored.settings.backlog_bytes.unwrap_or(0);
+        rules.max_backlog_bytes = rules.max_backlog_bytes.max(own_limit);
+        let settings = rules.integration(stored.id, stored.space, &after)?;
+        update.check_kept_secrets(&before, &after)?;
+        let updated = Integration {
+            settings,
+            ..stored.clone()
+        };
+        let response = to_proto::any(&messages::integration(state, &updated));
+        let edit = IntegrationEdit::Update {
+            id: stored.id,
+            expected: stored.version,
+            settings: updated.settings,
+        };
+        Ok((edit, response))
+    };
+    change(context, caller, &asked.integration_id, compare, plan).await
+}
+
+pub(super) async fn delete(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    id: &str,
+) -> Result<Operation, Status> {
+    let plan = |_: &Replica, stored: &Integration| {
+        check_not_export(stored, "delete the export or its stream connection")?;
+        Ok((IntegrationEdit::Delete { id: stored.id }, to_proto::empty()))
+    };
+    change(context, caller, id, by_id_alone, plan).await
+}
+
+pub(super) async fn set_paused(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    id: &str,
+    is_paused: bool,
+) -> Result<Operation, Status> {
+    let plan = |state: &Replica, stored: &Integration| {
+        let after = Integration {
+            is_paused,
+            ..stored.clone()
+        };
+        let response = to_proto::any(&messages::integration(state, &after));
+        Ok((
+            IntegrationEdit::SetPaused {
+                id: stored.id,
+                is_paused,
+            },
+            response,
+        ))
+    };
+    change(context, caller, id, by_id_alone, plan).await
+}
+
+/// As [`ApiContext::change`], for an integration. `plan` returns the edit and the operation's response.
+pub(super) async fn change<'a>(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    id: &str,
+    compare: impl Fn(&Replica, &Kept) -> Result<Comparison<'a>, Status> + Send + Sync,
+    plan: impl Fn(&Replica, &Integration) -> Result<(IntegrationEdit, Any), Status> + Send + Sync,
+) -> Result<Operation, Status> {
+    let compare = |state: &Replica, kept: &Kept| {
+        if part_of(kept) != id {
+            return Ok(Comparison::Differs("integration_id"));
+        }
+        compare(state, kept)
+    };
+    let plan = |state: &Replica| {
+        let (stored, folder) = lookup::find(caller, state, Action::Change, id)?;
+        let (edit, response) = plan(state, stored)?;
+        let change = PlannedChange {
+            edit: Edit::Integration(Box::new(edit)),
+            part: stored.id.to_string(),
+            response,
+        };
+        Ok((lookup::parent(stored.space).1, folder, change))
+    };
+    context.write(caller, None, compare, plan).await
+}
+
+pub(super) fn rules(context: &ApiContext, is_trusted: bool) -> SettingsRules {
+    SettingsRules {
+        is_trusted,
+        policy: context.options().targets.policy(is_trusted),
+        max_backlog_bytes: context.options().spool_bytes,
+    }
+}
+
+/// A Kafka client connects to the addresses that the cluster advertises, which no address policy sees.
+fn check_kafka(caller: &AuthenticatedRequest, target: Option<&Target>) -> Result<(), Status> {
+    if !matches!(
+        target,
+        Some(Target {
+            kind: Some(Kind::Kafka(_))
+        })
+    ) {
+        return Ok(());
+    }
+    let checked = caller.identity.check_admin();
+    checked
+        .map_err(|denied| Status::permission_denied(format!("target.kafka: {}", denied.message())))
+}
+
+fn check_not_export(stored: &Integration, instead: &str) -> Result<(), Status> {
+    if stored.stream.is_none() {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "integration_id: {} runs the data stream export with the same ID; {instead}",
+        stored.id
+    )))
+}

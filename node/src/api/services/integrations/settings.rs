@@ -1,0 +1,259 @@
+//! Checks what a request or a seed file asks of an integration or a stream connection, and fills in the defaults.
+//!
+//! The limits that `.proto` options state were checked before.
+
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+
+use mainstay_core::{
+    ids::{LogPosition, ResourceId, SpaceId},
+    protocol::topic::TopicFilter,
+    state::{
+        integrations::{Integration, IntegrationSettings},
+        replica::{FeatureLevel, Replica},
+        spools::{AtLimit, SpoolId},
+    },
+    time::WallTime,
+};
+use mainstay_outbound::AddressPolicy;
+use mainstay_proto::mainstay::v1::{
+    CreateIntegrationRequest, DeliveryPolicy, KafkaTarget, SetStreamConnectionRequest, Target,
+    delivery_policy::FullBacklog, target::Kind,
+};
+use mainstay_targets::{InvalidTarget, SinkContext, secrets};
+use tonic::Status;
+
+use crate::api::{context::to_proto::quoted, services::integrations::messages};
+
+const BATCH_CUTOFF: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(60);
+const RETRY_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(3_600);
+/// As for `limits.spool_bytes`.
+const MIN_BACKLOG_BYTES: u64 = 1 << 20;
+
+/// What depends on who sets the target, and on which node.
+#[derive(Debug)]
+pub(crate) struct SettingsRules {
+    /// An admin of all folders sets the target.
+    pub(crate) is_trusted: bool,
+    pub(crate) policy: AddressPolicy,
+    pub(crate) max_backlog_bytes: u64,
+}
+
+impl SettingsRules {
+    pub(crate) fn integration(
+        &self,
+        id: ResourceId,
+        space: SpaceId,
+        asked: &CreateIntegrationRequest,
+    ) -> Result<IntegrationSettings, Status> {
+        if asked.name.is_empty() {
+            return Err(Status::invalid_argument("name: required, but not given"));
+        }
+        let no_target = Target::default();
+        let target = asked.target.as_ref().unwrap_or(&no_target);
+        let settings = IntegrationSettings {
+            name: asked.name.as_str().into(),
+            description: asked.description.as_str().into(),
+            filters: filters(&asked.mqtt_topics, space)?,
+            takes_events: asked.connection_events,
+            ..self.delivery(target, asked.delivery)?
+        };
+        let has_inbound =
+            matches!(&target.kind, Some(Kind::Mqtt(mqtt)) if !mqtt.inbound_topics.is_empty());
+        self.check_target(target, (id, space), &settings)
+            .map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
+        if settings.filters.is_empty() && !settings.takes_events && !has_inbound {
+            return Err(Status::invalid_argument(
+                "mqtt_topics: the integration would forward nothing; expected a filter such as \"#\", \
+                 connection_events or target.mqtt.inbound_topics",
+            ));
+        }
+        Ok(settings)
+    }
+
+    pub(crate) fn connection(
+        &self,
+        id: ResourceId,
+        asked: &SetStreamConnectionRequest,
+    ) -> Result<IntegrationSettings, Status> {
+        let kafka = asked.kafka.clone().unwrap_or_default();
+        if !kafka.topic.is_empty() {
+            return Err(Status::invalid_argument(
+                "kafka.topic: expected none, since the topic is the stream of each export",
+            ));
+        }
+        let target = messages::kafka_target(Some(kafka.clone()));
+        let settings = self.delivery(&target, asked.delivery)?;
+        let topic = "stream".to_owned();
+        let of_export = messages::kafka_target(Some(KafkaTarget { topic, ..kafka }));
+        self.check_target(&of_export, (id, SpaceId::Registry(id)), &settings)
+            .map_err(|InvalidTarget { field, problem }| {
+                Status::invalid_argument(format!("{field}: {problem}"))
+            })?;
+        Ok(settings)
+    }
+
+    fn delivery(
+        &self,
+        target: &Target,
+        asked: Option<DeliveryPolicy>,
+    ) -> Result<IntegrationSettings, Status> {
+        let settings = with_defaults(target, asked)?;
+        let allowed = MIN_BACKLOG_BYTES..=self.max_backlog_bytes;
+        if let Some(bytes) = settings
+            .backlog_bytes
+            .filter(|bytes| !allowed.contains(bytes))
+        {
+            return Err(Status::invalid_argument(format!(
+                "delivery.backlog_bytes: expected {MIN_BACKLOG_BYTES} to {} (limits.spool_bytes), found {bytes}",
+                self.max_backlog_bytes
+            )));
+        }
+        Ok(IntegrationSettings {
+            is_trusted: self.is_trusted,
+            ..settings
+        })
+    }
+
+    fn check_target(
+        &self,
+        target: &Target,
+        (id, space): (ResourceId, SpaceId),
+        settings: &IntegrationSettings,
+    ) -> Result<(), InvalidTarget> {
+        if let Some(field) = secrets::masked(target) {
+            let problem = format!(
+                "it contains {}, which stands for a secret in responses; give the secret, or leave the field out",
+                secrets::MASK
+            );
+            return Err(InvalidTarget::new(field, problem));
+        }
+        check_certificates(target)?;
+        let integration = unsaved(id, space, WallTime::default(), settings.clone());
+        let context = SinkContext {
+            integration: Arc::new(integration),
+            policy: self.policy.clone(),
+        };
+        mainstay_targets::check(target, context)
+    }
+}
+
+/// Refuses while a node of an earlier release may be in the cluster.
+pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
+    if state.level() >= FeatureLevel::MQTT5 {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "integrations need feature level {}, and the cluster is at {}: upgrade all nodes, then run \
+         `mainstay cluster finalize`",
+        FeatureLevel::MQTT5.0,
+        state.level().0
+    )))
+}
+
+/// An integration before apply has given it a spool and a version.
+pub(super) fn unsaved(
+    id: ResourceId,
+    space: SpaceId,
+    created_at: WallTime,
+    settings: IntegrationSettings,
+) -> Integration {
+    Integration {
+        id,
+        space,
+        spool: SpoolId(LogPosition(0)),
+        created_at,
+        version: LogPosition(0),
+        is_paused: false,
+        stream: None,
+        settings,
+    }
+}
+
+/// Settings that have a target and a delivery policy, and nothing else.
+pub(super) fn with_defaults(
+    target: &Target,
+    asked: Option<DeliveryPolicy>,
+) -> Result<IntegrationSettings, Status> {
+    let (asked, defaults) = (
+        asked.unwrap_or_default(),
+        mainstay_targets::defaults(target),
+    );
+    let if_set = |number: i64| u32::try_from(number).ok().filter(|number| *number > 0);
+    let cutoff = millis("batch_cutoff", asked.batch_cutoff, &BATCH_CUTOFF)?;
+    Ok(IntegrationSettings {
+        batch_size: if_set(asked.batch_size).unwrap_or(defaults.batch_size),
+        batch_cutoff_ms: cutoff.unwrap_or(defaults.batch_cutoff_ms),
+        retry_attempts: if_set(asked.retry_attempts),
+        retry_interval_ms: millis("retry_interval", asked.retry_interval, &RETRY_INTERVAL)?,
+        backlog_bytes: u64::try_from(asked.backlog_bytes)
+            .ok()
+            .filter(|bytes| *bytes > 0),
+        at_limit: match asked.full_backlog() {
+            FullBacklog::Unspecified | FullBacklog::DropOldest => AtLimit::DropOldest,
+            FullBacklog::HoldPublishers => AtLimit::HoldPublishers,
+        },
+        ..IntegrationSettings::new("", Vec::new(), mainstay_targets::encode(target))
+    })
+}
+
+/// Responses show certificates, and a PEM file often has the key too.
+fn check_certificates(target: &Target) -> Result<(), InvalidTarget> {
+    let (field, tls) = match &target.kind {
+        Some(Kind::Webhook(target)) => ("webhook.tls", &target.tls),
+        Some(Kind::Kafka(target)) => ("kafka.tls", &target.tls),
+        Some(Kind::Postgres(target)) => ("postgres.tls", &target.tls),
+        Some(Kind::Mqtt(target)) => ("mqtt.tls", &target.tls),
+        None => return Ok(()),
+    };
+    let mut shown = tls
+        .iter()
+        .flat_map(|tls| [&tls.ca_certificate, &tls.client_certificate]);
+    if shown.any(|pem| pem.contains("PRIVATE KEY")) {
+        let problem = "a certificate field contains a private key; expected it in client_key alone";
+        return Err(InvalidTarget::new(field, problem));
+    }
+    Ok(())
+}
+
+fn millis(
+    field: &str,
+    asked: Option<prost_types::Duration>,
+    allowed: &RangeInclusive<Duration>,
+) -> Result<Option<u32>, Status> {
+    let Some(asked) = asked else {
+        return Ok(None);
+    };
+    let duration = Duration::try_from(asked)
+        .ok()
+        .filter(|one| allowed.contains(one));
+    match duration.and_then(|one| u32::try_from(one.as_millis()).ok()) {
+        Some(millis) => Ok(Some(millis)),
+        None => Err(Status::invalid_argument(format!(
+            "delivery.{field}: expected {}s to {}s, found {asked}",
+            allowed.start().as_secs_f64(),
+            allowed.end().as_secs_f64()
+        ))),
+    }
+}
+
+fn filters(texts: &[String], space: SpaceId) -> Result<Vec<TopicFilter>, Status> {
+    let parse = |(at, text): (usize, &String)| {
+        let invalid = |why: &str| {
+            Status::invalid_argument(format!("mqtt_topics[{at}]: {}: {why}", quoted(text)))
+        };
+        let filter = TopicFilter::new(text).map_err(|error| invalid(&error.to_string()))?;
+        let is_of_registry =
+            text == "#" || text.starts_with("$devices/") || text.starts_with("$registries/");
+        match space {
+            SpaceId::Registry(_) if !is_of_registry => Err(invalid(
+                "in a registry, expected # or a filter that begins with $devices/ or $registries/",
+            )),
+            _ if text.starts_with(TopicFilter::SHARE_PREFIX) => {
+                Err(invalid("expected a filter without $share/"))
+            }
+            _ => Ok(filter),
+        }
+    };
+    texts.iter().enumerate().map(parse).collect()
+}

@@ -1,0 +1,163 @@
+//! What an update makes of an integration, and which secrets it may keep.
+//!
+//! Whoever may edit an integration cannot read its secrets, so a kept secret must not go to another server than before,
+//! nor travel with less protection.
+
+use std::sync::LazyLock;
+
+use mainstay_proto::mainstay::v1::{
+    CreateIntegrationRequest, Target, TargetTls, UpdateIntegrationRequest,
+    kafka_target::SaslMechanism, target::Kind,
+};
+use mainstay_targets::secrets;
+use prost::Name;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use tonic::Status;
+
+use crate::api::{
+    context::to_proto::quoted,
+    services::integrations::field_mask::{self, UnknownField},
+};
+
+const FIXED_FIELDS: [&str; 2] = ["registry_id", "broker_id"];
+
+/// Settings have the form of the request that would create them.
+#[derive(Debug)]
+pub(super) struct Update {
+    values: CreateIntegrationRequest,
+    paths: Vec<String>,
+}
+
+impl Update {
+    pub(super) fn new(
+        asked: &UpdateIntegrationRequest,
+        before: &CreateIntegrationRequest,
+    ) -> Result<Self, Status> {
+        let values = CreateIntegrationRequest {
+            registry_id: String::new(),
+            broker_id: String::new(),
+            name: asked.name.clone(),
+            description: asked.description.clone(),
+            mqtt_topics: asked.mqtt_topics.clone(),
+            connection_events: asked.connection_events,
+            target: asked.target.clone(),
+            delivery: asked.delivery,
+        };
+        let paths = match &asked.update_mask {
+            Some(mask) if !mask.paths.is_empty() => mask.paths.clone(),
+            _ => field_mask::set_paths(&reflect(&values)?, &reflect(before)?),
+        };
+        Ok(Self { values, paths })
+    }
+
+    pub(super) fn names_target(&self) -> bool {
+        self.paths
+            .iter()
+            .any(|path| path.split('.').next() == Some("target"))
+    }
+
+    pub(super) fn apply(
+        &self,
+        before: &CreateIntegrationRequest,
+    ) -> Result<CreateIntegrationRequest, Status> {
+        self.copy(&self.values, before)
+    }
+
+    pub(super) fn check_kept_secrets(
+        &self,
+        before: &CreateIntegrationRequest,
+        after: &CreateIntegrationRequest,
+    ) -> Result<(), Status> {
+        let (Some(old), Some(new)) = (&before.target, &after.target) else {
+            return Ok(());
+        };
+        let Some(change) = exposure(old, new) else {
+            return Ok(());
+        };
+        let unnamed = self.copy(&CreateIntegrationRequest::default(), before)?;
+        let kept = secrets::present(&unnamed.target.unwrap_or_default());
+        if kept.is_empty() {
+            return Ok(());
+        }
+        Err(Status::invalid_argument(format!(
+            "target: {change}, so give each stored secret again or clear it: target.{}",
+            kept.join(", target.")
+        )))
+    }
+
+    fn copy(
+        &self,
+        source: &CreateIntegrationRequest,
+        destination: &CreateIntegrationRequest,
+    ) -> Result<CreateIntegrationRequest, Status> {
+        let (source, mut destination) = (reflect(source)?, reflect(destination)?);
+        for path in &self.paths {
+            if FIXED_FIELDS.contains(&path.as_str()) {
+                let message = format!("update_mask: {path} cannot be changed");
+                return Err(Status::invalid_argument(message));
+            }
+            let copied = field_mask::copy(&source, &mut destination, path);
+            copied.map_err(|UnknownField { mut siblings }| {
+                siblings.retain(|name| !FIXED_FIELDS.contains(&name.as_str()));
+                Status::invalid_argument(format!(
+                    "update_mask: {} is no field that can be updated; at that level there are {}",
+                    quoted(path),
+                    siblings.join(", ")
+                ))
+            })?;
+        }
+        destination
+            .transcode_to()
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+/// The change that could disclose a kept secret. A target of another kind keeps none.
+fn exposure(old: &Target, new: &Target) -> Option<&'static str> {
+    fn ca(tls: Option<&TargetTls>) -> &str {
+        tls.map_or("", |tls| &tls.ca_certificate)
+    }
+    fn options(url: &str) -> Option<&str> {
+        url.split_once('?').map(|(_, options)| options)
+    }
+    let (old_tls, new_tls, is_weaker) = match (old.kind.as_ref()?, new.kind.as_ref()?) {
+        (Kind::Webhook(old), Kind::Webhook(new)) => (&old.tls, &new.tls, false),
+        (Kind::Mqtt(old), Kind::Mqtt(new)) => (&old.tls, &new.tls, false),
+        (Kind::Kafka(old), Kind::Kafka(new)) => {
+            let plain = SaslMechanism::Plain;
+            let becomes_plain = old.sasl_mechanism() != plain && new.sasl_mechanism() == plain;
+            (
+                &old.tls,
+                &new.tls,
+                becomes_plain || old.tls.is_some() && new.tls.is_none(),
+            )
+        }
+        (Kind::Postgres(old), Kind::Postgres(new)) => {
+            let loses_tls = old.tls.is_some() && new.tls.is_none();
+            (
+                &old.tls,
+                &new.tls,
+                loses_tls || options(&old.url) != options(&new.url),
+            )
+        }
+        _ => return None,
+    };
+    if mainstay_targets::destination(old) != mainstay_targets::destination(new) {
+        return Some("its address changes");
+    }
+    let has_other_ca = ca(old_tls.as_ref()) != ca(new_tls.as_ref());
+    (is_weaker || has_other_ca).then_some("its TLS or authentication settings change")
+}
+
+fn reflect(request: &CreateIntegrationRequest) -> Result<DynamicMessage, Status> {
+    static DESCRIPTOR: LazyLock<Option<MessageDescriptor>> = LazyLock::new(|| {
+        let pool = DescriptorPool::decode(mainstay_proto::PUBLIC_DESCRIPTORS).ok()?;
+        pool.get_message_by_name(&CreateIntegrationRequest::full_name())
+    });
+    let descriptor = DESCRIPTOR.clone();
+    let descriptor = descriptor.ok_or_else(|| Status::internal("a request has no descriptor"))?;
+    let mut message = DynamicMessage::new(descriptor);
+    let transcoded = message.transcode_from(request);
+    transcoded.map_err(|error| Status::internal(error.to_string()))?;
+    Ok(message)
+}

@@ -1,0 +1,41 @@
+//! Reads a request that does not come from the API's port, such as a part of a seed file, by the rules of the JSON binding.
+
+use prost::{Message, Name};
+use prost_reflect::DynamicMessage;
+use serde_json::{Map, Value as Json};
+use tonic::Status;
+
+use super::{
+    descriptors::{Descriptors, Error},
+    gateway,
+    validate::{Validator, Violations},
+};
+
+#[derive(Debug)]
+pub(crate) struct RequestReader {
+    descriptors: Descriptors,
+    validator: Validator,
+}
+
+impl RequestReader {
+    pub(crate) fn new() -> Result<Self, Error> {
+        let descriptors = Descriptors::public()?;
+        let validator = Validator::new(&descriptors)?;
+        Ok(Self {
+            descriptors,
+            validator,
+        })
+    }
+
+    /// Checks the names, types and limits of fields.
+    pub(crate) fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
+        let mut methods = self.descriptors.methods();
+        let method = methods.find(|method| method.input.full_name() == T::full_name());
+        let method = method.ok_or_else(|| Status::internal("no method takes this request"))?;
+        let mut message = DynamicMessage::new(method.input.clone());
+        gateway::fill(&mut message, object, "").map_err(Violations::into_status)?;
+        let bytes = message.encode_to_vec();
+        self.validator.check(method, &bytes)?;
+        T::decode(&bytes[..]).map_err(|error| Status::internal(error.to_string()))
+    }
+}
