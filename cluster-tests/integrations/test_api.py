@@ -142,7 +142,7 @@ def test_a_tenant_reaches_no_private_address_by_default(cluster, broker, webhook
 
 
 def test_a_tenant_reaches_the_allowed_networks_only(webhook):
-    environment = os.environ | {"MAINSTAY_INTEGRATIONS_ALLOWED_NETWORKS": '["127.0.0.1/32"]'}
+    environment = os.environ | {"MAINSTAY_INTEGRATIONS_ALLOWED_NETWORKS": "127.0.0.1/32"}
     with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
         editor = tenant(cluster, cluster.folder_id)
         code, body = editor.call("POST", INTEGRATIONS, request(broker, "http://127.0.0.2:1/"))

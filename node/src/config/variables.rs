@@ -14,7 +14,7 @@ use crate::config::{
 const PREFIX: &str = "MAINSTAY_";
 
 /// A variable that begins so is meant for the configuration.
-const SECTIONS: [&str; 13] = [
+const SECTIONS: [&str; 14] = [
     "MAINSTAY_NODE_",
     "MAINSTAY_LISTENERS_",
     "MAINSTAY_TLS_",
@@ -26,6 +26,7 @@ const SECTIONS: [&str; 13] = [
     "MAINSTAY_TIMING_",
     "MAINSTAY_LIMITS_",
     "MAINSTAY_LOGIN_",
+    "MAINSTAY_INTEGRATIONS_",
     "MAINSTAY_CONNECTION_LOG_",
     "MAINSTAY_LOG_",
 ];
