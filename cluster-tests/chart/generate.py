@@ -14,7 +14,7 @@ CHART = pathlib.Path(__file__).parents[2] / "helm" / "mainstay"
 NODE_SCHEMA = CHART.parents[1] / "node" / "docs" / "configuration.schema.json"
 VALUES_PAGE = CHART.parents[1] / "node" / "docs" / "chart-values.md"
 # The sections of the node's configuration that are values as they are.
-SECTIONS = ["timing", "limits", "login", "drain", "tls", "connection_log", "log"]
+SECTIONS = ["timing", "limits", "login", "drain", "tls", "integrations", "connection_log", "log"]
 BEGIN, END = "<!-- values -->\n", "<!-- /values -->\n"
 
 
@@ -68,7 +68,7 @@ def value_schema(key: dict, default: object) -> dict:
         return {"enum": [word for one in key["oneOf"] for word in one.get("enum", [one.get("const")])]}
     kind = key["type"] if isinstance(key["type"], str) else key["type"][0]
     nullable = default is None or isinstance(key["type"], list)
-    bounds = {name: key[name] for name in ["minimum", "maximum"] if name in key}
+    bounds = {name: key[name] for name in ["minimum", "maximum", "items"] if name in key}
     return {"type": [kind, "null"] if nullable else kind, **bounds}
 
 

@@ -10,7 +10,7 @@ import helm_python as helm
 import pytest
 import yaml
 
-from test_chart import CASES, CHART, KUBERNETES, ROOT, broker_configs, check_strictly, kind, loaded, one, parse, render, rendered, values_of
+from test_chart import CASES, CHART, KUBERNETES, ROOT, broker_configs, check_strictly, config_check, kind, loaded, one, parse, render, rendered, values_of
 
 
 class Unique(yaml.CSafeLoader):
@@ -152,6 +152,26 @@ def test_nodes_may_ask_dns_on_openshift_too():
     assert {"ports": [{"port": 443}, {"port": 6443}]} in egress
     assert {(p["port"], p["protocol"]) for p in egress[0]["ports"]} == {(port, p) for port in [53, 5353] for p in ["UDP", "TCP"]}
     assert egress[-1] == {"ports": [{"port": 5300, "protocol": "UDP"}]}
+
+
+def test_the_values_of_the_manual_let_integrations_reach_their_targets(tmp_path):
+    page = (ROOT / "node/docs/kubernetes.md").read_text().split("## Targets of integrations")[1]
+    values = yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])
+    objects = parse(render(values))
+    policy = one(objects, "NetworkPolicy")
+    check_strictly([policy], KUBERNETES[-1])
+    dns, *_, database, webhooks = policy["spec"]["egress"]
+    assert [database, webhooks] == values["networkPolicy"]["egress"]
+    assert "to" not in dns and {"port": 53, "protocol": "UDP"} in dns["ports"]
+    (config,) = broker_configs(objects)
+    assert tomllib.loads(config)["integrations"] == values["config"]["integrations"]
+    result = config_check(tmp_path, config)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_older_nodes_get_no_section_for_integrations_by_default():
+    (config,) = broker_configs(parse(rendered("default")))
+    assert "integrations" not in tomllib.loads(config)
 
 
 def test_certificates_can_be_files_of_somebody_else():

@@ -242,6 +242,9 @@ config:
     rate: null
     # -- Address that a draining node sends to its MQTT 5 clients as the Server Reference (default: none)
     server_reference: null
+  integrations:
+    # -- Private networks that tenants may name as the target of an integration, such as `[10.20.0.0/16]` (default: none). An admin of all folders needs no entry
+    allowed_networks: null
   connection_log:
     # -- Size in bytes of the connection log in each node's data directory, 1 MiB to 1 GiB
     max_bytes: 67108864
@@ -402,7 +405,7 @@ networkPolicy:
   scrapers: []
   # -- Additional ingress rules (NetworkPolicyIngressRule), for example for a sidecar
   ingress: []
-  # -- Additional egress rules (NetworkPolicyEgressRule), for example for a sidecar, DNS on a port other than 53 and 5353, or an API server on a port other than 443 and 6443
+  # -- Additional egress rules (NetworkPolicyEgressRule). Each target of an integration needs one; see node/docs/kubernetes.md. Also for a sidecar, DNS on a port other than 53 and 5353, or an API server on a port other than 443 and 6443
   egress: []
 
 monitoring:

@@ -105,7 +105,7 @@ data:
     {{- range $key, $value := omit (default dict .Values.config.cluster) "finalize" }}
     {{ $key }} = {{ toJson $value }}
     {{- end }}
-    {{- range $section := list "tls" "timing" "limits" "login" "drain" "connection_log" "log" }}
+    {{- range $section := list "tls" "timing" "limits" "login" "drain" "integrations" "connection_log" "log" }}
     {{- with include "mainstay.given" (index $root.Values.config $section) | fromJson }}
 
     [{{ $section }}]
