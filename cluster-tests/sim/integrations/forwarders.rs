@@ -52,6 +52,8 @@ pub(crate) enum ForwarderIn {
 struct Driver {
     core: Forwarder,
     owner: Incarnation,
+    /// When it is polled next. Polling it on other occasions would hide a deadline that it fails to name.
+    due: Option<u64>,
     requests: BTreeMap<u64, Request>,
     chunk_read: Option<u64>,
     report: Option<(u64, ForwardingReport)>,
@@ -72,8 +74,11 @@ impl Forwarders {
         FIRST_NUMBER + self.numbers
     }
 
-    fn find(&mut self, waits: impl Fn(&Driver) -> bool) -> Option<&mut Driver> {
-        self.running.values_mut().find(|driver| waits(driver))
+    /// The driver that an input is for, which is then due.
+    fn receiver(&mut self, waits: impl Fn(&Driver) -> bool) -> Option<&mut Driver> {
+        let driver = self.running.values_mut().find(|driver| waits(driver))?;
+        driver.due = Some(0);
+        Some(driver)
     }
 }
 
@@ -125,7 +130,12 @@ impl Simulation {
         }
         for spool in self.nodes[n].forwarders.spools().collect::<Vec<_>>() {
             if let Some(mut driver) = self.nodes[n].forwarders.running.remove(&spool) {
-                self.poll_forwarder(n, spool, &mut driver);
+                if driver.due.is_some_and(|due| due <= self.now) {
+                    self.poll_forwarder(n, spool, &mut driver);
+                }
+                if let Some(due) = driver.due {
+                    self.wake(n, Part::Forwarders, due);
+                }
                 self.nodes[n].forwarders.running.insert(spool, driver);
             }
         }
@@ -144,19 +154,19 @@ impl Simulation {
             ForwarderIn::ChunkRead(number, chunk) => {
                 let data = self.read_chunk(n, &chunk);
                 let forwarders = &mut self.nodes[n].forwarders;
-                if let Some(driver) = forwarders.find(|one| one.chunk_read == Some(number)) {
+                if let Some(driver) = forwarders.receiver(|one| one.chunk_read == Some(number)) {
                     driver.core.handle_chunk(now, chunk.info(), data);
                     self.counts.add("chunk read by a forwarder");
                 }
             }
             ForwarderIn::ReportApplied(number) => {
-                if let Some(driver) = forwarders.find(|one| one.awaits_report(number)) {
+                if let Some(driver) = forwarders.receiver(|one| one.awaits_report(number)) {
                     driver.report = None;
                     driver.core.handle_reported();
                 }
             }
             ForwarderIn::ReportAgain(number) => {
-                let driver = forwarders.find(|one| one.awaits_report(number));
+                let driver = forwarders.receiver(|one| one.awaits_report(number));
                 if let Some((_, report)) = driver.and_then(|driver| driver.report.clone()) {
                     self.propose_report(n, number, report);
                 }
@@ -169,6 +179,7 @@ impl Simulation {
         assignment.share = assignment.share.min(params.share);
         let present = self.nodes[n].forwarders.running.get_mut(&spool);
         if let Some(driver) = present.filter(|driver| driver.owner == assignment.owner) {
+            driver.due = Some(0);
             return driver.core.update(assignment);
         }
         let owner = assignment.owner;
@@ -179,6 +190,7 @@ impl Simulation {
         let driver = Driver {
             core: self.planted_forwarder(core),
             owner,
+            due: Some(0),
             requests: BTreeMap::new(),
             chunk_read: None,
             report: None,
@@ -202,7 +214,7 @@ impl Simulation {
     fn handle_response(&mut self, n: NodeNo, number: u64, response: Response) {
         let (now, wall) = (Moment(self.now), self.time_of_day(n));
         let forwarders = &mut self.nodes[n].forwarders;
-        let Some(driver) = forwarders.find(|one| one.requests.contains_key(&number)) else {
+        let Some(driver) = forwarders.receiver(|one| one.requests.contains_key(&number)) else {
             return;
         };
         let request = driver.requests.remove(&number).expect("it was just found");
@@ -240,18 +252,13 @@ impl Simulation {
             driver.report = Some((number, report.clone()));
             self.propose_report(n, number, report);
         }
-        if !has_lease {
-            self.wake(n, Part::Forwarders, self.now + RETRY);
-        } else if let Some(deadline) = driver.core.next_deadline(now) {
-            self.check_deadline(spool, deadline);
-            self.wake(n, Part::Forwarders, deadline.0);
-        }
-    }
-
-    /// A deadline that has passed after everything was polled would make the node's task spin.
-    fn check_deadline(&mut self, spool: SpoolId, deadline: Moment) {
-        if deadline.0 <= self.now {
-            let text = format!("the forwarder of {spool:?} is idle, and due at {deadline:?}");
+        driver.due = match has_lease {
+            true => driver.core.next_deadline(now).map(|deadline| deadline.0),
+            false => Some(self.now + RETRY),
+        };
+        // The node's task would spin.
+        if let Some(due) = driver.due.filter(|due| *due <= self.now) {
+            let text = format!("the forwarder of {spool:?} is idle, and due at {due}");
             self.violate("forwarder", &text);
         }
     }
