@@ -14,7 +14,6 @@ from servers.webhook import Webhook
 from source import Registry
 from support.cluster import LONG
 from support.memory import MB, PeakMemory, anonymous_bytes
-from support.polling import until
 
 FAULT_MESSAGES = 100_000 if LONG else 20_000
 BACKLOG_MESSAGES = 1_000_000 if LONG else 40_000
@@ -53,6 +52,10 @@ def start_node(cluster, node):
 def assert_backlogs(fleet, least):
     for name, integration in fleet.integrations.items():
         assert integration.status().backlog_messages >= least, f"{name} has lost its backlog"
+
+
+def has_caught_up(status):
+    return status.delivered > BACKLOG_MESSAGES and status.backlog_messages < RATE
 
 
 def test_no_message_is_lost_while_nodes_and_targets_fail(three_nodes, servers):
@@ -106,21 +109,15 @@ def test_integrations_catch_up_while_new_messages_arrive(three_nodes, servers):
             fleet.publish(BACKLOG_MESSAGES)
         print(f"{BACKLOG_MESSAGES:,} messages for stopped targets in {time.monotonic() - begun:.1f} s", flush=True)
         assert_backlogs(fleet, BACKLOG_MESSAGES)
-        behind = dict(fleet.integrations)
 
-        def have_caught_up():
-            for name, integration in list(behind.items()):
-                status = integration.status()
-                if status.delivered > BACKLOG_MESSAGES and status.backlog_messages < RATE:
-                    print(f"{name} has caught up after {time.monotonic() - begun:.1f} s", flush=True)
-                    del behind[name]
-            return not behind
+        def catch_up(name):
+            servers[name].start()
+            started = time.monotonic()
+            fleet.integrations[name].wait(f"{name} is less than a second behind", has_caught_up, DRAIN_SECONDS)
+            print(f"{name} caught up {time.monotonic() - started:.1f} s after its start", flush=True)
 
-        with PeakMemory(lambda: pids) as draining, fleet.publishing_at(RATE):
-            begun = time.monotonic()
-            each(servers, "start")
-            print(f"the last target has started after {time.monotonic() - begun:.1f} s", flush=True)
-            until(lambda: f"they catch up: {[one.status() for one in behind.values()]}", have_caught_up, DRAIN_SECONDS, 0.2)
+        with PeakMemory(lambda: pids) as draining, fleet.publishing_at(RATE), ThreadPoolExecutor() as pool:
+            list(pool.map(catch_up, servers))
         print(f"{fleet.acknowledged() - BACKLOG_MESSAGES:,} new messages arrived meanwhile")
         print(f"memory of the largest node: {empty / MB:.0f} MB before, at most {filling.bytes / MB:.0f} MB while filling "
               f"and {draining.bytes / MB:.0f} MB while catching up")
