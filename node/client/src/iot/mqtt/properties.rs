@@ -62,7 +62,7 @@ impl PropertyFlags {
         let single = single.filter_map(|(id, value)| Some((id, value?)));
         let user = self.user_property.iter();
         let user = user.map(|(name, value)| (PropertyId::UserProperty, Pair(name, value)));
-        Ok(encode_properties(single.chain(user))?)
+        encode_properties(single.chain(user)).map_err(MqttError::Encode)
     }
 }
 
