@@ -6,7 +6,7 @@ use std::io::{self, Write};
 const DEFAULT: usize = 1_000;
 
 /// How much of a list is printed.
-#[derive(Clone, Copy, Debug, Default, clap::Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct Limit {
     /// Maximum number of entries; without this option, a note says when there are more [default: 1000]
     #[arg(long, value_name = "LIMIT")]

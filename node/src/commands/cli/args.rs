@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, sync::LazyLock};
 
-use clap::{Parser, Subcommand};
+use clap::{
+    Parser, Subcommand,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
 use mainstay_client::{
     api, fleet, iot,
     output::{Format, Printer},
@@ -60,6 +63,19 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
+    pub(super) fn parse_or_exit() -> Self {
+        Self::try_parse().unwrap_or_else(|mut error| {
+            // As in --read-password=SECRET.
+            if error.kind() == ErrorKind::TooManyValues {
+                error.insert(
+                    ContextKind::InvalidValue,
+                    ContextValue::String("***".into()),
+                );
+            }
+            error.exit()
+        })
+    }
+
     pub(super) fn printer(&self) -> Printer {
         let format = if self.json { Format::Json } else { self.format };
         Printer::new(format, self.jq.clone())

@@ -23,7 +23,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use mainstay_client::{
     api, fleet, iot,
     output::{self as formats, Printer},
@@ -52,7 +52,7 @@ const USAGE: u8 = 2;
 const UNCHECKED: u8 = 3;
 
 pub fn main() -> ExitCode {
-    let code = match run(Arguments::parse()) {
+    let code = match run(Arguments::parse_or_exit()) {
         Ok(()) => ExitCode::SUCCESS,
         // Whoever reads has read enough: `mainstay iot device list | head`.
         Err(error) if error.is_closed_pipe() => ExitCode::FAILURE,

@@ -20,7 +20,6 @@ const PAYLOAD_WIDTH: usize = 32;
 const ERROR_WIDTH: usize = 100;
 
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub struct DeadLetters {
     #[command(subcommand)]
     action: Option<Action>,
@@ -59,6 +58,14 @@ struct Selection {
 
 impl DeadLetters {
     pub(super) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        // clap's own check would refuse global flags in that place too.
+        if self.action.is_some()
+            && (self.list.which.is_given() || self.list.limit != Limit::default())
+        {
+            return Err(Error::Usage(
+                "give the integration and its options after list, replay or purge".into(),
+            ));
+        }
         match &self.action {
             None => self.list.run(session).await,
             Some(Action::List(list)) => list.run(session).await,

@@ -33,6 +33,10 @@ impl Parent {
 }
 
 impl WhichIntegration {
+    pub(super) fn is_given(&self) -> bool {
+        self.reference().is_ok() || self.parent.given().is_some()
+    }
+
     pub(super) fn reference(&self) -> Result<Reference, Error> {
         let reference = self.which.of(Kind::Integration)?;
         Ok(reference.within(self.parent.given()))

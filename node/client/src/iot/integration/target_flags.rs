@@ -268,7 +268,7 @@ fn secret(field: Field, given: Option<&Secret>) -> Result<Option<Value>, Error> 
     match given.map(Secret::reveal) {
         Some("") => Err(Error::Usage(format!("--{flag} is empty; expected a value"))),
         Some(text) if text.starts_with("--") => Err(Error::Usage(format!(
-            "--{flag} is followed by an option; expected a value. Give one that begins with -- by --{flag}-file"
+            "--{flag} is followed by an option; expected a value. Put a secret that begins with -- in a file"
         ))),
         text => Ok(text.map(fields::text)),
     }
