@@ -3,7 +3,7 @@
 //! Whoever may edit an integration cannot read its secrets, so a kept secret must not go to another server than before,
 //! nor travel with less protection.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use mainstay_proto::mainstay::v1::{
     CreateIntegrationRequest, Target, TargetTls, UpdateIntegrationRequest,
@@ -25,7 +25,8 @@ const FIXED_FIELDS: [&str; 2] = ["registry_id", "broker_id"];
 #[derive(Debug)]
 pub(super) struct Update {
     values: CreateIntegrationRequest,
-    paths: Vec<String>,
+    /// A set, so that a mask cannot have one large field copied many times.
+    paths: BTreeSet<String>,
 }
 
 impl Update {
@@ -47,6 +48,7 @@ impl Update {
             Some(mask) if !mask.paths.is_empty() => mask.paths.clone(),
             _ => field_mask::set_paths(&reflect(&values)?, &reflect(before)?),
         };
+        let paths = paths.into_iter().collect();
         Ok(Self { values, paths })
     }
 

@@ -74,7 +74,11 @@ impl Maker {
             let needed = rules.required || (least > 0 && field.kind() == Kind::String);
             if needed && !field.is_map() {
                 let length = usize::try_from(least.max(1)).unwrap();
-                message.set_field(&field, Value::String(self.text(&field, length)));
+                let value = match field.kind() {
+                    Kind::Message(_) => self.value(&field),
+                    _ => Value::String(self.text(&field, length)),
+                };
+                message.set_field(&field, value);
             }
         }
         for oneof in self.choices(descriptor) {
@@ -95,6 +99,7 @@ impl Maker {
     fn value(&self, field: &FieldDescriptor) -> Value {
         match field.kind() {
             Kind::Message(message) => Value::Message(self.base(&message)),
+            Kind::Int64 => Value::I64(1),
             _ => Value::String("a".to_owned()),
         }
     }
@@ -132,6 +137,9 @@ impl Maker {
         let mut add = |value: Option<Value>, broken: Option<&'static str>| {
             let mut message = self.base(descriptor);
             match value {
+                Some(one) if field.is_list() && one.as_list().is_none() => {
+                    message.set_field(field, Value::List(vec![one]));
+                }
                 Some(value) => message.set_field(field, value),
                 None => message.clear_field(field),
             }
