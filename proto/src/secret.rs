@@ -6,7 +6,9 @@ use std::fmt;
 
 use crate::{
     internal::v1::{CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse},
-    mainstay::v1::{KafkaTarget, MqttTarget, PasswordItem, PostgresTarget, TargetTls, WebhookTarget},
+    mainstay::v1::{
+        KafkaTarget, MqttTarget, PasswordItem, PostgresTarget, TargetTls, WebhookTarget,
+    },
     yandex::cloud::{
         iam::v1::{CreateIamTokenRequest, CreateIamTokenResponse, RevokeIamTokenRequest},
         iot::{

@@ -59,7 +59,7 @@ impl Inbound {
             properties: message.properties.clone(),
             expiry: message.expiry,
         };
-        let submission = Submission {
+        let mut submission = Submission {
             principal,
             topic: message.topic.clone(),
             payload: message.payload.clone(),
@@ -73,6 +73,14 @@ impl Inbound {
                 Err(PublishError::TimedOut) => continue,
                 Err(PublishError::Unpublished(error)) => error,
             };
+            // The remote broker forgets what is acknowledged, so subscribers get the message even if it cannot be retained.
+            if error == ApiPublishError::RetainedFull
+                && principal.actor == Actor::Broker
+                && let Some(bridged) = &mut submission.bridged
+                && std::mem::take(&mut bridged.retain)
+            {
+                continue;
+            }
             let is_temporary = match error {
                 ApiPublishError::Denied => self.control.state().catalog().is_disabled(&principal),
                 ApiPublishError::BadTopic

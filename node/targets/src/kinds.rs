@@ -6,12 +6,13 @@ use mainstay_core::{
     forwarding::TargetLimits,
     state::integrations::{EncodedTarget, Integration},
 };
-use mainstay_proto::mainstay::v1::{Target, target::Kind};
+use mainstay_proto::mainstay::v1::{MqttTarget, PostgresTarget, Target, target::Kind};
 use prost::Message;
 
 use crate::{
     bridge, kafka, postgres,
     sink::{InvalidTarget, Sink, SinkContext},
+    url::TargetUrl,
     webhook,
 };
 
@@ -40,7 +41,10 @@ pub fn defaults(target: &Target) -> DeliveryDefaults {
         Some(Kind::Webhook(_)) => (1, 1_000),
         _ => (1_000, 10),
     };
-    DeliveryDefaults { batch_size, batch_cutoff_ms }
+    DeliveryDefaults {
+        batch_size,
+        batch_cutoff_ms,
+    }
 }
 
 pub fn limits(target: &Target) -> TargetLimits {
@@ -62,7 +66,12 @@ pub fn open(target: &Target, context: SinkContext) -> Result<Arc<dyn Sink>, Inva
         Some(Kind::Kafka(target)) => Arc::new(kafka::Kafka::new(target, context)?),
         Some(Kind::Postgres(target)) => Arc::new(postgres::Postgres::new(target, context)?),
         Some(Kind::Mqtt(target)) => Arc::new(bridge::Bridge::new(target, context)?),
-        None => return Err(InvalidTarget::new("kind", "expected webhook, kafka, postgres or mqtt")),
+        None => {
+            return Err(InvalidTarget::new(
+                "kind",
+                "expected webhook, kafka, postgres or mqtt",
+            ));
+        }
     })
 }
 
@@ -72,14 +81,18 @@ pub fn check(target: &Target, context: SinkContext) -> Result<(), InvalidTarget>
     open(target, context).map(drop)
 }
 
-/// Who gets the target's secrets, as a text to compare: its kind, scheme, hosts and ports.
+/// Who gets the target's secrets, as a text to compare: its scheme, hosts and ports. The path of a webhook counts too, since
+/// the functions of different owners share a host.
 pub fn destination(target: &Target) -> String {
-    let of_url = |url: &str| crate::url::TargetUrl::parse(url).map_or_else(|_| String::new(), |url| url.origin());
-    match &target.kind {
-        Some(Kind::Webhook(target)) => of_url(&target.url),
-        Some(Kind::Kafka(target)) => format!("kafka://{}", target.bootstrap_servers.join(",")),
-        Some(Kind::Postgres(target)) => of_url(&target.url),
-        Some(Kind::Mqtt(target)) => of_url(&target.url),
-        None => String::new(),
-    }
+    let destination = match &target.kind {
+        Some(Kind::Webhook(target)) => {
+            TargetUrl::parse(&target.url).map(|url| url.origin() + &url.path)
+        }
+        Some(Kind::Kafka(target)) => Ok(format!("kafka://{}", target.bootstrap_servers.join(","))),
+        Some(Kind::Postgres(PostgresTarget { url, .. }) | Kind::Mqtt(MqttTarget { url, .. })) => {
+            TargetUrl::parse(url).map(|url| url.origin())
+        }
+        None => Ok(String::new()),
+    };
+    destination.unwrap_or_default()
 }

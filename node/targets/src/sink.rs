@@ -75,13 +75,18 @@ pub struct InvalidTarget {
 
 impl InvalidTarget {
     pub fn new(field: &'static str, problem: impl fmt::Display) -> Self {
-        Self { field, problem: problem.to_string() }
+        Self {
+            field,
+            problem: problem.to_string(),
+        }
     }
 }
 
 // Debug output reaches logs, so it has no payload.
 impl fmt::Debug for InboundMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InboundMessage").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("InboundMessage")
+            .field("topic", &self.topic)
+            .finish_non_exhaustive()
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use mainstay_outbound::AddressPolicy;
 use percent_encoding::percent_decode_str;
 
-const FORM: &str = "expected a URL of the form SCHEME://[USER:PASSWORD@]HOST[:PORT][/PATH]";
+const FORM: &str = "expected a URL of the form SCHEME://[USER:PASSWORD@]HOST[:PORT][/PATH], such as https://…, postgres://… or mqtt://…";
 const ESCAPES: &str = "in a password, write / as %2F, ? as %3F and # as %23";
 
 #[derive(Clone, PartialEq, Eq)]

@@ -128,7 +128,7 @@ async fn an_update_keeps_the_secrets_that_it_does_not_name() {
         ))
         .await;
     admin
-        .patch(&path, webhook(json!({"url": "http://hooks.invalid/other"})))
+        .patch(&path, webhook(json!({"url": format!("{URL}?other")})))
         .await
         .unwrap();
     let mut one_header = webhook(json!({"headers": {"x-a": "new", "X-C": "ignored"}}));
@@ -158,6 +158,7 @@ async fn a_new_address_needs_each_secret_again_or_cleared() {
     for url in [
         "https://other.invalid/",
         "https://hooks.invalid:444/",
+        "https://hooks.invalid/another-function",
         "http://hooks.invalid:443/",
     ] {
         refused(
@@ -227,4 +228,20 @@ async fn weaker_protection_needs_each_secret_again() {
         );
         admin.delete(&path).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn updates_cannot_add_headers_beyond_the_limit() {
+    let admin = Caller::admin().await;
+    let headers: serde_json::Map<_, _> = (0..32).map(|n| (format!("x-{n}"), json!("v"))).collect();
+    let path = admin
+        .create(webhook(json!({"url": URL, "headers": headers})))
+        .await;
+    let mut more = webhook(json!({"headers": {"x-more": "v"}}));
+    more["updateMask"] = json!("target.webhook.headers.x-more");
+    refused(
+        admin.patch(&path, more).await,
+        Code::InvalidArgument,
+        &["target.webhook.headers", "at most 32"],
+    );
 }

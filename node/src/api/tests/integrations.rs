@@ -114,7 +114,7 @@ async fn invalid_settings_are_refused_by_their_field() {
         ),
         (
             json!({"delivery": {"backlogBytes": (1 << 20) - 1}}),
-            "expected 1048576 to 1073741824",
+            "expected 1048576 (1 MiB) to 1073741824",
         ),
         (
             json!({"delivery": {"backlogBytes": (1 << 30) + 1}}),
@@ -342,11 +342,16 @@ async fn a_target_is_trusted_only_if_an_admin_of_all_folders_set_it_last() {
         other.patch(&path, at(URL)).await.unwrap();
         assert!(!admin.stored(&path).settings.is_trusted);
         admin
-            .patch(&path, json!({"description": "e"}))
+            .patch(
+                &path,
+                json!({"description": "e", "target": {"webhook": {"bearerToken": "new"}}}),
+            )
             .await
             .unwrap();
         assert!(!admin.stored(&path).settings.is_trusted);
-        admin.patch(&path, at("http://127.0.0.1/")).await.unwrap();
+        let mut back = at("http://127.0.0.1/");
+        back["updateMask"] = json!("target");
+        admin.patch(&path, back).await.unwrap();
     }
     let link_local = admin.patch(&path, at("http://169.254.0.1/")).await;
     refused(link_local, Code::InvalidArgument, &["target.webhook.url"]);
@@ -566,4 +571,19 @@ async fn a_test_reports_the_response_and_few_run_at_a_time() {
     refused(test(0).await, Code::ResourceExhausted, &["16 tests"]);
     drop(hanging);
     assert_eq!(test(0).await.unwrap()["delivered"], true);
+}
+
+#[tokio::test]
+async fn a_filter_that_matches_no_topic_of_a_registry_is_refused() {
+    let admin = Caller::admin().await;
+    for filter in ["$devices/device-1/events", "$devices/+/event", "$devices/+"] {
+        let created = admin
+            .try_create(json!({"brokerId": "", "registryId": REGISTRY, "mqttTopics": [filter]}))
+            .await;
+        refused(
+            created,
+            Code::InvalidArgument,
+            &["mqtt_topics[0]", "matches no topic"],
+        );
+    }
 }

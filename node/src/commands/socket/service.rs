@@ -169,7 +169,10 @@ impl Local for Service {
         let mut seeded = Vec::new();
         self.apply_seed(&seed, &mut seeded).await?;
         // Logins are checked against what the shards of a node were given, which is a little later than the commit.
-        if !seed.registry.is_empty() || !seed.broker.is_empty() {
+        if !seed.registry.is_empty()
+            || !seed.broker.is_empty()
+            || !seed.stream_connection.is_empty()
+        {
             let applied = self.control.state().applied();
             self.control
                 .wait_for_all_nodes(applied)

@@ -72,7 +72,7 @@ impl Connection {
         .await;
         let (client, driver) = login
             .map_err(|_| Error::LoginTimeout)?
-            .map_err(|error| Error::Login(describe(error)))?;
+            .map_err(|error| Error::Login(with_advice(describe(error))))?;
         budget.set(RESPONSE_BYTES + CONNECTION_BYTES);
         Ok(Self {
             client,
@@ -169,6 +169,17 @@ fn describe(error: tokio_postgres::Error) -> String {
         Some(Ok(cause)) => format!("{kind}: {}", ConnectError::from(*cause)),
         Some(Err(cause)) => format!("{kind}: {cause}"),
         None => kind,
+    }
+}
+
+/// tokio-postgres has no kinds for these errors, only texts.
+fn with_advice(error: String) -> String {
+    if error.ends_with("password missing") {
+        "the server asks for a password, and the target has none".to_owned()
+    } else if error.ends_with("server does not support TLS") {
+        format!("{error}; enable it there, or change sslmode in the URL")
+    } else {
+        error
     }
 }
 

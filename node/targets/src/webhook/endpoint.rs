@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 
 use crate::{sink::InvalidTarget, tls, url::TargetUrl};
 
+const MAX_HEADERS: usize = 32;
 const USER_AGENT: &str = concat!("mainstay/", env!("CARGO_PKG_VERSION"));
 const TIMESTAMP: &str = "x-mainstay-timestamp";
 const SIGNATURE: &str = "x-mainstay-signature";
@@ -135,6 +136,13 @@ fn path_and_query(url: &TargetUrl) -> Result<Uri, InvalidTarget> {
 
 fn headers(target: &WebhookTarget, url: &TargetUrl) -> Result<HeaderMap, InvalidTarget> {
     let invalid = |problem: String| InvalidTarget::new("webhook.headers", problem);
+    // An update adds to the stored headers, so the limit of a request is not enough.
+    if target.headers.len() > MAX_HEADERS {
+        return Err(invalid(format!(
+            "expected at most {MAX_HEADERS}, found {}",
+            target.headers.len()
+        )));
+    }
     let mut headers = HeaderMap::new();
     let host = HeaderValue::try_from(url.authority());
     headers.insert(header::HOST, host.map_err(invalid_url)?);

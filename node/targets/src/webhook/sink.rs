@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     secrets::Scrubber,
-    sink::{InvalidTarget, Sink, SinkContext},
+    sink::{InvalidTarget, LocalNode, Sink, SinkContext},
 };
 
 /// With base64 and the metadata of 1,000 messages, a body stays below the 3.5 MB that a cloud function accepts.
@@ -34,6 +34,8 @@ pub(crate) const LIMITS: TargetLimits = TargetLimits {
 };
 /// Until the headers of the response have arrived, including a new connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Between two checks for idle connections that have expired.
+const IDLE_CHECK: Duration = Duration::from_secs(30);
 
 pub(crate) struct Webhook {
     integration: Arc<Integration>,
@@ -135,6 +137,15 @@ impl Sink for Webhook {
                 Ok(text)
             } else {
                 Err(text)
+            }
+        })
+    }
+
+    fn run(&self, _: Arc<dyn LocalNode>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(IDLE_CHECK).await;
+                self.idle().retain(Connection::is_reusable);
             }
         })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::testing::*;
 use crate::{
-    ids::{Epoch, Incarnation, SpaceId},
+    ids::{Epoch, Incarnation, NodeId, SpaceId},
     limits::SPACE_INTEGRATIONS,
     protocol::{
         body::BodyRef,
@@ -21,7 +21,7 @@ use crate::{
             IntegrationStatus,
         },
         replica::{Command, Effect, FeatureLevel, Outcome, Refusal, Replica},
-        spools::{AtLimit, Block, SpoolId},
+        spools::{AtLimit, Block, SpoolId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -701,4 +701,38 @@ fn debug_output_has_no_secret_and_no_payload() {
     assert!(text.contains("hook") && text.contains("database"));
     let as_numbers = format!("{:?}", b"secret");
     assert!(!text.contains("secret") && !text.contains(as_numbers.trim_matches(['[', ']'])));
+}
+
+#[test]
+fn at_a_shared_limit_the_largest_backlog_loses_messages_and_not_the_one_that_grows() {
+    let roomy = SpoolLimits {
+        spool_bytes: LIMIT,
+        space_bytes: 10 * LIMIT,
+        cluster_bytes: 10 * LIMIT,
+    };
+    for limits in [
+        SpoolLimits {
+            space_bytes: LIMIT,
+            ..roomy
+        },
+        SpoolLimits {
+            cluster_bytes: LIMIT,
+            ..roomy
+        },
+    ] {
+        let mut scenario = Scenario::new();
+        scenario.run(Command::LimitSpools {
+            node: NodeId(1),
+            limits,
+        });
+        let (dead, healthy) = (scenario.plain("dead"), scenario.plain("healthy"));
+        scenario.append(dead, 16);
+        let effects = scenario.append(healthy, 5);
+        assert_eq!(
+            (scenario.counts(healthy), scenario.counts(dead)),
+            ([0, 0, 0], [0, 0, 5])
+        );
+        assert_eq!(scenario.offsets(dead), (5..16).collect::<Vec<_>>());
+        assert!(effects.contains(&Effect::SpoolChanged(dead)));
+    }
 }

@@ -29,6 +29,8 @@ pub struct Partition {
     pub(super) open_bytes: u64,
     /// Its own limit, if that of all spools is not the only one.
     pub(super) max_bytes: Option<u64>,
+    /// Whether its oldest records may be dropped for a smaller partition when a shared limit is reached.
+    pub(super) is_evictable: bool,
 }
 
 /// Where a record is.

@@ -35,6 +35,7 @@ enum Kind {
         done: OffsetSet,
         is_held: bool,
         max_bytes: Option<u64>,
+        is_evictable: bool,
     },
     Chunk(ChunkInfo, Option<Bytes>),
     Block(PartitionId, Block),
@@ -55,6 +56,7 @@ impl Spools {
                 done: partition.done.clone(),
                 is_held: self.held.contains(id),
                 max_bytes: partition.max_bytes,
+                is_evictable: partition.is_evictable,
             };
             let chunks = partition.chunks.values().map(move |chunk| {
                 let data = (data == ChunkData::Included).then(|| chunk.read());
@@ -83,6 +85,7 @@ impl Spools {
                 done,
                 is_held,
                 max_bytes,
+                is_evictable,
             } => {
                 if self.partitions.contains_key(&id) || !done.is_valid() || open_from > 1 << 62 {
                     return Err("a partition comes once, with valid offsets");
@@ -91,6 +94,7 @@ impl Spools {
                     next: open_from,
                     done,
                     max_bytes,
+                    is_evictable,
                     ..Partition::default()
                 };
                 self.partitions.insert(id, (space, Arc::new(partition)));

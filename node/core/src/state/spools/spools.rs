@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{NodeId, SpaceId},
     limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
-    state::spools::{Block, Chunk, Partition, PartitionId, SpoolLimits},
+    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits},
     time::ClusterTime,
 };
 
@@ -39,6 +39,8 @@ pub enum AtLimit {
 pub struct SpoolChanges {
     pub sealed: Vec<Arc<Chunk>>,
     pub dropped: u64,
+    /// How many records other partitions have lost.
+    pub evicted: Vec<(PartitionId, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,8 +116,11 @@ impl Spools {
     }
 
     /// A lower limit drops nothing before the next append.
-    pub fn set_limit(&mut self, id: PartitionId, max_bytes: Option<u64>) {
-        self.update(id, |partition| partition.max_bytes = max_bytes);
+    pub fn set_limit(&mut self, id: PartitionId, max_bytes: Option<u64>, at_limit: AtLimit) {
+        self.update(id, |partition| {
+            partition.max_bytes = max_bytes;
+            partition.is_evictable = at_limit == AtLimit::DropOldest;
+        });
         self.release_held();
     }
 
@@ -141,6 +146,10 @@ impl Spools {
         });
         if self.open_bytes > OPEN_SPOOL_BYTES {
             self.seal_large(&mut changes.sealed);
+        }
+        while let Some(victim) = self.victim_for(id, limits) {
+            let dropped = self.update(victim, Partition::drop_oldest).unwrap_or(0);
+            changes.evicted.push((victim, dropped));
         }
         if at_limit == AtLimit::HoldPublishers {
             if self.is_full(id, limits) && !self.held.contains(&id) {
@@ -173,6 +182,27 @@ impl Spools {
         partition.bytes() > partition.limits(limits).spool_bytes
             || is_space_full && partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
             || is_cluster_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
+    }
+
+    /// The largest evictable partition under the shared limit by which this one is full, if it is larger than this one. So the
+    /// backlog for a dead target costs a healthy consumer nothing.
+    fn victim_for(&self, id: PartitionId, limits: SpoolLimits) -> Option<PartitionId> {
+        let (space, own) = self.partitions.get(&id)?;
+        if !self.is_full(id, limits) || own.bytes() > own.limits(limits).spool_bytes {
+            return None;
+        }
+        let is_space_full = self.spaces.get(space) > Some(&limits.space_bytes);
+        let integrations = self
+            .partitions
+            .range(SpoolId::of_integration(0).partition()..);
+        let candidates = integrations.filter(|(_, (of, other))| {
+            other.is_evictable
+                && other.bytes_after_oldest() > own.bytes()
+                && (of == space || !is_space_full)
+        });
+        candidates
+            .max_by_key(|(_, (_, other))| other.bytes())
+            .map(|(id, _)| *id)
     }
 
     fn release_held(&mut self) {

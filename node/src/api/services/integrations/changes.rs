@@ -78,7 +78,9 @@ pub(super) async fn update(
         if update.names_target() {
             check_kafka(caller, before.target.as_ref())?;
             check_kafka(caller, after.target.as_ref())?;
-            is_trusted = caller.identity.check_admin().is_ok();
+            // An admin who rotates a tenant's secret does not vouch for the tenant's host.
+            is_trusted =
+                caller.identity.check_admin().is_ok() && (is_trusted || update.names_address());
         }
         let mut rules = rules(context, is_trusted);
         // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.

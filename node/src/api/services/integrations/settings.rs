@@ -105,7 +105,7 @@ impl SettingsRules {
             .filter(|bytes| !allowed.contains(bytes))
         {
             return Err(Status::invalid_argument(format!(
-                "delivery.backlog_bytes: expected {MIN_BACKLOG_BYTES} to {} (limits.spool_bytes), found {bytes}",
+                "delivery.backlog_bytes: expected {MIN_BACKLOG_BYTES} (1 MiB) to {} (limits.spool_bytes), found {bytes}",
                 self.max_backlog_bytes
             )));
         }
@@ -249,6 +249,9 @@ fn filters(texts: &[String], space: SpaceId) -> Result<Vec<TopicFilter>, Status>
             SpaceId::Registry(_) if !is_of_registry => Err(invalid(
                 "in a registry, expected # or a filter that begins with $devices/ or $registries/",
             )),
+            SpaceId::Registry(_) if !can_match_in_registry(&filter) => Err(invalid(
+                "matches no topic of a registry; expected an ID (not a name) or + as the second level, then events, state, commands, config, + or #",
+            )),
             _ if text.starts_with(TopicFilter::SHARE_PREFIX) => {
                 Err(invalid("expected a filter without $share/"))
             }
@@ -256,4 +259,17 @@ fn filters(texts: &[String], space: SpaceId) -> Result<Vec<TopicFilter>, Status>
         }
     };
     texts.iter().enumerate().map(parse).collect()
+}
+
+fn can_match_in_registry(filter: &TopicFilter) -> bool {
+    let levels: Vec<_> = filter.levels().take(3).collect();
+    match levels[..] {
+        ["#"] | [_, "#"] => true,
+        [
+            _,
+            owner,
+            "events" | "state" | "commands" | "config" | "+" | "#",
+        ] => owner == "+" || owner.parse::<ResourceId>().is_ok(),
+        _ => false,
+    }
 }

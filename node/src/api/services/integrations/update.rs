@@ -58,6 +58,16 @@ impl Update {
             .any(|path| path.split('.').next() == Some("target"))
     }
 
+    pub(super) fn names_address(&self) -> bool {
+        self.paths.iter().any(|path| {
+            let levels: Vec<_> = path.split('.').collect();
+            matches!(
+                levels[..],
+                ["target"] | ["target", _] | ["target", _, "url" | "bootstrap_servers"]
+            )
+        })
+    }
+
     pub(super) fn apply(
         &self,
         before: &CreateIntegrationRequest,

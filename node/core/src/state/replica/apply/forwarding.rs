@@ -4,7 +4,7 @@
 
 use crate::{
     ids::{Epoch, SessionKey},
-    protocol::{codec::QoS, reason::DropReason},
+    protocol::codec::QoS,
     state::{
         integrations::{
             ConnectionChange, ConnectionEvent, ForwardingReport, Integration, IntegrationRecord,
@@ -118,9 +118,7 @@ impl Replica {
             let is_held = at_limit == AtLimit::HoldPublishers
                 && self.spools.held().contains(&spool.partition());
             if is_held || copied > *step.will_copy_bytes {
-                step.count_dropped(DropReason::SpoolFull, 1);
-                self.integrations
-                    .update_status(spool, |status| status.dropped += 1);
+                self.count_spool_drops(step, spool, 1);
                 continue;
             }
             *step.will_copy_bytes -= copied;

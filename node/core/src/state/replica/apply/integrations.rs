@@ -12,7 +12,7 @@ use crate::{
         catalog::{Conflict, ResourceParent, Status},
         integrations::{Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, Replica, apply::CommandContext},
-        spools::{Block, SpoolId},
+        spools::{AtLimit, Block, SpoolId},
     },
     time::WallTime,
 };
@@ -238,8 +238,13 @@ impl Replica {
 
     fn store_integration(&mut self, step: &mut CommandContext<'_>, integration: Integration) {
         let (spool, limit) = (integration.spool, integration.settings.backlog_bytes);
-        for spool in [spool, spool.dead_letters()] {
-            self.change_spools(step, |spools| spools.set_limit(spool.partition(), limit));
+        for (spool, at_limit) in [
+            (spool, integration.settings.at_limit),
+            (spool.dead_letters(), AtLimit::DropOldest),
+        ] {
+            self.change_spools(step, |spools| {
+                spools.set_limit(spool.partition(), limit, at_limit)
+            });
         }
         let version = step.position;
         self.integrations.set(Arc::new(Integration {

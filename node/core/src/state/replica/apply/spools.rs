@@ -9,7 +9,7 @@ use crate::{
     protocol::{codec::QoS, reason::DropReason},
     state::{
         replica::{Delivery, Effect, Outcome, Replica, apply::CommandContext},
-        spools::{AtLimit, Block, PartitionId, SpoolLimits, SpoolRecord, Spools},
+        spools::{AtLimit, Block, PartitionId, SpoolId, SpoolLimits, SpoolRecord, Spools},
     },
     time::ClusterTime,
 };
@@ -43,10 +43,10 @@ impl Replica {
             false => AtLimit::DropOldest,
         };
         let changes = self.change_spools(step, |spools| spools.append(partition, block, at_limit));
-        step.count_dropped(DropReason::SpoolFull, changes.dropped);
-        if changes.dropped > 0 && spool.is_of_integration() {
-            self.integrations
-                .update_status(spool.backlog(), |status| status.dropped += changes.dropped);
+        self.count_spool_drops(step, spool, changes.dropped);
+        for (victim, dropped) in changes.evicted {
+            self.count_spool_drops(step, victim.spool, dropped);
+            step.effects.push(Effect::SpoolChanged(victim.spool));
         }
         let sealed = changes.sealed.into_iter().map(Effect::ChunkSealed);
         step.effects.extend(sealed);
@@ -114,6 +114,19 @@ impl Replica {
             });
         for (partition, block) in blocks {
             self.append(step, partition, &block);
+        }
+    }
+
+    pub(super) fn count_spool_drops(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        spool: SpoolId,
+        dropped: u64,
+    ) {
+        step.count_dropped(DropReason::SpoolFull, dropped);
+        if dropped > 0 && spool.is_of_integration() {
+            self.integrations
+                .update_status(spool.backlog(), |status| status.dropped += dropped);
         }
     }
 
