@@ -150,7 +150,7 @@ impl Simulation {
                 forwarders.running.remove(&spool);
                 note!(self, "n{n} stops forwarding {spool:?}");
             }
-            ForwarderIn::Response(number, response) => self.handle_response(n, number, response),
+            ForwarderIn::Response(number, response) => self.handle_response(n, number, &response),
             ForwarderIn::ChunkRead(number, chunk) => {
                 let data = self.read_chunk(n, &chunk);
                 let forwarders = &mut self.nodes[n].forwarders;
@@ -211,7 +211,7 @@ impl Simulation {
         forwarder
     }
 
-    fn handle_response(&mut self, n: NodeNo, number: u64, response: Response) {
+    fn handle_response(&mut self, n: NodeNo, number: u64, response: &Response) {
         let (now, wall) = (Moment(self.now), self.time_of_day(n));
         let forwarders = &mut self.nodes[n].forwarders;
         let Some(driver) = forwarders.receiver(|one| one.requests.contains_key(&number)) else {

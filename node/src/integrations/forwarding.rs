@@ -33,7 +33,7 @@ pub struct Parts {
     pub control: control::Handle,
     pub publisher: Publisher,
     /// One for each integration that this node begins to own. Its sender is dropped when it ceases to.
-    pub assignments: mpsc::UnboundedReceiver<watch::Receiver<Assignment>>,
+    pub assignments: mpsc::Receiver<watch::Receiver<Assignment>>,
     /// Seeds the hash tables of the forwarders.
     pub hash_key: [u64; 2],
 }
@@ -71,10 +71,12 @@ impl Forwarding {
             hash_key,
         };
         let this = self.clone();
-        self.spawn(async move {
+        // Not on the runtime of the integrations: control waits for this loop.
+        self.tasks.spawn(Kind::Integration, async move {
             while let Some(assignment) = assignments.recv().await {
                 this.spawn(supervise(assignment, node.clone()));
             }
+            Ok::<(), Infallible>(())
         });
     }
 

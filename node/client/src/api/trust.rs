@@ -13,7 +13,7 @@ use super::Error;
 /// # Errors
 /// If the file cannot be read, or there is none.
 pub fn authorities(file: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let path = file.or_else(|| system_bundle());
+    let path = file.or(system_bundle());
     let path = path.ok_or(Error::NoSystemAuthorities)?.to_owned();
     pem::certificates_of_file(&path).map_err(|source| Error::Authorities { path, source })
 }

@@ -69,7 +69,7 @@ pub struct Parts {
     pub shards: Arc<dyn ShardSender>,
     pub hub: HubHandle,
     /// Gets a channel for each integration that this node begins to own.
-    pub assignments: mpsc::UnboundedSender<watch::Receiver<Assignment>>,
+    pub assignments: mpsc::Sender<watch::Receiver<Assignment>>,
     /// The shared end of the lease.
     pub lease_end: LeaseEnd,
     /// Where everything comes from.
@@ -451,14 +451,14 @@ impl Driver {
             }
             Output::Links { links } => self.parts.hub.set_links(links).await,
             Output::Report(index) => self.parts.hub.report(index),
-            Output::Forward { spool, assignment } => self.assign(spool, assignment),
+            Output::Forward { spool, assignment } => self.assign(spool, assignment).await,
             Output::Drained => {
                 self.drained.send_replace(true);
             }
         }
     }
 
-    fn assign(&mut self, spool: SpoolId, assignment: Option<Assignment>) {
+    async fn assign(&mut self, spool: SpoolId, assignment: Option<Assignment>) {
         match (assignment, self.forwarders.get(&spool)) {
             (None, _) => drop(self.forwarders.remove(&spool)),
             (Some(assignment), Some(forwarder)) => drop(forwarder.send_replace(assignment)),
@@ -466,7 +466,7 @@ impl Driver {
                 let (sender, receiver) = watch::channel(assignment);
                 self.forwarders.insert(spool, sender);
                 // Its receiver is gone only when the node stops.
-                let _gone = self.parts.assignments.send(receiver);
+                let _gone = self.parts.assignments.send(receiver).await;
             }
         }
     }

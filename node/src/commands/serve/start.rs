@@ -64,6 +64,8 @@ const BUCKETS: [f64; 14] = [
 ];
 /// Reports and states of links that wait for control: a report a frame, states rarely.
 const PEER_EVENTS: usize = 1024;
+/// Integrations that control has given to this node and that are not started yet.
+const NEW_ASSIGNMENTS: usize = 1024;
 /// The file in a data folder that has the times at which tokens were used.
 const TOKEN_USES: &str = "token-uses";
 /// The file in a data folder that has the times of devices' activity.
@@ -150,7 +152,7 @@ pub(super) async fn start(
         requests: shard_requests,
         peers: peer_events,
     };
-    let (assign, assignments) = mpsc::unbounded_channel();
+    let (assign, assignments) = mpsc::channel(NEW_ASSIGNMENTS);
     let control = start.control(&raft, &shards, hub, lease_end, inbox, assign)?;
     let allowed = config
         .integrations
@@ -300,7 +302,7 @@ impl Start<'_> {
         hub: HubHandle,
         lease_end: LeaseEnd,
         inbox: Inbox,
-        assignments: mpsc::UnboundedSender<watch::Receiver<Assignment>>,
+        assignments: mpsc::Sender<watch::Receiver<Assignment>>,
     ) -> Result<control::Handle, Error> {
         let config = ControlConfig {
             node: raft.node(),

@@ -155,7 +155,8 @@ impl<'a> Link<'a> {
                 }
                 Packet::Publish(publish) => self.handle_publish(&publish),
                 Packet::Puback(id) => {
-                    if self.outbox.handle_puback(id, None) {
+                    let was_in_flight = self.outbox.handle_puback(id, None);
+                    if was_in_flight {
                         self.backoff = FIRST_BACKOFF;
                     }
                 }

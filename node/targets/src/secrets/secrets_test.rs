@@ -86,7 +86,7 @@ fn every_secret_field_is_listed_redacted_and_scrubbed() {
 
 #[test]
 fn only_the_secret_parts_of_a_url_are_redacted() {
-    let (webhook, postgres): (fn(&str) -> Target, fn(&str) -> Target) = (webhook, postgres);
+    let [webhook, postgres]: [fn(&str) -> Target; 2] = [webhook, postgres];
     for (kind, url, expected) in [
         (webhook, "https://host/path", "https://host/path"),
         (

@@ -29,8 +29,10 @@ pub(super) struct Connection {
     last_used: Instant,
 }
 
+type Socket = TokioIo<Box<dyn Stream>>;
+
 /// `None` once the connection has ended.
-struct Io(Option<http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>>);
+struct Io(Option<http1::Connection<Socket, Full<Bytes>>>);
 
 impl Connection {
     pub(super) async fn new(stream: Box<dyn Stream>) -> hyper::Result<Self> {

@@ -182,12 +182,15 @@ async fn replay_batches(
     }
 }
 
-/// The oldest selected dead letters, with their offsets.
+/// Dead letters with their offsets.
+type ReplayBatch = (Vec<Range<u64>>, Block);
+
+/// The oldest of the selected dead letters.
 fn next_batch(
     state: &Replica,
     integration: &Integration,
     selection: &[Range<u64>],
-) -> Result<Option<(Vec<Range<u64>>, Block)>, Status> {
+) -> Result<Option<ReplayBatch>, Status> {
     let partition = partition(state, integration)?;
     let first = selection.iter().find_map(|range| {
         Some(partition.next_pending(range.start)).filter(|offset| range.contains(offset))
