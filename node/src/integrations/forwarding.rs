@@ -1,6 +1,14 @@
 //! Starts a driver for each integration that control assigns to this node, and tests targets for the API.
 
-use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use ipnet::IpNet;
@@ -42,16 +50,23 @@ pub struct Parts {
 #[derive(Clone, Debug)]
 pub struct Forwarding {
     tasks: Tasks,
-    runtime: runtime::Handle,
+    runtimes: Arc<[runtime::Handle]>,
+    /// They get new work in turn.
+    next_runtime: Arc<AtomicUsize>,
     allowed_networks: Arc<[IpNet]>,
 }
 
 impl Forwarding {
-    /// `allowed_networks`: the private addresses that tenants may name.
-    pub fn new(tasks: Tasks, runtime: runtime::Handle, allowed_networks: Arc<[IpNet]>) -> Self {
+    /// `runtimes` must not be empty. `allowed_networks`: the private addresses that tenants may name.
+    pub fn new(
+        tasks: Tasks,
+        runtimes: Arc<[runtime::Handle]>,
+        allowed_networks: Arc<[IpNet]>,
+    ) -> Self {
         Self {
             tasks,
-            runtime,
+            runtimes,
+            next_runtime: Arc::default(),
             allowed_networks,
         }
     }
@@ -71,7 +86,7 @@ impl Forwarding {
             hash_key,
         };
         let this = self.clone();
-        // Not on the runtime of the integrations: control waits for this loop.
+        // Not on a runtime of the integrations: control waits for this loop.
         self.tasks.spawn(Kind::Integration, async move {
             while let Some(assignment) = assignments.recv().await {
                 this.spawn(supervise(assignment, node.clone()));
@@ -123,7 +138,9 @@ impl Forwarding {
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let work = work.map(Ok::<(), Infallible>);
-        self.tasks.spawn_on(&self.runtime, Kind::Integration, work);
+        let turn = self.next_runtime.fetch_add(1, Ordering::Relaxed) % self.runtimes.len();
+        self.tasks
+            .spawn_on(&self.runtimes[turn], Kind::Integration, work);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs the integrations that this node owns, on a runtime of their own, so that no target can delay a client.
+//! Runs the integrations that this node owns, on threads of their own, so that no target can delay a client.
 //!
 //! The core's [`mainstay_core::forwarding::Forwarder`] decides what is sent, and `mainstay_targets` has the sockets.
 

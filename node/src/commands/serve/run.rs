@@ -16,6 +16,8 @@ use crate::{
 /// Threads of the runtime for other nodes (consensus, control, calls and opening links): one keeps heartbeats and apply
 /// going while another encodes a batch.
 const RAFT_THREADS: usize = 2;
+/// Each has a runtime of its own: the tasks of a Kafka client wake each other for every record, which costs more across threads.
+const INTEGRATION_THREADS: usize = 4;
 
 /// Runs the node of a configuration until it is told to end, and drains it.
 ///
@@ -58,20 +60,22 @@ pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Err
     }
     let general = build_runtime("general", None)?;
     let raft_runtime = build_runtime("raft", Some(RAFT_THREADS))?;
-    let integrations = build_runtime("integrations", None)?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let integrations =
+        (0..cores.min(INTEGRATION_THREADS)).map(|_| build_runtime("integrations", Some(1)));
+    let integrations = integrations.collect::<Result<Vec<_>, _>>()?;
+    let handles = integrations
+        .iter()
+        .map(|runtime| runtime.handle().clone())
+        .collect();
     let outcome = general.block_on(async {
-        let mut node = start(
-            &config,
-            &data,
-            raft_runtime.handle(),
-            integrations.handle(),
-            &signals,
-        )
-        .await?;
+        let mut node = start(&config, &data, raft_runtime.handle(), handles, &signals).await?;
         node.run(options, signals, &manager).await
     });
     // What still waits on a socket or the disk is not waited for: everything that was promised is synced.
-    integrations.shutdown_background();
+    for runtime in integrations {
+        runtime.shutdown_background();
+    }
     general.shutdown_timeout(Duration::from_millis(100));
     raft_runtime.shutdown_timeout(Duration::from_millis(500));
     outcome

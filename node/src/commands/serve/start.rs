@@ -81,7 +81,7 @@ pub(super) async fn start(
     config: &Config,
     data: &Path,
     raft_runtime: &runtime::Handle,
-    integration_runtime: &runtime::Handle,
+    integration_runtimes: Arc<[runtime::Handle]>,
     signals: &Signals,
 ) -> Result<Node, Error> {
     let metrics = install_metrics()?;
@@ -159,11 +159,7 @@ pub(super) async fn start(
         .allowed_networks
         .iter()
         .map(|network| (*network).into());
-    let forwarding = Forwarding::new(
-        start.tasks.clone(),
-        integration_runtime.clone(),
-        allowed.collect(),
-    );
+    let forwarding = Forwarding::new(start.tasks.clone(), integration_runtimes, allowed.collect());
     forwarding.start(integrations::Parts {
         control: control.clone(),
         publisher: shards::Publisher::new(shards.clone()),
