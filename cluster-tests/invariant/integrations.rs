@@ -218,7 +218,7 @@ impl Simulation {
         history.records.insert(offset, followed);
         if record.failure.is_some() {
             if history.dead_letters.remove(&id) != Some(content) {
-                let text = format!("{content:?} is replayed as {id}, which is no dead letter");
+                let text = format!("{content:?} is replayed as {id}, which is not a dead letter");
                 self.violate(Promise::Integrations, &text);
             }
             return self.counts.add("dead letter replayed");

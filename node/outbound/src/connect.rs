@@ -120,16 +120,16 @@ async fn addresses<I: Iterator<Item = SocketAddr>>(
 /// Of several nodes behind one name, one may be gone without a word.
 async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut next = addresses.into_iter();
-    let mut under_way = JoinSet::new();
+    let mut attempts = JoinSet::new();
     let mut failed = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
         if let Some(address) = next.next() {
-            under_way.spawn(TcpStream::connect(address));
+            attempts.spawn(TcpStream::connect(address));
         }
         let ended = if next.len() == 0 {
-            under_way.join_next().await
+            attempts.join_next().await
         } else {
-            match timeout(NEXT_ADDRESS, under_way.join_next()).await {
+            match timeout(NEXT_ADDRESS, attempts.join_next()).await {
                 Ok(ended) => ended,
                 Err(_) => continue,
             }

@@ -113,7 +113,7 @@ impl Caller {
             "brokerId": BROKER, "name": "hook", "mqttTopics": ["#"], "target": {"webhook": {"url": URL}},
         });
         let Json::Object(fields) = fields else {
-            panic!("{fields} is no object")
+            panic!("{fields} is not an object")
         };
         body.as_object_mut().unwrap().extend(fields);
         self.post("integrations", body).await

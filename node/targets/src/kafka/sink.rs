@@ -94,7 +94,7 @@ impl Sink for Kafka {
         })
     }
 
-    /// Shows a long throttle in the status. It is no failed request, which would be repeated or become dead letters.
+    /// Shows a long throttle in the status. It is not a failed request, which would be repeated or become dead letters.
     fn run(&self, node: Arc<dyn LocalNode>) -> BoxFuture<'_, ()> {
         let mut changes = self.is_throttled.subscribe();
         Box::pin(async move {

@@ -18,7 +18,7 @@ use crate::{
 const COPY_OVERHEAD: usize = 256;
 
 impl Replica {
-    /// A block for a spool that was removed meanwhile has no receiver, which is no refusal.
+    /// A block for a spool that was removed meanwhile has no receiver, which is not a refusal.
     pub(super) fn append(
         &mut self,
         step: &mut CommandContext<'_>,
