@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import signal
 import subprocess
 
@@ -334,11 +333,11 @@ def test_an_inbound_message_is_not_acknowledged_before_it_is_committed(three_nod
 
 
 def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
-    """28 MB arrive for a full queue that holds its publishers. That is more than the bridge keeps."""
+    """28 MB arrive for a full backlog that holds its publishers. That is more than the bridge keeps."""
     count, padding, relay = 140, b" " * 200_000, closing(MqttRelay(mosquitto.address))
-    environment = os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_BYTES": str(4 * 1024 * 1024)}
-    with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
-        cluster.iot("broker", "add-labels", broker.id, "--labels", "mainstay-full-queue=hold")
+    with Cluster(1) as cluster, Broker(cluster) as broker:
+        full = broker.integration("--webhook", f"http://127.0.0.1:{free_port()}/", "--mqtt-topic", "in",
+                                  "--backlog-limit", "1MiB", "--full-backlog", "hold")
         subscribed(broker.client("backend", clean=False), "in").disconnect()
         integration = broker.integration("--mqtt", relay.url, "--mqtt-topic", "out", "--inbound-topic", "in")
         wait_subscribed(mosquitto, integration, "in")
@@ -348,7 +347,9 @@ def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
         until(lambda: f"all are sent to the bridge: {relay.from_broker}", lambda: relay.from_broker[PUBLISH] == count, WAIT)
         broker.publish("out", numbered(10))
         assert integration.wait_drained().delivered == 10
+        full.wait("it holds publishers", lambda status: status.holds_publishers)
         assert relay.to_broker[PUBACK] < 30 and len(relay.levels) == 1
+        full.cli("delete")
         messages = broker.client("backend", clean=False).receive_until(numbered(count)[-1] + padding)
         assert firsts(payload.rstrip() for payload in payloads(messages)) == numbered(count)
         assert len(relay.levels) == 2 and integration.status().last_error == ""

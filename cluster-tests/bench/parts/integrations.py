@@ -112,6 +112,6 @@ def integrate(node: Mainstay, server: Server, *flags: str) -> str:
 
 
 def foreign_seconds() -> float:
-    """CPU time of all that this process has not started, since an arbitrary moment. The target's server does not count as noise."""
+    """CPU time of all that this process has not started, since an arbitrary moment. That excludes the target's server."""
     own = cpu_seconds(descendants(os.getpid())) + sum(os.times()[:4])
     return time.monotonic() * os.cpu_count() - idle_seconds() - own

@@ -106,6 +106,9 @@ def test_expired_retained_messages_free_their_quota_without_a_subscriber(case):
     assert case.payloads(subscriber, publisher) == [b"new"]
     client.publish("b", b"m", 0, retain=True)
     case.wait_for_drops("quota", 1)
+    # The gauge is sampled once a second, so its first 0 must not be taken for the removal.
+    for node in case.cluster.nodes:
+        until("the message is counted", lambda node=node: number_of(node, "mainstay_retained_messages") == 1, WAIT, 0.1)
     client.publish("a", b"m", retain=True, message_expiry=1)
     for node in case.cluster.nodes:
         until("the message is removed", lambda node=node: number_of(node, "mainstay_retained_messages") == 0, WAIT, 0.1)
