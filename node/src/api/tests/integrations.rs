@@ -225,8 +225,8 @@ async fn an_update_changes_what_its_mask_names_or_else_what_it_sets() {
     for (mask, words) in [
         ("paused", "there are name, description, mqtt_topics"),
         ("brokerId", "broker_id cannot be changed"),
-        ("name.first", "no field"),
-        ("delivery.batchCutoff.seconds", "no field"),
+        ("name.first", "not a field"),
+        ("delivery.batchCutoff.seconds", "not a field"),
         ("target.kafka.nothing", "there are bootstrap_servers"),
         ("name", "name: required"),
         ("mqttTopics", "would forward nothing"),

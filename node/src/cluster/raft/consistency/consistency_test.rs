@@ -45,9 +45,12 @@ async fn verify(node: &Node) -> Vec<&'static str> {
 
 /// Changes the state as if the next entry had been another one.
 async fn damage(node: &Node, nonce: u64) {
-    let next = Index(node.handle.status().applied.0 + 1);
+    let reported = node.handle.status().applied;
     let damaged = node.handle.shared.raft.with_state_machine(move |machine| {
-        machine.replica_mut().apply(next, &entry(nonce));
+        // The status can lag behind the state, which would ignore an index that it has applied.
+        let replica = machine.replica_mut();
+        let next = Index(reported.max(replica.applied()).0 + 1);
+        replica.apply(next, &entry(nonce));
         Box::pin(async {})
     });
     damaged.await.unwrap();
