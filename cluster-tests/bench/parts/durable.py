@@ -10,7 +10,7 @@ import subprocess
 import time
 
 from .bench import Result, faults, noise_of, raw
-from .load import PAUSE, Cell, Target, run_quiet
+from .load import PAUSE, Cell, Target, rounds, run_quiet
 from .machine import Failed, cpu_seconds
 from .traffic import COST, against_earlier
 
@@ -44,8 +44,10 @@ def durable(bench, row):
     def target(name, cluster, window):
         return Target(name, cluster, [*cluster.options(0), "--sub-addr", ",".join(cluster.addresses), "--window", str(window)])
 
-    targets = [target(name, cluster, WINDOW) for name, cluster in bench.earlier_clusters.items()]
-    targets += [target(f"window {window}", broker, window) for window in (WINDOW, EQUAL)]
+    # First and by themselves, so that all clusters have carried the same load when they are compared.
+    builds = [target(name, cluster, WINDOW) for name, cluster in {"Mainstay": broker, **bench.earlier_clusters}.items()]
+    compared = rounds(bench, [*SCENARIO, "--secs", str(bench.secs)], builds) if bench.before else {}
+    targets = [target(f"window {window}", broker, window) for window in (WINDOW, EQUAL)]
     cells, log = {one.name: Cell() for one in targets}, []
     for number in range(bench.rounds):
         for one in (*targets, None) if number % 2 == 0 else (None, *targets[::-1]):
@@ -72,4 +74,4 @@ def durable(bench, row):
     found = Result(row, title, rate and rate / bare, BOUND, is_least=True, lost=sum(one.lost for one in cells.values()),
                    noise=noise_of(cells), remark="; ".join(words), errors=faults(cells),
                    data={"cells": raw(cells), "log": log})
-    return [found, *against_earlier(bench, row, cells, COST, f"window {WINDOW}")]
+    return [found, *against_earlier(bench, row, compared, COST)]
