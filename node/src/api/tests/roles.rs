@@ -49,7 +49,7 @@ const ROLES: [Role; 5] = [
     Role::Editor,
     Role::Admin,
 ];
-/// Whoever calls these proves in the request who it is, or learns addresses only. Backups and changes of stream connections
+/// These authenticate the caller from the request itself, or return only addresses. Backups and changes of stream connections
 /// need an admin of all folders, and have their own tests.
 const WITHOUT_ROLE: [&str; 7] = [
     "ApiEndpointService.Get",

@@ -36,7 +36,7 @@ pub(super) type RequestTable = serde_json::Map<String, serde_json::Value>;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Registry {
-    /// Its ID; made unless given.
+    /// Its ID (default: generated).
     pub id: Option<String>,
     pub name: String,
     /// A password of its own.
@@ -55,7 +55,7 @@ pub struct Registry {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Broker {
-    /// Its ID; made unless given.
+    /// Its ID (default: generated).
     pub id: Option<String>,
     pub name: String,
     pub password: Option<String>,
@@ -69,7 +69,7 @@ pub struct Broker {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
-    /// Its ID; made unless given.
+    /// Its ID (default: generated).
     pub id: Option<String>,
     pub name: String,
     pub password: Option<String>,

@@ -18,6 +18,6 @@ pub enum ControlBug {
     TimeOfDayTrusted,
     /// The cluster's clock also counts time in which the node stood still or did not serve.
     StandstillCounted,
-    /// A node forwards every integration, whoever owns it.
+    /// A node forwards every integration, regardless of its owner.
     EveryNodeForwards,
 }

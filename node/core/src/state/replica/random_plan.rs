@@ -108,7 +108,7 @@ pub(super) enum IntegrationUpdate {
     },
     Pause(bool),
     Delete,
-    /// Names its owner, whoever proposes it. Some of the records that are done are dead letters.
+    /// Names its owner, regardless of the proposer. Some of the records that are done are dead letters.
     Report {
         done: Range<u64>,
         dead: u32,

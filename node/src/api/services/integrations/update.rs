@@ -1,6 +1,6 @@
 //! What an update makes of an integration, and which secrets it may keep.
 //!
-//! Whoever may edit an integration cannot read its secrets, so a kept secret must not go to another server than before,
+//! An editor of an integration cannot read its secrets, so a kept secret must not go to another server than before,
 //! nor travel with less protection.
 
 use std::{collections::BTreeSet, sync::LazyLock};
