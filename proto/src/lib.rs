@@ -9,6 +9,9 @@ mod secret;
 
 pub use public::{google, mainstay, yandex};
 
+/// The file name of a node's Unix socket in its data directory.
+pub const LOCAL_SOCKET: &str = "local.sock";
+
 /// The files of the public API as an encoded `google.protobuf.FileDescriptorSet`: imports included, and with the
 /// options that bind methods to HTTP and limit fields.
 pub const PUBLIC_DESCRIPTORS: &[u8] =

@@ -1,4 +1,4 @@
-//! The public API for management and publishing: gRPC and its JSON binding on one TLS port.
+//! The public API for management and publishing: gRPC and its JSON binding on one TLS port, and on the local socket.
 //!
 //! `mainstay serve` adds the services of an [`ApiContext`] to an [`ApiBuilder`], builds an [`ApiBindings`] and hands it to a
 //! [`Server`].

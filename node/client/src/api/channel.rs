@@ -7,6 +7,7 @@ use std::{
     convert::Infallible,
     error::Error as StdError,
     future::{Future, ready},
+    path::PathBuf,
     pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
@@ -23,7 +24,10 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use mainstay_outbound::{AddressPolicy, Proxy, Stream, connect_within, handshake_within};
 use rustls::{ClientConfig, pki_types::ServerName};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    net::UnixStream,
+    time::{Instant, timeout_at},
+};
 use tonic::body::Body;
 
 use super::{
@@ -52,18 +56,25 @@ pub(super) struct Limits {
 
 /// Where the API is, and how it is reached.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) enum Route {
+    Network(Box<NetworkRoute>),
+    /// The Unix socket of a node, without TLS.
+    LocalSocket(PathBuf),
+}
+
+#[derive(Debug)]
+pub(super) struct NetworkRoute {
     pub(super) address: Address,
     pub(super) name: ServerName<'static>,
     pub(super) tls: Arc<ClientConfig>,
     pub(super) proxy: Option<Proxy>,
-    pub(super) limits: Limits,
 }
 
 /// A clone uses the same connection.
 #[derive(Clone, Debug)]
 pub struct ApiChannel {
     route: Arc<Route>,
+    limits: Limits,
     /// Held while a connection is made, so that calls at once share it.
     connection: Arc<tokio::sync::Mutex<Connection>>,
     /// Whether answers are given as they come.
@@ -78,9 +89,10 @@ struct Connection {
 }
 
 impl ApiChannel {
-    pub(super) fn new(route: Route) -> Self {
+    pub(super) fn new(route: Route, limits: Limits) -> Self {
         Self {
             route: Arc::new(route),
+            limits,
             connection: Arc::default(),
             streams: false,
         }
@@ -94,8 +106,12 @@ impl ApiChannel {
         }
     }
 
-    pub(super) fn address(&self) -> &Address {
-        &self.route.address
+    /// As errors name it.
+    pub(super) fn address(&self) -> String {
+        match &*self.route {
+            Route::Network(network) => network.address.to_string(),
+            Route::LocalSocket(path) => path.display().to_string(),
+        }
     }
 
     async fn sender(&self) -> Result<SendRequest<Upload>, ConnectError> {
@@ -112,7 +128,7 @@ impl ApiChannel {
         {
             return Err(fault.clone());
         }
-        match self.route.connect().await {
+        match self.route.connect(self.limits.step).await {
             Ok(sender) => {
                 connection.sender = Some(sender.clone());
                 Ok(sender)
@@ -127,7 +143,11 @@ impl ApiChannel {
     async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, Cause> {
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        head.uri = format!("https://{}{path}", self.route.address).parse::<Uri>()?;
+        let uri = match &*self.route {
+            Route::Network(network) => format!("https://{}{path}", network.address),
+            Route::LocalSocket(_) => format!("http://local{path}"),
+        };
+        head.uri = uri.parse::<Uri>()?;
         let agent = HeaderValue::from_static(AGENT);
         head.headers.insert(header::USER_AGENT, agent);
         let message = body.collect().await?.to_bytes();
@@ -141,7 +161,7 @@ impl ApiChannel {
         head: http::request::Parts,
         message: Bytes,
     ) -> Result<Response<Body>, CallFault> {
-        let progress = Progress::new(self.route.limits.answer);
+        let progress = Progress::new(self.limits.answer);
         let upload = Upload {
             rest: message,
             progress: progress.clone(),
@@ -185,19 +205,15 @@ impl tower::Service<Request<Body>> for ApiChannel {
 }
 
 impl Route {
-    async fn connect(&self) -> Result<SendRequest<Upload>, ConnectError> {
-        let (Address { host, port }, step) = (&self.address, self.limits.step);
-        let stream: Box<dyn Stream> = match &self.proxy {
-            Some(proxy) => proxy.connect(&self.address, step).await?,
-            None => {
-                Box::new(connect_within(host, *port, &AddressPolicy::unrestricted(), step).await?)
+    async fn connect(&self, step: Duration) -> Result<SendRequest<Upload>, ConnectError> {
+        let stream: Box<dyn Stream> = match self {
+            Self::Network(network) => network.connect(step).await?,
+            Self::LocalSocket(path) => {
+                let stream = UnixStream::connect(path).await;
+                // The advice for the other variants is about --endpoint.
+                Box::new(stream.map_err(|error| ConnectError::Other(error.to_string()))?)
             }
         };
-        let stream =
-            handshake_within(stream, self.name.clone(), Arc::clone(&self.tls), step).await?;
-        if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-            return Err(ConnectError::OtherProtocol);
-        }
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_EVERY)
@@ -209,6 +225,24 @@ impl Route {
             .map_err(|error| ConnectError::Other(cause(&error)))?;
         tokio::spawn(connection);
         Ok(sender)
+    }
+}
+
+impl NetworkRoute {
+    async fn connect(&self, step: Duration) -> Result<Box<dyn Stream>, ConnectError> {
+        let Address { host, port } = &self.address;
+        let stream: Box<dyn Stream> = match &self.proxy {
+            Some(proxy) => proxy.connect(&self.address, step).await?,
+            None => {
+                Box::new(connect_within(host, *port, &AddressPolicy::unrestricted(), step).await?)
+            }
+        };
+        let stream =
+            handshake_within(stream, self.name.clone(), Arc::clone(&self.tls), step).await?;
+        if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
+            return Err(ConnectError::OtherProtocol);
+        }
+        Ok(Box::new(stream))
     }
 }
 

@@ -10,7 +10,10 @@ use http::uri::PathAndQuery;
 use mainstay_outbound::{ProxyVariables, STEP_TIMEOUT, tls};
 use mainstay_proto::{
     PUBLIC_DESCRIPTORS, key_proof,
-    mainstay::v1::{BackupPart, CreateBackupRequest, backup_service_client::BackupServiceClient},
+    mainstay::v1::{
+        BackupPart, CreateBackupRequest, ListFoldersRequest,
+        backup_service_client::BackupServiceClient, fleet_service_client::FleetServiceClient,
+    },
 };
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rustls::pki_types::ServerName;
@@ -22,7 +25,7 @@ use tonic::{
 use super::{
     API_PORT, Error, Retries, Settings,
     call_fault::{CallFault, MAX_ANSWER},
-    channel::{ApiChannel, Limits, Route},
+    channel::{ApiChannel, Limits, NetworkRoute, Route},
     codec::Codec,
     error::code_name,
     trust,
@@ -78,6 +81,14 @@ impl ApiClient {
         proxies: &ProxyVariables,
         limits: Limits,
     ) -> Result<Self, Error> {
+        if let Some(socket) = &settings.socket {
+            return Ok(Self {
+                channel: ApiChannel::new(Route::LocalSocket(socket.clone()), limits),
+                authorization: None,
+                retries: settings.retries,
+                debug: settings.debug,
+            });
+        }
         let address = settings.address(API_PORT)?;
         let token = settings.token()?;
         let authorities = trust::authorities(settings.ca.as_deref())?;
@@ -97,14 +108,14 @@ impl ApiClient {
             .parse()
             .map_err(|_| Error::Token)?;
         authorization.set_sensitive(true);
+        let route = Route::Network(Box::new(NetworkRoute {
+            address,
+            name,
+            tls: Arc::new(tls),
+            proxy,
+        }));
         Ok(Self {
-            channel: ApiChannel::new(Route {
-                address,
-                name,
-                tls: Arc::new(tls),
-                proxy,
-                limits,
-            }),
+            channel: ApiChannel::new(route, limits),
             authorization: Some(authorization),
             retries: settings.retries,
             debug: settings.debug,
@@ -248,7 +259,7 @@ impl ApiClient {
 
     /// What a status means: it is of the server, or made here of a [`CallFault`].
     fn error(&self, status: Status) -> Error {
-        let address = self.channel.address().to_string();
+        let address = self.channel.address();
         let cause = std::error::Error::source(&status);
         match cause.and_then(|cause| cause.downcast_ref()) {
             Some(CallFault::NoConnection(fault)) => Error::NoConnection {
@@ -294,6 +305,20 @@ impl ApiClient {
             // How long it takes depends on the state.
             request.metadata_mut().remove("grpc-timeout");
             async move { Ok(client.create(request).await?.into_inner()) }
+        })
+        .await
+    }
+
+    /// The folders that have a registry or broker and that the caller may read.
+    ///
+    /// # Errors
+    /// The server's status.
+    pub async fn folders(&self) -> Result<Vec<String>, Error> {
+        self.retrying("mainstay.v1.FleetService/ListFolders", || {
+            let client = FleetServiceClient::new(self.channel());
+            let mut client = client.max_decoding_message_size(MAX_ANSWER);
+            let request = self.request(ListFoldersRequest {});
+            async move { Ok(client.list_folders(request).await?.into_inner().folder_ids) }
         })
         .await
     }

@@ -12,6 +12,12 @@ const HEADING: &str = "Connection options";
 /// which reads the variables that the help names.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Flags {
+    /// Data directory of a node on this machine or of `mainstay dev`; replaces address, token and CA.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "DIR")]
+    pub data: Option<PathBuf>,
+    /// With `data`, the folders of the cluster, from which the default is chosen. The command line looks them up.
+    #[arg(skip)]
+    pub local_folders: Option<Vec<String>>,
     #[arg(
         long,
         global = true,

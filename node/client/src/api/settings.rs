@@ -2,8 +2,11 @@
 //!
 //! Flags count most, then a profile that was asked for by a flag, then variables, then the profile that a variable names or
 //! the default one. A source that says nothing about a value leaves it to the next.
+//! With `--data`, calls go to a node's local socket, and no profile is read: it describes another cluster.
 
 use std::path::PathBuf;
+
+use mainstay_proto::LOCAL_SOCKET;
 
 use super::{
     Address, Error, Flags, Retries, Secret, profile,
@@ -11,11 +14,19 @@ use super::{
     variables::{self, Lookup},
 };
 
+/// The folder that `--data` uses in a cluster that has none yet.
+const DEFAULT_FOLDER: &str = "default";
+/// How many folders an error names.
+const NAMED_FOLDERS: usize = 10;
+
 /// Flags with what variables and a profile add.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Those that count most first.
     sources: [Source; 3],
+    /// With `--data`.
+    pub(super) socket: Option<PathBuf>,
+    local_folders: Option<Vec<String>>,
     /// The file of CAs, if one was named.
     pub ca: Option<PathBuf>,
     pub debug: bool,
@@ -26,7 +37,7 @@ impl Settings {
     /// Completes flags by the environment and a profile.
     ///
     /// # Errors
-    /// If the profile cannot be read or does not exist.
+    /// If the profile cannot be read or does not exist, or `--data` is combined with a flag for the network.
     pub fn load(flags: &Flags) -> Result<Self, Error> {
         Self::resolve(flags, &variables::variable)
     }
@@ -38,8 +49,14 @@ impl Settings {
         let name = flags.profile.clone();
         let name = name.or_else(|| variable("MAINSTAY_PROFILE").map(variables::text));
         let file = profile::file(variable);
+        let given = if flags.data.is_some() {
+            refuse_network_flags(flags)?;
+            profile::Profile::default()
+        } else {
+            profile::Profile::load(name.as_deref(), file.as_deref())?
+        };
         let profile = Source {
-            given: profile::Profile::load(name.as_deref(), file.as_deref())?,
+            given,
             origin: Origin::Profile(name.unwrap_or_else(|| profile::DEFAULT.to_owned())),
         };
         let variables = Source::of_variables(variable);
@@ -51,10 +68,17 @@ impl Settings {
             } else {
                 [by_flags, variables, profile]
             },
+            socket: flags.data.as_ref().map(|data| data.join(LOCAL_SOCKET)),
+            local_folders: flags.local_folders.clone(),
             ca,
             debug: flags.debug || flags.of_yc.debug_grpc,
             retries: Retries::of_flag(flags.retry),
         })
+    }
+
+    /// Whether calls go to the local socket of a node (`--data`).
+    pub fn is_local(&self) -> bool {
+        self.socket.is_some()
     }
 
     /// The first source of those that count most that says this.
@@ -71,7 +95,7 @@ impl Settings {
         let endpoint = source.and_then(|source| source.given.endpoint.as_deref());
         let endpoint = endpoint.ok_or(Error::Missing {
             what: "an address",
-            how: "--endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile",
+            how: "--endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile, or --data DIR for a node on this machine",
         })?;
         Ok(Address::parse(endpoint, default_port)?)
     }
@@ -95,26 +119,48 @@ impl Settings {
         let told = told.and_then(|told| self.sources[told].given.endpoint.as_deref());
         let endpoint = own.or(told).ok_or(Error::Missing {
             what: "the address of an MQTT listener",
-            how: "--mqtt-endpoint HOST:PORT (or --endpoint), MAINSTAY_MQTT_ENDPOINT or a profile",
+            how: if self.is_local() {
+                "--mqtt-endpoint HOST:PORT or MAINSTAY_MQTT_ENDPOINT; --data reaches only the API"
+            } else {
+                "--mqtt-endpoint HOST:PORT (or --endpoint), MAINSTAY_MQTT_ENDPOINT or a profile"
+            },
         })?;
         Ok(Address::parse(endpoint, default_port)?)
     }
 
-    /// The folder that was given.
+    /// As [`Settings::folder_if_any`].
     ///
     /// # Errors
-    /// If none was.
+    /// If there is none.
     pub fn folder(&self) -> Result<&str, Error> {
-        self.folder_if_any().ok_or(Error::Missing {
-            what: "a folder",
-            how: "--folder-id ID, MAINSTAY_FOLDER_ID or a profile",
+        self.folder_if_any().ok_or_else(|| {
+            let Some(folders) = &self.local_folders else {
+                return Error::Missing {
+                    what: "a folder",
+                    how: "--folder-id ID, MAINSTAY_FOLDER_ID or a profile",
+                };
+            };
+            let named = &folders[..folders.len().min(NAMED_FOLDERS)];
+            let more = if named.len() < folders.len() { ", …" } else { "" };
+            Error::Usage(format!(
+                "the cluster has {} folders ({}{more}): choose one with --folder-id ID or MAINSTAY_FOLDER_ID",
+                folders.len(),
+                named.join(", ")
+            ))
         })
     }
 
-    /// The folder, if one was given.
+    /// The folder that was given. With `--data` the default is the cluster's only folder, or `default` in an empty cluster.
     pub fn folder_if_any(&self) -> Option<&str> {
-        let source = self.first(|source| source.given.folder_id.is_some())?;
-        source.given.folder_id.as_deref()
+        if let Some(source) = self.first(|source| source.given.folder_id.is_some()) {
+            return source.given.folder_id.as_deref();
+        }
+        match self.local_folders.as_deref()? {
+            [] => Some(DEFAULT_FOLDER),
+            [only] => Some(only),
+            // Folders separate tenants, so none is guessed.
+            _ => None,
+        }
     }
 
     /// The token for the API's address.
@@ -144,6 +190,22 @@ impl Settings {
             )));
         }
         source.token()
+    }
+}
+
+/// Checked here and not by the parser, which does not compare flags before and after a subcommand.
+fn refuse_network_flags(flags: &Flags) -> Result<(), Error> {
+    let given = [
+        ("--endpoint", flags.endpoint.is_some()),
+        ("--token", flags.token.is_some()),
+        ("--token-file", flags.token_file.is_some()),
+        ("--profile", flags.profile.is_some()),
+    ];
+    match given.into_iter().find(|(_, is_given)| *is_given) {
+        None => Ok(()),
+        Some((flag, _)) => Err(Error::Usage(format!(
+            "--data cannot be used with {flag}: it calls a node on this machine as an admin"
+        ))),
     }
 }
 

@@ -293,3 +293,20 @@ fn flags_of_the_services_command_line_are_taken() {
         assert!(error.contains(flag) && error.contains(hint), "{error}");
     }
 }
+
+#[test]
+fn data_reads_no_profile_and_refuses_flags_for_the_network() {
+    let local = settings("--data d", "MAINSTAY_ENDPOINT=prod:1 MAINSTAY_PROFILE=none").unwrap();
+    assert_eq!(local.socket, Some(PathBuf::from("d/local.sock")));
+    assert_eq!(settings("--data d", "").unwrap().folder_if_any(), None);
+    let with_variable = settings("--data d", "MAINSTAY_FOLDER_ID=plant").unwrap();
+    assert_eq!(with_variable.folder_if_any(), Some("plant"));
+    for flag in ["--endpoint", "--token", "--token-file", "--profile"] {
+        let error = settings(&format!("--data d {flag} prod"), "").unwrap_err();
+        let expected = format!("--data cannot be used with {flag}:");
+        assert!(
+            error.is_usage() && error.to_string().starts_with(&expected),
+            "{error}"
+        );
+    }
+}

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use mainstay_core::ids::{FolderId, ResourceId};
 use tonic::Code;
+use tracing::{Value, field};
 
-use crate::runtime::logging;
+use crate::{api::identity::caller::Subject, runtime::logging};
 
 /// What the service's own events begin with.
 const PREFIX: &str = "yandex.cloud.audit";
@@ -33,6 +34,14 @@ fn left_out(code: Code) -> Option<Option<u64>> {
     }
 }
 
+/// A text line has an ID without quotation marks, and needs them around the two words of the local socket.
+fn subject_field(subject: Subject) -> Box<dyn Value> {
+    match subject {
+        Subject::Id(id) => Box::new(field::display(id)),
+        Subject::LocalSocket => Box::new(subject.to_string()),
+    }
+}
+
 /// A change of resources.
 pub(crate) fn change(line: &AuditLine<'_>, code: Code) {
     let Some(left_out) = left_out(code) else {
@@ -51,14 +60,14 @@ pub(crate) fn change(line: &AuditLine<'_>, code: Code) {
 }
 
 /// A token was made or ended, or that was refused. `request` is the ID of the request.
-pub(crate) fn token(event: &str, subject: ResourceId, of: &str, request: &str, code: Code) {
+pub(crate) fn token(event: &str, subject: Subject, of: &str, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };
     tracing::info!(
         target: "audit",
         event = %format_args!("{PREFIX}.iam.{event}"),
-        subject = %subject,
+        subject = subject_field(subject),
         resource = of,
         request,
         result = ?code,
@@ -67,14 +76,14 @@ pub(crate) fn token(event: &str, subject: ResourceId, of: &str, request: &str, c
 }
 
 /// Somebody asked for the state of the whole cluster. `request` is the ID of the request.
-pub(crate) fn backup(subject: ResourceId, request: &str, code: Code) {
+pub(crate) fn backup(subject: Subject, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };
     tracing::info!(
         target: "audit",
         event = %format_args!("{PREFIX}.mainstay.CreateBackup"),
-        subject = %subject,
+        subject = subject_field(subject),
         request,
         result = ?code,
         left_out,
@@ -96,7 +105,7 @@ pub(crate) struct ImportAudit {
 }
 
 /// One line a request of an import, not one an item: the client has the status of each. `request` is the ID of the request.
-pub(crate) fn import(subject: ResourceId, import: &ImportAudit, request: &str, code: Code) {
+pub(crate) fn import(subject: Subject, import: &ImportAudit, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };
@@ -106,7 +115,7 @@ pub(crate) fn import(subject: ResourceId, import: &ImportAudit, request: &str, c
     tracing::info!(
         target: "audit",
         event = %format_args!("{PREFIX}.iot.devices.Import"),
-        subject = %subject,
+        subject = subject_field(subject),
         folder = folders.collect::<Vec<_>>().join(","),
         resource = resources.collect::<Vec<_>>().join(","),
         request,

@@ -52,7 +52,7 @@ impl AuthenticatedRequest {
         request: &Request<T>,
     ) -> Result<Self, Status> {
         let metadata = request.metadata();
-        let identity = TokenIdentity::identify(cluster, uses, metadata.as_ref()).await?;
+        let identity = TokenIdentity::of_request(cluster, uses, request).await?;
         let key = metadata.get("idempotency-key");
         let key = match key.and_then(|key| key.to_str().ok()) {
             Some(key) if key.len() > KEY_BYTES => {

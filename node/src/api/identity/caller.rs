@@ -1,38 +1,81 @@
-//! The caller of a request: its bearer token, and what that grants.
+//! The caller of a request: its bearer token, and what that grants. A caller on the local socket is an admin of all folders.
 //!
 //! A token that this node does not know yet is looked up in a linearizable state, since another node may just have made
 //! it. A revocation is complete when it is answered, so this node knows no token that was revoked before.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use http::HeaderMap;
 use mainstay_core::{
     ids::{FolderId, ResourceId},
-    state::catalog::{Catalog, Grant, Token, TokenParent, Tokens},
+    state::catalog::{Catalog, Grant, Role, Token, TokenParent, Tokens},
     time::WallTime,
 };
-use tonic::Status;
+use tonic::{Request, Status};
 
 use crate::{
-    api::identity::{
-        cluster_state::ClusterState,
-        rights::{self, Action},
-        tokens,
+    api::{
+        identity::{
+            cluster_state::ClusterState,
+            rights::{self, Action},
+            tokens,
+        },
+        transport::call::Origin,
     },
     cluster::monitoring::TokenUses,
 };
 
-/// The owner of a valid token.
+/// The owner of a valid token, or a caller on the local socket.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenIdentity {
-    /// The token that all others of this caller come from, or its service account. It stays the same when the client
-    /// gets a new token.
-    pub(crate) subject: ResourceId,
+    pub(crate) subject: Subject,
     /// What it may do.
     pub(crate) grant: Grant,
 }
 
+/// The caller, as the audit log and operations name it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject {
+    /// The token that all others of this caller come from, or its service account. It stays the same when the client
+    /// gets a new token.
+    Id(ResourceId),
+    LocalSocket,
+}
+
+impl Subject {
+    pub(crate) fn as_str(&self) -> &str {
+        match self {
+            Self::Id(id) => id.as_str(),
+            Self::LocalSocket => "local socket",
+        }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 impl TokenIdentity {
+    /// The origin is an extension, which only the server sets: no header makes a caller local.
+    pub(crate) async fn of_request<T>(
+        cluster: &dyn ClusterState,
+        uses: &TokenUses,
+        request: &Request<T>,
+    ) -> Result<Self, Status> {
+        if request.extensions().get::<Origin>() == Some(&Origin::LocalSocket) {
+            return Ok(Self {
+                subject: Subject::LocalSocket,
+                grant: Grant {
+                    role: Role::Admin,
+                    folder: None,
+                },
+            });
+        }
+        Self::identify(cluster, uses, request.metadata().as_ref()).await
+    }
+
     /// Who sends a request with these headers, or this metadata.
     pub(crate) async fn identify(
         cluster: &dyn ClusterState,
@@ -59,7 +102,7 @@ impl TokenIdentity {
         let token = tokens.find(hash, now)?;
         uses.note(tokens, token, now);
         Some(Self {
-            subject: subject(tokens, token),
+            subject: Subject::Id(subject(tokens, token)),
             grant: token.grant.clone(),
         })
     }
@@ -109,7 +152,7 @@ impl TokenIdentity {
     }
 }
 
-/// See [`TokenIdentity::subject`].
+/// See [`Subject::Id`].
 pub(crate) fn subject(tokens: &Tokens, token: &Arc<Token>) -> ResourceId {
     let mut first = token;
     loop {

@@ -36,8 +36,10 @@ impl Endpoints {
     }
 
     fn address<T>(&self, request: &Request<T>) -> Result<String, Status> {
-        let asked = request.extensions().get::<Origin>();
-        let asked = asked.and_then(|origin| origin.authority.as_deref());
+        let asked = match request.extensions().get::<Origin>() {
+            Some(Origin::Network { authority }) => authority.as_deref(),
+            Some(Origin::LocalSocket) | None => None,
+        };
         match (&self.advertised, asked) {
             (Some(advertised), _) => Ok(advertised.clone()),
             (None, Some(authority)) => Ok(with_port(authority)),

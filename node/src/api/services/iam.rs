@@ -24,7 +24,7 @@ use crate::api::{
         to_proto::{self, quoted},
     },
     identity::{
-        caller::{self, TokenIdentity},
+        caller::{self, Subject, TokenIdentity},
         jwt,
         rights::{self, Action},
         tokens::{self, mint},
@@ -70,7 +70,7 @@ impl IamTokenService for IamTokens {
         let cluster = self.context.cluster();
         let uses = &self.context.options().token_uses;
         let metadata = request.metadata();
-        let caller = TokenIdentity::identify(cluster, uses, metadata.as_ref()).await?;
+        let caller = TokenIdentity::of_request(cluster, uses, &request).await?;
         let id = &request.get_ref().service_account_id;
         let made = self.for_account(&caller, id).await;
         let code = made.as_ref().map_or_else(Status::code, |_| Code::Ok);
@@ -87,7 +87,7 @@ impl IamTokenService for IamTokens {
         let cluster = self.context.cluster();
         let uses = &self.context.options().token_uses;
         let metadata = request.metadata();
-        let caller = TokenIdentity::identify(cluster, uses, metadata.as_ref()).await?;
+        let caller = TokenIdentity::of_request(cluster, uses, &request).await?;
         let hash = tokens::hash(&request.get_ref().iam_token);
         let state = cluster.read().await?;
         let unknown = || Status::not_found("iam_token: the token is unknown, ended or expired");
@@ -158,7 +158,13 @@ impl IamTokens {
             .issue(&state, account.grant.clone(), parent, None)
             .await?;
         let id = account.id;
-        audit::token("CreateIamToken", id, id.as_str(), request, Code::Ok);
+        audit::token(
+            "CreateIamToken",
+            Subject::Id(id),
+            id.as_str(),
+            request,
+            Code::Ok,
+        );
         Ok(answer)
     }
 
@@ -189,7 +195,13 @@ impl IamTokens {
         let answer = self
             .issue(&state, token.grant.clone(), parent, ends)
             .await?;
-        audit::token("CreateIamToken", id, id.as_str(), request, Code::Ok);
+        audit::token(
+            "CreateIamToken",
+            Subject::Id(id),
+            id.as_str(),
+            request,
+            Code::Ok,
+        );
         Ok(answer)
     }
 

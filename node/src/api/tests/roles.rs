@@ -50,11 +50,12 @@ const ROLES: [Role; 5] = [
     Role::Admin,
 ];
 /// These authenticate the caller from the request itself, or return only addresses. Backups and changes of stream connections
-/// need an admin of all folders, and have their own tests.
-const WITHOUT_ROLE: [&str; 7] = [
+/// need an admin of all folders, and have their own tests, as has the list of folders.
+const WITHOUT_ROLE: [&str; 8] = [
     "ApiEndpointService.Get",
     "ApiEndpointService.List",
     "BackupService.Create",
+    "FleetService.ListFolders",
     "IamTokenService.Create",
     "IamTokenService.Revoke",
     "IntegrationService.DeleteStreamConnection",

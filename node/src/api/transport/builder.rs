@@ -26,7 +26,8 @@ use super::{
 };
 use crate::runtime::tasks::Tasks;
 
-#[derive(Debug)]
+/// A clone has the same services, and builds bindings with their own limits on requests in progress.
+#[derive(Clone, Debug)]
 pub struct ApiBuilder {
     descriptors: Descriptors,
     routes: Routes,

@@ -8,7 +8,6 @@
 //! generated message does not know the names and limits of its fields.
 
 use std::{
-    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -39,10 +38,14 @@ pub(super) const PREFIX: usize = 5;
 
 /// Where a request came from. Handlers find it among the extensions of their `tonic::Request`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    pub peer: SocketAddr,
-    /// The `host:port` that the client asked for, from `:authority` or `Host`; unproven, for discovery only.
-    pub authority: Option<String>,
+pub enum Origin {
+    /// The API's port.
+    Network {
+        /// The `host:port` that the client asked for, from `:authority` or `Host`; unproven, for discovery only.
+        authority: Option<String>,
+    },
+    /// The node's Unix socket. Its file permissions replace the token.
+    LocalSocket,
 }
 
 /// One request of either binding.
@@ -110,8 +113,13 @@ impl Dispatcher {
     }
 
     /// Refuses a call of somebody who has no token where one is needed. Comes before all that looks at the request.
-    pub(super) async fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<(), Status> {
-        let Some(tokens) = &self.inner.tokens else {
+    pub(super) async fn admit(
+        &self,
+        method: &Method,
+        headers: &HeaderMap,
+        origin: &Origin,
+    ) -> Result<(), Status> {
+        let (Some(tokens), Origin::Network { .. }) = (&self.inner.tokens, origin) else {
             return Ok(());
         };
         let began = Instant::now();
@@ -299,12 +307,12 @@ mod tests {
         let method = descriptors.methods().next().unwrap().clone();
         let tokens = Some(Arc::new(EndlessCheck) as Arc<dyn TokenCheck>);
         let caller = Dispatcher::new(descriptors, Routes::default(), tokens).unwrap();
-        let headers = HeaderMap::new();
+        let (headers, origin) = (HeaderMap::new(), Origin::Network { authority: None });
         let others = u32::try_from(AT_ONCE - 1).unwrap();
         let _others = caller.inner.at_once.try_acquire_many(others).unwrap();
-        let mut last = pin!(caller.admit(&method, &headers));
+        let mut last = pin!(caller.admit(&method, &headers, &origin));
         assert!(last.as_mut().now_or_never().is_none());
-        let refused = caller.admit(&method, &headers).now_or_never();
+        let refused = caller.admit(&method, &headers, &origin).now_or_never();
         let refused = refused.expect("one too many does not wait");
         assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
     }

@@ -46,7 +46,7 @@ where
         return pass(caller, request, origin).await;
     };
     let (head, body) = request.into_parts();
-    if let Err(status) = caller.admit(&method, &head.headers).await {
+    if let Err(status) = caller.admit(&method, &head.headers, &origin).await {
         caller.bodies().discard(body).await;
         return status.into_http();
     }

@@ -251,7 +251,7 @@ impl Port {
     ) {
         let call = |request: Request<Incoming>| {
             let api = self.api.clone();
-            async move { answer(&api, request, peer).await }
+            async move { answer(&api, request).await }
         };
         let builder = builder(&self.tasks);
         let ended = http_server::serve(&builder, stream, IDLE_LIMITS, &self.drain, slot, call);
@@ -275,9 +275,9 @@ fn builder(tasks: &Tasks) -> auto::Builder<Spawner> {
     builder
 }
 
-async fn answer(api: &ApiBindings, request: Request<Incoming>, peer: SocketAddr) -> Response<Body> {
+async fn answer(api: &ApiBindings, request: Request<Incoming>) -> Response<Body> {
     let authority = authority(&request);
-    api.answer(request, Origin { peer, authority }).await
+    api.answer(request, Origin::Network { authority }).await
 }
 
 /// The `host:port` that a request names, if it is one.

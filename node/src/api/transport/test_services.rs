@@ -1,15 +1,13 @@
 //! For tests: services with fixed answers, and both bindings as a function of a request.
 
-use std::net::SocketAddr;
-
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, Method as Verb, Request, StatusCode, Version, header};
 use http_body_util::{BodyExt, Collected, Full};
 use mainstay_proto::{
     google::rpc,
     mainstay::v1::{
-        ImportRequest, ImportResponse, ItemResult, ListLogRequest, ListLogResponse,
-        ListUsageRequest, ListUsageResponse, LogLine,
+        ImportRequest, ImportResponse, ItemResult, ListFoldersRequest, ListFoldersResponse,
+        ListLogRequest, ListLogResponse, ListUsageRequest, ListUsageResponse, LogLine,
         fleet_service_server::{FleetService, FleetServiceServer},
         item_result::Outcome,
     },
@@ -51,8 +49,7 @@ pub(crate) async fn test_api() -> ApiBindings {
 }
 
 pub(crate) fn origin() -> Origin {
-    Origin {
-        peer: SocketAddr::from(([127, 0, 0, 1], 4_711)),
+    Origin::Network {
         authority: Some("mainstay.example:8443".to_owned()),
     }
 }
@@ -238,6 +235,13 @@ impl FleetService for TestService {
             results: results.collect(),
             without_credentials: Vec::new(),
         }))
+    }
+
+    async fn list_folders(
+        &self,
+        _: Asked<ListFoldersRequest>,
+    ) -> Result<Response<ListFoldersResponse>, Status> {
+        Err(Status::unimplemented(""))
     }
 
     /// Says what was asked.

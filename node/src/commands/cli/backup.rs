@@ -29,16 +29,12 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
         .map_err(Failure::Runtime)?;
     let started = Instant::now();
     match command {
-        BackupCommand::Create {
-            file,
-            data,
-            keep,
-            remote,
-        } => {
+        BackupCommand::Create { file, keep, remote } => {
+            let settings = Settings::load(&remote)?;
             let made = runtime.block_on(async {
-                let state = match data {
-                    Some(data) => StateStream::of_folder(&data).await?,
-                    None => of_api(&remote).await?,
+                let state = match &remote.data {
+                    Some(data) => StateStream::of_folder(data).await?,
+                    None => of_api(&settings).await?,
                 };
                 Ok::<_, Failure>(backup::create(state, &file, keep).await?)
             })?;
@@ -67,8 +63,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
     }
 }
 
-async fn of_api(flags: &api::Flags) -> Result<StateStream, Failure> {
-    let settings = Settings::load(flags)?;
+async fn of_api(settings: &Settings) -> Result<StateStream, Failure> {
     let address = settings.address(API_PORT).map_err(|error| match error {
         api::Error::Missing { .. } => api::Error::Missing {
             what: "a node",
@@ -77,7 +72,7 @@ async fn of_api(flags: &api::Flags) -> Result<StateStream, Failure> {
         other => other,
     })?;
     Ok(StateStream {
-        parts: ApiClient::connect(&settings)?.backup().await?,
+        parts: ApiClient::connect(settings)?.backup().await?,
         from: address.to_string(),
     })
 }

@@ -20,9 +20,6 @@ pub(super) enum BackupCommand {
     Create {
         /// Output file or pipe, an existing directory (the file is named after cluster and time), or `-` for standard output.
         file: PathBuf,
-        /// Data directory of a running node or of `mainstay dev` (default: use the API).
-        #[arg(long, conflicts_with_all = ["endpoint", "token", "token_file", "profile"])]
-        data: Option<PathBuf>,
         /// Keep only the newest N backups of this cluster in the directory.
         #[arg(long, value_name = "N")]
         keep: Option<NonZeroUsize>,

@@ -246,19 +246,16 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             output::seeded(&seeded, &printer)?;
             Ok(())
         }
-        Command::Iot { remote, command } => {
-            // A command is a large future, and runs once.
-            block_on(Box::pin(iot::run(&command, &remote, &printer)))??;
-            Ok(())
-        }
-        Command::Import { remote, options } => {
-            block_on(Box::pin(fleet::import(&options, &remote, &printer)))??;
-            Ok(())
-        }
-        Command::Export { remote, options } => {
-            block_on(Box::pin(fleet::export(&options, &remote, &printer)))??;
-            Ok(())
-        }
+        // A command is a large future, and runs once.
+        Command::Iot { remote, command } => call_api(remote, async |remote| {
+            Box::pin(iot::run(&command, remote, &printer)).await
+        }),
+        Command::Import { remote, options } => call_api(remote, async |remote| {
+            Box::pin(fleet::import(&options, remote, &printer)).await
+        }),
+        Command::Export { remote, options } => call_api(remote, async |remote| {
+            Box::pin(fleet::export(&options, remote, &printer)).await
+        }),
         Command::Completions { shell } => {
             let mut command = Arguments::command();
             let mut script = Vec::new();
@@ -340,6 +337,25 @@ fn make_certificates(
         return Ok(());
     }
     Err(Failure::Names(lacking.join("\n")))
+}
+
+/// Runs a command of the API client. With `--data`, it gets the directory of a running node and the cluster's folders.
+fn call_api<E: Into<Failure>>(
+    mut flags: api::Flags,
+    command: impl AsyncFnOnce(&api::Flags) -> Result<(), E>,
+) -> Result<(), Failure> {
+    block_on(Box::pin(async {
+        if let Some(data) = &flags.data {
+            // Conflicting flags are reported before a missing node.
+            let has_folder = api::Settings::load(&flags)?.folder_if_any().is_some();
+            flags.data = Some(socket::running_node(data).await?);
+            if !has_folder {
+                let client = api::ApiClient::connect(&api::Settings::load(&flags)?)?;
+                flags.local_folders = Some(client.folders().await?);
+            }
+        }
+        command(&flags).await.map_err(Into::<Failure>::into)
+    }))?
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Failure> {

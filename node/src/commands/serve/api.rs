@@ -1,4 +1,4 @@
-//! Opens the API: the services over the node's control, on each configured address.
+//! Puts the API's services together, and serves them on each configured address.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
         monitoring::{Observer, TokenUses},
     },
     commands::serve::{Error, node_services::ThroughShards},
-    config::{self, ListenAddress},
+    config::Config,
     integrations::Forwarding,
     mqtt::shards::Publisher,
     runtime::{
@@ -28,43 +28,27 @@ const HEALTH_EVERY: Duration = Duration::from_millis(500);
 
 /// The parts of the node that the API needs.
 pub(super) struct Parts<'a> {
-    pub addresses: Vec<ListenAddress>,
     pub control: &'a control::Handle,
     pub observer: &'a Observer,
     pub publisher: Publisher,
     pub forwarding: Forwarding,
     pub token_uses: TokenUses,
-    pub tasks: &'a Tasks,
-    pub files: &'a Files,
-    pub hangups: watch::Receiver<()>,
 }
 
-/// Serves until `drain` is cancelled.
-pub(super) async fn open(
-    config: &config::Api,
-    limits: config::Limits,
+/// All services. A node without `[api]` has them too, for its local socket.
+pub(super) async fn services(
+    config: &Config,
     parts: Parts<'_>,
-    drain: CancellationToken,
-) -> Result<(), Error> {
+    tasks: &Tasks,
+) -> Result<ApiBuilder, Error> {
     let Parts {
-        addresses,
         control,
         observer,
         publisher,
         forwarding,
         token_uses,
-        tasks,
-        files,
-        hangups,
     } = parts;
-    let pair = tls::CertificateFiles {
-        certificate: config.certificate_file.clone(),
-        key: config.key_file.clone(),
-        names: Vec::new(),
-    };
-    let certificates = tls::ServerCertificates::load("api", vec![pair])?;
-    tasks.spawn(Kind::Watch, certificates.clone().watch(hangups));
-    let tls = certificates.config(&[], tls::ClientAuth::Off)?;
+    let settings = config.api.as_ref();
     let context = ApiContext::new(Options {
         cluster: Arc::new(control.clone()),
         monitoring: Arc::new(observer.clone()),
@@ -72,21 +56,45 @@ pub(super) async fn open(
         log: Arc::new(observer.clone()),
         targets: Arc::new(forwarding),
         token_uses,
-        requires_key_proof: config.require_key_proof,
-        device_aliases: limits.device_aliases,
-        spool_bytes: limits.spool_bytes,
-        advertised: config.advertise.clone(),
-        audiences: config.audiences.clone(),
+        requires_key_proof: settings.is_some_and(|api| api.require_key_proof),
+        device_aliases: config.limits.device_aliases,
+        spool_bytes: config.limits.spool_bytes,
+        advertised: settings.and_then(|api| api.advertise.clone()),
+        audiences: settings.map_or_else(Vec::new, |api| api.audiences.clone()),
     });
     let api = context.add_to(ApiBuilder::new(tasks).await?);
     report_health(api.health(), control.clone(), tasks);
-    let api = api.build()?;
+    Ok(api)
+}
+
+/// Serves the addresses of `[api]`, if any, until the returned token is cancelled.
+pub(super) async fn listen(
+    config: &Config,
+    services: &ApiBuilder,
+    tasks: &Tasks,
+    files: &Files,
+    hangups: watch::Receiver<()>,
+) -> Result<CancellationToken, Error> {
+    let drain = CancellationToken::new();
+    let Some(settings) = &config.api else {
+        return Ok(drain);
+    };
+    let pair = tls::CertificateFiles {
+        certificate: settings.certificate_file.clone(),
+        key: settings.key_file.clone(),
+        names: Vec::new(),
+    };
+    let certificates = tls::ServerCertificates::load("api", vec![pair])?;
+    tasks.spawn(Kind::Watch, certificates.clone().watch(hangups));
+    let tls = certificates.config(&[], tls::ClientAuth::Off)?;
+    // Its own bindings, so that a flood of requests here leaves the local socket usable.
+    let api = services.clone().build()?;
     let slots = ConnectionSlots::new(files.for_api());
-    for address in addresses {
+    for address in config.to_listen(&settings.addresses) {
         let server = Server::bind(address).await?;
         server.serve(tasks, (files, &slots), &tls, api.clone(), drain.clone());
     }
-    Ok(())
+    Ok(drain)
 }
 
 fn report_health(health: Health, control: control::Handle, tasks: &Tasks) {

@@ -9,6 +9,7 @@ use mainstay_core::{
     limits::Limits,
     state::persistent_sessions::SessionLimits,
 };
+use mainstay_proto::internal::v1::local_server::LocalServer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{
     runtime,
@@ -18,10 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     admin,
+    api::ApiBuilder,
     cluster::{
         control::{self, Driver, Inbox, Parts},
         links::{self, Hub, HubHandle},
-        monitoring::{self, ActivitySource, Observer, TokenUses, TrafficSource},
+        monitoring::{self, ActivitySource, TokenUses, TrafficSource},
         raft,
         transport::{self, Credentials, IncomingLink},
     },
@@ -194,24 +196,33 @@ pub(super) async fn start(
     };
     let observer = node_services::observer(sources, consensus.channels, &raft, &control);
     start.keep_token_uses(token_uses.clone(), &control);
-    let api = start
-        .api(&control, &observer, &shards, token_uses, &forwarding)
-        .await?;
+    let parts = api::Parts {
+        control: &control,
+        observer: &observer,
+        publisher: shards::Publisher::new(shards.clone()),
+        forwarding: forwarding.clone(),
+        token_uses,
+    };
+    let services = api::services(config, parts, tasks).await?;
+    let api = api::listen(config, &services, tasks, &start.files, signals.hangups()).await?;
     start.stop_serving_if_diverged(&raft, &control, api.clone());
     start.keep_last_heard(&raft);
     start.first_token(&control, &raft);
     start.report_full_queues(&control, &raft, events);
     let (end, end_requests) = mpsc::channel(1);
-    start.local_socket(socket::Service {
-        name: start.name.clone(),
-        control: control.clone(),
-        raft: raft.clone(),
-        auth,
-        observer,
-        drainer: drainer.clone(),
-        spool_bytes: start.config.limits.spool_bytes,
-        end,
-    })?;
+    start.local_socket(
+        services,
+        socket::Service {
+            name: start.name.clone(),
+            control: control.clone(),
+            raft: raft.clone(),
+            auth,
+            observer,
+            drainer: drainer.clone(),
+            spool_bytes: start.config.limits.spool_bytes,
+            end,
+        },
+    )?;
     admin.set_started();
     Ok(Node {
         name: start.name,
@@ -378,33 +389,6 @@ impl Start<'_> {
         Ok(admin)
     }
 
-    /// Returns the token that stops the API.
-    async fn api(
-        &self,
-        control: &control::Handle,
-        observer: &Observer,
-        shards: &Shards,
-        token_uses: TokenUses,
-        forwarding: &Forwarding,
-    ) -> Result<CancellationToken, Error> {
-        let drain = CancellationToken::new();
-        if let Some(settings) = &self.config.api {
-            let parts = api::Parts {
-                addresses: self.config.to_listen(&settings.addresses),
-                control,
-                observer,
-                publisher: shards::Publisher::new(shards.clone()),
-                token_uses,
-                forwarding: forwarding.clone(),
-                tasks: &self.tasks,
-                files: &self.files,
-                hangups: self.signals.hangups(),
-            };
-            api::open(settings, self.config.limits, parts, drain.clone()).await?;
-        }
-        Ok(drain)
-    }
-
     fn keep_token_uses(&self, uses: TokenUses, control: &control::Handle) {
         let control = control.clone();
         // Before the log is replayed, nothing that is missing counts as gone.
@@ -476,9 +460,10 @@ impl Start<'_> {
         self.tasks.spawn(Kind::Watch, token);
     }
 
-    fn local_socket(&self, service: socket::Service) -> Result<(), Error> {
+    fn local_socket(&self, api: ApiBuilder, service: socket::Service) -> Result<(), Error> {
+        let api = api.with(LocalServer::new(service)).build()?;
         let slots = ConnectionSlots::new(self.files.for_commands());
-        let socket = socket::serve(self.data, service, slots, &self.tasks);
+        let socket = socket::serve(self.data, api, slots, &self.tasks);
         let socket = socket.map_err(|source| Error::Data {
             path: socket::socket_path(self.data),
             source,

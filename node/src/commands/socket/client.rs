@@ -8,6 +8,7 @@ use std::{
 
 use hyper_util::rt::TokioIo;
 use mainstay_proto::{
+    LOCAL_SOCKET,
     internal::v1::{
         LeaveRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse,
         StatusRequest, StatusResponse, UsageRequest, VerifyRequest, VerifyResponse,
@@ -144,7 +145,7 @@ pub type Client = LocalClient<Channel>;
 
 /// The socket of a data folder.
 pub fn socket_path(data: &Path) -> PathBuf {
-    data.join("local.sock")
+    data.join(LOCAL_SOCKET)
 }
 
 /// Asks the node of a data folder how the cluster is.

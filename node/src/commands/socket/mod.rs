@@ -6,6 +6,7 @@
 mod client;
 mod consistency;
 mod finalize;
+mod listener;
 mod measure;
 mod members;
 mod move_clients;
@@ -19,5 +20,6 @@ pub use client::{
     Client, Error, call, leave, measure_log, running_node, seed, seed_any, socket_path, status,
     status_any, usage, verify,
 };
+pub use listener::serve;
 pub use seed_file::{SeedError, SeedFile, name_warnings};
-pub use service::{Service, serve};
+pub use service::Service;

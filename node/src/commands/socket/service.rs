@@ -1,9 +1,6 @@
 //! The node's side of the local socket.
 
-use std::{
-    convert::Infallible, fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc,
-    time::Duration,
-};
+use std::sync::Arc;
 
 use mainstay_core::{
     ids::{BadFolderId, FolderId, ResourceId, SpaceId},
@@ -21,13 +18,12 @@ use mainstay_proto::internal::v1::{
     RemoveMemberRequest, RemoveMemberResponse, RevokeTokenRequest, RevokeTokenResponse,
     SeedRequest, SeedResponse, Seeded, StatusRequest, StatusResponse, UndrainRequest,
     UndrainResponse, UsageRequest, UsageResponse, VerifyRequest, VerifyResponse,
-    local_server::{Local, LocalServer},
+    local_server::Local,
 };
 use mainstay_proto::mainstay::v1::ListUsageRequest;
 use prost::Message;
-use tokio::{net::UnixListener, sync::mpsc};
-use tonic::{Request, Response, Status, service::Routes};
-use tower::ServiceExt;
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status};
 
 use crate::{
     api::{
@@ -40,7 +36,6 @@ use crate::{
         drain::{Drainer, EndRequest},
         socket::{
             SeedFile,
-            client::{Error as ClientError, socket_path},
             consistency::{self, DivergedState},
             finalize, measure, members, move_clients,
             seed_file::{Account, Broker, check_certificate, parse_id},
@@ -49,22 +44,8 @@ use crate::{
         },
     },
     mqtt::auth::{Authenticator, NotHashed},
-    runtime::{
-        connection_slots::ConnectionSlots,
-        http_server::{self, IdleLimits},
-        random,
-        tasks::{Kind, Tasks},
-    },
+    runtime::random,
 };
-
-/// A command asks at once and then goes away.
-const IDLE_LIMITS: IdleLimits = IdleLimits {
-    first: Duration::from_secs(5),
-    next: Duration::from_secs(60),
-    goodbye: Duration::from_secs(5),
-};
-/// Between two tries when accepting fails, as when the system has no file left: it would only fail again at once.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Answers the command line.
 #[derive(Clone, Debug)]
@@ -79,64 +60,6 @@ pub struct Service {
     pub spool_bytes: u64,
     /// Has the node end.
     pub end: mpsc::Sender<EndRequest>,
-}
-
-/// Binds the socket of a data folder, mode 0600, and returns a future that serves it.
-///
-/// # Errors
-/// If the socket cannot be bound.
-pub fn serve(
-    data: &Path,
-    service: Service,
-    slots: ConnectionSlots,
-    tasks: &Tasks,
-) -> io::Result<impl Future<Output = Result<(), Infallible>> + use<>> {
-    let path = socket_path(data);
-    if path.as_os_str().len() >= 108 {
-        return Err(io::Error::other(ClientError::PathTooLong { path }));
-    }
-    // The data folder is locked by this process, so a socket that lies there is nobody's.
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(&path)?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
-    Ok(accept(listener, service, slots, tasks.clone()))
-}
-
-async fn accept(
-    listener: UnixListener,
-    service: Service,
-    slots: ConnectionSlots,
-    tasks: Tasks,
-) -> Result<(), Infallible> {
-    let router = Routes::new(LocalServer::new(service))
-        .prepare()
-        .into_axum_router();
-    let builder = Arc::new(http_server::builder(&tasks).http2_only());
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let slot = slots.enter().await;
-        let (builder, router, stop) = (builder.clone(), router.clone(), tasks.stop().clone());
-        tasks.spawn(Kind::Request, async move {
-            let call = |request: http::Request<hyper::body::Incoming>| {
-                let answer = router.clone().oneshot(request);
-                async move {
-                    answer
-                        .await
-                        .unwrap_or_else(|never: Infallible| match never {})
-                }
-            };
-            let serve = http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call);
-            // A command that went away needs no answer.
-            let _ = slot.hold(serve).await;
-            Ok::<(), Infallible>(())
-        });
-    }
 }
 
 #[tonic::async_trait]

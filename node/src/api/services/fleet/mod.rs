@@ -6,9 +6,11 @@ mod log;
 mod rules;
 pub mod usage;
 
+use std::collections::BTreeSet;
+
 use mainstay_proto::mainstay::v1::{
-    ImportRequest, ImportResponse, ListLogRequest, ListLogResponse, ListUsageRequest,
-    ListUsageResponse, fleet_service_server::FleetService,
+    ImportRequest, ImportResponse, ListFoldersRequest, ListFoldersResponse, ListLogRequest,
+    ListLogResponse, ListUsageRequest, ListUsageResponse, fleet_service_server::FleetService,
 };
 use tonic::{Request, Response, Status};
 
@@ -40,6 +42,20 @@ impl FleetService for Fleet {
         log::read(&self.context, &caller, request.get_ref())
             .await
             .map(Response::new)
+    }
+
+    async fn list_folders(
+        &self,
+        request: Request<ListFoldersRequest>,
+    ) -> Result<Response<ListFoldersResponse>, Status> {
+        let caller = self.context.authenticate(&request).await?;
+        let state = self.context.cluster().read().await?;
+        // A folder with registries and brokers comes twice.
+        let folders: BTreeSet<_> = state.catalog().folders().collect();
+        let visible = folders.into_iter().filter(|id| caller.identity.sees(id));
+        Ok(Response::new(ListFoldersResponse {
+            folder_ids: visible.map(ToString::to_string).collect(),
+        }))
     }
 
     async fn list_usage(

@@ -88,7 +88,7 @@ impl Gateway {
             }
         };
         let method = &found.route.method;
-        if let Err(status) = self.caller.admit(method, &head.headers).await {
+        if let Err(status) = self.caller.admit(method, &head.headers, &origin).await {
             self.caller.bodies().discard(body).await;
             return encode::error(pool, &status);
         }

@@ -1,0 +1,79 @@
+//! Accepts connections on the local socket, and hands their requests to the API as those of an admin.
+
+use std::{
+    convert::Infallible, fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc,
+    time::Duration,
+};
+
+use hyper::body::Incoming;
+use tokio::net::UnixListener;
+
+use crate::{
+    api::{ApiBindings, Origin},
+    commands::socket::client::{Error as ClientError, socket_path},
+    runtime::{
+        connection_slots::ConnectionSlots,
+        http_server::{self, IdleLimits},
+        tasks::{Kind, Tasks},
+    },
+};
+
+/// A command asks at once and then goes away.
+const IDLE_LIMITS: IdleLimits = IdleLimits {
+    first: Duration::from_secs(5),
+    next: Duration::from_secs(60),
+    goodbye: Duration::from_secs(5),
+};
+/// Between two tries when accepting fails, as when the system has no file left: it would only fail again at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Binds the socket of a data folder, mode 0600, and returns a future that serves it.
+///
+/// # Errors
+/// If the socket cannot be bound.
+pub fn serve(
+    data: &Path,
+    api: ApiBindings,
+    slots: ConnectionSlots,
+    tasks: &Tasks,
+) -> io::Result<impl Future<Output = Result<(), Infallible>> + use<>> {
+    let path = socket_path(data);
+    if path.as_os_str().len() >= 108 {
+        return Err(io::Error::other(ClientError::PathTooLong { path }));
+    }
+    // The data folder is locked by this process, so a socket that lies there is nobody's.
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let listener = UnixListener::bind(&path)?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+    Ok(accept(listener, api, slots, tasks.clone()))
+}
+
+async fn accept(
+    listener: UnixListener,
+    api: ApiBindings,
+    slots: ConnectionSlots,
+    tasks: Tasks,
+) -> Result<(), Infallible> {
+    let builder = Arc::new(http_server::builder(&tasks));
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let slot = slots.enter().await;
+        let (builder, api, stop) = (builder.clone(), api.clone(), tasks.stop().clone());
+        tasks.spawn(Kind::Request, async move {
+            let call = |request: http::Request<Incoming>| {
+                let api = api.clone();
+                async move { api.answer(request, Origin::LocalSocket).await }
+            };
+            let serve = http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call);
+            // A command that went away needs no answer.
+            let _ = slot.hold(serve).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+}
