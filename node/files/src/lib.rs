@@ -11,3 +11,5 @@ pub mod code_page;
 mod der;
 
 pub mod pem;
+
+pub mod password_hash;
