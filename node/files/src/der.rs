@@ -1,94 +1,104 @@
-//! Tells certificates, keys and containers apart that are saved as bytes (DER), as Windows and Java do.
+//! Reads DER by tag and length, as far as certificates, keys and CRLs need it.
 //!
-//! Only [`crate::pem`] asks: it takes what is a certificate or a key, and names the command that makes PEM of the rest.
+//! Used on bytes from the network: it never panics and never copies. It is lenient on purpose: certificates of real
+//! devices have lengths and values that a strict parser refuses.
 
-/// What the bytes of a file are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    Certificate,
-    Pkcs8,
-    Pkcs1,
-    Sec1,
-    EncryptedKey,
-    /// Keys and certificates behind a passphrase: `.p12`, `.pfx`.
-    Pkcs12,
-    /// Certificates alone: `.p7b`.
-    Pkcs7,
-    JavaKeystore,
-    /// Something else in DER, such as a certificate request.
-    Other,
+pub const BOOLEAN: u8 = 0x01;
+pub const INTEGER: u8 = 0x02;
+pub const BIT_STRING: u8 = 0x03;
+pub const OCTET_STRING: u8 = 0x04;
+pub const OBJECT_ID: u8 = 0x06;
+pub const SEQUENCE: u8 = 0x30;
+
+/// Bytes of a length field beyond its first: four count to 4 GiB.
+const LENGTH_BYTES: usize = 4;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Element<'a> {
+    pub tag: u8,
+    pub body: &'a [u8],
+    /// With tag and length.
+    pub whole: &'a [u8],
 }
 
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OCTET_STRING: u8 = 0x04;
-const OBJECT_ID: u8 = 0x06;
-const SEQUENCE: u8 = 0x30;
-/// The version of a certificate, which version 1 leaves out.
-const VERSION: u8 = 0xa0;
-/// Elements of the signed part of a certificate without its version; requests and revocation lists have fewer.
-const OF_VERSION_1: usize = 6;
+/// Reads one element after the other.
+#[derive(Clone, Copy, Debug)]
+pub struct Reader<'a>(pub &'a [u8]);
 
-/// What a file is, if it is one sequence of DER from its first byte to the last.
-pub(crate) fn form(bytes: &[u8]) -> Option<Form> {
-    if bytes.starts_with(b"\xfe\xed\xfe\xed") {
-        return Some(Form::JavaKeystore);
-    }
-    // Java writes PKCS #12 without lengths.
-    if bytes.starts_with(&[SEQUENCE, 0x80, INTEGER, 1, 3]) {
-        return Some(Form::Pkcs12);
-    }
-    let (SEQUENCE, inside, []) = element(bytes)? else {
-        return None;
-    };
-    let parts = elements(inside)?;
-    let tags: Vec<u8> = parts.iter().map(|(tag, _)| *tag).collect();
-    Some(match tags[..] {
-        [INTEGER, SEQUENCE, OCTET_STRING, ..] => Form::Pkcs8,
-        [INTEGER, SEQUENCE, ..] => Form::Pkcs12,
-        [INTEGER, INTEGER, ..] => Form::Pkcs1,
-        [INTEGER, OCTET_STRING, ..] => Form::Sec1,
-        [OBJECT_ID, ..] => Form::Pkcs7,
-        [SEQUENCE, OCTET_STRING] => Form::EncryptedKey,
-        [SEQUENCE, SEQUENCE, BIT_STRING] => {
-            let signed = elements(parts.first()?.1)?;
-            let has_version = signed.first().is_some_and(|(tag, _)| *tag == VERSION);
-            if has_version || signed.len() >= OF_VERSION_1 {
-                Form::Certificate
-            } else {
-                Form::Other
+impl<'a> Reader<'a> {
+    /// The next element; `None` at the end, or if what follows is none.
+    pub fn element(&mut self) -> Option<Element<'a>> {
+        let (&tag, rest) = self.0.split_first()?;
+        // Tags of several bytes stand nowhere in what is walked.
+        if tag & 0x1f == 0x1f {
+            return None;
+        }
+        let (&first, rest) = rest.split_first()?;
+        let (length, rest) = match usize::from(first) {
+            short @ 0..=0x7f => (short, rest),
+            long => {
+                let count = long & 0x7f;
+                if !(1..=LENGTH_BYTES).contains(&count) {
+                    return None;
+                }
+                let (bytes, rest) = rest.split_at_checked(count)?;
+                let length = bytes.iter().fold(0, |sum, &b| sum << 8 | u64::from(b));
+                (usize::try_from(length).ok()?, rest)
             }
-        }
-        _ => Form::Other,
-    })
-}
-
-type Element<'a> = (u8, &'a [u8]);
-
-fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
-    let mut found = Vec::new();
-    while !bytes.is_empty() {
-        let (tag, content, rest) = element(bytes)?;
-        found.push((tag, content));
-        bytes = rest;
+        };
+        let (body, rest) = rest.split_at_checked(length)?;
+        let whole = &self.0[..self.0.len() - rest.len()];
+        self.0 = rest;
+        Some(Element { tag, body, whole })
     }
-    Some(found)
+
+    /// The body of the next element, which must have this tag.
+    pub fn body(&mut self, tag: u8) -> Option<&'a [u8]> {
+        self.element()
+            .filter(|element| element.tag == tag)
+            .map(|element| element.body)
+    }
+
+    /// The next element if it has this tag; otherwise nothing is consumed.
+    pub fn optional(&mut self, tag: u8) -> Option<Element<'a>> {
+        (self.0.first() == Some(&tag)).then(|| self.element())?
+    }
+
+    /// The remaining elements, up to the first malformed one.
+    pub fn elements(mut self) -> impl Iterator<Item = Element<'a>> {
+        std::iter::from_fn(move || self.element())
+    }
 }
 
-/// Tag and content of the first element, and what follows it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, first], rest) = bytes.split_first_chunk()?;
-    let (length, rest) = match first {
-        ..=0x7f => (usize::from(first), rest),
-        0x81..=0x84 => {
-            let (length, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-            let length = length
-                .iter()
-                .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
-            (length, rest)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elements_are_read_in_turn_with_lengths_of_any_form() {
+        let mut reader = Reader(&[2, 1, 7, 4, 0x81, 2, 8, 9, 0x30, 0x84, 0, 0, 0, 0]);
+        assert_eq!(reader.body(INTEGER), Some(&[7][..]));
+        let octets = reader.element().unwrap();
+        assert_eq!(
+            (octets.body, octets.whole),
+            (&[8, 9][..], &[4, 0x81, 2, 8, 9][..])
+        );
+        assert_eq!(reader.body(SEQUENCE), Some(&[][..]));
+        assert!(reader.element().is_none());
+    }
+
+    #[test]
+    fn what_is_cut_off_or_no_der_ends_the_reading() {
+        for bytes in [
+            &[2][..],
+            &[2, 2, 1],
+            &[2, 0x80, 1],
+            &[2, 0x85, 0, 0, 0, 0, 1, 1],
+            &[2, 0x84, 0xff, 0xff, 0xff, 0xff],
+            &[0x1f, 1, 1],
+            &[2, 0x82, 1],
+        ] {
+            assert!(Reader(bytes).element().is_none(), "{bytes:x?}");
         }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
+    }
 }

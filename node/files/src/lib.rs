@@ -8,7 +8,11 @@ pub mod text;
 
 pub mod code_page;
 
-mod der;
+pub mod der;
+
+mod der_form;
+
+pub mod x509;
 
 pub mod pem;
 

@@ -18,7 +18,7 @@ use rustls::pki_types::{
 };
 
 use crate::{
-    der::{self, Form},
+    der_form::{self, Form},
     text,
 };
 
@@ -157,7 +157,7 @@ pub fn certificates_of_file(path: &Path) -> Result<Vec<CertificateDer<'static>>,
 ///
 /// [`Error`].
 pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    match der::form(text) {
+    match der_form::form(text) {
         None => {}
         Some(Form::Certificate) => return Ok(vec![text.to_vec().into()]),
         Some(Form::Pkcs8 | Form::Pkcs1 | Form::Sec1 | Form::EncryptedKey | Form::Other) => {
@@ -213,7 +213,7 @@ pub fn key_of_file(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 ///
 /// [`Error`].
 pub fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
-    match der::form(text) {
+    match der_form::form(text) {
         None => {}
         Some(Form::Pkcs8) => return Ok(PrivateKeyDer::Pkcs8(text.to_vec().into())),
         Some(Form::Pkcs1) => return Ok(PrivateKeyDer::Pkcs1(text.to_vec().into())),
@@ -288,7 +288,7 @@ pub fn blocks(text: &[u8]) -> Result<Vec<Block>, Error> {
             line,
             der: Vec::new(),
         };
-        if block.kind().is_some() || block.is_certificate() {
+        if block.kind().is_some() || block.is_certificate() || block.label == "RSA PUBLIC KEY" {
             // The old form of a key with a passphrase has headers.
             if body.contains("Proc-Type:") {
                 return Err(Error::Encrypted { line });
@@ -311,6 +311,11 @@ pub fn blocks(text: &[u8]) -> Result<Vec<Block>, Error> {
 pub fn write_certificates<T: AsRef<[u8]>>(certificates: &[T]) -> String {
     let all = certificates.iter();
     all.map(|der| write("CERTIFICATE", der.as_ref())).collect()
+}
+
+/// A SubjectPublicKeyInfo as a text that every library reads.
+pub fn write_public_key(der: &[u8]) -> String {
+    write("PUBLIC KEY", der)
 }
 
 /// A private key as a text that every library reads.

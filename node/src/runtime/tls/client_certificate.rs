@@ -6,12 +6,12 @@
 //! certificates are public. Where TLS ends at a proxy, the proxy has checked that proof.
 
 use mainstay_core::state::catalog::Fingerprint;
+use mainstay_files::x509::Fields;
 use rustls::pki_types::UnixTime;
 
 use super::{
     TlsServer, TlsSession,
     subject_key::{KeyKind, SubjectKey, UnsupportedCertificate},
-    x509::Fields,
 };
 use crate::runtime::tls::client_verifier::ExpiredPolicy;
 

@@ -5,13 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use mainstay_files::pem;
+use mainstay_files::{
+    pem,
+    x509::{Fields, not_after},
+};
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
 };
-
-use super::x509::{Fields, not_after};
 
 /// Where a server certificate comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]

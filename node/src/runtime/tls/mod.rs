@@ -9,7 +9,6 @@ mod changes;
 mod client_certificate;
 mod client_verifier;
 mod config;
-mod der;
 mod handshake;
 mod key_pair;
 mod key_proof;
@@ -18,7 +17,6 @@ mod resolver;
 mod server_certificates;
 mod session;
 mod subject_key;
-mod x509;
 
 #[cfg(test)]
 mod client_certificate_test;
@@ -36,7 +34,8 @@ pub use config::TlsServer;
 pub use handshake::{HandshakeError, TlsConnection, shake_hands};
 pub use key_pair::{CertificateFiles, ConfigError};
 pub use key_proof::proves_key;
+pub use mainstay_files::x509::{dns_names, not_after};
+pub use resolver::canonical_server_name;
 pub use server_certificates::{ClientAuth, ServerCertificates};
 pub use session::{Progress, RecordError, TlsSession};
-pub use subject_key::{KeyKind, UnsupportedCertificate};
-pub use x509::{dns_names, not_after};
+pub use subject_key::{KeyKind, UnsupportedCertificate, public_key};

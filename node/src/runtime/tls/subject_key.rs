@@ -6,16 +6,15 @@
 
 use std::fmt;
 
+use mainstay_files::{
+    der::{BIT_STRING, Element, INTEGER, OBJECT_ID, Reader, SEQUENCE},
+    x509::Fields,
+};
 use rustls::{
     SignatureScheme,
     pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer},
 };
 use webpki::{RawPublicKeyEntity, ring as algorithms};
-
-use super::{
-    der::{BIT_STRING, INTEGER, OBJECT_ID, Reader, SEQUENCE},
-    x509::Fields,
-};
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 const RSA_PSS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0a];
@@ -124,6 +123,23 @@ pub(super) enum Version {
     Tls13,
 }
 
+/// The kind of a SubjectPublicKeyInfo, and the key in it as `ring` takes it.
+///
+/// # Errors
+///
+/// Why its signatures cannot be verified.
+pub fn public_key(info: &[u8]) -> Result<(KeyKind, &[u8]), UnsupportedCertificate> {
+    let key = || {
+        let mut parts = Reader(Reader(info).body(SEQUENCE)?);
+        parts.body(SEQUENCE)?;
+        parts.body(BIT_STRING)?.get(1..)
+    };
+    let (kind, key) = kind(info)
+        .zip(key())
+        .ok_or(UnsupportedCertificate::Unreadable)?;
+    Ok((kind?, key))
+}
+
 impl<'a> SubjectKey<'a> {
     /// The key of a certificate.
     pub(super) fn of(certificate: &'a [u8]) -> Result<Self, UnsupportedCertificate> {
@@ -230,7 +246,7 @@ fn rsa(key: &[u8]) -> Option<Result<KeyKind, UnsupportedCertificate>> {
 }
 
 fn curve(
-    parameters: super::der::Element<'_>,
+    parameters: Element<'_>,
     point: &[u8],
 ) -> Result<KeyKind, UnsupportedCertificate> {
     let (kind, length) = match (parameters.tag, parameters.body) {
