@@ -26,6 +26,8 @@ use mainstay_files::{
 
 /// The smallest size that current clients accept, and the largest that small TLS libraries support by default.
 const RSA_BITS: usize = 2048;
+/// A device without a real-time clock starts in 1970, and would reject a certificate that is valid only later.
+const FIRST_YEAR: i32 = 1970;
 
 /// The algorithm of a new key: ECDSA on P-256, or RSA for clients that support nothing else.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -246,6 +248,7 @@ impl Authority {
             source,
         };
         let mut params = CertificateParams::new(names.to_vec()).map_err(make)?;
+        params.not_before = rcgen::date_time_ymd(FIRST_YEAR, 1, 1);
         params
             .subject_alt_names
             .extend(addresses.iter().copied().map(SanType::IpAddress));
@@ -311,6 +314,7 @@ impl IssuedCertificate {
 
 fn params() -> CertificateParams {
     let mut params = CertificateParams::default();
+    params.not_before = rcgen::date_time_ymd(FIRST_YEAR, 1, 1);
     params
         .distinguished_name
         .push(DnType::CommonName, "Mainstay development CA");
