@@ -1,8 +1,11 @@
 //! The group `certificate` of registries, devices and brokers.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
 
-use mainstay_files::{pem, text};
+use mainstay_files::{pem, text, x509::Fields};
 
 use super::{
     Error,
@@ -122,6 +125,7 @@ pub(super) fn read(file: &Path) -> Result<String, Error> {
         path: file.to_owned(),
         source,
     })?;
+    warn_if_ca(file, &bytes);
     let text = text::decode_lossy(&bytes);
     if !text.contains("-----BEGIN ") {
         let certificates =
@@ -134,4 +138,19 @@ pub(super) fn read(file: &Path) -> Result<String, Error> {
         return Err(unusable(why.to_owned()));
     }
     Ok(text.into_owned())
+}
+
+/// `CA:TRUE` alone says nothing: `openssl req -x509` puts it into every self-signed device certificate.
+fn warn_if_ca(file: &Path, bytes: &[u8]) {
+    let certificates = pem::certificates(bytes).unwrap_or_default();
+    let first = certificates.first().and_then(|der| Fields::of(der));
+    if first.is_some_and(|one| one.has_key_cert_sign()) {
+        // Standard error may be closed.
+        let _ = writeln!(
+            io::stderr(),
+            "warning: {} is a CA certificate, and adding it does not let the certificates that it signed log in; \
+             to trust it, use `mainstay issuer set NAME --ca-cert FILE`",
+            file.display()
+        );
+    }
 }

@@ -1,0 +1,58 @@
+//! From a certificate chain to the issuer, login name and attributes of its holder.
+
+use std::sync::Arc;
+
+use mainstay_core::{
+    ids::SpaceId,
+    state::catalog::{Catalog, Issuer, SerialHash, Trust},
+    time::WallTime,
+};
+use mainstay_files::x509::Fields;
+use rustls::pki_types::CertificateDer;
+
+use super::{chain::ChainValidator, field, refusal::CaRefusal, signed::serial_hash};
+use crate::mqtt::auth::issued::{IssuedLogin, Proof};
+
+/// `chain` begins with the client's certificate, whose key the handshake must have proven.
+///
+/// If several issuers accept the chain, the first by name decides; a revocation in any of them refuses it.
+///
+/// # Errors
+///
+/// [`CaRefusal`].
+pub fn verify(
+    catalog: &Catalog,
+    space: &SpaceId,
+    chain: &[CertificateDer<'_>],
+    now: WallTime,
+) -> Result<IssuedLogin, CaRefusal> {
+    let mut accepting = Vec::new();
+    let mut refusal = CaRefusal::Untrusted;
+    for issuer in catalog.issuers(space) {
+        let Trust::Ca(trust) = &issuer.settings.trust else {
+            continue;
+        };
+        let is_revoked = |hash: &SerialHash| catalog.is_revoked(space, &issuer.id, hash);
+        match ChainValidator::new(trust, &is_revoked).validate(chain, now.0.div_euclid(1_000_000_000)) {
+            Ok(()) => accepting.push(issuer),
+            Err(CaRefusal::Revoked) => return Err(CaRefusal::Revoked),
+            Err(CaRefusal::Untrusted) => {}
+            Err(other) => refusal = other,
+        }
+    }
+    let issuer = accepting.into_iter().min_by(|a, b| a.name.cmp(&b.name));
+    let leaf = chain.first().and_then(|der| Fields::of(der));
+    let (issuer, leaf) = issuer.zip(leaf).ok_or(refusal)?;
+    identify(issuer, &leaf)
+}
+
+fn identify(issuer: &Arc<Issuer>, leaf: &Fields<'_>) -> Result<IssuedLogin, CaRefusal> {
+    let attributes = issuer.settings.attribute_fields.iter();
+    let attributes = attributes.map(|(name, from)| Ok((name.clone(), Arc::from(field::value(leaf, from)?))));
+    Ok(IssuedLogin {
+        issuer: issuer.clone(),
+        login: field::value(leaf, &issuer.settings.login_field)?,
+        attributes: attributes.collect::<Result<_, CaRefusal>>()?,
+        proof: Proof::Certificate(serial_hash(leaf.issuer, leaf.serial)),
+    })
+}
