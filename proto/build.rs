@@ -28,18 +28,18 @@ const SECRET: &[&str] = &[
     ".yandex.cloud.iam.v1.CreateIamTokenResponse",
     ".yandex.cloud.iam.v1.RevokeIamTokenRequest",
     ".mainstay.v1.PasswordItem",
+    ".mainstay.v1.NewPassword",
+    ".mainstay.v1.UserPassword",
+    ".mainstay.v1.JwtKey",
+    ".mainstay.v1.JwtTrust",
+    ".mainstay.v1.CreateTokenRequest",
+    ".mainstay.v1.CreateTokenResponse",
+    ".mainstay.v1.CreateServiceAccountResponse",
     ".mainstay.v1.KafkaTarget",
     ".mainstay.v1.MqttTarget",
     ".mainstay.v1.PostgresTarget",
     ".mainstay.v1.TargetTls",
     ".mainstay.v1.WebhookTarget",
-];
-
-/// The same of the internal package.
-const INTERNAL_SECRET: &[&str] = &[
-    ".mainstay.internal.v1.CreateTokenRequest",
-    ".mainstay.internal.v1.CreateTokenResponse",
-    ".mainstay.internal.v1.CreateServiceAccountResponse",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -56,7 +56,6 @@ fn internal(root: &Path) -> Result<(), Box<dyn Error>> {
     let files = ["internal/v1/cluster.proto", "internal/v1/local.proto"];
     let descriptors = protox::compile(files, [root])?;
     let mut prost = tonic_prost_build::Config::new();
-    prost.skip_debug(INTERNAL_SECRET);
     for message in ["BackupPart", "BackupDescription"] {
         // The local socket gives the same as the API.
         let (internal, public) = (
@@ -74,9 +73,12 @@ fn internal(root: &Path) -> Result<(), Box<dyn Error>> {
 fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let base = root.join("public");
     let mut files = vec![
+        "mainstay/v1/access.proto".to_owned(),
         "mainstay/v1/backup.proto".to_owned(),
+        "mainstay/v1/cluster.proto".to_owned(),
         "mainstay/v1/fleet.proto".to_owned(),
         "mainstay/v1/integration.proto".to_owned(),
+        "mainstay/v1/token.proto".to_owned(),
     ];
     files.extend(ALSO.iter().map(|file| (*file).to_owned()));
     collect(&base, &base.join("yandex"), &mut files)?;

@@ -126,7 +126,7 @@ def suites() -> list[Job]:
     def suite(name: str, part: str, command: str, load: Load, *needs: str) -> Job:
         return Job(name, part, command, load, ("build", "python", *needs), after=("packages",))
 
-    files = "limits,json_rules,terraform,program,migration,sdk_programs,commands,sdk,once"
+    files = "limits,json_rules,terraform,program,migration,sdk_programs,commands,local_socket,sdk,once"
     server = f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{files}}}.py"
     api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": HEAVY}
     descriptors = '"$TARGET/debug/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
@@ -137,8 +137,10 @@ def suites() -> list[Job]:
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT, "cargo-deny"),
         suite("api-server", "api", server, LIGHT, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
+        suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
+        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY, "packages"),
         suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build", "packages"),
         suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', HEAVY, "packages"),
         suite("groups-backlog", "groups", GROUP_BACKLOG, HEAVY, "mqload-build"),

@@ -17,8 +17,10 @@ pub mod mqtt;
 
 pub mod integrations;
 
-pub mod api;
-
 pub mod admin;
+
+pub mod drain;
+
+pub mod api;
 
 pub mod commands;

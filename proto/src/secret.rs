@@ -5,9 +5,10 @@
 use std::fmt;
 
 use crate::{
-    internal::v1::{CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse},
     mainstay::v1::{
-        KafkaTarget, MqttTarget, PasswordItem, PostgresTarget, TargetTls, WebhookTarget,
+        CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse, JwtKey, JwtTrust,
+        KafkaTarget, MqttTarget, NewPassword, PasswordItem, PostgresTarget, TargetTls,
+        UserPassword, WebhookTarget,
     },
     yandex::cloud::{
         iam::v1::{CreateIamTokenRequest, CreateIamTokenResponse, RevokeIamTokenRequest},
@@ -43,12 +44,16 @@ name_only!(
     CreateServiceAccountResponse,
     CreateTokenRequest,
     CreateTokenResponse,
+    JwtKey,
+    JwtTrust,
     KafkaTarget,
     MqttTarget,
+    NewPassword,
     PasswordItem,
     PostgresTarget,
     RevokeIamTokenRequest,
     TargetTls,
+    UserPassword,
     WebhookTarget,
 );
 

@@ -27,7 +27,7 @@ pub use self::{
         passwords::{WeakPassword, check_password},
         tokens,
     },
-    services::{backup, fleet::usage},
+    services::{backup, cluster::NodeParts, fleet::usage},
     transport::{
         bindings::ApiBindings,
         builder::{ApiBuilder, Health},

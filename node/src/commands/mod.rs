@@ -4,8 +4,6 @@ pub mod authority;
 
 pub mod certify;
 
-pub mod drain;
-
 pub mod socket;
 
 pub mod serve;

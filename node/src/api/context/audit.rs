@@ -20,6 +20,8 @@ pub(crate) struct AuditLine<'a> {
     pub(crate) event: &'a str,
     pub(crate) subject: &'a str,
     pub(crate) resource: &'a str,
+    /// Of a user, role, issuer or route.
+    pub(crate) name: Option<&'a str>,
     pub(crate) folder: &'a str,
     /// The ID of the request.
     pub(crate) request: &'a str,
@@ -52,6 +54,7 @@ pub(crate) fn change(line: &AuditLine<'_>, code: Code) {
         event = %format_args!("{PREFIX}.iot.{}", line.event),
         subject = line.subject,
         resource = line.resource,
+        name = line.name,
         folder = line.folder,
         request = line.request,
         result = ?code,
@@ -61,12 +64,17 @@ pub(crate) fn change(line: &AuditLine<'_>, code: Code) {
 
 /// A token was made or ended, or that was refused. `request` is the ID of the request.
 pub(crate) fn token(event: &str, subject: Subject, of: &str, request: &str, code: Code) {
+    cluster(&format!("iam.{event}"), subject, of, request, code);
+}
+
+/// A call that concerns no folder. `event` is `mainstay.DrainNode` and the like, and `of` what it affects.
+pub(crate) fn cluster(event: &str, subject: Subject, of: &str, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };
     tracing::info!(
         target: "audit",
-        event = %format_args!("{PREFIX}.iam.{event}"),
+        event = %format_args!("{PREFIX}.{event}"),
         subject = subject_field(subject),
         resource = of,
         request,
@@ -95,7 +103,7 @@ pub(crate) fn backup(subject: Subject, request: &str, code: Code) {
 pub(crate) struct ImportAudit {
     /// Those of the request's items.
     pub(crate) folders: BTreeSet<FolderId>,
-    /// What was created, or got a password or certificate.
+    /// What was created or changed.
     pub(crate) changed: BTreeSet<ResourceId>,
     /// What was refused.
     pub(crate) refused_resources: BTreeSet<ResourceId>,
@@ -105,7 +113,13 @@ pub(crate) struct ImportAudit {
 }
 
 /// One line a request of an import, not one an item: the client has the status of each. `request` is the ID of the request.
-pub(crate) fn import(subject: Subject, import: &ImportAudit, request: &str, code: Code) {
+pub(crate) fn import(
+    event: &str,
+    subject: Subject,
+    import: &ImportAudit,
+    request: &str,
+    code: Code,
+) {
     let Some(left_out) = left_out(code) else {
         return;
     };
@@ -114,7 +128,7 @@ pub(crate) fn import(subject: Subject, import: &ImportAudit, request: &str, code
     let refused = import.refused_resources.iter().map(ResourceId::as_str);
     tracing::info!(
         target: "audit",
-        event = %format_args!("{PREFIX}.iot.devices.Import"),
+        event = %format_args!("{PREFIX}.iot.{event}"),
         subject = subject_field(subject),
         folder = folders.collect::<Vec<_>>().join(","),
         resource = resources.collect::<Vec<_>>().join(","),

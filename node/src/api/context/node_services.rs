@@ -1,13 +1,14 @@
 //! What the services need of the node besides its cluster's state. `mainstay serve` connects them; a test or a node
 //! without one of them uses those that do nothing.
 
-use std::{fmt, sync::Arc};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use bytes::Bytes;
 use mainstay_core::{
     ids::{Principal, ResourceId},
     protocol::topic::TopicName,
     state::integrations::Integration,
+    time::WallTime,
 };
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::{
@@ -101,6 +102,9 @@ pub trait Monitoring: fmt::Debug + Send + Sync + 'static {
 
     /// By registry and broker.
     async fn traffic(&self) -> ClusterTraffic;
+
+    /// When tokens and service accounts were last used, and the names of the nodes that did not respond.
+    async fn token_uses(&self) -> (HashMap<ResourceId, WallTime>, Vec<String>);
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,5 +118,9 @@ impl Monitoring for NoMonitoring {
 
     async fn traffic(&self) -> ClusterTraffic {
         ClusterTraffic::default()
+    }
+
+    async fn token_uses(&self) -> (HashMap<ResourceId, WallTime>, Vec<String>) {
+        (HashMap::new(), Vec::new())
     }
 }

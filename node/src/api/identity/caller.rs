@@ -58,13 +58,12 @@ impl fmt::Display for Subject {
 }
 
 impl TokenIdentity {
-    /// The origin is an extension, which only the server sets: no header makes a caller local.
     pub(crate) async fn of_request<T>(
         cluster: &dyn ClusterState,
         uses: &TokenUses,
         request: &Request<T>,
     ) -> Result<Self, Status> {
-        if request.extensions().get::<Origin>() == Some(&Origin::LocalSocket) {
+        if Origin::is_local(request) {
             return Ok(Self {
                 subject: Subject::LocalSocket,
                 grant: Grant {

@@ -18,6 +18,8 @@ pub(crate) enum Action {
     Change,
     /// Publishes in a principal's name.
     Publish,
+    /// Reads the status of the cluster.
+    Monitor,
     /// Gives rights to others.
     Administer,
 }
@@ -28,7 +30,8 @@ impl Action {
         match role {
             Role::Admin => true,
             Role::Editor => matches!(self, Self::Read | Self::Change | Self::Publish),
-            Role::Viewer | Role::Operator => self == Self::Read,
+            Role::Viewer => self == Self::Read,
+            Role::Operator => matches!(self, Self::Read | Self::Monitor),
             Role::Publisher => self == Self::Publish,
         }
     }
@@ -39,6 +42,7 @@ impl Action {
             Self::Read => Role::Viewer,
             Self::Change => Role::Editor,
             Self::Publish => Role::Publisher,
+            Self::Monitor => Role::Operator,
             Self::Administer => Role::Admin,
         }
     }
@@ -81,15 +85,18 @@ mod tests {
 
     #[test]
     fn the_table_of_roles() {
-        use Action::{Administer, Change, Publish, Read};
+        use Action::{Administer, Change, Monitor, Publish, Read};
         for (role, may) in [
-            (Role::Admin, &[Read, Change, Publish, Administer][..]),
+            (
+                Role::Admin,
+                &[Read, Change, Publish, Monitor, Administer][..],
+            ),
             (Role::Editor, &[Read, Change, Publish]),
             (Role::Viewer, &[Read]),
             (Role::Publisher, &[Publish]),
-            (Role::Operator, &[Read]),
+            (Role::Operator, &[Read, Monitor]),
         ] {
-            for action in [Read, Change, Publish, Administer] {
+            for action in [Read, Change, Publish, Monitor, Administer] {
                 let found = action.is_of(role);
                 assert_eq!(found, may.contains(&action), "{role:?} {action:?}");
             }

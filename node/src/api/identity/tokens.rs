@@ -1,6 +1,6 @@
 //! Secrets of bearer tokens, and keys of service accounts.
 //!
-//! The local socket makes tokens and accounts by [`mint`] and [`make_key`], IamTokenService makes tokens too. Only
+//! TokenService makes tokens and accounts by [`mint`] and [`make_key`], IamTokenService makes tokens too. Only
 //! hashes and public keys are kept. Secrets are never logged.
 
 use std::{fmt, io};

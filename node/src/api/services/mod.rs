@@ -1,6 +1,8 @@
 //! The services of the API, each over the same [`ApiContext`]. Nothing imports them but tests.
 
+pub(crate) mod access;
 pub mod backup;
+pub mod cluster;
 pub(crate) mod endpoint;
 pub(crate) mod fleet;
 pub(crate) mod iam;
@@ -9,11 +11,15 @@ pub(crate) mod monitoring;
 pub(crate) mod operations;
 pub(crate) mod publish;
 pub(crate) mod resources;
+pub(crate) mod tokens;
 
 use mainstay_proto::{
     mainstay::v1::{
-        backup_service_server::BackupServiceServer, fleet_service_server::FleetServiceServer,
+        access_service_server::AccessServiceServer,
+        backup_service_server::BackupServiceServer, cluster_service_server::ClusterServiceServer,
+        fleet_service_server::FleetServiceServer,
         integration_service_server::IntegrationServiceServer,
+        token_service_server::TokenServiceServer,
     },
     yandex::cloud::{
         endpoint::api_endpoint_service_server::ApiEndpointServiceServer,
@@ -38,9 +44,17 @@ use http::HeaderMap;
 use tonic::Status;
 
 use self::{
-    backup::Backups, endpoint::Endpoints, fleet::Fleet, iam::IamTokens,
-    integrations::IntegrationHandler, operations::OperationHandler, publish::DataServices,
+    access::AccessHandler,
+    backup::Backups,
+    cluster::{ClusterHandler, NodeParts},
+    endpoint::Endpoints,
+    fleet::Fleet,
+    iam::IamTokens,
+    integrations::IntegrationHandler,
+    operations::OperationHandler,
+    publish::DataServices,
     resources::ResourceService,
+    tokens::TokenHandler,
 };
 use crate::api::{
     context::api_context::ApiContext,
@@ -56,7 +70,14 @@ const WITHOUT_TOKEN: [&str; 3] = [
 ];
 
 impl ApiContext {
-    /// Adds all services.
+    /// Adds the service that operates a running node.
+    #[must_use]
+    pub fn add_cluster_to(&self, api: ApiBuilder, node: NodeParts) -> ApiBuilder {
+        let context = self.clone();
+        api.with(ClusterServiceServer::new(ClusterHandler { context, node }))
+    }
+
+    /// Adds all other services.
     #[must_use]
     pub fn add_to(&self, api: ApiBuilder) -> ApiBuilder {
         let context = || self.clone();
@@ -85,6 +106,10 @@ impl ApiContext {
                 context: context(),
             }))
             .with(IamTokenServiceServer::new(IamTokens { context: context() }))
+            .with(TokenServiceServer::new(TokenHandler { context: context() }))
+            .with(AccessServiceServer::new(AccessHandler {
+                context: context(),
+            }))
             .with(FleetServiceServer::new(Fleet { context: context() }))
             .with(IntegrationServiceServer::new(IntegrationHandler::new(
                 context(),

@@ -1,5 +1,7 @@
 //! Connection logs and monitoring data as the API shows them, gathered by `cluster::monitoring`.
 
+use std::collections::HashMap;
+
 use mainstay_core::{ids::ResourceId, time::WallTime};
 use mainstay_proto::{
     mainstay::v1::{ListLogRequest, ListLogResponse, LogLine},
@@ -82,6 +84,10 @@ impl Monitoring for Observer {
 
     async fn traffic(&self) -> ClusterTraffic {
         Self::traffic(self).await
+    }
+
+    async fn token_uses(&self) -> (HashMap<ResourceId, WallTime>, Vec<String>) {
+        Self::token_uses(self).await
     }
 }
 

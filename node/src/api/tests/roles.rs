@@ -62,6 +62,9 @@ const WITHOUT_ROLE: [&str; 8] = [
     "IntegrationService.SetStreamConnection",
 ];
 
+/// These need a role on all folders; `cluster-tests/api/operations.py` calls them with each role.
+const CLUSTER_WIDE: [&str; 2] = ["ClusterService", "TokenService"];
+
 /// The IDs that a request can name.
 #[derive(Debug, Default)]
 struct Customer {
@@ -299,6 +302,7 @@ async fn the_manual_has_what_each_role_may_do() {
         let service = method.service.rsplit('.').next().unwrap().to_owned();
         let is_ours = ["iot", "mainstay", "operation", "iam", "endpoint"];
         if !is_ours.iter().any(|part| method.service.contains(part))
+            || CLUSTER_WIDE.contains(&&*service)
             || WITHOUT_ROLE.contains(&&*format!("{service}.{}", method.name))
         {
             continue;

@@ -30,7 +30,7 @@ use super::{
 /// Requests at once whose token is checked or that are under way, from the whole body to the answer. A small one holds at
 /// most 64 KiB, so 64 MiB.
 const AT_ONCE: usize = 1_024;
-/// The longest that a call may take, whatever its client allows. The slowest wait is that of a revocation for a node
+/// The longest that a call over the network may take, whatever its client allows. The slowest wait is that of a revocation for a node
 /// to be declared down, a few seconds; an import of 2,000 items takes less than this on a slow disk.
 const LONGEST: Duration = Duration::from_secs(120);
 /// Length prefix and flag of a message of gRPC.
@@ -46,6 +46,13 @@ pub enum Origin {
     },
     /// The node's Unix socket. Its file permissions replace the token.
     LocalSocket,
+}
+
+impl Origin {
+    /// The origin is an extension, which only the server sets: no header makes a caller local.
+    pub(crate) fn is_local<T>(request: &tonic::Request<T>) -> bool {
+        request.extensions().get::<Self>() == Some(&Self::LocalSocket)
+    }
 }
 
 /// One request of either binding.
@@ -177,7 +184,12 @@ impl Dispatcher {
     async fn within_bounds(&self, call: Call) -> Result<Answer, Status> {
         let _running = self.permit()?;
         self.check(&call).await?;
-        let allowed = timeout(&call.headers)?.map_or(LONGEST, |asked| asked.min(LONGEST));
+        let longest = match call.origin {
+            Origin::Network { .. } => LONGEST,
+            // `mainstay node leave` waits for a whole drain.
+            Origin::LocalSocket => Duration::MAX,
+        };
+        let allowed = timeout(&call.headers)?.map_or(longest, |asked| asked.min(longest));
         tokio::time::timeout(allowed, self.handle(call))
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("the deadline has passed")))

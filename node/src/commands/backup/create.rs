@@ -51,7 +51,8 @@ impl StateStream {
     /// If it does not answer, or the cluster has no quorum.
     pub async fn of_folder(data: &Path) -> Result<Self, Error> {
         let node = socket::running_node(data).await?;
-        let ask = |mut client: socket::Client| async move { client.backup(BackupRequest {}).await };
+        let ask =
+            |client: socket::Client| async move { client.local().backup(BackupRequest {}).await };
         Ok(Self {
             parts: socket::call(&node, ask).await?,
             from: format!("the node of {}", node.display()),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use mainstay_client::output::Printer;
-use mainstay_proto::internal::v1::StatusResponse;
+use mainstay_proto::mainstay::v1::ClusterStatus;
 
 use super::Failure;
 use crate::{
@@ -30,7 +30,7 @@ pub(super) struct Invitation {
 /// Makes the files, and prints the configuration. `status` is that of the cluster, if a member is here.
 pub(super) fn run(
     invitation: &Invitation,
-    status: Option<&StatusResponse>,
+    status: Option<&ClusterStatus>,
     printer: &Printer,
 ) -> Result<(), Failure> {
     let name = &invitation.name;
@@ -44,7 +44,7 @@ pub(super) fn run(
         )));
     }
     let knows_nobody =
-        |status: &StatusResponse| status.members.iter().all(|one| one.address.is_empty());
+        |status: &ClusterStatus| status.members.iter().all(|one| one.address.is_empty());
     if status.is_some_and(knows_nobody) {
         return Err(Failure::Invitation(
             "the node does not know yet where its members are reached: try again in some seconds"

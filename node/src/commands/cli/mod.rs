@@ -29,8 +29,8 @@ use mainstay_client::{
     output::{self as formats, Printer},
 };
 use mainstay_proto::{
-    internal::v1::{FinalizeRequest, MeasureLogRequest, RemoveMemberRequest},
-    mainstay::v1::{ListUsageRequest, UsageOrder},
+    internal::v1::MeasureLogRequest,
+    mainstay::v1::{FinalizeClusterRequest, ListUsageRequest, RemoveMemberRequest, UsageOrder},
 };
 
 use crate::{
@@ -80,12 +80,21 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Serve {
             config: file,
-            set,
+            data,
+            mut set,
             exit_with_stdin,
         } => {
             let signals = Signals::catch().map_err(Failure::Signals)?;
             let environment = environment();
-            let config = config::load(&file, &environment, &set)?;
+            set.extend(data.map(|data| format!("node.data={data}")));
+            let config = match file {
+                Some(file) => config::load(&file, &environment, &set)?,
+                None => {
+                    let config = config::without_file(&environment, &set)?;
+                    serve::DataLock::check_owner(&config.node.data)?;
+                    config
+                }
+            };
             logging::start(&config.log)?;
             for warning in config.warnings(&environment) {
                 tracing::warn!("{warning}");
@@ -125,8 +134,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         } => {
             let done = block_on(async {
                 let node = socket::running_node(&data).await?;
-                socket::call(&node, |mut client| async move {
-                    client.finalize(FinalizeRequest {}).await
+                socket::call(&node, |client| async move {
+                    client.cluster().finalize(FinalizeClusterRequest {}).await
                 })
                 .await
             })??;
@@ -214,8 +223,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let removed = block_on(async {
                 let node = socket::running_node(&data).await?;
                 let request = RemoveMemberRequest { member };
-                socket::call(&node, |mut client| async move {
-                    client.remove_member(request).await
+                socket::call(&node, |client| async move {
+                    client.cluster().remove_member(request).await
                 })
                 .await
             })??;

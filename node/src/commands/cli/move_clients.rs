@@ -7,8 +7,8 @@ use std::{
 };
 
 use mainstay_client::output::{Error, Printer, Value};
-use mainstay_proto::internal::v1::{
-    DrainRequest, RebalanceRequest, RebalanceResponse, UndrainRequest,
+use mainstay_proto::mainstay::v1::{
+    DrainNodeRequest, RebalanceClusterRequest, RebalanceClusterResponse, UndrainNodeRequest,
 };
 
 use crate::{
@@ -63,10 +63,11 @@ pub(super) struct Rebalance {
 
 pub(super) async fn drain(options: Drain, printer: &Printer) -> Result<(), Failure> {
     let Drain { data, rate, wait } = options;
-    let request = DrainRequest {
-        per_second: rate.unwrap_or_default(),
+    let request = DrainNodeRequest {
+        per_second: rate.unwrap_or_default().into(),
+        node: String::new(),
     };
-    let ask = |mut client: socket::Client| async move { client.drain(request).await };
+    let ask = |client: socket::Client| async move { client.cluster().drain(request).await };
     let begun = socket::call(&data, ask).await?;
     if !begun.others_ready {
         logging::plain_line(
@@ -106,7 +107,12 @@ fn remaining(connections: u64, printer: &Printer) -> Result<(), Error> {
 }
 
 pub(super) async fn undrain(options: Undrain) -> Result<(), Failure> {
-    let ask = |mut client: socket::Client| async move { client.undrain(UndrainRequest {}).await };
+    let ask = |client: socket::Client| async move {
+        client
+            .cluster()
+            .undrain(UndrainNodeRequest::default())
+            .await
+    };
     socket::call(&options.data, ask).await?;
     Ok(())
 }
@@ -118,16 +124,16 @@ pub(super) async fn rebalance(options: Rebalance, printer: &Printer) -> Result<(
         dry_run,
     } = options;
     let node = socket::running_node(&data).await?;
-    let request = RebalanceRequest {
-        per_second: rate,
+    let request = RebalanceClusterRequest {
+        per_second: rate.into(),
         dry_run,
     };
-    let ask = |mut client: socket::Client| async move { client.rebalance(request).await };
+    let ask = |client: socket::Client| async move { client.cluster().rebalance(request).await };
     let found = socket::call(&node, ask).await?;
     Ok(shares(&found, printer)?)
 }
 
-fn shares(found: &RebalanceResponse, printer: &Printer) -> Result<(), Error> {
+fn shares(found: &RebalanceClusterResponse, printer: &Printer) -> Result<(), Error> {
     if !printer.is_text() {
         let nodes = found.nodes.iter().map(|node| {
             map(

@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 
 use mainstay_proto::{
-    internal::v1::{
-        FinalizeResponse, MeasureLogRequest, MeasureLogResponse, Member, RemoveMemberResponse,
-        SeedResponse, StatusResponse,
+    internal::v1::{MeasureLogRequest, MeasureLogResponse, SeedResponse},
+    mainstay::v1::{
+        ClusterMember, ClusterStatus, FinalizeClusterResponse, ListUsageResponse,
+        RemoveMemberResponse,
     },
-    mainstay::v1::ListUsageResponse,
 };
 
 use mainstay_client::{
@@ -16,7 +16,7 @@ use mainstay_client::{
 };
 
 /// Warns after a member has gone, if no learner takes over its vote. `before` is the status with that member.
-pub(super) fn warn_of_lost_tolerance(before: &StatusResponse) {
+pub(super) fn warn_of_lost_tolerance(before: &ClusterStatus) {
     if before.members.iter().any(|member| member.role == "learner") {
         return;
     }
@@ -61,7 +61,7 @@ pub(super) fn removed(removed: &RemoveMemberResponse, printer: &Printer) -> Resu
 }
 
 /// Prints the state of the cluster.
-pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), Error> {
+pub(super) fn status(status: &ClusterStatus, printer: &Printer) -> Result<(), Error> {
     let leader = (!status.leader.is_empty()).then_some(&status.leader);
     if !printer.is_text() {
         let members = status.members.iter().map(|member| {
@@ -193,7 +193,7 @@ pub(super) fn status(status: &StatusResponse, printer: &Printer) -> Result<(), E
         "" => "-".to_owned(),
         text => text.to_owned(),
     };
-    let name = |member: &Member| {
+    let name = |member: &ClusterMember| {
         let same = status.members.iter().filter(|one| one.name == member.name);
         match same.count() {
             1 => member.name.clone(),
@@ -225,7 +225,7 @@ pub(super) fn optional(text: &str) -> Value {
 }
 
 /// Prints what became of a feature level.
-pub(super) fn finalized(done: &FinalizeResponse, printer: &Printer) -> Result<(), Error> {
+pub(super) fn finalized(done: &FinalizeClusterResponse, printer: &Printer) -> Result<(), Error> {
     if !printer.is_text() {
         let held_by = done.held_by.iter().map(|reason| reason.as_str().into());
         return printer.one(&map(
@@ -238,7 +238,7 @@ pub(super) fn finalized(done: &FinalizeResponse, printer: &Printer) -> Result<()
             ],
         ));
     }
-    let FinalizeResponse { before, now, .. } = done;
+    let FinalizeClusterResponse { before, now, .. } = done;
     let text = match (now > before, done.held_by.is_empty()) {
         (true, _) => {
             format!("the cluster uses feature level {now} from now on (before: {before})\n")

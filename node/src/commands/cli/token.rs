@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use mainstay_client::output::{Error, Printer, Value};
-use mainstay_proto::internal::v1::{
+use mainstay_proto::mainstay::v1::{
     CreateServiceAccountRequest, CreateServiceAccountResponse, CreateTokenRequest,
-    DeleteServiceAccountRequest, Grant, ListServiceAccountsRequest, ListTokensRequest,
-    RevokeTokenRequest, ServiceAccountInfo, TokenInfo,
+    DeleteServiceAccountRequest, ListServiceAccountsRequest, ListTokensRequest, RevokeTokenRequest,
+    ServiceAccountInfo, TokenGrant, TokenInfo,
 };
 use serde_json::json;
 
@@ -35,10 +35,9 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
                 grant: Some(wire(grant)),
                 name,
                 secret: String::new(),
-                expires_in_seconds: expires.unwrap_or_default(),
+                expires_in_seconds: expires.unwrap_or_default().try_into().unwrap_or(i64::MAX),
             };
-            let ask =
-                |mut client: socket::Client| async move { client.create_token(request).await };
+            let ask = |client: socket::Client| async move { client.tokens().create(request).await };
             let made = socket::call(&node, ask).await?;
             let token = made.token.unwrap_or_default();
             if printer.is_text() {
@@ -52,7 +51,7 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
         TokenCommand::List { all, data } => {
             let node = socket::running_node(&data).await?;
             let request = ListTokensRequest { all };
-            let ask = |mut client: socket::Client| async move { client.list_tokens(request).await };
+            let ask = |client: socket::Client| async move { client.tokens().list(request).await };
             let list = socket::call(&node, ask).await?;
             warn_of_missing(&list.missing_nodes);
             if printer.is_text() {
@@ -68,8 +67,7 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
         TokenCommand::Revoke { id, data } => {
             let node = socket::running_node(&data).await?;
             let request = RevokeTokenRequest { id };
-            let ask =
-                |mut client: socket::Client| async move { client.revoke_token(request).await };
+            let ask = |client: socket::Client| async move { client.tokens().revoke(request).await };
             socket::call(&node, ask).await?;
         }
         TokenCommand::ServiceAccount { command } => account(command, printer).await?,
@@ -90,16 +88,17 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
                 grant: Some(wire(grant)),
                 name,
             };
-            let ask = |mut client: socket::Client| async move {
-                client.create_service_account(request).await
+            let ask = |client: socket::Client| async move {
+                client.tokens().create_service_account(request).await
             };
             let made = socket::call(&node, ask).await?;
             writeln!(io::stdout().lock(), "{:#}", key_file(made)).map_err(Error::from)?;
         }
         AccountCommand::List { data } => {
             let node = socket::running_node(&data).await?;
-            let ask = |mut client: socket::Client| async move {
+            let ask = |client: socket::Client| async move {
                 client
+                    .tokens()
                     .list_service_accounts(ListServiceAccountsRequest {})
                     .await
             };
@@ -140,8 +139,8 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
         AccountCommand::Delete { id, data } => {
             let node = socket::running_node(&data).await?;
             let request = DeleteServiceAccountRequest { id };
-            let ask = |mut client: socket::Client| async move {
-                client.delete_service_account(request).await
+            let ask = |client: socket::Client| async move {
+                client.tokens().delete_service_account(request).await
             };
             socket::call(&node, ask).await?;
         }
@@ -149,8 +148,8 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
     Ok(())
 }
 
-fn wire(grant: GrantOptions) -> Grant {
-    Grant {
+fn wire(grant: GrantOptions) -> TokenGrant {
+    TokenGrant {
         role: grant.role,
         folder_id: grant.folder.unwrap_or_default(),
     }
@@ -219,8 +218,8 @@ fn last_used(at: i64) -> String {
     }
 }
 
-fn grant_cells(grant: Option<&Grant>) -> [String; 2] {
-    let Grant { role, folder_id } = grant.cloned().unwrap_or_default();
+fn grant_cells(grant: Option<&TokenGrant>) -> [String; 2] {
+    let TokenGrant { role, folder_id } = grant.cloned().unwrap_or_default();
     let folder = if folder_id.is_empty() {
         "all".to_owned()
     } else {
@@ -237,7 +236,7 @@ fn time_if_any(at: i64) -> Value {
 }
 
 fn token_value(printer: &Printer, token: &TokenInfo, secret: Option<&str>) -> Value {
-    let Grant { role, folder_id } = token.grant.clone().unwrap_or_default();
+    let TokenGrant { role, folder_id } = token.grant.clone().unwrap_or_default();
     map(
         printer,
         [
@@ -255,7 +254,7 @@ fn token_value(printer: &Printer, token: &TokenInfo, secret: Option<&str>) -> Va
 }
 
 fn account_value(printer: &Printer, account: &ServiceAccountInfo) -> Value {
-    let Grant { role, folder_id } = account.grant.clone().unwrap_or_default();
+    let TokenGrant { role, folder_id } = account.grant.clone().unwrap_or_default();
     map(
         printer,
         [

@@ -3,7 +3,7 @@
 use std::{io::Write, path::Path};
 
 use mainstay_client::output::{Error, Printer, Value};
-use mainstay_proto::internal::v1::{VerifiedMember, VerifyResponse};
+use mainstay_proto::mainstay::v1::{VerifiedMember, VerifyClusterResponse};
 
 use crate::commands::{
     cli::{
@@ -34,7 +34,7 @@ pub(super) fn run(data: &Path, printer: &Printer) -> Result<(), Failure> {
     }
 }
 
-fn print_table(response: &VerifyResponse, printer: &Printer) -> Result<(), Error> {
+fn print_table(response: &VerifyClusterResponse, printer: &Printer) -> Result<(), Error> {
     let mut out = Vec::new();
     if response.index > 0 {
         writeln!(out, "states at log index {}", response.index)?;
@@ -52,7 +52,7 @@ fn print_table(response: &VerifyResponse, printer: &Printer) -> Result<(), Error
     printer.raw(&out)
 }
 
-fn value(response: &VerifyResponse, printer: &Printer) -> Value {
+fn value(response: &VerifyClusterResponse, printer: &Printer) -> Value {
     let member = |member: &VerifiedMember| {
         let entries = [
             ("name", member.name.as_str().into()),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use mainstay_client::output::{Format, Printer};
-use mainstay_proto::internal::v1::StatusResponse;
+use mainstay_proto::mainstay::v1::ClusterStatus;
 
 use crate::{
     commands::{
@@ -53,7 +53,7 @@ pub(super) fn watch(data: &Path, printer: &Printer) -> Result<(), Failure> {
 }
 
 /// What has to change for a line to be printed: not what grows all the time.
-fn without_numbers(status: &StatusResponse) -> StatusResponse {
+fn without_numbers(status: &ClusterStatus) -> ClusterStatus {
     let mut steady = status.clone();
     for member in &mut steady.members {
         (member.applied_index, member.lag, member.connections) = (0, None, 0);
@@ -80,21 +80,21 @@ fn redrawn(text: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use mainstay_proto::internal::v1::Member;
+    use mainstay_proto::mainstay::v1::ClusterMember;
 
     use super::*;
 
     #[test]
     fn a_new_role_is_a_change_and_progress_is_none() {
-        let status = |role: &str, lag| StatusResponse {
-            members: vec![Member {
+        let status = |role: &str, lag| ClusterStatus {
+            members: vec![ClusterMember {
                 role: role.into(),
                 lag: Some(lag),
                 applied_index: 1_000 - lag,
-                ..Member::default()
+                ..ClusterMember::default()
             }],
             under_way: vec![format!("n1 is catching up: {lag} log entries behind")],
-            ..StatusResponse::default()
+            ..ClusterStatus::default()
         };
         let shown = without_numbers(&status("learner", 900));
         assert_eq!(shown, without_numbers(&status("learner", 8)));

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mainstay_proto::internal::v1::{CreateTokenRequest, Grant};
+use mainstay_proto::mainstay::v1::{CreateTokenRequest, TokenGrant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     process::{Child, Command},
@@ -93,7 +93,7 @@ async fn serve_all(
 /// The token of `dev.json`, an admin's; nothing changes where it is there already.
 async fn create_token(folder: &Folder, node: &Path) -> Result<(), Error> {
     let request = CreateTokenRequest {
-        grant: Some(Grant {
+        grant: Some(TokenGrant {
             role: "admin".to_owned(),
             folder_id: String::new(),
         }),
@@ -101,7 +101,7 @@ async fn create_token(folder: &Folder, node: &Path) -> Result<(), Error> {
         secret: folder.secrets.api_token.clone(),
         expires_in_seconds: 0,
     };
-    let ask = |mut client: socket::Client| async move { client.create_token(request).await };
+    let ask = |client: socket::Client| async move { client.tokens().create(request).await };
     socket::call(node, ask).await?;
     Ok(())
 }

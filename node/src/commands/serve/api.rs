@@ -6,11 +6,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api::{ApiBuilder, ApiContext, Health, Options, Server},
-    cluster::{
-        control,
-        monitoring::{Observer, TokenUses},
-    },
+    api::{ApiBuilder, ApiContext, Health, NodeParts, Options, Server},
+    cluster::{control, monitoring::TokenUses},
     commands::serve::{Error, node_services::ThroughShards},
     config::Config,
     integrations::Forwarding,
@@ -27,9 +24,8 @@ use crate::{
 const HEALTH_EVERY: Duration = Duration::from_millis(500);
 
 /// The parts of the node that the API needs.
-pub(super) struct Parts<'a> {
-    pub control: &'a control::Handle,
-    pub observer: &'a Observer,
+pub(super) struct Parts {
+    pub node: NodeParts,
     pub publisher: Publisher,
     pub forwarding: Forwarding,
     pub token_uses: TokenUses,
@@ -38,22 +34,22 @@ pub(super) struct Parts<'a> {
 /// All services. A node without `[api]` has them too, for its local socket.
 pub(super) async fn services(
     config: &Config,
-    parts: Parts<'_>,
+    parts: Parts,
     tasks: &Tasks,
 ) -> Result<ApiBuilder, Error> {
     let Parts {
-        control,
-        observer,
+        node,
         publisher,
         forwarding,
         token_uses,
     } = parts;
+    let (control, observer) = (node.control.clone(), node.observer.clone());
     let settings = config.api.as_ref();
     let context = ApiContext::new(Options {
         cluster: Arc::new(control.clone()),
         monitoring: Arc::new(observer.clone()),
         publisher: Arc::new(ThroughShards(publisher)),
-        log: Arc::new(observer.clone()),
+        log: Arc::new(observer),
         targets: Arc::new(forwarding),
         token_uses,
         requires_key_proof: settings.is_some_and(|api| api.require_key_proof),
@@ -63,8 +59,8 @@ pub(super) async fn services(
         audiences: settings.map_or_else(Vec::new, |api| api.audiences.clone()),
     });
     let api = context.add_to(ApiBuilder::new(tasks).await?);
-    report_health(api.health(), control.clone(), tasks);
-    Ok(api)
+    report_health(api.health(), control, tasks);
+    Ok(context.add_cluster_to(api, node))
 }
 
 /// Serves the addresses of `[api]`, if any, until the returned token is cancelled.

@@ -21,16 +21,14 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     admin,
     cluster::{control, raft},
-    commands::{
-        drain::{Drainer, EndRequest},
-        serve::{
-            Error,
-            service_manager::ServiceManager,
-            signals::{Signals, end_of_stdin},
-            surplus_pod::is_surplus,
-        },
+    commands::serve::{
+        Error,
+        service_manager::ServiceManager,
+        signals::{Signals, end_of_stdin},
+        surplus_pod::is_surplus,
     },
     config::Kubernetes,
+    drain::{Drainer, EndRequest},
     mqtt::listener::Gate,
     runtime::{open_files::Files, tasks::Tasks},
     storage::connection_log,

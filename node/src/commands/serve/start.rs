@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     admin,
-    api::ApiBuilder,
+    api::{ApiBuilder, NodeParts},
     cluster::{
         control::{self, Driver, Inbox, Parts},
         links::{self, Hub, HubHandle},
@@ -28,12 +28,11 @@ use crate::{
         transport::{self, Credentials, IncomingLink},
     },
     commands::{
-        drain::{self, Drainer},
         serve::{
             Error, api,
             consensus::Consensus,
             derived::{core_limits, quota_rates, space_limits, spool_limits},
-            first_token, full_queues,
+            first_login, first_token, full_queues,
             mqtt_listeners::open_listeners,
             node::{Node, claim_files},
             node_services, passwords, rising_level,
@@ -43,6 +42,7 @@ use crate::{
         socket,
     },
     config::Config,
+    drain::{self, Drainer},
     integrations::{self, Forwarding},
     mqtt::{
         auth::{self, Authenticator},
@@ -169,20 +169,26 @@ pub(super) async fn start(
         hash_key: [random_number()?, random_number()?],
     });
     start.keep_activity(shards.activities(), &control).await?;
-    let auth = start.logins(&control).await?;
+    let auth = start.logins(&control, forwarding.clone()).await?;
     let connected = connected_clients(&control, raft.node());
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
     gate.set_level_rising(true);
-    tasks.spawn(
-        Kind::Watch,
-        rising_level::watch(gate.clone(), shards.clone(), raft.clone()),
-    );
     open_listeners(
         config, tasks, &shards, &auth, &hangups, connected, accepting,
     )?;
     let admin = start
         .probes(&control, raft.node(), metrics, traffic.clone())
         .await?;
+    // A cluster member does not wait: another member can hold the level back.
+    admin.set_level_rising(config.cluster.is_none());
+    tasks.spawn(
+        Kind::Watch,
+        rising_level::watch(gate.clone(), admin.clone(), shards.clone(), raft.clone()),
+    );
+    tasks.spawn(
+        Kind::Watch,
+        first_login::hint(data.to_owned(), admin.clone(), control.clone()),
+    );
     tasks.spawn(
         Kind::Watch,
         drainer.clone().run(admin.clone(), raft.clone()),
@@ -196,9 +202,16 @@ pub(super) async fn start(
     };
     let observer = node_services::observer(sources, consensus.channels, &raft, &control);
     start.keep_token_uses(token_uses.clone(), &control);
+    let (end, end_requests) = mpsc::channel(1);
     let parts = api::Parts {
-        control: &control,
-        observer: &observer,
+        node: NodeParts {
+            name: start.name.clone(),
+            control: control.clone(),
+            raft: raft.clone(),
+            observer: observer.clone(),
+            drainer: drainer.clone(),
+            end,
+        },
         publisher: shards::Publisher::new(shards.clone()),
         forwarding: forwarding.clone(),
         token_uses,
@@ -209,7 +222,6 @@ pub(super) async fn start(
     start.keep_last_heard(&raft);
     start.first_token(&control, &raft);
     start.report_full_queues(&control, &raft, events);
-    let (end, end_requests) = mpsc::channel(1);
     start.local_socket(
         services,
         socket::Service {
@@ -218,9 +230,7 @@ pub(super) async fn start(
             raft: raft.clone(),
             auth,
             observer,
-            drainer: drainer.clone(),
             spool_bytes: start.config.limits.spool_bytes,
-            end,
         },
     )?;
     admin.set_started();
@@ -337,9 +347,16 @@ impl Start<'_> {
         Ok(control)
     }
 
-    async fn logins(&self, control: &control::Handle) -> Result<Authenticator, Error> {
+    async fn logins(
+        &self,
+        control: &control::Handle,
+        forwarding: Forwarding,
+    ) -> Result<Authenticator, Error> {
+        let policy = move |is_trusted| forwarding.policy(is_trusted);
+        let tokens = auth::jwt::JwtVerifier::spawn(&self.tasks, control.clone(), policy);
         let remembered = passwords::open(self.data, self.config.login.remember_passwords).await;
-        let auth = Authenticator::spawn(&self.tasks, remembered.as_ref())?;
+        let auth = Authenticator::spawn(&self.tasks, remembered.as_ref())?
+            .with_issuers(control.clone(), tokens);
         if let Some(remembered) = remembered {
             let stop = self.tasks.stop().clone();
             let looks = passwords::look_after(remembered, control.clone(), stop);
@@ -513,6 +530,7 @@ fn install_metrics() -> Result<PrometheusHandle, Error> {
 /// Names, units and help texts of all metrics but those of open files and the API, which describe their own.
 pub(super) fn describe_metrics() {
     auth::metrics::describe();
+    auth::jwt::metrics::describe();
     connection_log::metrics::describe();
     queued_messages::metrics::describe_metrics();
     control::metrics::describe_metrics();

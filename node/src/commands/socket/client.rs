@@ -10,15 +10,24 @@ use hyper_util::rt::TokioIo;
 use mainstay_proto::{
     LOCAL_SOCKET,
     internal::v1::{
-        LeaveRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse,
-        StatusRequest, StatusResponse, UsageRequest, VerifyRequest, VerifyResponse,
+        MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse, UsageRequest,
         local_client::LocalClient,
     },
-    mainstay::v1::{ListUsageRequest, ListUsageResponse},
+    mainstay::v1::{
+        ClusterStatus, GetClusterStatusRequest, LeaveClusterRequest, ListUsageRequest,
+        ListUsageResponse, VerifyClusterRequest, VerifyClusterResponse,
+        cluster_service_client::ClusterServiceClient, token_service_client::TokenServiceClient,
+    },
 };
 use prost::Message;
 use tokio::{net::UnixStream, time::timeout};
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    body::Body,
+    transport::{Channel, Endpoint},
+};
+use tower::util::MapRequest;
+
+use super::released_paths;
 
 /// A node that does not answer within this is passed over for another of the folder.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -99,7 +108,7 @@ pub async fn measure_log(
     let path = socket_path(data);
     let span = Duration::from_secs(request.seconds.into()) + CHANGE_WITHIN;
     within(span, &path, async {
-        let mut client = LocalClient::new(connect(&path).await?);
+        let mut client = connect(&path).await?.local();
         let found = client.measure_log(request).await.map_err(refused)?;
         Ok(found.into_inner())
     })
@@ -113,8 +122,8 @@ pub async fn measure_log(
 pub async fn leave(data: &Path) -> Result<(), Error> {
     let path = socket_path(data);
     within(LEAVE_WITHIN, &path, async {
-        let mut client = LocalClient::new(connect(&path).await?);
-        match client.leave(LeaveRequest {}).await {
+        let mut client = connect(&path).await?.cluster();
+        match client.leave(LeaveClusterRequest::default()).await {
             Ok(_) => Ok(()),
             // Its own answers have no cause.
             Err(status) if std::error::Error::source(&status).is_some() => {
@@ -130,18 +139,42 @@ pub async fn leave(data: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// If it does not respond, or the cluster has no quorum.
-pub async fn verify(data: &Path) -> Result<VerifyResponse, Error> {
+pub async fn verify(data: &Path) -> Result<VerifyClusterResponse, Error> {
     let path = socket_path(data);
     within(VERIFY_WITHIN, &path, async {
-        let mut client = LocalClient::new(connect(&path).await?);
-        let response = client.verify(VerifyRequest {}).await.map_err(refused)?;
+        let mut client = connect(&path).await?.cluster();
+        let response = client
+            .verify(VerifyClusterRequest {})
+            .await
+            .map_err(refused)?;
         Ok(response.into_inner())
     })
     .await
 }
 
-/// The client that [`call`] hands out.
-pub type Client = LocalClient<Channel>;
+/// The connection that [`call`] hands out.
+#[derive(Debug)]
+pub struct Client(Channel);
+
+type ReleasedChannel = MapRequest<Channel, fn(http::Request<Body>) -> http::Request<Body>>;
+
+impl Client {
+    pub fn cluster(self) -> ClusterServiceClient<ReleasedChannel> {
+        ClusterServiceClient::new(self.released())
+    }
+
+    pub fn tokens(self) -> TokenServiceClient<ReleasedChannel> {
+        TokenServiceClient::new(self.released()).max_decoding_message_size(ANSWER_BYTES)
+    }
+
+    pub fn local(self) -> LocalClient<Channel> {
+        LocalClient::new(self.0).max_decoding_message_size(ANSWER_BYTES)
+    }
+
+    fn released(self) -> ReleasedChannel {
+        MapRequest::new(self.0, released_paths::to_released)
+    }
+}
 
 /// The socket of a data folder.
 pub fn socket_path(data: &Path) -> PathBuf {
@@ -152,15 +185,19 @@ pub fn socket_path(data: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If it does not answer within a second.
-pub async fn status(data: &Path) -> Result<StatusResponse, Error> {
-    ask_status(data, StatusRequest::default()).await
+pub async fn status(data: &Path) -> Result<ClusterStatus, Error> {
+    ask_status(data, GetClusterStatusRequest::default()).await
 }
 
-async fn ask_status(data: &Path, request: StatusRequest) -> Result<StatusResponse, Error> {
+async fn ask_status(data: &Path, request: GetClusterStatusRequest) -> Result<ClusterStatus, Error> {
     let path = socket_path(data);
     within(ANSWER_WITHIN, &path, async {
-        let mut client = LocalClient::new(connect(&path).await?);
-        Ok(client.status(request).await.map_err(refused)?.into_inner())
+        let mut client = connect(&path).await?.cluster();
+        Ok(client
+            .get_status(request)
+            .await
+            .map_err(refused)?
+            .into_inner())
     })
     .await
 }
@@ -175,7 +212,7 @@ pub async fn usage(data: &Path, request: &ListUsageRequest) -> Result<ListUsageR
     };
     let answer = call(
         data,
-        |mut client| async move { client.usage(request).await },
+        |client| async move { client.local().usage(request).await },
     )
     .await?;
     ListUsageResponse::decode(answer.response).map_err(|error| Error::Refused {
@@ -188,8 +225,8 @@ pub async fn usage(data: &Path, request: &ListUsageRequest) -> Result<ListUsageR
 ///
 /// # Errors
 /// If none answers.
-pub async fn status_any(folder: &Path) -> Result<StatusResponse, Error> {
-    let request = StatusRequest { ask_members: true };
+pub async fn status_any(folder: &Path) -> Result<ClusterStatus, Error> {
+    let request = GetClusterStatusRequest { ask_members: true };
     let mut failed = Error::NoNode {
         path: folder.to_owned(),
     };
@@ -209,7 +246,7 @@ pub async fn status_any(folder: &Path) -> Result<StatusResponse, Error> {
 pub async fn seed(data: &Path, toml: &str) -> Result<SeedResponse, Error> {
     let path = socket_path(data);
     within(CHANGE_WITHIN, &path, async {
-        let mut client = LocalClient::new(connect(&path).await?);
+        let mut client = connect(&path).await?.local();
         let request = SeedRequest {
             toml: toml.to_owned(),
         };
@@ -252,7 +289,7 @@ pub async fn running_node(folder: &Path) -> Result<PathBuf, Error> {
     Err(failed)
 }
 
-/// Makes any call of `proto/internal/v1/local.proto` to the node of a data folder; it has 20 s to answer.
+/// Makes any call to the node of a data folder; it has 20 s to answer.
 ///
 /// Only calls that need more than this have a function of their own here: another time limit, another node if the first does
 /// not answer, or an answer that has to be decoded.
@@ -265,8 +302,7 @@ where
 {
     let path = socket_path(data);
     within(CHANGE_WITHIN, &path, async {
-        let client = LocalClient::new(connect(&path).await?);
-        let client = client.max_decoding_message_size(ANSWER_BYTES);
+        let client = connect(&path).await?;
         Ok(ask(client).await.map_err(refused)?.into_inner())
     })
     .await
@@ -297,7 +333,7 @@ fn data_folders(folder: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(nodes)
 }
 
-async fn connect(path: &Path) -> Result<Channel, Error> {
+async fn connect(path: &Path) -> Result<Client, Error> {
     if path.as_os_str().len() >= 108 {
         return Err(Error::PathTooLong {
             path: path.to_owned(),
@@ -311,6 +347,7 @@ async fn connect(path: &Path) -> Result<Channel, Error> {
             async move { UnixStream::connect(socket).await.map(TokioIo::new) }
         }))
         .await
+        .map(Client)
         .map_err(|source| {
             let folder = path.parent().unwrap_or(path).to_owned();
             match socket_fault(&source) {

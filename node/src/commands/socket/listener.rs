@@ -10,7 +10,10 @@ use tokio::net::UnixListener;
 
 use crate::{
     api::{ApiBindings, Origin},
-    commands::socket::client::{Error as ClientError, socket_path},
+    commands::socket::{
+        client::{Error as ClientError, socket_path},
+        released_paths,
+    },
     runtime::{
         connection_slots::ConnectionSlots,
         http_server::{self, IdleLimits},
@@ -67,7 +70,7 @@ async fn accept(
         let (builder, api, stop) = (builder.clone(), api.clone(), tasks.stop().clone());
         tasks.spawn(Kind::Request, async move {
             let call = |request: http::Request<Incoming>| {
-                let api = api.clone();
+                let (api, request) = (api.clone(), released_paths::to_public(request));
                 async move { api.answer(request, Origin::LocalSocket).await }
             };
             let serve = http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call);

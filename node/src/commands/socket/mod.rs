@@ -1,20 +1,18 @@
 //! For the command line on the same machine: a Unix socket in the data folder, mode 0600.
 //!
-//! [`status()`], [`seed()`] and [`call`] are its client side, used by `cli` and `dev`; [`Service`] its server side, started by
-//! `commands::serve`. Whoever can open the socket may do anything, so there is no token.
+//! [`status()`], [`seed()`] and [`call`] are its client side, used by `cli` and `dev`; [`serve`] is its server side, started by
+//! `commands::serve`, with the public API and [`Service`]. Whoever can open the socket may do anything, so there is no token.
 
 mod client;
-mod consistency;
-mod finalize;
+mod diverged_state;
 mod listener;
 mod measure;
-mod members;
-mod move_clients;
+mod released_paths;
+mod seed_access;
 mod seed_file;
 mod seed_integrations;
+mod seed_resources;
 mod service;
-mod status;
-mod tokens;
 
 pub use client::{
     Client, Error, call, leave, measure_log, running_node, seed, seed_any, socket_path, status,

@@ -1,5 +1,5 @@
 //! Closes some clients of this node so that they connect again, to another one as a rule: those first that wait for no
-//! answer. `commands::drain` says how many, and when.
+//! answer. `drain` says how many, and when.
 
 use mainstay_core::{protocol::reason::CloseReason, time::Moment};
 use tokio::sync::oneshot;

@@ -4,10 +4,11 @@
 //! module by either path, and a line always has the released one.
 
 /// Paths of modules and files below `mainstay::`: as released, and in the source.
-const PATHS: [(&str, &str); 31] = [
+const PATHS: [(&str, &str); 32] = [
     ("api::server", "api::transport::server"),
     ("app", "commands::serve"),
     ("auth", "mqtt::auth"),
+    ("commands::drain", "drain"),
     ("connlog", "storage::connection_log"),
     ("contents", "storage::queued_messages"),
     ("control", "cluster::control"),

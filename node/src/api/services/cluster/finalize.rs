@@ -1,7 +1,7 @@
 //! Raises the feature level after an upgrade: for `mainstay cluster finalize`.
 
 use mainstay_core::state::replica::{Command, FeatureLevel, Replica};
-use mainstay_proto::internal::v1::FinalizeResponse;
+use mainstay_proto::mainstay::v1::FinalizeClusterResponse;
 use tonic::Status;
 
 use crate::cluster::{
@@ -17,7 +17,7 @@ use crate::cluster::{
 pub(super) async fn finalize(
     control: &control::Handle,
     raft: &raft::RaftHandle,
-) -> Result<FinalizeResponse, Status> {
+) -> Result<FinalizeClusterResponse, Status> {
     let unavailable = |error: control::Unavailable| Status::unavailable(error.to_string());
     // With it comes the newest membership.
     let state = control.linearizable_state().await.map_err(unavailable)?;
@@ -53,7 +53,7 @@ pub(super) async fn finalize(
             ));
         }
     }
-    Ok(FinalizeResponse {
+    Ok(FinalizeClusterResponse {
         before: before.0,
         now: now.0,
         newest: newest.0,

@@ -1,4 +1,4 @@
-//! Lets a member go, for the command line: this node (`mainstay node leave`) or a dead one (`mainstay cluster remove`).
+//! Lets a member go: this node (`mainstay node leave`) or a dead one (`mainstay cluster remove`).
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
         control,
         raft::{Member, RaftHandle, RemovalError},
     },
-    commands::drain::EndRequest,
+    drain::EndRequest,
 };
 
 /// How long the leader may take to move a vote and to drop the member. It goes on if that is not enough.
@@ -63,16 +63,17 @@ pub(super) async fn remove(
     Ok((member, is_gone.is_ok()))
 }
 
-/// Has the process end, and waits until this node is no member any more.
-pub(super) async fn leave(raft: &RaftHandle, end: &mpsc::Sender<EndRequest>) -> Result<(), Status> {
+/// Tells the process to leave the cluster and exit.
+pub(super) async fn begin_to_leave(
+    raft: &RaftHandle,
+    end: &mpsc::Sender<EndRequest>,
+) -> Result<(), Status> {
     raft.check_removal(raft.node(), true)
         .await
         .map_err(|error| refused(&error))?;
     // It is full if the node ends already.
     end.try_send(EndRequest::Leave)
-        .map_err(|_| Status::failed_precondition("this node is ending already"))?;
-    raft.left().await;
-    Ok(())
+        .map_err(|_| Status::failed_precondition("this node is ending already"))
 }
 
 fn refused(error: &RemovalError) -> Status {

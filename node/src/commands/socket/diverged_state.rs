@@ -1,4 +1,4 @@
-//! The node's side of `mainstay cluster verify`, and of a backup from a node that is out of service.
+//! Lets a node that is out of service be backed up.
 
 use std::sync::Arc;
 
@@ -9,35 +9,11 @@ use mainstay_core::{
     },
     time::WallTime,
 };
-use mainstay_proto::internal::v1::{VerifiedMember, VerifyResponse};
-use tonic::Status;
 
 use crate::{
     api::ClusterState,
-    cluster::{
-        control::{self, Unavailable},
-        raft::{MemberResult, RaftHandle},
-    },
+    cluster::control::{self, Unavailable},
 };
-
-pub(super) async fn verify(raft: &RaftHandle) -> Result<VerifyResponse, Status> {
-    let result = raft.verify().await;
-    let result = result.map_err(|error| Status::unavailable(error.to_string()))?;
-    let member = |one: MemberResult| VerifiedMember {
-        name: one.name,
-        id: one.node.0,
-        result: one.verdict.label().to_owned(),
-        digest: one.digest.map(|one| one.to_string()).unwrap_or_default(),
-        reason: one.verdict.reason().unwrap_or_default().to_owned(),
-    };
-    let mut members: Vec<VerifiedMember> = result.members.into_iter().map(member).collect();
-    members.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(VerifyResponse {
-        index: result.index.0,
-        members,
-        warnings: raft.consistency_warnings(),
-    })
-}
 
 /// The last state of a diverged node, read-only. Reading it needs no leader, which such a node no longer has.
 #[derive(Debug)]

@@ -1,22 +1,22 @@
 //! Moves clients between the nodes: `mainstay node drain` and `cluster rebalance`. How many each has is also in `status.rs`.
 
-use mainstay_proto::internal::v1::{
-    DrainRequest, DrainResponse, NodeClients, RebalanceRequest, RebalanceResponse,
+use mainstay_proto::mainstay::v1::{
+    DrainNodeResponse, NodeClients, RebalanceClusterRequest, RebalanceClusterResponse,
 };
 use tonic::Status;
 
-use crate::{cluster::monitoring::Observer, commands::drain::Drainer};
+use crate::{cluster::monitoring::Observer, drain::Drainer};
 
 /// Begins to drain this node.
 pub(super) async fn drain(
     drainer: &Drainer,
     observer: &Observer,
-    asked: DrainRequest,
-) -> DrainResponse {
-    let connections = drainer.drain(asked.per_second).await as u64;
+    per_second: i64,
+) -> DrainNodeResponse {
+    let connections = drainer.drain(rate(per_second)).await as u64;
     // This one is not ready any more.
     let nodes = observer.clients().await.nodes;
-    DrainResponse {
+    DrainNodeResponse {
         connections,
         others_ready: nodes.iter().any(|node| node.clients.is_ready),
     }
@@ -25,9 +25,9 @@ pub(super) async fn drain(
 /// Has each node that has more connections than the mean close what it has above it, once.
 pub(super) async fn rebalance(
     observer: &Observer,
-    asked: RebalanceRequest,
-) -> Result<RebalanceResponse, Status> {
-    let RebalanceRequest {
+    asked: RebalanceClusterRequest,
+) -> Result<RebalanceClusterResponse, Status> {
+    let RebalanceClusterRequest {
         per_second,
         dry_run,
     } = asked;
@@ -36,7 +36,7 @@ pub(super) async fn rebalance(
     }
     let mut shares = observer.clients().await;
     if !dry_run {
-        let untold = observer.move_clients(&shares.nodes, per_second).await;
+        let untold = observer.move_clients(&shares.nodes, rate(per_second)).await;
         shares.missing.extend(untold);
     }
     shares.nodes.sort_by(|one, other| one.name.cmp(&other.name));
@@ -46,8 +46,13 @@ pub(super) async fn rebalance(
         ready: node.clients.is_ready,
         closes: node.surplus,
     });
-    Ok(RebalanceResponse {
+    Ok(RebalanceClusterResponse {
         nodes: nodes.collect(),
         missing_nodes: shares.missing,
     })
+}
+
+/// The field's limits keep it in range.
+fn rate(per_second: i64) -> u32 {
+    u32::try_from(per_second).unwrap_or(u32::MAX)
 }

@@ -6,7 +6,7 @@ use mainstay_core::{
     ids::{Index, NodeId},
     state::replica::{Departure, FeatureLevel, NodeInfo},
 };
-use mainstay_proto::internal::v1::{Member, NoQuorum, StatusResponse, Waiting};
+use mainstay_proto::mainstay::v1::{AwaitedNode, ClusterMember, ClusterStatus, NoQuorum};
 
 use crate::{
     cluster::{
@@ -27,7 +27,7 @@ pub(super) async fn status(
     raft: &raft::RaftHandle,
     draining: Option<usize>,
     asks_members: bool,
-) -> StatusResponse {
+) -> ClusterStatus {
     let details = match asks_members {
         true => raft.member_details().await,
         false => Vec::new(),
@@ -65,7 +65,7 @@ pub(super) async fn status(
         };
         let text = |text: Option<&String>| text.cloned().unwrap_or_default();
         let verdict = raft.verdict(member.node);
-        Member {
+        ClusterMember {
             name: member.name.clone(),
             id: member.node.0,
             role: role.into(),
@@ -84,12 +84,12 @@ pub(super) async fn status(
             connections: incarnation.map_or(0, |incarnation| state.sessions_of(incarnation) as u64),
         }
     };
-    let mut members: Vec<Member> = status.members.iter().map(member).collect();
+    let mut members: Vec<ClusterMember> = status.members.iter().map(member).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let leader = members.iter().find(|member| member.role == "leader");
     let leader = leader.map(|member| member.name.clone()).unwrap_or_default();
     let now = clock::now();
-    let waiting = waiting.iter().map(|one| Waiting {
+    let waiting = waiting.iter().map(|one| AwaitedNode {
         name: one.node.name.clone(),
         address: one.node.address.clone(),
         reason: one.reason.clone(),
@@ -108,7 +108,7 @@ pub(super) async fn status(
     } else {
         under_way.extend(catching_up(&members, &by_id));
         // At once, though a busy node may only have missed a question: somebody may be about to stop another one.
-        let is_missing = |member: &Member| {
+        let is_missing = |member: &ClusterMember| {
             let told = by_id.get(&NodeId(member.id));
             member.state == "down" || told.is_some_and(|told| told.silent.is_some())
         };
@@ -159,7 +159,7 @@ pub(super) async fn status(
         })
     }));
     under_way.extend(awaited_level(state.level(), &details));
-    StatusResponse {
+    ClusterStatus {
         cluster_id: raft.cluster_id().unwrap_or_default(),
         leader,
         node: me.to_owned(),
@@ -182,8 +182,11 @@ pub(super) async fn status(
 }
 
 /// The members that answer and do not serve yet, or are behind the others.
-fn catching_up(members: &[Member], details: &BTreeMap<NodeId, &MemberDetails>) -> Vec<String> {
-    let answers = |member: &&Member| {
+fn catching_up(
+    members: &[ClusterMember],
+    details: &BTreeMap<NodeId, &MemberDetails>,
+) -> Vec<String> {
+    let answers = |member: &&ClusterMember| {
         let told = details.get(&NodeId(member.id));
         told.is_some_and(|told| told.silent.is_none())
     };
@@ -214,7 +217,10 @@ fn receiving(name: &str, (received, length): (u64, u64)) -> String {
 
 /// Warns if a voter does not answer and the cluster needs each of the others. While a node with a new disk takes the place of its
 /// former self, nothing else tells that.
-fn none_to_spare(members: &[Member], is_missing: impl Fn(&Member) -> bool) -> Option<String> {
+fn none_to_spare(
+    members: &[ClusterMember],
+    is_missing: impl Fn(&ClusterMember) -> bool,
+) -> Option<String> {
     let voters = members.iter().filter(|member| member.role != "learner");
     let silent = voters.clone().filter(|member| is_missing(member));
     let (voters, silent) = (voters.count(), silent.count());
@@ -225,7 +231,7 @@ fn none_to_spare(members: &[Member], is_missing: impl Fn(&Member) -> bool) -> Op
 }
 
 /// While nodes join, fewer vote than will: the loss of one may still cost the quorum.
-fn too_few_vote(members: &[Member], max_voters: usize) -> Option<String> {
+fn too_few_vote(members: &[ClusterMember], max_voters: usize) -> Option<String> {
     let most = members.len().min(max_voters.max(1));
     let wanted = most - usize::from(most.is_multiple_of(2));
     let voters = members.iter().filter(|member| member.role != "learner");
@@ -290,12 +296,12 @@ mod tests {
         assert!(line.contains("`mainstay cluster finalize`"), "{line}");
         assert_eq!(awaited_level(newest, &all), None);
 
-        let member = |id, state: &str, lag| Member {
+        let member = |id, state: &str, lag| ClusterMember {
             id,
             name: format!("n{id}"),
             state: state.into(),
             lag: Some(lag),
-            ..Member::default()
+            ..ClusterMember::default()
         };
         let members = [
             member(1, "up", USUAL_LAG),
@@ -312,10 +318,10 @@ mod tests {
 
     #[test]
     fn it_warns_when_no_voter_can_be_spared() {
-        let member = |id, role: &str| Member {
+        let member = |id, role: &str| ClusterMember {
             id,
             role: role.into(),
-            ..Member::default()
+            ..ClusterMember::default()
         };
         let members = [
             member(1, "leader"),
