@@ -16,3 +16,7 @@ pub mod api;
 
 pub mod fleet;
 pub mod iot;
+
+pub mod access;
+
+pub mod mosquitto;

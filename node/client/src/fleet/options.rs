@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Import {
-    /// Directory of export files.
+    /// Directory of export files, or the word mosquitto if FILE follows.
     pub dir: PathBuf,
     /// Known passwords: ID,PASSWORD lines, or a table saved from a spreadsheet.
     #[arg(long, value_name = "CSV")]

@@ -3,11 +3,11 @@
 use std::{path::PathBuf, sync::LazyLock};
 
 use clap::{
-    Parser, Subcommand,
+    ArgGroup, Parser, Subcommand,
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use mainstay_client::{
-    api, fleet, iot,
+    access, api, fleet, iot, mosquitto,
     output::{Format, Printer},
 };
 use mainstay_core::{ids::FolderId, state::replica::FeatureLevel};
@@ -22,11 +22,12 @@ use super::{
 use crate::commands::{authority::KeyType, dev};
 
 const BEFORE_HELP: &str =
-    "The connection options of iot, import and export, such as --profile, may also precede the command.
+    "The connection options of user, iot, import and others, such as --profile, may also precede the command.
 
 Examples:
   mainstay dev
-  mainstay serve --config /etc/mainstay/mainstay.toml
+  mainstay serve --data data
+  mainstay user add homeassistant --data data
   mainstay cluster status --data /var/lib/mainstay";
 
 /// The heading in `--help` of the flags that every command has.
@@ -91,11 +92,22 @@ pub(super) enum Command {
   mainstay dev --nodes 3 --data ./cluster")]
     Dev(Dev),
     /// Run a node.
-    #[command(after_help = "Example:\n  mainstay serve --config /etc/mainstay/mainstay.toml")]
+    #[command(
+        after_help = "Without --config, a single node serves MQTT without TLS on port 1883 of all addresses, unless --set or a
+variable configures a listener. It accepts no client until `mainstay user add` has created a user.
+
+Examples:
+  mainstay serve --data data
+  mainstay serve --config /etc/mainstay/mainstay.toml"
+    )]
+    #[command(group = ArgGroup::new("source").args(["config", "data"]).required(true).multiple(true))]
     Serve {
         /// Configuration file (TOML).
         #[arg(long)]
-        config: PathBuf,
+        config: Option<PathBuf>,
+        /// Data directory, created if it is missing; overrides node.data.
+        #[arg(long, value_name = "DIR")]
+        data: Option<String>,
         /// Override a configuration key, such as log.level=debug; can be repeated.
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
@@ -123,6 +135,38 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: NodeCommand,
     },
+    /// Manage MQTT users: names, passwords and permissions.
+    #[command(args_override_self = true)]
+    User {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: access::UserCommand,
+    },
+    /// Manage roles: rules that several users share.
+    #[command(args_override_self = true)]
+    Role {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: access::RoleCommand,
+    },
+    /// Manage issuers: trusted CAs and signers of JWTs.
+    #[command(args_override_self = true)]
+    Issuer {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: access::IssuerCommand,
+    },
+    /// Manage routes, which select the broker or registry of a connection.
+    #[command(args_override_self = true)]
+    Route {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: access::RouteCommand,
+    },
     // Of a flag that is given again the last counts, as wrappers of the service's command line expect.
     /// Manage registries, devices, brokers and integrations; publish and subscribe.
     #[command(args_override_self = true)]
@@ -132,16 +176,19 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: iot::IotCommand,
     },
-    /// Import registries, devices and brokers from a directory of export files.
+    /// Import registries, devices and brokers from export files, or users from Mosquitto.
     #[command(after_help = "Examples:
   mainstay import ./fleet --dry-run
-  mainstay import ./fleet --passwords passwords.csv")]
+  mainstay import ./fleet --passwords passwords.csv
+  mainstay import mosquitto mosquitto.conf --broker home --default --anonymous-on mqtt")]
     #[command(args_override_self = true)]
     Import {
         #[command(flatten)]
         remote: api::Flags,
         #[command(flatten)]
         options: fleet::Import,
+        #[command(flatten)]
+        from_mosquitto: mosquitto::Options,
     },
     /// Export registries, devices and brokers to a directory that `import` can read.
     #[command(after_help = "Example:\n  mainstay export ./fleet")]
@@ -477,8 +524,18 @@ password = "Broker-pass-0001"
 folder       folder ID (default: the cluster's first folder, or a new one)
 name         1 to 50 Latin letters, digits, '-' and '_'; required
 id           20 characters; also the MQTT user name (default: generated and printed)
-password     at least 14 characters from three of these classes: lower case, upper case, digits, other
+password     any password; or password_hash, a hash from Mosquitto's password file
 certificate  client certificate (PEM), as a TOML multi-line string
+login_name   MQTT user name of a device, beside its ID
+
+A broker or registry can have users, roles, issuers and routes; see seed-file.md:
+
+[[broker.route]]
+
+[[broker.user]]
+name = "dashboard"
+password = "Dashboard-pass-01"
+rules = ["allow read sensors/#"]
 
 [[registry.integration]], [[broker.integration]] and [[stream_connection]] have the fields of the API's requests:
 
@@ -567,6 +624,6 @@ mod tests {
         let end = SEED_HELP.find("\n\nfolder  ").unwrap();
         let example = &SEED_HELP[start..end];
         assert_eq!(SeedFile::parse(example).unwrap().broker.len(), 1);
-        assert!(include_str!("../../../docs/resources.md").contains(example));
+        assert!(include_str!("../../../docs/seed-file.md").contains(example));
     }
 }

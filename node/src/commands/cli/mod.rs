@@ -25,7 +25,7 @@ use std::{
 
 use clap::CommandFactory;
 use mainstay_client::{
-    api, fleet, iot,
+    access, api, fleet, iot, mosquitto,
     output::{self as formats, Printer},
 };
 use mainstay_proto::{
@@ -255,11 +255,25 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             output::seeded(&seeded, &printer)?;
             Ok(())
         }
+        Command::User { remote, command } => call_access(&access::Command::User(command), remote, &printer),
+        Command::Role { remote, command } => call_access(&access::Command::Role(command), remote, &printer),
+        Command::Issuer { remote, command } => call_access(&access::Command::Issuer(command), remote, &printer),
+        Command::Route { remote, command } => call_access(&access::Command::Route(command), remote, &printer),
         // A command is a large future, and runs once.
         Command::Iot { remote, command } => call_api(remote, async |remote| {
             Box::pin(iot::run(&command, remote, &printer)).await
         }),
-        Command::Import { remote, options } => call_api(remote, async |remote| {
+        Command::Import {
+            remote,
+            options,
+            from_mosquitto,
+        } if from_mosquitto.is_given() => call_api(remote, async |remote| {
+            let import = mosquitto::import(&options, &from_mosquitto, remote, &printer);
+            Box::pin(import).await
+        }),
+        Command::Import {
+            remote, options, ..
+        } => call_api(remote, async |remote| {
             Box::pin(fleet::import(&options, remote, &printer)).await
         }),
         Command::Export { remote, options } => call_api(remote, async |remote| {
@@ -348,6 +362,10 @@ fn make_certificates(
     Err(Failure::Names(lacking.join("\n")))
 }
 
+fn call_access(command: &access::Command, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
+    call_api(flags, async |flags| Box::pin(access::run(command, flags, printer)).await)
+}
+
 /// Runs a command of the API client. With `--data`, it gets the directory of a running node and the cluster's folders.
 fn call_api<E: Into<Failure>>(
     mut flags: api::Flags,
@@ -429,7 +447,11 @@ enum Failure {
     #[error("{}", WithCauses(.0))]
     Iot(#[from] iot::Error),
     #[error("{}", WithCauses(.0))]
+    Access(#[from] access::Error),
+    #[error("{}", WithCauses(.0))]
     Fleet(#[from] fleet::Error),
+    #[error("{}", WithCauses(.0))]
+    Mosquitto(#[from] mosquitto::Error),
 }
 
 impl Failure {
@@ -437,7 +459,9 @@ impl Failure {
         match self {
             Self::Api(error) => error.is_usage(),
             Self::Iot(error) => error.is_usage(),
+            Self::Access(error) => error.is_usage(),
             Self::Fleet(error) => error.is_usage(),
+            Self::Mosquitto(error) => error.is_usage(),
             _ => false,
         }
     }
@@ -447,6 +471,8 @@ impl Failure {
         match self {
             Self::Output(error)
             | Self::Iot(iot::Error::Output(error))
+            | Self::Access(access::Error::Output(error) | access::Error::Iot(iot::Error::Output(error)))
+            | Self::Mosquitto(mosquitto::Error::Output(error))
             | Self::Fleet(fleet::Error::Output(error)) => error.is_closed_pipe(),
             Self::Dev(dev::Error::Output(error)) => error.kind() == ErrorKind::BrokenPipe,
             _ => false,

@@ -1,0 +1,127 @@
+//! Mosquitto's `acl_file`, as rules in the order in which Mosquitto checks them.
+//!
+//! It checks a user's denies, its allows, the denying patterns and the allowing patterns. So patterns become a role.
+
+use std::collections::BTreeMap;
+
+use mainstay_core::{
+    limits::{MAX_RULES, TOPIC_BYTES},
+    state::catalog::RuleFilter,
+};
+use mainstay_proto::mainstay::v1::{
+    Rule,
+    rule::{Action, Effect},
+};
+
+use super::{
+    diagnostics::Diagnostics,
+    password_file::check_name,
+    source::{Place, Source, split_word},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Acl {
+    /// The `topic` lines before the first `user`.
+    pub(super) anonymous: Vec<Rule>,
+    pub(super) users: BTreeMap<String, Vec<Rule>>,
+    pub(super) patterns: Vec<Rule>,
+    /// The first line that depends on a user name.
+    pub(super) first_name: Option<Place>,
+}
+
+impl Acl {
+    pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> Self {
+        let mut acl = Self::default();
+        let mut user = None;
+        for (place, line) in source.lines(diagnostics) {
+            let (keyword, rest) = split_word(line);
+            if keyword == "user" || keyword == "pattern" && rest.contains("%u") {
+                acl.first_name.get_or_insert_with(|| place.clone());
+            }
+            let result = match keyword {
+                "user" if rest.is_empty() => Err("expected a name after `user`".to_owned()),
+                "user" => {
+                    user = Some(rest);
+                    check_name(rest)
+                }
+                "topic" | "pattern" => match parse_rule(keyword, rest) {
+                    Ok(Some(rule)) if keyword == "pattern" => insert(&mut acl.patterns, rule),
+                    Ok(Some(rule)) => match user {
+                        Some(name) => insert(acl.users.entry(name.to_owned()).or_default(), rule),
+                        None => insert(&mut acl.anonymous, rule),
+                    },
+                    Ok(None) => {
+                        diagnostics.warning(&place, "a rule for $share never matches in Mosquitto and is skipped");
+                        Ok(())
+                    }
+                    Err(text) => Err(text),
+                },
+                _ => Err("expected `user`, `topic` or `pattern` followed by a space, or # in the first column".to_owned()),
+            };
+            if let Err(text) = result {
+                diagnostics.problem(place, text);
+            }
+        }
+        acl
+    }
+
+    /// For a configuration without an ACL file.
+    pub(super) fn allow_all() -> Self {
+        let rules = [
+            (Action::All, "#"),
+            (Action::Read, "$SYS/#"),
+            (Action::Publish, "$SYS/broker/connection/+/state"),
+        ];
+        let patterns = rules.map(|(action, filter)| rule(Effect::Allow, action, filter.to_owned()));
+        Self {
+            patterns: patterns.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// `None` for a rule without effect.
+fn parse_rule(keyword: &str, text: &str) -> Result<Option<Rule>, String> {
+    let (effect, action, topic) = match split_word(text) {
+        ("", _) => return Err(format!("expected a topic after `{keyword}`")),
+        // Even `topic read` names a topic.
+        (topic, "") | ("readwrite", topic) => (Effect::Allow, Action::All, topic),
+        ("read", topic) => (Effect::Allow, Action::Read, topic),
+        ("write", topic) => (Effect::Allow, Action::Publish, topic),
+        ("deny", topic) => (Effect::Deny, Action::All, topic),
+        (access, _) => return Err(format!("invalid access type {access:?}: expected read, write, readwrite or deny")),
+    };
+    if topic.starts_with("$share") {
+        return Ok(None);
+    }
+    let mut filter = topic.replace("${", "${$}{");
+    if keyword == "pattern" {
+        filter = filter.replace("%u", "${username}").replace("%c", "${clientid}");
+    }
+    if filter.len() > TOPIC_BYTES {
+        return Err(format!("the topic has {} bytes; the limit is {TOPIC_BYTES}", filter.len()));
+    }
+    RuleFilter::new(&filter).map_err(|error| format!("invalid topic {topic:?}: {error}"))?;
+    Ok(Some(rule(effect, action, filter)))
+}
+
+fn rule(effect: Effect, action: Action, filter: String) -> Rule {
+    Rule {
+        effect: effect.into(),
+        action: action.into(),
+        filter,
+    }
+}
+
+fn insert(rules: &mut Vec<Rule>, rule: Rule) -> Result<(), String> {
+    let position = match rule.effect() {
+        Effect::Deny => rules.partition_point(|rule| rule.effect() == Effect::Deny),
+        _ => rules.len(),
+    };
+    rules.insert(position, rule);
+    // Only the first line over the limit is reported.
+    if rules.len() == MAX_RULES + 1 {
+        return Err(format!("the limit is {MAX_RULES} topics per user, and as many patterns"));
+    }
+    Ok(())
+}

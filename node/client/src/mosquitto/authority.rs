@@ -1,0 +1,77 @@
+//! The CAs and CRLs of a listener that takes user names from client certificates.
+
+use std::{fs, path::PathBuf};
+
+use mainstay_files::pem;
+use mainstay_proto::mainstay::v1::CertificateTrust;
+
+use super::config::{Listener, Setting, list};
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Authority {
+    pub(super) trust: CertificateTrust,
+    /// DER.
+    pub(super) crls: Vec<Vec<u8>>,
+}
+
+impl Authority {
+    /// `None` for a listener that does not request certificates. An error begins with its file and line.
+    pub(super) fn read(listener: &Listener) -> Result<Option<Self>, String> {
+        let place = match (&listener.require_certificate, &listener.use_identity) {
+            (None, None) => return Ok(None),
+            (Some(place), Some(_)) => place,
+            (Some(place), None) => {
+                return Err(format!(
+                    "{place}: require_certificate has no equivalent without use_identity_as_username: \
+                     a client logs in with a certificate or a password, not with both"
+                ));
+            }
+            (None, Some(place)) => {
+                return Err(format!("{place}: use_identity_as_username needs require_certificate true"));
+            }
+        };
+        let mut certificates = Vec::new();
+        for Setting { value, place } in ca_files(listener)? {
+            let found = pem::certificates_of_file(&value);
+            certificates.extend(found.map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?);
+        }
+        if certificates.is_empty() {
+            return Err(format!("{place}: require_certificate needs a cafile, or a capath prepared by `openssl rehash`"));
+        }
+        let trust = CertificateTrust {
+            certificates: pem::write_certificates(&certificates),
+            ignore_dates: listener.ignores_dates,
+        };
+        let crls = listener.crlfile.as_ref().map(read_crls).transpose()?.unwrap_or_default();
+        Ok(Some(Self { trust, crls }))
+    }
+}
+
+fn ca_files(listener: &Listener) -> Result<Vec<Setting<PathBuf>>, String> {
+    let mut files = Vec::from_iter(listener.cafile.clone());
+    if let Some(Setting { value, place }) = &listener.capath {
+        let mut paths = list(value).map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?;
+        // OpenSSL trusts only the files named HASH.N.
+        paths.retain(|path| {
+            let name = path.file_name().and_then(|name| name.to_str()?.split_once('.'));
+            name.is_some_and(|(hash, number)| {
+                hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && number.parse::<u32>().is_ok()
+            })
+        });
+        paths.sort();
+        files.extend(paths.into_iter().map(|value| Setting { value, place: place.clone() }));
+    }
+    Ok(files)
+}
+
+fn read_crls(Setting { value, place }: &Setting<PathBuf>) -> Result<Vec<Vec<u8>>, String> {
+    let failed = |reason: String| format!("{place}: cannot read {}: {reason}", value.display());
+    let bytes = fs::read(value).map_err(|error| failed(error.to_string()))?;
+    let blocks = pem::blocks(&bytes).map_err(|error| failed(error.to_string()))?;
+    let crls = blocks.into_iter().filter(|block| block.label == "X509 CRL");
+    let crls: Vec<_> = crls.map(|block| block.der).collect();
+    if crls.is_empty() {
+        return Err(failed("expected a CRL in PEM format".to_owned()));
+    }
+    Ok(crls)
+}
