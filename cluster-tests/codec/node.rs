@@ -183,6 +183,7 @@ impl Node {
             options: ConnectOptions::of(connect),
             is_clean: connect.clean_session,
             address: None,
+            expires_at: None,
         })
     }
 

@@ -37,7 +37,7 @@ impl Simulation {
         let principal = self.clients[self.conns[conn].client].key.principal;
         let topic = canonical(&principal, topic, &self.alias);
         let stores = match principal.actor {
-            Actor::Broker => retain,
+            Actor::Broker | Actor::User(_) => retain,
             Actor::Registry | Actor::Device(_) => {
                 topic.contains("/state") || topic.contains("/config")
             }

@@ -277,6 +277,7 @@ impl Simulation {
             is_clean: self.conns[conn].terms.is_clean,
             options: self.conns[conn].terms.options,
             address: Some(address_of(conn)),
+            expires_at: None,
         }
     }
 

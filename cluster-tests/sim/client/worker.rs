@@ -49,7 +49,7 @@ impl Simulation {
             .is_some_and(|groups| !groups.holds || groups.stalls);
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         let (shared, filters, topics): (_, Vec<String>, Vec<String>) = match principal.actor {
-            Actor::Broker => (
+            Actor::Broker | Actor::User(_) => (
                 ["b/+", "c/#"],
                 owned(&["a", "k"]),
                 owned(if feeds_own_group {

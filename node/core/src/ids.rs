@@ -309,13 +309,23 @@ pub enum Actor {
     Device(ResourceId),
     /// The broker, whichever credential was used.
     Broker,
+    /// A user of the registry or broker. From feature level 7 on.
+    User(ResourceId),
+}
+
+impl SpaceId {
+    /// The ID of the registry or broker.
+    pub fn id(&self) -> ResourceId {
+        let (Self::Registry(id) | Self::Broker(id)) = self;
+        *id
+    }
 }
 
 impl Actor {
     pub fn device(self) -> Option<ResourceId> {
         match self {
             Self::Device(id) => Some(id),
-            Self::Registry | Self::Broker => None,
+            Self::Registry | Self::Broker | Self::User(_) => None,
         }
     }
 }
@@ -327,6 +337,31 @@ pub struct Principal {
     pub space: SpaceId,
     /// Who it is there.
     pub actor: Actor,
+}
+
+impl Principal {
+    /// The ID of the resource that has its credentials.
+    pub fn resource_id(&self) -> ResourceId {
+        match self.actor {
+            Actor::Device(id) | Actor::User(id) => id,
+            Actor::Registry | Actor::Broker => self.space.id(),
+        }
+    }
+
+    #[inline]
+    pub fn is_user(&self) -> bool {
+        matches!(self.actor, Actor::User(_))
+    }
+
+    /// Whose topics it has. A user has those of its registry or broker, narrowed by its rules.
+    #[inline]
+    pub fn topic_actor(&self) -> Actor {
+        match (self.actor, self.space) {
+            (Actor::User(_), SpaceId::Registry(_)) => Actor::Registry,
+            (Actor::User(_), SpaceId::Broker(_)) => Actor::Broker,
+            (actor, _) => actor,
+        }
+    }
 }
 
 /// The client identifier of a CONNECT (MQTT 3.1.1 section 3.1.3.1).

@@ -24,6 +24,10 @@ pub const PROPOSER_BYTES: usize = 64 * 1024 * 1024;
 pub const CLOCK_STEP: Duration = Duration::from_secs(60);
 /// Bytes of a client identifier.
 pub const CLIENT_ID_BYTES: usize = 1024;
+/// Bytes of the login name of a user or device.
+pub const LOGIN_NAME_BYTES: usize = 256;
+/// Bytes of the value of a user's attribute.
+pub const ATTRIBUTE_BYTES: usize = 256;
 /// Bytes of the properties that a message forwards.
 pub const PROPERTY_BYTES: usize = 64 * 1024;
 
@@ -80,6 +84,20 @@ pub const SPACE_GROUPS: usize = 1_000;
 pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
 /// Integrations of one registry or broker, beside that of an export. Each message is compared with all of them. Never lower it.
 pub const SPACE_INTEGRATIONS: usize = 32;
+/// Rules of one user, and of one role. Each message that is checked may be compared with all of them.
+pub const MAX_RULES: usize = 1_000;
+/// Roles of one user or issuer.
+pub const USER_ROLES: usize = 16;
+/// Attributes of one user.
+pub const USER_ATTRIBUTES: usize = 32;
+/// Roles of one registry or broker, beside the built-in ones.
+pub const SPACE_ROLES: usize = 1_000;
+/// Issuers of one registry or broker. A login may try all of them.
+pub const SPACE_ISSUERS: usize = 32;
+/// Revoked certificates of one issuer.
+pub const ISSUER_REVOCATIONS: usize = 1_000_000;
+/// Routes from server names and listeners to registries and brokers.
+pub const LOGIN_ROUTES: usize = 10_000;
 /// Bytes that one log entry may add by copying wills and events for further spools. Wills cannot be slowed down
 /// like publishers, and a node that fails leaves hundreds in one entry.
 pub const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;

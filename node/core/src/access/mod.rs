@@ -4,7 +4,11 @@
 //! the canonical filters that the client may read, and the [`TopicForm`](crate::state::catalog::TopicForm) in which it
 //! asked. The shards call both, for wills too. Nothing here keeps state: registries and devices are looked up in the
 //! catalog that it is given.
+//!
+//! For a user they return what rules can allow at most; the caller then applies its
+//! [`Permissions`](crate::state::catalog::Permissions).
 
+mod check;
 mod intersect;
 mod publish;
 mod subscribe;
@@ -12,5 +16,6 @@ mod subscribe;
 #[cfg(test)]
 mod access_test;
 
+pub use check::{AccessCheck, check};
 pub use publish::{LastPermit, Permit, Retention, publish};
 pub use subscribe::{DeniedFilter, GrantedFilters, subscribe};

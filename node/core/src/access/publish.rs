@@ -57,16 +57,20 @@ pub fn publish<'t>(
     let permit = match principal.space {
         // There is no device or registry in the space of a broker; if there were, it would have no rights.
         SpaceId::Broker(_) => {
-            let is_allowed = principal.actor == Actor::Broker
-                && (!topic.starts_with('$') || is_bridge_state(topic));
+            let is_allowed = match principal.actor {
+                Actor::Broker => !topic.starts_with('$') || is_bridge_state(topic),
+                Actor::User(_) => !is_reserved(topic) || is_bridge_state(topic),
+                Actor::Registry | Actor::Device(_) => false,
+            };
             is_allowed.then_some(Permit {
                 topic,
                 retention: Retention::IfRetain,
             })
         }
         SpaceId::Registry(registry) => {
-            let topic = canonical(registry, principal.actor, topic, catalog, scratch)?;
-            let retention = right(registry, principal.actor, topic, catalog)?;
+            let actor = principal.topic_actor();
+            let topic = canonical(registry, actor, topic, catalog, scratch)?;
+            let retention = right(registry, actor, topic, catalog)?;
             Some(Permit { topic, retention })
         }
     }?;
@@ -75,6 +79,10 @@ pub fn publish<'t>(
 
 /// Where a Mosquitto bridge reports whether it is connected, followed by `CLIENT_ID/state`.
 pub(super) const BRIDGE_STATES: &str = "$SYS/broker/connection/";
+
+fn is_reserved(topic: &str) -> bool {
+    topic.starts_with('$') && matches!(topic.split('/').next(), Some("$SYS" | "$share"))
+}
 
 fn is_bridge_state(topic: &str) -> bool {
     topic
@@ -180,7 +188,7 @@ fn right(registry: ResourceId, actor: Actor, topic: &str, catalog: &Catalog) -> 
             };
             (retention, is_own)
         }
-        Actor::Broker => return None,
+        Actor::Broker | Actor::User(_) => return None,
     };
     is_allowed.then_some(retention)
 }

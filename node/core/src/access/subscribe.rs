@@ -19,6 +19,12 @@ pub struct GrantedFilters {
     pub aliased: Vec<TopicFilter>,
 }
 
+impl GrantedFilters {
+    pub fn filters(&self) -> impl Iterator<Item = &TopicFilter> {
+        self.canonical.iter().chain(&self.aliased)
+    }
+}
+
 /// A filter within which its principal may read nothing; answered 0x80 [MQTT-3.9.3-2].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the filter holds nothing that its principal may read")]
@@ -40,7 +46,11 @@ pub fn subscribe(
 ) -> Result<GrantedFilters, DeniedFilter> {
     let asked = filter.as_str();
     let registry = match principal.space {
-        SpaceId::Broker(_) if asked.starts_with('$') && !asked.starts_with(BRIDGE_STATES) => {
+        SpaceId::Broker(_)
+            if asked.starts_with('$')
+                && !asked.starts_with(BRIDGE_STATES)
+                && !principal.is_user() =>
+        {
             return Err(DeniedFilter);
         }
         SpaceId::Broker(_) => {
@@ -52,19 +62,19 @@ pub fn subscribe(
         }
         SpaceId::Registry(registry) => registry,
     };
-    let form = form_of(asked);
+    let (form, actor) = (form_of(asked), principal.topic_actor());
     let canonical: Vec<TopicFilter> = match form {
         TopicForm::Alias => Vec::new(),
-        _ => rights(registry, principal.actor, form)
+        _ => rights(registry, actor, form)
             .iter()
             .filter_map(|right| right.within(filter))
             .filter(|filter| names_no_foreign_device(registry, filter, catalog))
             .collect(),
     };
     let aliased = match form {
-        TopicForm::Alias => aliases(principal.actor),
+        TopicForm::Alias => aliases(actor),
         TopicForm::Plain if !canonical.is_empty() || begins_alias(registry, filter, catalog) => {
-            aliases(principal.actor)
+            aliases(actor)
         }
         TopicForm::Plain | TopicForm::Canonical | TopicForm::Me => Vec::new(),
     };
@@ -94,7 +104,7 @@ fn aliases(actor: Actor) -> Vec<TopicFilter> {
     let (whose, kinds) = match &actor {
         Actor::Device(device) => (device.as_str(), [COMMANDS, CONFIG]),
         Actor::Registry => ("+", [EVENTS, STATE]),
-        Actor::Broker => return Vec::new(),
+        Actor::Broker | Actor::User(_) => return Vec::new(),
     };
     let filter = |kind: &str| TopicFilter::new(&format!("$devices/{whose}/{kind}/#")).ok();
     kinds.into_iter().filter_map(filter).collect()
@@ -149,7 +159,7 @@ fn rights(registry: ResourceId, actor: Actor, form: TopicForm) -> Vec<RightPatte
     let kinds = match actor {
         Actor::Device(_) => [COMMANDS, CONFIG],
         Actor::Registry => [EVENTS, STATE],
-        Actor::Broker => return Vec::new(),
+        Actor::Broker | Actor::User(_) => return Vec::new(),
     };
     let mut rights = Vec::with_capacity(5);
     if form == TopicForm::Me {

@@ -66,6 +66,8 @@ pub enum CloseReason {
     Quota,
     /// The client is to connect again, so that all nodes get their share of the connections.
     Rebalance,
+    /// The JWT that the client logged in with has expired. From feature level 7 on.
+    TokenExpired,
 }
 
 impl CloseReason {
@@ -87,6 +89,7 @@ impl CloseReason {
         DiskFull => "disk_full",
         Quota => "quota",
         Rebalance => "rebalance",
+        TokenExpired => "token_expired",
     }
 
     /// Whether the will is published when the connection ends for this reason. Not asked after a takeover or a fence:
@@ -118,6 +121,8 @@ pub enum DropReason {
     /// A spool was at a limit: one of its oldest messages, or one that cannot wait. Also a QoS 0 message for a spool while
     /// the log is overloaded or the disks are full.
     SpoolFull,
+    /// It waited for a user that has lost the permission to read it.
+    NotAuthorized,
 }
 
 impl DropReason {
@@ -132,5 +137,6 @@ impl DropReason {
             Expired => "expired",
             TooLarge => "too_large",
         SpoolFull => "spool_full",
+        NotAuthorized => "not_authorized",
     }
 }

@@ -12,13 +12,13 @@ use crate::{
     limits::Limits,
     protocol::{
         body::Expiry,
-        codec::{PacketId, QoS},
+        codec::{self, PacketId, QoS},
     },
     session::{
         ConnectOptions, Cursor, EncodedPublish, OutgoingPublish, PacketWriter, Pool, QueueDelivery,
         SkippedCounts, UnackedMessages, packet_writer::PUMP_BYTES, retained_cursor::NextMatch,
     },
-    state::catalog::Catalog,
+    state::catalog::{Catalog, Permissions, RuleAction},
     time::ClusterTime,
 };
 
@@ -236,10 +236,10 @@ impl Outbound {
     }
 
     /// Moves waiting messages into the write buffer, as far as that and the send window have room. `catalog` is needed
-    /// for aliases.
+    /// for aliases; `permissions` are those of a user whose deliveries are checked.
     pub fn pump(
         &mut self,
-        catalog: Option<&Catalog>,
+        (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
         time: ClusterTime,
         pool: &mut Pool,
     ) -> DeliveredCounts {
@@ -255,7 +255,7 @@ impl Outbound {
             };
             let outcome = match waiting {
                 WaitingPacket::Retained(cursor) => {
-                    self.pump_retained(cursor, catalog, &mut budget, time, pool)
+                    self.pump_retained(cursor, (catalog, permissions), &mut budget, time, pool)
                 }
                 packet => self.pump_packet(packet, time, pool),
             };
@@ -263,7 +263,7 @@ impl Outbound {
                 PumpOutcome::Wrote(qos) => counts.published[usize::from(qos.bits())] += 1,
                 PumpOutcome::Expired => counts.skipped.expired += 1,
                 PumpOutcome::TooLarge => counts.skipped.too_large += 1,
-                PumpOutcome::Exhausted => {}
+                PumpOutcome::Nothing => {}
                 PumpOutcome::Later => {
                     self.queue().is_scanning = true;
                     break;
@@ -284,6 +284,24 @@ impl Outbound {
             .flat_map(|queue| &queue.waiting)
             .filter(|waiting| matches!(waiting, WaitingPacket::Packet { .. }))
             .count() as u64
+    }
+
+    /// Drops the waiting messages for whose topic name `is_dropped` holds, and returns how many they were.
+    pub fn drop_waiting(&mut self, is_dropped: impl Fn(&str) -> bool) -> u64 {
+        let Some(queue) = &mut self.queue else {
+            return 0;
+        };
+        let before = queue.waiting.len();
+        queue.waiting.retain(|waiting| match waiting {
+            WaitingPacket::Packet { head, payload, .. }
+                if codec::topic_of_head(head).is_none_or(&is_dropped) =>
+            {
+                queue.bytes -= head.len() + payload.len();
+                false
+            }
+            _ => true,
+        });
+        (before - queue.waiting.len()) as u64
     }
 
     /// How many packets and views wait.
@@ -323,7 +341,7 @@ impl Outbound {
             expiry,
         } = &waiting
         else {
-            return PumpOutcome::Exhausted;
+            return PumpOutcome::Nothing;
         };
         let packet = EncodedPublish {
             qos: *qos,
@@ -350,7 +368,7 @@ impl Outbound {
     fn pump_retained(
         &mut self,
         mut cursor: Box<Cursor>,
-        catalog: Option<&Catalog>,
+        (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
         budget: &mut usize,
         time: ClusterTime,
         pool: &mut Pool,
@@ -372,7 +390,7 @@ impl Outbound {
             }
             NextMatch::End(left) => {
                 *budget = left;
-                return PumpOutcome::Exhausted;
+                return PumpOutcome::Nothing;
             }
         };
         let qos = value.qos.min(cursor.qos);
@@ -388,16 +406,19 @@ impl Outbound {
             subscription_ids: cursor.subscription_id.as_slice(),
         };
         let take_id = || (qos != QoS::AtMostOnce).then(|| self.unacked.take(qos))?;
-        let outcome = if value.body.is_expired(time) {
-            PumpOutcome::Expired
-        } else if self
-            .writer
-            .write_message(pool, &message, &value.body.payload, take_id)
-        {
-            PumpOutcome::Wrote(qos)
-        } else {
-            PumpOutcome::TooLarge
-        };
+        let outcome =
+            if permissions.is_some_and(|rules| !rules.allows(RuleAction::Read, topic.as_str())) {
+                PumpOutcome::Nothing
+            } else if value.body.is_expired(time) {
+                PumpOutcome::Expired
+            } else if self
+                .writer
+                .write_message(pool, &message, &value.body.payload, take_id)
+            {
+                PumpOutcome::Wrote(qos)
+            } else {
+                PumpOutcome::TooLarge
+            };
         // A skipped message does not fill the buffer, so the budget must end the pump.
         *budget -= usize::from(!matches!(outcome, PumpOutcome::Wrote(_)));
         self.put_back(WaitingPacket::Retained(cursor));
@@ -423,8 +444,8 @@ enum PumpOutcome {
     Wrote(QoS),
     Expired,
     TooLarge,
-    /// A cursor has no more messages.
-    Exhausted,
+    /// A cursor has no more messages, or the client may not read this one.
+    Nothing,
     /// The budget is spent.
     Later,
     Full,

@@ -84,6 +84,7 @@ impl EncodedPublish<'_> {
 pub struct SkippedCounts {
     pub expired: u64,
     pub too_large: u64,
+    pub unreadable: u64,
 }
 
 #[derive(Debug, Default)]

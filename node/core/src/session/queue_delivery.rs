@@ -284,13 +284,15 @@ impl QueueDelivery {
     }
 
     /// Writes as many messages as the send window and the buffer allow. `live` are the subscriptions that have their
-    /// SUBACK. `shared` are the messages of groups, which count towards the window too.
+    /// SUBACK. `shared` are the messages of groups, which count towards the window too. `is_readable` is
+    /// asked with the canonical topic of each message, or its name by an alias.
     pub fn pump(
         &mut self,
         (writer, shared): (&mut PacketWriter, &UnackedMessages),
         pool: &mut Pool,
         live: &[Subscription],
         time: ClusterTime,
+        is_readable: impl Fn(&str) -> bool,
     ) -> SentCounts {
         let mut pumped = SentCounts::default();
         let Some(mut backlog) = self.backlog.take() else {
@@ -343,11 +345,21 @@ impl QueueDelivery {
                     break;
                 };
                 let dup = position < sent_before;
-                // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
-                if !dup
+                if !is_readable(content.topic.as_str()) {
+                    pumped.skipped.unreadable += 1;
+                    // The client may hold the identifier of a QoS 2 message, which only a PUBREL frees.
+                    if dup && entry.qos == QoS::ExactlyOnce {
+                        self.received.push(position);
+                        pumped.taken_up += 1;
+                        DeliveryStep::Log
+                    } else {
+                        DeliveryStep::Nothing
+                    }
+                } else if !dup
                     && content.body.is_expired(time)
                     && !planted.has(SessionBug::ExpiredDelivered)
                 {
+                    // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
                     pumped.skipped.expired += 1;
                     DeliveryStep::Nothing
                 } else {

@@ -114,7 +114,7 @@ impl Shard {
             return Err(ApiPublishError::TooLarge);
         }
         let principal = submission.principal;
-        if !table.catalog.serves(&principal) {
+        if principal.is_user() || !table.catalog.serves(&principal) {
             return Err(ApiPublishError::Denied);
         }
         let mut last = std::mem::take(&mut self.last_publish);

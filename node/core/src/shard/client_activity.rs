@@ -3,7 +3,7 @@
 //! A device that publishes or subscribes is reported at most once a second.
 
 use crate::{
-    ids::{Actor, Principal},
+    ids::{Actor, Principal, SpaceId},
     session::PublishRefusal,
     shard::{
         ProtocolViolation, Scope, Shard,
@@ -35,6 +35,8 @@ pub enum ClientActivity {
         /// As the client wrote them.
         filters: Vec<String>,
     },
+    /// A client of a registry was granted `#`, which matches only aliased topics there.
+    SubscribedToAliases { slot: u32 },
     /// These filters are above [`crate::limits::Limits::max_subscriptions`].
     TooManySubscriptions {
         slot: u32,
@@ -54,6 +56,12 @@ pub enum ClientActivity {
         /// As the client wrote it.
         topic: String,
     },
+    /// A user may not publish to this topic; the message was acknowledged and dropped, as its broker is set to.
+    PublishIgnored {
+        slot: u32,
+        /// As the client wrote it.
+        topic: String,
+    },
     /// An MQTT 5 client's message was refused with a reason code; the connection stays.
     PublishRefused {
         slot: u32,
@@ -68,6 +76,8 @@ pub enum ClientActivity {
         topic: String,
         why: PublishRefusal,
     },
+    /// A subscription needs the `$SYS` statistics of a broker: at once, or at their next interval.
+    StatisticsWanted { space: SpaceId, is_urgent: bool },
     /// A client broke a rule; the connection ends.
     RuleBroken {
         slot: u32,

@@ -50,6 +50,15 @@ pub struct Counters {
     pub unread_bytes: u64,
 }
 
+/// What one shard has counted for a space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceCounts {
+    pub subscriptions: u64,
+    pub persistent_connections: u64,
+    /// Since the node started.
+    pub sent_messages: u64,
+}
+
 impl Counters {
     /// How many connections were closed for a reason.
     pub fn closed_for(&self, why: CloseReason) -> u64 {
@@ -65,6 +74,11 @@ impl Counters {
             .iter()
             .position(|all| *all == why)
             .map_or(0, |at| self.dropped[at])
+    }
+
+    #[inline]
+    pub(super) fn sent_messages(&self) -> u64 {
+        self.packets_out[Kind::Publish as usize]
     }
 
     pub(super) fn packet_in(&mut self, first_byte: u8) {
@@ -89,6 +103,7 @@ impl Counters {
         if skipped != SkippedCounts::default() {
             self.dropped(DropReason::Expired, skipped.expired);
             self.dropped(DropReason::TooLarge, skipped.too_large);
+            self.dropped(DropReason::NotAuthorized, skipped.unreadable);
         }
     }
 

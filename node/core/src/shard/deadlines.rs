@@ -117,6 +117,10 @@ impl Shard {
             .chain(slow)
             .chain(stalled)
             .chain(passed_over)
+            .chain(
+                self.token_deadline(slot)
+                    .filter(|_| connection.phase == Phase::Live),
+            )
             .min_by_key(|(deadline, _)| *deadline)
     }
 

@@ -76,7 +76,7 @@ impl Shard {
             let Some(connection) = self.connections.get_mut(slot) else {
                 return;
             };
-            let (space, reader) = (connection.space, connection.key.principal.actor);
+            let (space, reader) = (connection.space, connection.key.principal.topic_actor());
             let time = self.cluster.clock.read(now);
             let message = first.message(time);
             if connection.must_delay(&message, self.cluster.known()) {
@@ -108,6 +108,7 @@ impl Shard {
                     first.source.publisher,
                 );
             }
+            self.exclude_unreadable(message.topic);
             if !self.subscriptions.receivers.contains(&slot) {
                 continue;
             }

@@ -46,7 +46,7 @@ impl Shard {
         delivery: &mut LocalDelivery,
     ) {
         if delivery.same_topic && self.subscriptions.is_current() {
-            return self.deliver_to_receivers(delivery, message, "");
+            return self.deliver_to_receivers(space, delivery, message, "");
         }
         let catalog = self.cluster.catalog();
         self.subscriptions.match_topic(
@@ -56,7 +56,8 @@ impl Shard {
             message,
             delivery.source.publisher,
         );
-        self.deliver_to_receivers(delivery, message, "");
+        self.exclude_unreadable(message.topic);
+        self.deliver_to_receivers(space, delivery, message, "");
         if self.subscriptions.has_aliases(space) {
             self.deliver_by_aliases(space, message, delivery);
         }
@@ -85,7 +86,8 @@ impl Shard {
                 topic.reader(),
                 delivery.source.publisher,
             );
-            self.deliver_to_receivers(delivery, message, &name);
+            self.exclude_unreadable(message.topic);
+            self.deliver_to_receivers(space, delivery, message, &name);
         }
         self.encoder.alias_name = name;
     }
@@ -94,6 +96,7 @@ impl Shard {
     #[inline]
     fn deliver_to_receivers(
         &mut self,
+        space: u32,
         delivery: &mut LocalDelivery,
         message: &Message<'_>,
         alias: &str,
@@ -108,6 +111,7 @@ impl Shard {
             delivery.payload = Some(Bytes::copy_from_slice(message.body.payload));
         }
         let payload = delivery.payload.as_ref().filter(|_| is_large);
+        let sent = self.counters.sent_messages();
         for slot in &receivers {
             let is_slow = self.deliver_to_session(
                 delivery.now,
@@ -120,6 +124,8 @@ impl Shard {
                 self.hold_confirmation(delivery.now, *slot, &mut delivery.held);
             }
         }
+        self.subscriptions
+            .count_sent(space, self.counters.sent_messages() - sent);
         self.encoder.clear();
         self.subscriptions.receivers = receivers;
     }

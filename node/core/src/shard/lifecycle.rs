@@ -69,6 +69,7 @@ impl Shard {
         if let Some(mut connection) = self.connections.remove(slot) {
             connection.outbound.writer.discard(&mut self.buffers);
             self.subscriptions.remove_connection(connection.space);
+            self.access.remove(slot);
             self.report_if_empty();
         }
     }
@@ -222,6 +223,9 @@ impl Shard {
         self.counters.inflight_out -= connection.outbound.unacked().len() as u64;
         if let Some(persistent) = connection.persistent.take() {
             self.counters.inflight_out -= persistent.unacked() as u64;
+            self.subscriptions.count(connection.space, |counts| {
+                counts.persistent_connections -= 1
+            });
         }
         self.counters.inflight_in -= connection.unanswered.len() as u64;
         let unanswered: Vec<PublishWait> = connection.unanswered.clear().collect();

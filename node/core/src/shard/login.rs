@@ -42,6 +42,8 @@ pub struct Login {
     pub options: ConnectOptions,
     /// The client's, for the events of integrations.
     pub address: Option<SocketAddr>,
+    /// When its token expires.
+    pub expires_at: Option<Moment>,
 }
 
 /// The will of a CONNECT, whose permissions are not checked yet.
@@ -124,11 +126,17 @@ impl Shard {
             .connections
             .insert(connection)
             .in_shard(self.settings.id);
+        self.access.insert(
+            conn.slot,
+            &key,
+            (login.credential, login.expires_at),
+            self.cluster.catalog(),
+        );
         self.counters.connections += 1;
         self.counters.packet_in((Kind::Connect as u8) << 4);
 
         let will = login.will.and_then(|will| {
-            self.check_will(&key.principal, &will)
+            self.check_will(conn.slot, &key.principal, &will)
                 .map_err(|why| {
                     self.counters.denied_publish += 1;
                     let note = ClientActivity::WillDropped {
@@ -182,6 +190,7 @@ impl Shard {
     /// The will, if its owner may publish it and it is not too large.
     fn check_will(
         &mut self,
+        slot: u32,
         principal: &Principal,
         will: &LoginWill,
     ) -> Result<Arc<StoredWill>, PublishRefusal> {
@@ -199,6 +208,8 @@ impl Shard {
         let catalog = self.cluster.catalog();
         let permit =
             catalog.and_then(|catalog| self.last_publish.permit(principal, &will.topic, catalog));
+        let permit = permit
+            .filter(|permit| !principal.is_user() || self.access.may_publish(slot, permit.topic()));
         let permit = permit.ok_or(PublishRefusal::NotAuthorized)?;
         Ok(Arc::new(StoredWill {
             topic: TopicName::new(permit.topic()).map_err(|_| PublishRefusal::TopicTooLong)?,
@@ -239,6 +250,8 @@ impl Shard {
             return;
         }
         connection.epoch = epoch;
+        // The table at the login may have been older than the user.
+        self.load_permissions(conn.slot);
         match session {
             Some(resumed) => self.restore_session(now, conn, *resumed),
             None => self.start_serving_client(now, conn.slot, false),

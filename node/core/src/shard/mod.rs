@@ -9,6 +9,7 @@
 //! by `delivery`, and to all others by `send_to_receivers`.
 
 mod api_publish;
+mod client_access;
 mod client_acks;
 mod client_activity;
 mod close_reasons;
@@ -45,6 +46,7 @@ mod settings;
 mod slab;
 mod subscribe;
 mod subscription_index;
+mod system_topics;
 mod timers;
 mod unread_output;
 
@@ -115,17 +117,19 @@ pub use api_publish::{ApiPublishError, Bridged, Submission};
 pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;
-pub use counters::{Counters, KINDS};
+pub use counters::{Counters, KINDS, SpaceCounts};
 pub use login::{Login, LoginWill};
 pub use outbox::{Fetch, Outbox, OutgoingBatch};
 pub use protocol_violation::ProtocolViolation;
 pub use publish_quota::{Buckets, Quota, Rates, Scope};
+
 pub use unread_output::NodeUnreadBytes;
 
 pub use crate::session::{
     ConnectOptions, Contents, ControlPacket, MissingContents, OutBuf, PublishRefusal,
 };
 
+use client_access::ClientAccessTable;
 use cluster_view::ClusterView;
 use confirmations::Confirmations;
 use connection::Connections;
@@ -136,6 +140,7 @@ use publish::LastPublish;
 use schedule::Schedule;
 use settings::ShardSettings;
 use subscription_index::SubscriptionIndex;
+use system_topics::NewSystemSubscriptions;
 use unread_output::ShardUnreadBytes;
 
 /// One shard of a node.
@@ -152,8 +157,10 @@ pub struct Shard {
     settings: ShardSettings,
     cluster: ClusterView,
     connections: Connections,
+    access: ClientAccessTable,
     schedule: Schedule,
     subscriptions: SubscriptionIndex,
+    new_system_subscriptions: NewSystemSubscriptions,
     confirmations: Confirmations,
     requests: PendingRequests,
     groups: ShardGroups,
@@ -183,8 +190,10 @@ impl Shard {
             settings: ShardSettings::new(id, limits, hash),
             cluster: ClusterView::new(id, shards, lease_end),
             connections: Connections::default(),
+            access: ClientAccessTable::default(),
             subscriptions: SubscriptionIndex::new(hash),
             schedule: Schedule::new(),
+            new_system_subscriptions: NewSystemSubscriptions::default(),
             confirmations: Confirmations::default(),
             requests: PendingRequests::new(hash),
             groups: ShardGroups::default(),

@@ -35,10 +35,16 @@ impl Shard {
             return;
         }
         let catalog = self.cluster.catalog();
-        let delivered =
-            connection
-                .outbound
-                .pump(catalog, self.cluster.clock.read(now), &mut self.buffers);
+        let permissions = if connection.checks_reads {
+            self.access.permissions(slot)
+        } else {
+            None
+        };
+        let delivered = connection.outbound.pump(
+            (catalog, permissions),
+            self.cluster.clock.read(now),
+            &mut self.buffers,
+        );
         self.counters.skipped(delivered.skipped);
         if connection.outbound.is_scanning() && !self.schedule.reading_retained.contains(&slot) {
             self.schedule.reading_retained.push(slot);
@@ -46,6 +52,7 @@ impl Shard {
         for (qos, messages) in delivered.published.into_iter().enumerate() {
             if messages > 0 {
                 self.counters.delivered(qos, messages);
+                self.subscriptions.count_sent(connection.space, messages);
                 self.outbox.mark_dirty(slot, connection);
             }
         }

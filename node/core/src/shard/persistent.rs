@@ -50,6 +50,9 @@ impl Shard {
             self.settings.injected_bug,
         )));
         connection.phase = Phase::Restoring;
+        self.subscriptions.count(connection.space, |counts| {
+            counts.persistent_connections += 1
+        });
         let asks = resumed.subscriptions.into_iter().enumerate();
         let asks = asks.map(|(at, kept)| PendingFilter {
             asked: kept.asked,
@@ -276,12 +279,21 @@ impl Shard {
             connection.outbound.writer_and_unacked(),
             self.cluster.clock.read(now),
         );
-        let pumped = persistent.pump(output, &mut self.buffers, live, time);
+        let (space, rules) = (
+            connection.key.principal.space,
+            self.access.permissions(slot).zip(self.cluster.catalog()),
+        );
+        let is_readable = |name: &str| {
+            rules.is_none_or(|(rules, catalog)| rules.allows_name(&space, name, catalog))
+        };
+        let pumped = persistent.pump(output, &mut self.buffers, live, time, is_readable);
         self.counters.skipped(pumped.skipped);
         let wanted = persistent.poll_fetch();
         for (qos, messages) in pumped.published.into_iter().enumerate() {
             self.counters.delivered(qos, messages);
         }
+        self.subscriptions
+            .count_sent(connection.space, pumped.published.iter().sum());
         self.counters.inflight_out += pumped.taken_up;
         (0..pumped.released).for_each(|_| self.counters.packet_out(Kind::Pubrel));
         if pumped != Default::default() {

@@ -190,6 +190,13 @@ impl Shard {
         let mut last = std::mem::take(&mut self.last_publish.permit);
         let outcome = match last.publish(&connection.key.principal, publish.topic, catalog) {
             None => self.deny_publish(now, slot, publish),
+            Some((permit, false))
+                if connection.key.principal.is_user()
+                    && !self.access.may_publish(slot, permit.topic()) =>
+            {
+                last.forget();
+                self.deny_publish(now, slot, publish)
+            }
             Some((permit, is_same)) => {
                 if !is_same {
                     self.last_publish.route = None;
@@ -293,6 +300,19 @@ impl Shard {
             return PacketOutcome::Done;
         }
         let topic = publish.topic.to_owned();
+        let is_ignored = self
+            .principal(slot)
+            .zip(self.cluster.catalog())
+            .is_some_and(|(principal, catalog)| catalog.ignores_denied(&principal));
+        if is_ignored {
+            self.outbox
+                .notes
+                .push(ClientActivity::PublishIgnored { slot, topic });
+            if publish.qos != QoS::AtMostOnce {
+                self.answer_in_order(now, slot, publish.reply(), PublishWait::EarlierAnswers);
+            }
+            return PacketOutcome::Done;
+        }
         self.outbox
             .notes
             .push(ClientActivity::PublishDenied { slot, topic });

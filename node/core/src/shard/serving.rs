@@ -55,10 +55,15 @@ impl Shard {
         self.deliver_all_delayed(now);
     }
 
-    /// Closes every connection whose access was revoked, also one that waits for its session.
+    /// Closes every connection whose access was revoked, also one that waits for its session, and applies changed rules.
     fn revoke(&mut self, now: Moment, revoked: &[RevokedAccess]) {
         if revoked.is_empty() {
             return;
+        }
+        for one in revoked {
+            if let RevokedAccess::Space(space) = one {
+                self.subscriptions.forget_counts(space);
+            }
         }
         let mut sorted = revoked.to_vec();
         sorted.sort_unstable();
@@ -77,10 +82,19 @@ impl Shard {
             };
             let principal = connection.key.principal;
             let used = (principal, connection.credential);
-            let covered = credentials.binary_search(&used).is_ok()
+            let is_rechecked = is_revoked(RevokedAccess::Recheck(principal.space, None))
+                || is_revoked(RevokedAccess::Recheck(
+                    principal.space,
+                    Some(principal.actor),
+                ));
+            let covered = is_rechecked && self.has_lost_access(slot)
+                || credentials.binary_search(&used).is_ok()
                 || is_revoked(RevokedAccess::Principal(principal))
                 || is_revoked(RevokedAccess::Space(principal.space));
             if !covered {
+                if is_rechecked && !connection.is_closing() {
+                    self.apply_permissions(now, slot);
+                }
                 continue;
             }
             self.outbox.close_before_requests = true;

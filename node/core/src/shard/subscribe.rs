@@ -119,6 +119,10 @@ impl Shard {
             };
             let why = match granted {
                 Ok(ask) => {
+                    if text == "#" && ask.form == TopicForm::Alias {
+                        let note = ClientActivity::SubscribedToAliases { slot };
+                        self.outbox.notes.push(note);
+                    }
                     codes.push(SubackCode::Granted(ask.qos));
                     asks.push(ask);
                     continue;
@@ -184,6 +188,18 @@ impl Shard {
         };
         let mut granted = access::subscribe(principal, shared.as_ref().unwrap_or(&asked), catalog)
             .map_err(|_| Ungranted::NoRight)?;
+        let is_permitted = self
+            .access
+            .permissions(slot)
+            .is_none_or(|permissions| match shared {
+                Some(_) => permissions.reads_all(granted.filters()),
+                None => {
+                    permissions.reads_any(granted.filters()) || catalog.ignores_denied(principal)
+                }
+            });
+        if !is_permitted {
+            return Err(Ungranted::NoRight);
+        }
         let limits = &self.settings.limits;
         let mut live = connection.subscriptions.iter();
         let is_new = !live.any(|live| live.asked == asked);
@@ -443,6 +459,7 @@ impl Shard {
         cursors: &mut Vec<Cursor>,
         released: &mut Vec<TopicFilter>,
     ) -> Option<(u32, bool)> {
+        self.check_reads_of(slot, ask.interest());
         let connection = self.connections.get_mut(slot)?;
         let space = connection.space;
         let Some((routes, aliases)) = self.subscriptions.add(space, slot, ask) else {
@@ -485,8 +502,11 @@ impl Shard {
             None => {
                 connection.subscriptions.push(installed);
                 self.counters.subscriptions += 1;
+                self.subscriptions
+                    .count(space, |counts| counts.subscriptions += 1);
             }
         }
+        self.request_statistics(slot, ask, (number, gets_retained));
         Some((number, gets_retained))
     }
 
@@ -542,7 +562,12 @@ impl Shard {
     }
 
     /// Returns whether there was such a subscription.
-    fn unsubscribe_one(&mut self, slot: u32, text: &str, released: &mut Vec<TopicFilter>) -> bool {
+    pub(super) fn unsubscribe_one(
+        &mut self,
+        slot: u32,
+        text: &str,
+        released: &mut Vec<TopicFilter>,
+    ) -> bool {
         self.leave_group(slot, text);
         let Some(connection) = self.connections.get_mut(slot) else {
             return false;
@@ -565,6 +590,8 @@ impl Shard {
         };
         connection.outbound.stop_retained(old.number);
         self.counters.subscriptions -= 1;
+        self.subscriptions
+            .count(connection.space, |counts| counts.subscriptions -= 1);
         released.extend(self.subscriptions.remove(connection.space, old));
         true
     }
@@ -578,6 +605,9 @@ impl Shard {
         let space = connection.space;
         let subscriptions = connection.subscriptions.take();
         self.counters.subscriptions -= subscriptions.len() as u64;
+        self.subscriptions.count(space, |counts| {
+            counts.subscriptions -= subscriptions.len() as u64
+        });
         for waiting in connection.subscribing.take() {
             self.requests.take(RequestId(waiting.request));
             let live = waiting.asks.iter().filter(|ask| !ask.ended);

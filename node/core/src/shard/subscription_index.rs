@@ -16,7 +16,10 @@ use crate::{
         topic::{FilterTable, Handle, HashKey, TopicFilter},
     },
     session::{PendingFilter, RoutedFilter, Subscription},
-    shard::connection::{Connection, Connections},
+    shard::{
+        SpaceCounts,
+        connection::{Connection, Connections},
+    },
     state::catalog::{self, Catalog, TopicForm},
 };
 
@@ -70,10 +73,14 @@ pub(super) struct SubscriptionIndex {
     hash: HashKey,
     spaces: Vec<Option<Space>>,
     numbers: HashMap<SpaceId, u32, HashKey>,
+    /// The messages sent in brokers that have no connection here now.
+    sent_earlier: HashMap<SpaceId, u64, HashKey>,
     /// Counts matches, and changes of subscriptions.
     version: u64,
     /// The sessions that the last match found.
     pub(super) receivers: Vec<u32>,
+    /// Whether the rules of some of them have to be checked.
+    pub(super) has_checked_receivers: bool,
     /// Of the last match, ordered by slot; empty unless subscribers use such options.
     options: Vec<MatchedOptions>,
     /// The version of the last match by topic.
@@ -84,6 +91,7 @@ pub(super) struct SubscriptionIndex {
 struct Space {
     id: SpaceId,
     connections: u32,
+    counts: SpaceCounts,
     filters: FilterTable<Subscriber>,
     /// Filters over aliases, as the clients wrote them. `None` while there are none, since each message is matched against it.
     aliases: Option<Box<FilterTable<Subscriber>>>,
@@ -111,8 +119,10 @@ impl SubscriptionIndex {
             hash,
             spaces: Vec::new(),
             numbers: HashMap::with_hasher(hash),
+            sent_earlier: HashMap::with_hasher(hash),
             version: 0,
             receivers: Vec::new(),
+            has_checked_receivers: false,
             options: Vec::new(),
             topic_version: 0,
         }
@@ -134,6 +144,10 @@ impl SubscriptionIndex {
         self.spaces[number] = Some(Space {
             id,
             connections: 1,
+            counts: SpaceCounts {
+                sent_messages: self.sent_earlier.remove(&id).unwrap_or(0),
+                ..SpaceCounts::default()
+            },
             filters: FilterTable::new(self.hash),
             aliases: None,
         });
@@ -150,7 +164,41 @@ impl SubscriptionIndex {
         space.connections -= 1;
         if space.connections == 0 {
             self.numbers.remove(&space.id);
+            if matches!(space.id, SpaceId::Broker(_)) && space.counts.sent_messages > 0 {
+                self.sent_earlier
+                    .insert(space.id, space.counts.sent_messages);
+            }
             *place = None;
+        }
+    }
+
+    pub(super) fn counts(&self, id: &SpaceId) -> SpaceCounts {
+        match self.space_number(id).and_then(|number| self.space(number)) {
+            Some(space) => space.counts,
+            None => SpaceCounts {
+                sent_messages: self.sent_earlier.get(id).copied().unwrap_or(0),
+                ..SpaceCounts::default()
+            },
+        }
+    }
+
+    #[inline]
+    pub(super) fn count(&mut self, number: u32, change: impl FnOnce(&mut SpaceCounts)) {
+        if let Some(Some(space)) = self.spaces.get_mut(number as usize) {
+            change(&mut space.counts);
+        }
+    }
+
+    #[inline]
+    pub(super) fn count_sent(&mut self, number: u32, messages: u64) {
+        self.count(number, |counts| counts.sent_messages += messages);
+    }
+
+    /// A space was deleted. Its ID may be given to another tenant, whose counts begin at zero.
+    pub(super) fn forget_counts(&mut self, id: &SpaceId) {
+        self.sent_earlier.remove(id);
+        if let Some(number) = self.space_number(id) {
+            self.count(number, |counts| counts.sent_messages = 0);
         }
     }
 
@@ -227,6 +275,11 @@ impl SubscriptionIndex {
         self.version
     }
 
+    /// Permissions have changed.
+    pub(super) fn outdate_match(&mut self) {
+        self.version += 1;
+    }
+
     /// Whether `receivers` still are those of the last match by topic.
     #[inline]
     pub(super) fn is_current(&self) -> bool {
@@ -259,6 +312,7 @@ impl SubscriptionIndex {
         publisher: Option<Epoch>,
     ) {
         self.receivers.clear();
+        self.has_checked_receivers = false;
         self.options.clear();
         self.version += 1;
         self.topic_version = self.version;
@@ -274,6 +328,7 @@ impl SubscriptionIndex {
                 };
                 if subscriber.add_match(connection, (version, publisher), &mut self.options) {
                     receivers.push(subscriber.slot);
+                    self.has_checked_receivers |= connection.checks_reads;
                 }
                 is_any_plain |= subscriber.form == TopicForm::Plain;
             }
@@ -302,6 +357,7 @@ impl SubscriptionIndex {
         publisher: Option<Epoch>,
     ) {
         self.receivers.clear();
+        self.has_checked_receivers = false;
         self.options.clear();
         self.version += 1;
         let (version, receivers) = (self.version, &mut self.receivers);
@@ -314,10 +370,11 @@ impl SubscriptionIndex {
         aliases.find(name, |subscribers| {
             for subscriber in subscribers {
                 if let Some(connection) = connections.get_mut(subscriber.slot)
-                    && connection.key.principal.actor == reader
+                    && connection.key.principal.topic_actor() == reader
                     && subscriber.add_match(connection, (version, publisher), &mut self.options)
                 {
                     receivers.push(subscriber.slot);
+                    self.has_checked_receivers |= connection.checks_reads;
                 }
             }
         });

@@ -287,6 +287,7 @@ impl Rig {
             keep_alive: Duration::from_secs(60),
             will: None,
             address: None,
+            expires_at: None,
             is_clean: true,
             options: Default::default(),
         }

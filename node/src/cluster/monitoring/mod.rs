@@ -30,5 +30,5 @@ pub use list::{ListError, ListedLine, LogListing, Request};
 pub use observer::{Observer, Parts};
 pub use service::ObserveService;
 pub use token_uses::TokenUses;
-pub use traffic::{ClusterTraffic, SpaceTraffic, TrafficSource};
+pub use traffic::{BrokerTotals, ClusterTraffic, SpaceTraffic, TrafficSource};
 pub use usage::{ClusterUsage, SpaceUsage, UsageOrder, UsageRequest};

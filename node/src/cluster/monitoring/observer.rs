@@ -7,8 +7,8 @@ use mainstay_core::{
     time::WallTime,
 };
 use mainstay_proto::internal::v1::{
-    ActivityRequest, CountClientsRequest, DeviceActivity, MoveClientsRequest, TokenUsesRequest,
-    TrafficRequest,
+    ActivityRequest, BrokerTotalsRequest, CountClientsRequest, DeviceActivity, MoveClientsRequest,
+    TokenUsesRequest, TrafficRequest,
 };
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
     clients::{ClientCount, ClientShares, ClientSource, NodeShare},
     list::{CheckedRequest, ListError, LogListing, Request},
     token_uses::TokenUses,
-    traffic::{ClusterTraffic, SpaceTraffic, TrafficSource},
+    traffic::{self, BrokerTotals, ClusterTraffic, SpaceTraffic, TrafficSource},
     wire,
 };
 use crate::{
@@ -163,6 +163,42 @@ impl Observer {
             all.spaces.entry(*space).or_default().add(traffic);
         }
         all
+    }
+
+    /// The sums over the nodes that respond; at most two seconds.
+    pub async fn broker_totals(&self, brokers: Vec<SpaceId>) -> Vec<(SpaceId, BrokerTotals)> {
+        let request = BrokerTotalsRequest {
+            broker_ids: brokers
+                .iter()
+                .map(|broker| broker.id().to_string())
+                .collect(),
+        };
+        let mut sums: Vec<_> = brokers
+            .iter()
+            .map(|broker| (*broker, BrokerTotals::default()))
+            .collect();
+        let own = Arc::clone(&self.parts.traffic);
+        let own: Answer<Vec<BrokerTotals>> =
+            Box::pin(async move { Some(own.broker_totals(&brokers).await) });
+        let ask = |_, mut client: ClusterStub| -> Answer<Vec<BrokerTotals>> {
+            let request = request.clone();
+            Box::pin(async move {
+                Some(
+                    client
+                        .broker_totals(request)
+                        .await
+                        .ok()?
+                        .into_inner()
+                        .brokers,
+                )
+            })
+        };
+        for (.., totals) in self.ask_all(own, ask).await.given {
+            for ((_, sum), node) in sums.iter_mut().zip(&totals) {
+                traffic::add_totals(sum, node);
+            }
+        }
+        sums
     }
 
     /// When tokens and service accounts were last used, and the names of the nodes that did not say; at most two seconds.

@@ -13,9 +13,10 @@ use mainstay_core::{
     time::WallTime,
 };
 use mainstay_proto::internal::v1::{
-    ActivityRequest, ActivityResponse, CountClientsRequest, CountClientsResponse,
-    MoveClientsRequest, MoveClientsResponse, ReadLogRequest, ReadLogResponse, TokenUsesRequest,
-    TokenUsesResponse, TrafficRequest, TrafficResponse, observe_server::Observe,
+    ActivityRequest, ActivityResponse, BrokerTotals, BrokerTotalsRequest, BrokerTotalsResponse,
+    CountClientsRequest, CountClientsResponse, MoveClientsRequest, MoveClientsResponse,
+    ReadLogRequest, ReadLogResponse, TokenUsesRequest, TokenUsesResponse, TrafficRequest,
+    TrafficResponse, observe_server::Observe,
 };
 use tokio::{runtime::Handle, sync::mpsc};
 use tonic::{Code, Request as Call, Response, Status};
@@ -58,7 +59,18 @@ fn registry() -> SpaceId {
 /// A node with so many connections to one registry, and a broker that no other node has.
 struct Connections(u64);
 
+#[tonic::async_trait]
 impl TrafficSource for Connections {
+    async fn broker_totals(&self, brokers: &[SpaceId]) -> Vec<BrokerTotals> {
+        vec![
+            BrokerTotals {
+                connections: self.0,
+                ..BrokerTotals::default()
+            };
+            brokers.len()
+        ]
+    }
+
     fn traffic(&self) -> HashMap<SpaceId, SpaceTraffic> {
         let broker = SpaceId::Broker(ResourceId::from_random([self.0 as u8; 17]));
         let traffic = SpaceTraffic {
@@ -102,6 +114,12 @@ impl Observe for Silent {
         std::future::pending().await
     }
     async fn traffic(&self, _: Call<TrafficRequest>) -> Result<Response<TrafficResponse>, Status> {
+        std::future::pending().await
+    }
+    async fn broker_totals(
+        &self,
+        _: Call<BrokerTotalsRequest>,
+    ) -> Result<Response<BrokerTotalsResponse>, Status> {
         std::future::pending().await
     }
     async fn token_uses(
@@ -204,6 +222,7 @@ fn push(sink: &EventSink, wall: i64) {
             space: registry(),
             actor: Actor::Device(id(DEVICE)),
         },
+        user: None,
         what: EventKind::Disconnected {
             reason: DisconnectCause::Closed(CloseReason::ClientDisconnect),
         },

@@ -4,11 +4,12 @@
 
 use std::{fmt, sync::Arc};
 
-use mainstay_core::ids::ResourceId;
+use mainstay_core::ids::{ResourceId, SpaceId};
 use mainstay_proto::internal::v1::{
-    ActivityRequest, ActivityResponse, CountClientsRequest, CountClientsResponse,
-    MoveClientsRequest, MoveClientsResponse, ReadLogRequest, ReadLogResponse, TokenUse,
-    TokenUsesRequest, TokenUsesResponse, TrafficRequest, TrafficResponse, observe_server::Observe,
+    ActivityRequest, ActivityResponse, BrokerTotalsRequest, BrokerTotalsResponse,
+    CountClientsRequest, CountClientsResponse, MoveClientsRequest, MoveClientsResponse,
+    ReadLogRequest, ReadLogResponse, TokenUse, TokenUsesRequest, TokenUsesResponse, TrafficRequest,
+    TrafficResponse, observe_server::Observe,
 };
 use tonic::{Request, Response, Status};
 
@@ -102,6 +103,23 @@ impl Observe for ObserveService {
             .map(|(space, of)| wire::space_traffic(*space, of));
         Ok(Response::new(TrafficResponse {
             spaces: spaces.collect(),
+        }))
+    }
+
+    async fn broker_totals(
+        &self,
+        request: Request<BrokerTotalsRequest>,
+    ) -> Result<Response<BrokerTotalsResponse>, Status> {
+        check_cluster(&request)?;
+        let ids = request.into_inner().broker_ids;
+        let brokers: Result<Vec<SpaceId>, _> = ids
+            .iter()
+            .map(|id| id.parse().map(SpaceId::Broker))
+            .collect();
+        let brokers =
+            brokers.map_err(|error| Status::invalid_argument(format!("broker_ids: {error}")))?;
+        Ok(Response::new(BrokerTotalsResponse {
+            brokers: self.traffic.broker_totals(&brokers).await,
         }))
     }
 

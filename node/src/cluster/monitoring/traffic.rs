@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use mainstay_core::ids::SpaceId;
+pub use mainstay_proto::internal::v1::BrokerTotals;
 
 /// Registries and brokers in the answer of one node, the busiest: some 100 bytes each.
 pub(super) const SPACES: usize = 10_000;
@@ -30,7 +31,11 @@ impl SpaceTraffic {
 }
 
 /// Knows what the clients of this node do. It takes milliseconds where there are very many registries and brokers.
+#[tonic::async_trait]
 pub trait TrafficSource: Send + Sync + 'static {
+    /// In the order of `brokers`.
+    async fn broker_totals(&self, brokers: &[SpaceId]) -> Vec<BrokerTotals>;
+
     /// Only of registries and brokers that have clients, or had some within the last minute.
     fn traffic(&self) -> HashMap<SpaceId, SpaceTraffic>;
 }
@@ -41,6 +46,16 @@ pub struct ClusterTraffic {
     pub spaces: HashMap<SpaceId, SpaceTraffic>,
     /// The names of nodes that did not answer.
     pub missing: Vec<String>,
+}
+
+pub(super) fn add_totals(sum: &mut BrokerTotals, node: &BrokerTotals) {
+    sum.connections += node.connections;
+    sum.persistent_connections += node.persistent_connections;
+    sum.subscriptions += node.subscriptions;
+    sum.received_messages += node.received_messages;
+    sum.sent_messages += node.sent_messages;
+    sum.received_bytes += node.received_bytes;
+    sum.sent_bytes += node.sent_bytes;
 }
 
 /// The busiest, so that an answer has a bounded size.

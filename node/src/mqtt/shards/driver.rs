@@ -31,6 +31,7 @@ use super::{
     placement::ShardSeat,
     publish_quotas::Quotas,
     space_traffic::TrafficTable,
+    statistics_requests::StatisticsRequests,
 };
 use crate::{
     cluster::links::carrier::{self, Links},
@@ -76,6 +77,7 @@ pub(super) struct Parts {
     pub(super) activities: ActivityTable,
     pub(super) quotas: Arc<Quotas>,
     pub(super) traffic: TrafficTable,
+    pub(super) statistics: Arc<StatisticsRequests>,
 }
 
 /// A shard's loop. Invariants between rounds:
@@ -107,6 +109,7 @@ pub(super) struct Driver {
     pub(super) activities: ActivityTable,
     quotas: Arc<Quotas>,
     traffic: TrafficTable,
+    pub(super) statistics: Arc<StatisticsRequests>,
     /// Who waits for what became of a message of the API, by its number; as many as are under way.
     pub(super) replies: HashMap<u64, Reply>,
     next_reply: u64,
@@ -147,6 +150,7 @@ impl Driver {
             activities: parts.activities,
             quotas: parts.quotas,
             traffic: parts.traffic,
+            statistics: parts.statistics,
             replies: HashMap::new(),
             next_reply: 0,
             ready: VecDeque::new(),
@@ -291,6 +295,16 @@ impl Driver {
                 }
                 Item::Submit(submitted) => self.submit(*submitted),
                 Item::Close(asked) => self.close_clients(*asked),
+                Item::Count(request) => {
+                    let (spaces, reply) = *request;
+                    let counts = spaces.iter().map(|space| self.core.space_counts(space));
+                    _ = reply.send(counts.collect());
+                }
+                Item::Statistics(statistics) => {
+                    let (space, values, is_periodic) = *statistics;
+                    self.core
+                        .handle_statistics(self.now, space, &values, is_periodic);
+                }
                 Item::Stop => self.stopped = true,
             }
         }

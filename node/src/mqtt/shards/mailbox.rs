@@ -16,10 +16,10 @@ use mainstay_core::{
         link::{Batch, ConfirmationToken},
         shard_messages::ShardEvent,
     },
-    ids::{ConnId, Index},
+    ids::{ConnId, Index, SpaceId},
     protocol::reason::CloseReason,
-    shard::{ApiPublishError, Contents, Origin, Submission},
-    state::spools::ChunkInfo,
+    shard::{ApiPublishError, Contents, Origin, SpaceCounts, Submission},
+    state::{retained::SpaceRetained, spools::ChunkInfo},
     time::Moment,
 };
 use tokio::sync::oneshot;
@@ -74,6 +74,10 @@ pub(super) enum Item {
     /// A message of the API, and who waits for what became of it.
     Submit(Box<(Submission, Reply)>),
     Close(Box<ClientsToClose>),
+    /// Asks for the shard's counts of these spaces, in their order.
+    Count(Box<(Vec<SpaceId>, oneshot::Sender<Vec<SpaceCounts>>)>),
+    /// The `$SYS` statistics of a broker, and whether they are the periodic ones.
+    Statistics(Box<(SpaceId, SpaceRetained, bool)>),
     Stop,
 }
 
@@ -168,7 +172,11 @@ fn size(item: &Item) -> usize {
         Item::ChunkRead(_) => 0,
         Item::Submit(submitted) => submitted.0.payload.len(),
         Item::Login(_) | Item::Event(_) | Item::Close(_) | Item::Stop => 0,
-        Item::Links(_) | Item::Stream(_) | Item::Report(_) => 0,
+        Item::Count(_)
+        | Item::Statistics(_)
+        | Item::Links(_)
+        | Item::Stream(_)
+        | Item::Report(_) => 0,
     }
 }
 

@@ -18,9 +18,14 @@ use mainstay_core::{
     time::{Moment, WallTime},
 };
 
-use super::placement::Placement;
+use tokio::sync::oneshot;
+
+use super::{
+    mailbox::{Item, Mailbox},
+    placement::Placement,
+};
 use crate::{
-    cluster::monitoring::{SpaceTraffic, TrafficSource},
+    cluster::monitoring::{BrokerTotals, SpaceTraffic, TrafficSource},
     runtime::tasks::clock,
 };
 
@@ -138,6 +143,8 @@ struct Samples {
     /// The oldest first.
     taken: VecDeque<Sample>,
     last: Moment,
+    /// All samples of each broker since the node started.
+    totals: HashMap<SpaceId, Counts>,
 }
 
 /// The traffic of a node by space. A clone shares it.
@@ -152,17 +159,24 @@ struct Inner {
     parts: Vec<Mutex<HashMap<SpaceId, Sampled>>>,
     samples: Mutex<Samples>,
     placement: Arc<Placement>,
+    mailboxes: Vec<Arc<Mailbox>>,
 }
 
 impl TrafficTable {
-    pub(super) fn new(shards: usize, placement: Arc<Placement>) -> Self {
+    pub(super) fn new(
+        shards: usize,
+        placement: Arc<Placement>,
+        mailboxes: Vec<Arc<Mailbox>>,
+    ) -> Self {
         let inner = Inner {
             parts: (0..=shards).map(|_| Mutex::default()).collect(),
             samples: Mutex::new(Samples {
                 taken: VecDeque::new(),
                 last: clock::now(),
+                totals: HashMap::new(),
             }),
             placement,
+            mailboxes,
         };
         Self {
             inner: Arc::new(inner),
@@ -203,6 +217,7 @@ impl TrafficTable {
         // No table reports what was revoked while the node did not serve.
         if before.incarnation != after.incarnation {
             spaces.extend(self.traffic().into_keys());
+            spaces.extend(self.samples().totals.keys());
         }
         for space in spaces {
             if creation(&before.catalog, space) != creation(&after.catalog, space) {
@@ -214,6 +229,7 @@ impl TrafficTable {
     /// Connections that are still open keep their counters, which nobody reads any more.
     fn forget(&self, space: SpaceId) {
         let mut samples = self.samples();
+        samples.totals.remove(&space);
         for sample in &mut samples.taken {
             sample.spaces.remove(&space);
         }
@@ -241,6 +257,12 @@ impl TrafficTable {
                 let line_at = sampled.counters.line_at.load(Ordering::Relaxed);
                 is_used || (line_at != 0 && now < Moment(line_at) + LINE_INTERVAL)
             });
+        }
+        for (space, counts) in spaces
+            .iter()
+            .filter(|(space, _)| matches!(space, SpaceId::Broker(_)))
+        {
+            samples.totals.entry(*space).or_default().add(counts);
         }
         if samples.taken.len() == SAMPLES {
             samples.taken.pop_front();
@@ -277,7 +299,38 @@ fn creation(catalog: &Catalog, space: SpaceId) -> Option<WallTime> {
     (resource.status != Status::Deleting).then_some(made_at)
 }
 
+#[tonic::async_trait]
 impl TrafficSource for TrafficTable {
+    async fn broker_totals(&self, brokers: &[SpaceId]) -> Vec<BrokerTotals> {
+        let connections: HashMap<_, _> = self.inner.placement.connections().into_iter().collect();
+        let mut totals: Vec<BrokerTotals> = {
+            let (samples, mut newest) = (self.samples(), HashMap::new());
+            self.add_newest(&mut newest);
+            let total = |broker| {
+                let mut counts = samples.totals.get(broker).copied().unwrap_or_default();
+                counts.add(&newest.remove(broker).unwrap_or_default());
+                BrokerTotals {
+                    connections: connections.get(broker).copied().unwrap_or(0).into(),
+                    received_messages: counts.messages,
+                    received_bytes: counts.received_bytes,
+                    sent_bytes: counts.sent_bytes,
+                    ..BrokerTotals::default()
+                }
+            };
+            brokers.iter().map(total).collect()
+        };
+        for mailbox in &self.inner.mailboxes {
+            let (reply, counts) = oneshot::channel();
+            mailbox.push(Item::Count(Box::new((brokers.to_vec(), reply))));
+            for (total, counts) in totals.iter_mut().zip(counts.await.unwrap_or_default()) {
+                total.subscriptions += counts.subscriptions;
+                total.persistent_connections += counts.persistent_connections;
+                total.sent_messages += counts.sent_messages;
+            }
+        }
+        totals
+    }
+
     fn traffic(&self) -> HashMap<SpaceId, SpaceTraffic> {
         let connections = self.inner.placement.connections();
         let mut traffic: HashMap<SpaceId, SpaceTraffic> = HashMap::new();
@@ -318,7 +371,7 @@ mod tests {
 
     #[test]
     fn what_was_counted_within_the_last_minute_is_shown_by_space() {
-        let table = TrafficTable::new(2, Arc::new(Placement::new(2)));
+        let table = TrafficTable::new(2, Arc::new(Placement::new(2)), Vec::new());
         let (one, other) = (table.of_shard(0, space(1)), table.of_shard(1, space(1)));
         one.add_received(30, 3_000);
         other.add_received(30, 3_000);

@@ -49,7 +49,7 @@ pub use properties::{Properties, Property, Value, encode_properties};
 pub use property_id::PropertyId;
 pub use publish::{
     EncodedHead, Publish, PublishHead, PublishProperties, encode_publish, encode_publish_head,
-    patch_packet_id,
+    patch_packet_id, topic_of_head,
 };
 pub use qos::QoS;
 pub use reason_code::{Reason, ReasonCode};

@@ -216,6 +216,14 @@ pub struct EncodedHead<'a> {
     payload: &'a [u8],
 }
 
+/// The topic name in the head of a PUBLISH of any version.
+pub fn topic_of_head(head: &[u8]) -> Option<&str> {
+    let (mut reader, field) = (Reader::new(head), Field::Properties);
+    reader.byte(field).ok()?;
+    reader.varint(field).ok()?;
+    std::str::from_utf8(reader.bytes(field).ok()?).ok()
+}
+
 impl<'a> EncodedHead<'a> {
     pub fn split(head: &'a [u8]) -> Option<Self> {
         let (mut reader, field) = (Reader::new(head), Field::Properties);

@@ -93,6 +93,8 @@ pub(super) struct Connection {
     pub(super) pause: ReadPause,
     /// Whether it is in [`super::Outbox::dirty`].
     pub(super) dirty: bool,
+    /// It is of a user that may not read all it subscribes to; see [`super::client_access`].
+    pub(super) checks_reads: bool,
 
     /// How long the client may be silent: one and a half keep-alives, or [`ANY_SILENCE`].
     pub(super) max_silence_ms: u32,
@@ -134,6 +136,7 @@ impl Connection {
             phase: Phase::Claiming,
             pause: ReadPause::None,
             dirty: false,
+            checks_reads: false,
 
             max_silence_ms,
             last_input: now,

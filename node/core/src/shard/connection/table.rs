@@ -82,7 +82,7 @@ impl Connections {
 }
 
 /// A connection that may end while something is under way for it: its slot may then have another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::shard) struct ConnectionRef {
     pub(in crate::shard) slot: u32,
     generation: u32,

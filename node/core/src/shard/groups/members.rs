@@ -126,6 +126,8 @@ impl Shard {
             for (qos, messages) in pumped.published.into_iter().enumerate() {
                 self.counters.delivered(qos, messages);
             }
+            self.subscriptions
+                .count_sent(connection.space, pumped.published.iter().sum());
             self.outbox.mark_dirty(slot, connection);
             self.handle_new_output(now, slot, was_idle);
         }

@@ -80,7 +80,7 @@ pub fn readable<'a>(
     let registry = match principal.space {
         SpaceId::Registry(id) | SpaceId::Broker(id) => id,
     };
-    let actor = principal.actor;
+    let actor = principal.topic_actor();
     // At most one begins the literal, and then no other begins with it.
     let shorter = match after {
         None => catalog.alias_at_start(&registry, &literal),
@@ -97,7 +97,7 @@ pub fn readable<'a>(
             let is_own = match actor {
                 Actor::Device(own) => own == device,
                 Actor::Registry => true,
-                Actor::Broker => false,
+                Actor::Broker | Actor::User(_) => false,
             };
             (alias, is_own.then_some(prefix))
         })
@@ -112,7 +112,7 @@ pub fn name_of<'t>(
     topic: &'t TopicName,
 ) -> Option<[&'t str; 2]> {
     let rest = topic.as_str().strip_prefix(prefix)?;
-    let is_readable = DeviceTopic::read(topic.as_str())?.reader == principal.actor;
+    let is_readable = DeviceTopic::read(topic.as_str())?.reader == principal.topic_actor();
     let name = [alias, rest];
     (is_readable && alias.len() + rest.len() <= TOPIC_BYTES && filter.matches(&name.concat()))
         .then_some(name)

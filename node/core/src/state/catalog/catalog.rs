@@ -12,7 +12,8 @@ use crate::{
     limits::{MAX_ALIASES, MAX_CERTIFICATES, MAX_EXPORTS, MAX_PASSWORDS},
     state::catalog::{
         Alias, Certificate, CertificateText, Conflict, Credential, Export, Fingerprint, Password,
-        Resource, ResourceParent, RevokedAccess, Settings, Status, alias_index::AliasIndex,
+        Resource, ResourceParent, RevokedAccess, Settings, Status, access::Access,
+        alias_index::AliasIndex,
     },
     time::WallTime,
 };
@@ -34,6 +35,7 @@ pub struct Catalog {
     pub(super) made: OrdMap<ResourceId, WallTime>,
     /// Of certificates that are in `certificates`.
     pub(super) certificate_texts: OrdMap<Fingerprint, Arc<str>>,
+    pub(super) access: Access,
 }
 
 /// What became of a creation.
@@ -86,6 +88,15 @@ impl Catalog {
                 Some(r) if matches!(r.parent, ResourceParent::Registry(_)) => {}
                 _ => return Err(Conflict::NoParent),
             }
+        }
+        if let ResourceParent::User(space) = resource.parent
+            && self
+                .resources
+                .get(&space.id())
+                .and_then(|parent| parent.space())
+                != Some(space)
+        {
+            return Err(Conflict::NoParent);
         }
         if resource.passwords.len() > MAX_PASSWORDS
             || resource.certificates.len() > MAX_CERTIFICATES
@@ -220,6 +231,7 @@ impl Catalog {
             Some(space) => RevokedAccess::Space(space),
             None => RevokedAccess::Principal(present.principal()),
         };
+        self.remove_access(&present);
         self.deleting.insert(id);
         self.change(id, |resource| {
             resource.status = Status::Deleting;
@@ -228,25 +240,29 @@ impl Catalog {
         Ok(revoked)
     }
 
-    /// Removes up to `max` devices of a registry that is being deleted, or the resource itself if it has none.
+    /// Removes up to `max` devices and users of a space that is being deleted, or the resource itself if it has none.
     /// How many are gone; 0 if there is no such resource that is being deleted.
     pub fn purge(&mut self, id: ResourceId, max: usize) -> usize {
         if !self.deleting.contains(&id) {
             return 0;
         }
-        let devices: Vec<ResourceId> = self
-            .list(&ResourceParent::Device(id), None)
-            .take(max)
-            .map(|device| device.id)
-            .collect();
-        for device in &devices {
-            self.remove(*device);
+        let space = self
+            .resources
+            .get(&id)
+            .and_then(|resource| resource.space());
+        let users = space
+            .into_iter()
+            .flat_map(|space| self.list(&ResourceParent::User(space), None));
+        let children = self.list(&ResourceParent::Device(id), None).chain(users);
+        let children: Vec<ResourceId> = children.take(max).map(|child| child.id).collect();
+        for child in &children {
+            self.remove(*child);
         }
-        if devices.len() < max {
+        if children.len() < max {
             self.remove(id);
-            return devices.len() + 1;
+            return children.len() + 1;
         }
-        devices.len()
+        children.len()
     }
 
     /// Adds a password; the same again is left as it is (`false`).
@@ -375,6 +391,7 @@ impl Catalog {
         };
         self.deleting.remove(&id);
         self.made.remove(&id);
+        self.remove_access(&resource);
         let named = (resource.parent.clone(), Arc::clone(resource.name()));
         self.names.remove(&named);
         self.places.remove(&(resource.parent.clone(), id));
@@ -394,14 +411,14 @@ impl Catalog {
         }
     }
 
-    fn change(&mut self, id: ResourceId, change: impl FnOnce(&mut Resource)) {
+    pub(super) fn change(&mut self, id: ResourceId, change: impl FnOnce(&mut Resource)) {
         if let Some(resource) = self.resources.get_mut(&id) {
             change(Arc::make_mut(resource));
         }
     }
 
     /// A resource that is not being deleted, nor its registry.
-    fn live(&self, id: ResourceId) -> Result<Arc<Resource>, Conflict> {
+    pub(super) fn live(&self, id: ResourceId) -> Result<Arc<Resource>, Conflict> {
         let resource = self.resources.get(&id).ok_or(Conflict::NotFound)?;
         if self.is_deleting(resource) {
             return Err(Conflict::Deleting);

@@ -5,11 +5,11 @@ use std::{borrow::Cow, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{LogPosition, Principal, ResourceId, SpaceId},
+    ids::{Actor, LogPosition, Principal, ResourceId, SpaceId},
     state::{
         catalog::{
-            Certificate, CertificateText, Credential, Export, Fingerprint, Operation, Password,
-            Resource, ServiceAccount, Settings, Token,
+            AccessEdit, Certificate, CertificateText, Credential, Export, Fingerprint, Operation,
+            Password, Resource, ServiceAccount, Settings, Token,
         },
         integrations::IntegrationEdit,
     },
@@ -45,9 +45,13 @@ pub enum Edit {
         disabled: bool,
     },
     /// Begins to delete a resource: it no longer serves. `Purge` then removes it.
-    Delete { id: ResourceId },
+    Delete {
+        id: ResourceId,
+    },
     /// Removes some of what a deleted resource has, at last itself.
-    Purge { id: ResourceId },
+    Purge {
+        id: ResourceId,
+    },
     AddPassword {
         owner: ResourceId,
         password: Password,
@@ -75,11 +79,15 @@ pub enum Edit {
     /// One more token of the API.
     AddToken(Box<Token>),
     /// One token less; those that it made end with it.
-    RemoveToken { token: ResourceId },
+    RemoveToken {
+        token: ResourceId,
+    },
     /// One more service account.
     AddServiceAccount(Box<ServiceAccount>),
     /// One service account less; its tokens end with it.
-    RemoveServiceAccount { account: ResourceId },
+    RemoveServiceAccount {
+        account: ResourceId,
+    },
     /// As [`Self::Create`], with texts of its certificates. It and the next one are edits of level 5.
     CreateWithTexts {
         resource: Box<Resource>,
@@ -91,8 +99,9 @@ pub enum Edit {
         certificate: Certificate,
         text: Arc<str>,
     },
-    /// An edit of level 7.
+    /// An edit of level 7, as the next one.
     Integration(Box<IntegrationEdit>),
+    Access(Box<AccessEdit>),
 }
 
 /// Whose connections a change ends.
@@ -104,15 +113,18 @@ pub enum RevokedAccess {
     Principal(Principal),
     /// Those of this space.
     Space(SpaceId),
+    /// Those of this space, or of one actor there, whose issued credential is no longer valid. The others get their present rules.
+    Recheck(SpaceId, Option<Actor>),
 }
 
 impl RevokedAccess {
-    /// Whether it ends a connection of this principal that used this credential.
+    /// Whether it ends a connection of this principal that used this credential, whatever the catalog says.
     pub fn covers(&self, principal: &Principal, credential: Credential) -> bool {
         match self {
             Self::Credential(whose, which) => whose == principal && *which == credential,
             Self::Principal(whose) => whose == principal,
             Self::Space(space) => *space == principal.space,
+            Self::Recheck(..) => false,
         }
     }
 }
@@ -171,6 +183,7 @@ impl Edit {
         match self {
             Self::Update { .. } => false,
             Self::Integration(edit) => edit.grows(),
+            Self::Access(edit) => edit.grows(),
             _ => self.bytes() > 0,
         }
     }
@@ -190,6 +203,7 @@ impl Edit {
             } => PART + certificate.der.len() + text.len(),
             Self::AddExport { export, .. } => export.bytes(),
             Self::Integration(edit) => PART + edit.bytes(),
+            Self::Access(edit) => PART + edit.bytes(),
             Self::AddToken(token) => PART + token.name.len(),
             Self::AddServiceAccount(account) => {
                 PART + account.name.len() + account.public_key.len()

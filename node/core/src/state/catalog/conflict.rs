@@ -41,4 +41,15 @@ pub enum Conflict {
     /// There are as many passwords, certificates, aliases, exports, tokens or accounts as there can be.
     #[error("there are as many of this kind as there can be")]
     TooMany,
+    #[error("the login name is taken by {by}")]
+    LoginTaken { by: ResourceId },
+    #[error("the role does not exist")]
+    UnknownRole,
+    /// A user or an issuer has the role.
+    #[error("the role is in use by {by}")]
+    RoleInUse { by: ResourceId },
+    #[error("a built-in role cannot be changed")]
+    BuiltInRole,
+    #[error("the issuer has reached its limit of created users or devices")]
+    CreateLimit,
 }

@@ -14,7 +14,7 @@ use crate::{ids::ResourceId, time::WallTime};
 pub struct Password {
     /// Its ID: the API shows it, and a Claim names it.
     pub id: ResourceId,
-    /// The PHC string (argon2id).
+    /// The PHC string (argon2id), or an imported hash of Mosquitto.
     pub phc: Arc<str>,
     /// When it was added.
     pub created_at: WallTime,
@@ -96,4 +96,24 @@ pub enum Credential {
     Password(ResourceId),
     /// The certificate with this fingerprint.
     Certificate(Fingerprint),
+    /// A certificate of a trusted CA. From feature level 7 on, as the next two.
+    Issued(Issuance, SerialHash),
+    /// A JWT.
+    Token(Issuance),
+    Anonymous,
 }
+
+/// The state of issuer and identity that a login was checked against. It is invalid once either counter has moved on, also
+/// if its connection has not reached a shard yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Issuance {
+    pub issuer: ResourceId,
+    /// See [`super::Issuer::revision`].
+    pub revision: u8,
+    /// See [`super::Identity::generation`].
+    pub generation: u8,
+}
+
+/// Names a certificate by its CA and serial number. Truncated, so that a [`Credential`] is no larger for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SerialHash(pub [u8; 10]);

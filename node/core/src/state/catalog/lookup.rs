@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Actor, FolderId, Principal, ResourceId, SpaceId},
+    ids::{FolderId, Principal, ResourceId, SpaceId},
     state::catalog::{
         Alias, AliasedTopic, Catalog, Credential, FULL_QUEUE_LABEL, Fingerprint, GROUP_ORDER_LABEL,
         HOLD_PUBLISHERS, Password, Resource, ResourceParent, Status,
@@ -41,42 +41,49 @@ impl Catalog {
         self.made.get(id).copied()
     }
 
-    /// Whether the principal's registry accepts no connection.
+    /// Whether the principal or its registry accepts no connection.
     pub fn is_disabled(&self, principal: &Principal) -> bool {
-        match principal.space {
+        let is_registry_disabled = match principal.space {
             SpaceId::Registry(id) => self
                 .resources
                 .get(&id)
                 .is_some_and(|registry| registry.status == Status::Disabled),
             SpaceId::Broker(_) => false,
-        }
+        };
+        is_registry_disabled
+            || self
+                .identity(&principal.resource_id())
+                .is_some_and(|identity| identity.settings.is_disabled)
     }
 
     /// Whether the principal exists and the credential is one of its own.
     pub fn has_credential(&self, principal: &Principal, credential: Credential) -> bool {
-        let username = match (principal.actor, principal.space) {
-            (Actor::Device(id), _) => id,
-            (_, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
+        let login = || {
+            self.login(&principal.resource_id())
+                .filter(|(found, _)| found == principal)
         };
         match credential {
-            Credential::Password(wanted) => {
-                self.login(&username).is_some_and(|(found, passwords)| {
-                    found == *principal && passwords.iter().any(|password| password.id == wanted)
-                })
-            }
+            Credential::Password(wanted) => login().is_some_and(|(_, passwords)| {
+                passwords.iter().any(|password| password.id == wanted)
+            }),
             Credential::Certificate(fingerprint) => {
                 self.certificate_owner(&fingerprint).as_ref() == Some(principal)
             }
+            Credential::Issued(issuance, serial)
+                if self.is_revoked(&principal.space, &issuance.issuer, &serial) =>
+            {
+                false
+            }
+            Credential::Issued(issuance, _) | Credential::Token(issuance) => {
+                login().is_some() && self.is_current(principal, issuance)
+            }
+            Credential::Anonymous => login().is_some() && self.admits_anonymous(principal),
         }
     }
 
     /// Whether the principal exists and is served.
     pub fn serves(&self, principal: &Principal) -> bool {
-        let username = match (principal.actor, principal.space) {
-            (Actor::Device(id), _) => id,
-            (_, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
-        };
-        self.login(&username)
+        self.login(&principal.resource_id())
             .is_some_and(|(found, _)| found == *principal)
             && !self.is_disabled(principal)
     }
@@ -166,6 +173,7 @@ impl Catalog {
                 ResourceParent::Registry(folder) => Some(folder.clone()),
                 _ => None,
             },
+            ResourceParent::User(space) => self.folder(self.resources.get(&space.id())?),
         }
     }
 
@@ -215,12 +223,11 @@ impl Catalog {
 
     /// All resources, each after its parent: created again in this order they make the same catalog.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
-        let device = |resource: &Resource| matches!(resource.parent, ResourceParent::Device(_));
-        [false, true].into_iter().flat_map(move |devices| {
+        [false, true].into_iter().flat_map(move |children| {
             self.resources
                 .values()
                 .map(|resource| &**resource)
-                .filter(move |resource| device(resource) == devices)
+                .filter(move |resource| resource.parent.space().is_some() == children)
         })
     }
 
@@ -239,16 +246,14 @@ impl Catalog {
         self.resources.is_empty()
     }
 
-    /// Whether the resource or its registry is being deleted.
+    /// Whether the resource or its space is being deleted.
     pub fn is_deleting(&self, resource: &Resource) -> bool {
         let deleting = |resource: &Resource| resource.status == Status::Deleting;
         deleting(resource)
-            || match &resource.parent {
-                ResourceParent::Device(registry) => self
-                    .resources
-                    .get(registry)
-                    .is_none_or(|registry| deleting(registry)),
-                _ => false,
-            }
+            || resource.parent.space().is_some_and(|space| {
+                self.resources
+                    .get(&space.id())
+                    .is_none_or(|parent| deleting(parent))
+            })
     }
 }

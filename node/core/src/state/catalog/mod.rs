@@ -1,8 +1,11 @@
-//! Registries, devices, brokers and their credentials; operations and tokens of the API.
+//! Registries, devices, brokers and users with their credentials and permissions; operations and tokens of the API.
 //!
 //! Only apply changes them; shards, the login and the API read clones, which are O(1). Nothing here hashes or checks a
 //! password: hashes and fingerprints are stored as they come.
 
+mod access;
+mod access_changes;
+mod access_edit;
 mod alias_index;
 mod alias_names;
 #[expect(
@@ -15,24 +18,39 @@ mod catalog_test;
 mod change;
 mod conflict;
 mod credential;
+mod identity;
+mod issuer;
 mod lookup;
 mod operations;
+mod permissions;
 mod record_ends;
 mod resource;
+mod rule;
 mod tokens;
 mod topic_form;
 
+pub use access_changes::{AccessChange, AccessRecord};
+pub use access_edit::{AccessEdit, IdentityUpdate};
 pub use alias_index::AliasedTopic;
 pub use alias_names::{DeviceTopic, is_plain_name_taken, name_of, readable};
 pub use catalog::{Catalog, Creation};
 pub use change::{Change, Edit, RevokedAccess};
 pub use conflict::Conflict;
 pub use credential::{
-    Certificate, CertificateText, Credential, Fingerprint, Password, ShownFingerprint,
+    Certificate, CertificateText, Credential, Fingerprint, Issuance, Password, SerialHash,
+    ShownFingerprint,
+};
+pub use identity::{Identity, IdentitySettings, LoginRoute, RouteKey, UserRole};
+pub use issuer::{
+    CaTrust, Issuer, IssuerSettings, JwksSource, JwtKey, JwtKeyKind, JwtTrust, Trust,
 };
 pub use operations::{Operation, Operations};
+pub use permissions::{Decision, Permissions};
 pub use resource::{
     Alias, Export, LogDestination, LogOptions, Resource, ResourceParent, Settings, Status,
+};
+pub use rule::{
+    PlaceholderValues, Rule, RuleAction, RuleFilter, RuleFilterError, is_attribute_name,
 };
 pub use tokens::{Grant, Role, ServiceAccount, Token, TokenHash, TokenParent, Tokens};
 pub use topic_form::TopicForm;
@@ -43,6 +61,10 @@ pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
 pub const HOLD_PUBLISHERS: &str = "hold";
 /// The label of a registry or broker for [`Catalog::orders_groups`]: `device` or `none`.
 pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
+/// The label of a registry or broker that says what becomes of a denied publish of a user.
+pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
+/// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.
+pub const IGNORE_DENIED: &str = "ignore";
 
 /// The kinds of topics that a device has: the part behind its ID.
 pub(crate) const EVENTS: &str = "events";

@@ -21,6 +21,8 @@ pub enum ResourceParent {
     Device(ResourceId),
     /// A broker of a folder.
     Broker(FolderId),
+    /// A user of a registry or broker. Its name is in its [`super::Identity`]. From feature level 7 on.
+    User(SpaceId),
 }
 
 impl ResourceParent {
@@ -30,6 +32,16 @@ impl ResourceParent {
             Self::Registry(_) => "registry",
             Self::Device(_) => "device",
             Self::Broker(_) => "broker",
+            Self::User(_) => "user",
+        }
+    }
+
+    /// The registry of a device, or the registry or broker of a user.
+    pub fn space(&self) -> Option<SpaceId> {
+        match self {
+            Self::Device(registry) => Some(SpaceId::Registry(*registry)),
+            Self::User(space) => Some(*space),
+            Self::Registry(_) | Self::Broker(_) => None,
         }
     }
 }
@@ -100,7 +112,7 @@ pub struct Settings {
     pub aliases: Vec<Alias>,
 }
 
-/// A registry, device or broker. IDs are unique over all kinds.
+/// A registry, device, broker or user. IDs are unique over all kinds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
     /// Its ID, and the username of its credentials.
@@ -183,6 +195,10 @@ impl Resource {
                 space: SpaceId::Broker(self.id),
                 actor: Actor::Broker,
             },
+            ResourceParent::User(space) => Principal {
+                space,
+                actor: Actor::User(self.id),
+            },
         }
     }
 
@@ -190,7 +206,7 @@ impl Resource {
     pub fn space(&self) -> Option<SpaceId> {
         match self.parent {
             ResourceParent::Registry(_) => Some(SpaceId::Registry(self.id)),
-            ResourceParent::Device(_) => None,
+            ResourceParent::Device(_) | ResourceParent::User(_) => None,
             ResourceParent::Broker(_) => Some(SpaceId::Broker(self.id)),
         }
     }

@@ -145,9 +145,16 @@ impl Groups {
     }
 
     pub fn counts_of(&self, space: &SpaceId) -> GroupCounts {
+        GroupCounts::of(self.of_space(space).map(|(_, group)| group))
+    }
+
+    pub fn of_space<'a>(
+        &'a self,
+        space: &SpaceId,
+    ) -> impl Iterator<Item = (SpoolId, &'a Arc<Group>)> + use<'a> {
         let own = self.spaces.get(space).into_iter();
         let own = own.flat_map(|own| own.names.values());
-        GroupCounts::of(own.filter_map(|spool| self.get(*spool)))
+        own.filter_map(|spool| Some((*spool, self.get(*spool)?)))
     }
 
     /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].

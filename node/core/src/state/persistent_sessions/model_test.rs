@@ -261,7 +261,7 @@ proptest! {
                     let mut subscribers: Vec<_> = numbers.filter_map(|who| number(&queues, &who)).map(|session| Match {
                         session,
                         form: TopicForm::Canonical,
-                        qos: if session.0.0 % 2 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce },no_local: false, retain: false
+                        qos: if session.0.0 % 2 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce },no_local: false, is_user: false, retain: false
                     }).collect();
                     subscribers.sort_unstable();
                     let message = queues.message(Content {

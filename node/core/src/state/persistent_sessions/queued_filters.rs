@@ -6,7 +6,7 @@
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    ids::SpaceId,
+    ids::{Principal, SpaceId},
     protocol::{
         codec::QoS,
         topic::{TopicFilter, Trie},
@@ -37,6 +37,8 @@ pub struct Match {
     pub retain: bool,
     /// One of these filters may have No Local; see [`super::PersistentSessions::exclude_local`].
     pub no_local: bool,
+    /// The session is a user's, whose rules decide too.
+    pub is_user: bool,
 }
 
 /// The subscriptions of all persistent sessions at QoS 1 and 2; a clone is O(1).
@@ -67,6 +69,7 @@ struct Subscriber {
     qos: QoS,
     retain: bool,
     no_local: bool,
+    is_user: bool,
     /// Subscriptions of the session with this same filter, form, QoS and options.
     count: u16,
 }
@@ -84,28 +87,28 @@ impl Subscribers {
     /// Adds a subscription; says which filters are taken from now on.
     pub(super) fn add(
         &mut self,
-        space: SpaceId,
+        principal: Principal,
         session: SessionNumber,
         subscription: &PersistentSubscription,
         routes: &mut Vec<QueuedFilter>,
     ) {
-        self.change(space, session, subscription, routes, true);
+        self.change(principal, session, subscription, routes, true);
     }
 
     /// Removes a subscription that was added; says which filters are no longer taken.
     pub(super) fn remove(
         &mut self,
-        space: SpaceId,
+        principal: Principal,
         session: SessionNumber,
         subscription: &PersistentSubscription,
         routes: &mut Vec<QueuedFilter>,
     ) {
-        self.change(space, session, subscription, routes, false);
+        self.change(principal, session, subscription, routes, false);
     }
 
     fn change(
         &mut self,
-        id: SpaceId,
+        principal: Principal,
         session: SessionNumber,
         subscription: &PersistentSubscription,
         routes: &mut Vec<QueuedFilter>,
@@ -114,6 +117,7 @@ impl Subscribers {
         if subscription.qos == QoS::AtMostOnce {
             return;
         }
+        let id = principal.space;
         let mut space = self.0.get(&id).cloned().unwrap_or_default();
         let subscriber = |form| Subscriber {
             session,
@@ -121,6 +125,7 @@ impl Subscribers {
             qos: subscription.qos,
             retain: subscription.options.retain_as_published,
             no_local: subscription.options.no_local,
+            is_user: principal.is_user(),
             count: 1,
         };
         let mut route = |trie: &mut Trie<CanonicalFilter>,
@@ -236,6 +241,7 @@ impl FilterSubscribers {
             qos: subscriber.qos,
             retain: subscriber.retain,
             no_local: subscriber.no_local,
+            is_user: subscriber.is_user,
         };
         match self {
             Self::None => {}

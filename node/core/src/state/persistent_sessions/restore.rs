@@ -308,7 +308,7 @@ impl PersistentSessions {
         let space = key.principal.space;
         for subscription in session.subscriptions.iter() {
             self.subscribers
-                .add(space, number, subscription, &mut Vec::new());
+                .add(key.principal, number, subscription, &mut Vec::new());
         }
         for (place, change) in &session.changes {
             self.changes.add(space, number, *place, change);

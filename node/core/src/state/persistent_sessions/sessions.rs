@@ -185,7 +185,8 @@ impl PersistentSessions {
         let space = session.key.principal.space;
         self.numbers.remove(&session.key);
         for subscription in session.subscriptions.iter() {
-            self.subscribers.remove(space, number, subscription, routes);
+            self.subscribers
+                .remove(session.key.principal, number, subscription, routes);
         }
         self.forget_changes(number, &session);
         if let Some(usage) = self.spaces.get_mut(&space) {

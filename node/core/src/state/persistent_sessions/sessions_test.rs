@@ -75,6 +75,7 @@ fn give(queues: &mut PersistentSessions, numbers: &[SessionNumber]) {
         form: TopicForm::Canonical,
         qos: QoS::AtLeastOnce,
         no_local: false,
+        is_user: false,
         retain: false,
     });
     let subscribers: Vec<_> = subscribers.collect();
@@ -268,6 +269,7 @@ fn a_filter_is_routed_from_its_first_taker_to_its_last_and_each_session_gets_its
         form: TopicForm::Canonical,
         qos,
         no_local: false,
+        is_user: false,
         retain: false,
     };
     let best = [

@@ -33,9 +33,10 @@ impl PersistentSessions {
         if session.subscriptions.contains(subscription) {
             return false;
         }
-        let space = session.key.principal.space;
+        let principal = session.key.principal;
         let before = self.remove_subscription(number, &subscription.asked, routes);
-        self.subscribers.add(space, number, subscription, routes);
+        self.subscribers
+            .add(principal, number, subscription, routes);
         self.update(number, |session| {
             Arc::make_mut(&mut session.subscriptions).push(subscription.clone());
         });
@@ -66,7 +67,7 @@ impl PersistentSessions {
         routes: &mut Vec<QueuedFilter>,
     ) -> Option<PersistentSubscription> {
         let session = self.get(number)?;
-        let space = session.key.principal.space;
+        let principal = session.key.principal;
         let mut subscriptions = session.subscriptions.iter();
         let at = subscriptions.position(|one| one.asked == *asked)?;
         let mut removed = None;
@@ -74,7 +75,7 @@ impl PersistentSessions {
             removed = Some(Arc::make_mut(&mut session.subscriptions).swap_remove(at));
         });
         let removed = removed?;
-        self.subscribers.remove(space, number, &removed, routes);
+        self.subscribers.remove(principal, number, &removed, routes);
         Some(removed)
     }
 
@@ -214,6 +215,7 @@ impl PersistentSessions {
             qos: qos.filter(|qos| *qos != QoS::AtMostOnce)?,
             retain,
             no_local: true,
+            is_user: session.key.principal.is_user(),
         })
     }
 

@@ -17,7 +17,7 @@ use crate::{
         topic::{TopicFilter, TopicName},
     },
     state::{
-        catalog::{CertificateText, Operation, Resource, ServiceAccount, Token},
+        catalog::{AccessRecord, CertificateText, Operation, Resource, ServiceAccount, Token},
         groups, integrations,
         persistent_sessions::{self, SessionNumber},
         replica::{
@@ -100,10 +100,11 @@ enum Record {
     Departure(NodeId, Departure),
     /// Absent before [`FeatureLevel::MQTT5`].
     DelayedWill(SessionNumber, DelayedWill),
-    /// These three are absent before [`FeatureLevel::MQTT5`].
+    /// These four are absent before [`FeatureLevel::MQTT5`].
     Spool(spools::Record),
     Group(groups::Record),
     Integration(integrations::Record),
+    Access(AccessRecord),
 }
 
 impl Replica {
@@ -318,6 +319,7 @@ impl Replica {
             .chain(limits)
             .chain(session_limits)
             .chain(resources)
+            .chain(self.catalog.access_records().map(Record::Access))
             .chain(accounts)
             .chain(tokens)
             .chain(operations)

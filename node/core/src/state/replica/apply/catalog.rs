@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Actor, Principal, ResourceId, SpaceId},
+    ids::{Actor, ResourceId},
     limits::{EXPIRY_BATCH, SWEEP_BATCH},
     state::{
         catalog::{
-            CertificateText, Change, Conflict, Creation, Edit, Resource, ResourceParent,
-            RevokedAccess, Status,
+            CertificateText, Change, Conflict, Creation, Edit, Resource, RevokedAccess, Status,
         },
         replica::{Effect, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext},
     },
@@ -91,6 +90,7 @@ impl Replica {
                 self.edit_integration(step, change.at, edit)?,
                 ChangeEffect::Unused,
             ),
+            Edit::Access(edit) => changed(self.edit_access(step, change.at, edit)?, plain),
             Edit::Purge { id } => changed(self.purge(step, *id), plain),
             Edit::AddPassword { owner, password } => {
                 changed(self.catalog.add_password(*owner, password.clone())?, plain)
@@ -176,31 +176,27 @@ impl Replica {
         if resource.status != Status::Deleting {
             return false;
         }
-        let of = match &resource.parent {
-            ResourceParent::Registry(_) => (SpaceId::Registry(id), None),
-            ResourceParent::Broker(_) => (SpaceId::Broker(id), None),
-            ResourceParent::Device(registry) => {
-                let (space, actor) = (SpaceId::Registry(*registry), Actor::Device(id));
-                (space, Some(Principal { space, actor }))
-            }
-        };
+        let principal = resource.principal();
+        let of = resource.space().is_none().then_some(principal);
         let sessions = self
             .persistent_sessions
-            .sessions_of(of.0, of.1, EXPIRY_BATCH);
+            .sessions_of(principal.space, of, EXPIRY_BATCH);
         if !sessions.is_empty() {
             for number in sessions {
                 self.end_session(step, number, self.clock.time);
             }
             return true;
         }
-        let (space, prefix) = match &resource.parent {
-            ResourceParent::Registry(_) => (SpaceId::Registry(id), String::new()),
-            ResourceParent::Broker(_) => (SpaceId::Broker(id), String::new()),
-            ResourceParent::Device(registry) => {
-                (SpaceId::Registry(*registry), format!("$devices/{id}/"))
+        let values = match principal.actor {
+            Actor::Registry | Actor::Broker => {
+                self.retained.clear(principal.space, "", SWEEP_BATCH)
             }
+            Actor::Device(_) => {
+                self.retained
+                    .clear(principal.space, &format!("$devices/{id}/"), SWEEP_BATCH)
+            }
+            Actor::User(_) => 0,
         };
-        let values = self.retained.clear(space, &prefix, SWEEP_BATCH);
         if values < SWEEP_BATCH {
             self.catalog.purge(id, SWEEP_BATCH - values);
         }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Replica {
-    /// At the limit of the space's groups nothing changes; the shard sees that in its routing table.
+    /// At the limit of the space's groups, or without permission, nothing changes; the shard sees that in its routing table.
     pub(super) fn join_group(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -26,6 +26,9 @@ impl Replica {
         };
         let key = self.owners.shared(key);
         let (space, name) = (key.principal.space, &join.subscription.name);
+        if !self.may_join(&key, name) {
+            return Outcome::Unchanged;
+        }
         let existing = self.groups.named(&space, name);
         if let Some(before) = self.groups.membership(&key, &name.asked)
             && Some(before) != existing
@@ -120,7 +123,7 @@ impl Replica {
         }
     }
 
-    fn remove_group_member(
+    pub(super) fn remove_group_member(
         &mut self,
         step: &mut CommandContext<'_>,
         spool: SpoolId,

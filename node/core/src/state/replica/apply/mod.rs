@@ -15,6 +15,7 @@ mod integrations;
 mod interest;
 mod limits;
 mod nodes;
+mod permissions;
 mod publish;
 mod queues;
 mod sessions;

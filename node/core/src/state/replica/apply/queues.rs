@@ -12,7 +12,7 @@ use crate::{
         topic::TopicName,
     },
     state::{
-        catalog::{self, DeviceTopic, TopicForm},
+        catalog::{self, DeviceTopic, RuleAction, TopicForm},
         persistent_sessions::{
             Content, Match, PersistentSubscription, QueueEntry, QueuedFilter, SessionNumber,
         },
@@ -173,14 +173,25 @@ impl Replica {
         };
         let principal = session.key.principal;
         let form = subscription.form;
+        let permissions = self.catalog.permissions(&principal, &session.key.client_id);
+        let is_denied = |topic: &TopicName| {
+            permissions
+                .as_ref()
+                .is_some_and(|rules| !rules.allows(RuleAction::Read, topic.as_str()))
+        };
         for filter in &subscription.canonical {
             let view =
                 RetainedMatches::new(self.retained.of_space(principal.space), filter.clone());
             let mut last = None;
             while let Some((topic, value)) = view.next_after(last) {
                 last = Some(topic);
-                if form == TopicForm::Plain
-                    && catalog::is_plain_name_taken(&principal.space, topic.as_str(), &self.catalog)
+                if is_denied(topic)
+                    || form == TopicForm::Plain
+                        && catalog::is_plain_name_taken(
+                            &principal.space,
+                            topic.as_str(),
+                            &self.catalog,
+                        )
                 {
                     continue;
                 }
@@ -204,7 +215,8 @@ impl Replica {
             let mut last = None;
             while let Some((topic, value)) = view.next_under(prefix, last) {
                 last = Some(topic);
-                let name = catalog::name_of(&principal, asked, alias, prefix, topic);
+                let name = catalog::name_of(&principal, asked, alias, prefix, topic)
+                    .filter(|_| !is_denied(topic));
                 let Some(Ok(name)) = name.map(|parts| TopicName::new(&parts.concat())) else {
                     continue;
                 };
@@ -250,6 +262,7 @@ impl Replica {
             }
         };
         exclude_local(&mut subscribers, topic.as_str());
+        self.exclude_unreadable(&mut subscribers, topic.as_str());
         if !subscribers.is_empty() {
             found.push((topic.clone(), subscribers));
         }
@@ -267,6 +280,7 @@ impl Replica {
             let mut subscribers = self.persistent_sessions.find_alias(&space, &name, as_of);
             subscribers.retain(|subscriber| self.is_of(subscriber.session, device.reader()));
             exclude_local(&mut subscribers, &name);
+            self.exclude_unreadable(&mut subscribers, topic.as_str());
             if let Ok(name) = TopicName::new(&name)
                 && !subscribers.is_empty()
             {
@@ -313,7 +327,7 @@ impl Replica {
 
     fn is_of(&self, session: SessionNumber, actor: Actor) -> bool {
         let session = self.persistent_sessions.get(session);
-        session.is_some_and(|session| session.key.principal.actor == actor)
+        session.is_some_and(|session| session.key.principal.topic_actor() == actor)
     }
 
     fn owner(&self, number: SessionNumber) -> Option<&SessionOwner> {

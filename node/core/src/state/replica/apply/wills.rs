@@ -7,7 +7,7 @@ use crate::{
     limits::{DEADLINE_RESOLUTION, SWEEP_BATCH},
     protocol::reason::DropReason,
     state::{
-        catalog::Credential,
+        catalog::{Credential, RuleAction},
         persistent_sessions::SessionNumber,
         replica::{
             ApplyBug, Delivery, Effect, FeatureLevel, Replica, SessionOwner, StoredWill,
@@ -63,7 +63,7 @@ impl Replica {
         }
     }
 
-    /// Publishes a will, unless the credential was revoked.
+    /// Publishes a will, unless the credential or the permission was revoked.
     pub(super) fn publish_will(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -72,7 +72,11 @@ impl Replica {
         will: &StoredWill,
         now: ClusterTime,
     ) {
-        if !self.catalog.is_login_allowed(&key.principal, credential) {
+        let permissions = self.catalog.permissions(&key.principal, &key.client_id);
+        if !self.catalog.is_login_allowed(&key.principal, credential)
+            || permissions
+                .is_some_and(|rules| !rules.allows(RuleAction::Publish, will.topic.as_str()))
+        {
             return;
         }
         let message = Delivery {

@@ -48,6 +48,10 @@ impl Replica {
                     "resources have IDs, names, aliases and certificates of their own, and parents",
                 )?;
             }
+            Record::Access(record) => check(
+                self.level >= FeatureLevel::MQTT5 && self.catalog.restore_access(record).is_some(),
+                "identities, roles, issuers and routes are unique, and belong to a resource",
+            )?,
             Record::ServiceAccount(account) => {
                 let added = self.tokens.add_account(*account) == Ok(true);
                 check(added, "service accounts have IDs and names of their own")?;

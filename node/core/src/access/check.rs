@@ -1,0 +1,118 @@
+//! Explains whether a user may publish to a topic or read it, for operators.
+
+use std::sync::Arc;
+
+use crate::{
+    access::{publish::publish, subscribe::subscribe},
+    ids::{ClientId, Principal, SpaceId},
+    protocol::topic::{self, TopicFilter, TopicName},
+    state::catalog::{Catalog, Decision, Permissions, Rule, RuleAction},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessCheck {
+    pub is_allowed: bool,
+    /// The rule that decides, after its role (`None`: the user's own) and its index there.
+    pub rule: Option<(Option<Arc<str>>, usize, Rule)>,
+    pub reason: String,
+}
+
+impl AccessCheck {
+    fn denied(reason: &str) -> Self {
+        Self {
+            is_allowed: false,
+            rule: None,
+            reason: reason.to_owned(),
+        }
+    }
+
+    fn of(decision: Option<Decision<'_>>) -> Self {
+        let Some(Decision { role, index, rule }) = decision else {
+            return Self::denied("no rule matches");
+        };
+        let owner = role.map_or_else(|| "the user".to_owned(), |role| format!("role {role}"));
+        Self {
+            is_allowed: rule.is_allowed,
+            rule: Some((role.cloned(), index, rule.clone())),
+            reason: format!("rule {} of {owner}: {rule}", index + 1),
+        }
+    }
+}
+
+/// Decides as a shard does. For reading, `topic` may be a filter or a shared subscription.
+///
+/// # Errors
+/// `topic` is not a valid topic name or filter.
+pub fn check(
+    catalog: &Catalog,
+    principal: &Principal,
+    client_id: &str,
+    action: RuleAction,
+    topic: &str,
+) -> Result<AccessCheck, topic::Error> {
+    let Some(permissions) = catalog.permissions(principal, &ClientId(client_id.into())) else {
+        return Ok(AccessCheck::denied("only users have rules"));
+    };
+    let check = match action {
+        RuleAction::Read => check_read(catalog, principal, &permissions, &TopicFilter::new(topic)?),
+        RuleAction::Publish | RuleAction::All => {
+            let (topic, mut scratch) = (TopicName::new(topic)?, String::new());
+            let permit = publish(principal, topic.as_str(), catalog, &mut scratch);
+            permit.map(|permit| {
+                AccessCheck::of(permissions.decide(RuleAction::Publish, permit.topic()))
+            })
+        }
+    };
+    Ok(match (check, principal.space) {
+        _ if catalog.is_disabled(principal) => {
+            AccessCheck::denied("the user or its registry is disabled")
+        }
+        (Some(check), _) => check,
+        (None, SpaceId::Broker(_)) => AccessCheck::denied("the topic is reserved"),
+        (None, SpaceId::Registry(_)) => AccessCheck::denied(
+            "a registry's user is limited to the topics of the registry's own login",
+        ),
+    })
+}
+
+/// `None` if no rule could allow it.
+fn check_read(
+    catalog: &Catalog,
+    principal: &Principal,
+    permissions: &Permissions,
+    asked: &TopicFilter,
+) -> Option<AccessCheck> {
+    let shared = TopicFilter::of_shared(asked.as_str());
+    let filter = shared.as_ref().unwrap_or(asked);
+    let granted = subscribe(principal, filter, catalog).ok()?;
+    if shared.is_none()
+        && !filter.has_wildcard()
+        && let Some(aliased) = catalog.resolve(&principal.space.id(), filter.as_str())
+    {
+        let canonical = TopicFilter::new(&[aliased.prefix, aliased.rest].concat()).ok()?;
+        return check_read(catalog, principal, permissions, &canonical);
+    }
+    let all = granted
+        .filters()
+        .map(|filter| AccessCheck::of(permissions.decide_all(filter)));
+    let mut all = all.min_by_key(|check| check.is_allowed)?;
+    if all.is_allowed {
+        return Some(all);
+    }
+    let any = granted
+        .filters()
+        .map(|filter| AccessCheck::of(permissions.decide_any(filter)));
+    let mut any = any.max_by_key(|check| check.is_allowed)?;
+    if any.is_allowed && shared.is_some() {
+        all.reason.insert_str(
+            0,
+            "a shared subscription needs one rule that allows its whole filter; ",
+        );
+        return Some(all);
+    }
+    if any.is_allowed {
+        any.reason
+            .push_str("; only some topics of the filter are delivered");
+    }
+    Some(any)
+}

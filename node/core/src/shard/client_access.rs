@@ -1,0 +1,214 @@
+//! Enforces the rules of users and the lifetime of issued credentials on the connections of a shard.
+//!
+//! A subscription is not narrowed to what its user may read, so a change of permissions leaves it in place. Deliveries are
+//! checked instead, unless the rules allow all that the connection subscribes to.
+
+use std::hash::{BuildHasher, Hasher};
+
+use crate::{
+    ids::SessionKey,
+    protocol::{
+        reason::{CloseReason, DropReason},
+        topic::TopicFilter,
+    },
+    shard::{ClientActivity, Shard},
+    state::catalog::{Catalog, Credential, Permissions, RuleAction},
+    time::Moment,
+};
+
+/// By slot. Other logins have no entry, and pay nothing for it.
+#[derive(Debug, Default)]
+pub(super) struct ClientAccessTable(Vec<Option<Box<ClientAccess>>>);
+
+#[derive(Debug)]
+struct ClientAccess {
+    credential: Credential,
+    expires_at: Option<Moment>,
+    /// `None` for a device.
+    permissions: Option<Permissions>,
+    /// Equal for clients with the same read rules, so that one decision serves a whole fan-out. Set while deliveries are checked.
+    read_class: u64,
+}
+
+impl ClientAccessTable {
+    /// Adds a connection, if it is of a user or has an issued credential.
+    pub(super) fn insert(
+        &mut self,
+        slot: u32,
+        key: &SessionKey,
+        (credential, expires_at): (Credential, Option<Moment>),
+        catalog: Option<&Catalog>,
+    ) {
+        if !key.principal.is_user()
+            && matches!(
+                credential,
+                Credential::Password(_) | Credential::Certificate(_)
+            )
+        {
+            return;
+        }
+        let permissions =
+            catalog.and_then(|catalog| catalog.permissions(&key.principal, &key.client_id));
+        let at = slot as usize;
+        self.0.resize_with(self.0.len().max(at + 1), || None);
+        self.0[at] = Some(Box::new(ClientAccess {
+            credential,
+            expires_at,
+            permissions,
+            read_class: 0,
+        }));
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) {
+        self.0.get_mut(slot as usize).map(Option::take);
+    }
+
+    #[inline]
+    pub(super) fn permissions(&self, slot: u32) -> Option<&Permissions> {
+        self.get(slot)?.permissions.as_ref()
+    }
+
+    /// Whether the rules of a user allow it.
+    #[inline]
+    pub(super) fn may_publish(&self, slot: u32, topic: &str) -> bool {
+        self.permissions(slot)
+            .is_some_and(|permissions| permissions.allows(RuleAction::Publish, topic))
+    }
+
+    pub(super) fn expires_at(&self, slot: u32) -> Option<Moment> {
+        self.get(slot)?.expires_at
+    }
+
+    #[inline]
+    fn get(&self, slot: u32) -> Option<&ClientAccess> {
+        self.0.get(slot as usize)?.as_deref()
+    }
+
+    fn get_mut(&mut self, slot: u32) -> Option<&mut ClientAccess> {
+        self.0.get_mut(slot as usize)?.as_deref_mut()
+    }
+}
+
+impl Shard {
+    /// Takes a user's rules from the present table.
+    pub(super) fn load_permissions(&mut self, slot: u32) {
+        if let Some(access) = self.access.get_mut(slot)
+            && let Some((connection, catalog)) =
+                self.connections.get(slot).zip(self.cluster.catalog())
+        {
+            access.permissions =
+                catalog.permissions(&connection.key.principal, &connection.key.client_id);
+        }
+    }
+
+    /// Checks a user's deliveries from now on, unless it may read all of these filters.
+    pub(super) fn check_reads_of<'a>(
+        &mut self,
+        slot: u32,
+        filters: impl Iterator<Item = &'a TopicFilter>,
+    ) {
+        if let Some(access) = self.access.get_mut(slot)
+            && let Some(permissions) = &access.permissions
+            && let Some(connection) = self.connections.get_mut(slot)
+            && !connection.checks_reads
+            && !permissions.reads_all(filters)
+        {
+            let mut hasher = self.settings.hash.build_hasher();
+            permissions.hash_read_rules(&mut hasher);
+            (access.read_class, connection.checks_reads) = (hasher.finish(), true);
+        }
+    }
+
+    /// Removes the sessions that may not read a canonical topic from those that were just matched.
+    #[inline]
+    pub(super) fn exclude_unreadable(&mut self, topic: &str) {
+        if self.subscriptions.has_checked_receivers {
+            self.check_receivers(topic);
+        }
+    }
+
+    #[inline(never)]
+    fn check_receivers(&mut self, topic: &str) {
+        let mut last = None;
+        self.subscriptions.receivers.retain(|slot| {
+            let is_checked = self
+                .connections
+                .get(*slot)
+                .is_some_and(|connection| connection.checks_reads);
+            let Some(access) = self.access.get(*slot).filter(|_| is_checked) else {
+                return true;
+            };
+            if let Some((class, is_allowed)) = last
+                && class == access.read_class
+            {
+                return is_allowed;
+            }
+            let permissions = access.permissions.as_ref();
+            let is_allowed =
+                permissions.is_some_and(|permissions| permissions.allows(RuleAction::Read, topic));
+            last = Some((access.read_class, is_allowed));
+            is_allowed
+        });
+    }
+
+    /// Whether the credential of a user, or an issued one, is no longer valid.
+    pub(super) fn has_lost_access(&self, slot: u32) -> bool {
+        let connection = self.connections.get(slot).zip(self.access.get(slot));
+        connection
+            .zip(self.cluster.catalog())
+            .is_some_and(|((connection, access), catalog)| {
+                !catalog.is_login_allowed(&connection.key.principal, access.credential)
+            })
+    }
+
+    /// Applies changed rules to a user's subscriptions, groups and waiting messages.
+    pub(super) fn apply_permissions(&mut self, now: Moment, slot: u32) {
+        let Some(table) = self.cluster.table.clone() else {
+            return;
+        };
+        self.load_permissions(slot);
+        let Some((connection, permissions)) = self
+            .connections
+            .get_mut(slot)
+            .zip(self.access.permissions(slot))
+        else {
+            return;
+        };
+        let space = connection.space_id();
+        let dropped = connection
+            .outbound
+            .drop_waiting(|name| !permissions.allows_name(&space, name, &table.catalog));
+        self.counters.dropped(DropReason::NotAuthorized, dropped);
+        // Apply has removed it from the groups that it may no longer read.
+        let subscriptions = connection.subscriptions.iter();
+        let left = subscriptions.clone().map(|one| &one.asked).filter(|asked| {
+            asked.as_str().starts_with(TopicFilter::SHARE_PREFIX)
+                && table.groups.membership(&connection.key, asked).is_none()
+        });
+        let left: Vec<String> = left.map(ToString::to_string).collect();
+        let filters: Vec<TopicFilter> = subscriptions
+            .flat_map(|one| &one.routes)
+            .map(|route| route.filter.clone())
+            .collect();
+        connection.checks_reads = false;
+        self.subscriptions.outdate_match();
+        self.check_reads_of(slot, filters.iter());
+        if !left.is_empty() {
+            for asked in &left {
+                self.unsubscribe_one(slot, asked, &mut Vec::new());
+            }
+            self.outbox.notes.push(ClientActivity::SubscribeRefused {
+                slot,
+                filters: left,
+            });
+        }
+        if dropped > 0 {
+            self.fill_output(now, slot);
+        }
+    }
+
+    /// When a connection is closed because its token expires.
+    pub(super) fn token_deadline(&self, slot: u32) -> Option<(Moment, CloseReason)> {
+        Some((self.access.expires_at(slot)?, CloseReason::TokenExpired))
+    }
+}

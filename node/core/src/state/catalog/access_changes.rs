@@ -1,0 +1,626 @@
+//! Applies changes of users, roles, issuers and routes, and writes and reads their snapshot records.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Actor, LogPosition, Principal, ResourceId, SpaceId},
+    limits::{
+        ISSUER_REVOCATIONS, LOGIN_ROUTES, MAX_PASSWORDS, MAX_RULES, SPACE_ISSUERS, SPACE_ROLES,
+        USER_ATTRIBUTES, USER_ROLES,
+    },
+    state::catalog::{
+        AccessEdit, Catalog, Conflict, Credential, Identity, IdentitySettings, IdentityUpdate,
+        Issuer, IssuerSettings, LoginRoute, Password, Resource, ResourceParent, RevokedAccess,
+        RouteKey, SerialHash, UserRole, access::SpaceAccess,
+    },
+    time::WallTime,
+};
+
+/// What an edit did.
+#[derive(Debug, Default)]
+pub struct AccessChange {
+    pub is_changed: bool,
+    pub revoked: Vec<RevokedAccess>,
+    /// New resources.
+    pub created: Vec<ResourceId>,
+}
+
+/// A record of a snapshot. New kinds go to the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum AccessRecord {
+    Identity(ResourceId, Arc<Identity>),
+    Role(SpaceId, Arc<UserRole>),
+    Issuer(SpaceId, Arc<Issuer>),
+    Revoked(SpaceId, ResourceId, SerialHash),
+    Route(RouteKey, LoginRoute),
+}
+
+impl Catalog {
+    /// Applies an edit at a log position: all of it, or nothing.
+    ///
+    /// # Errors
+    /// What it names is missing, taken, in use or stale, or a limit is reached.
+    pub fn edit_access(
+        &mut self,
+        edit: &AccessEdit,
+        version: LogPosition,
+        at: WallTime,
+    ) -> Result<AccessChange, Conflict> {
+        let mut editor = Editor {
+            catalog: self.clone(),
+            version,
+            at,
+            change: AccessChange::default(),
+        };
+        editor.apply(edit)?;
+        if editor.change.is_changed {
+            *self = editor.catalog;
+        }
+        Ok(editor.change)
+    }
+
+    pub(crate) fn access_records(&self) -> impl Iterator<Item = AccessRecord> {
+        let identities = self.access.identities.iter();
+        let identities =
+            identities.map(|(id, identity)| AccessRecord::Identity(*id, Arc::clone(identity)));
+        let spaces = self.access.spaces.iter().flat_map(|(space, own)| {
+            let roles = own
+                .roles
+                .values()
+                .map(|role| AccessRecord::Role(*space, Arc::clone(role)));
+            let issuers = own
+                .issuers
+                .values()
+                .map(|issuer| AccessRecord::Issuer(*space, Arc::clone(issuer)));
+            let revoked = own.revoked.iter().flat_map(|(issuer, serials)| {
+                serials
+                    .iter()
+                    .map(|serial| AccessRecord::Revoked(*space, *issuer, *serial))
+            });
+            roles.chain(issuers).chain(revoked)
+        });
+        let routes = self
+            .routes()
+            .map(|(key, route)| AccessRecord::Route(key.clone(), route));
+        identities.chain(spaces).chain(routes)
+    }
+
+    /// Returns `None` if the record comes twice, or what it belongs to is missing.
+    pub(crate) fn restore_access(&mut self, record: AccessRecord) -> Option<()> {
+        let is_new = match record {
+            AccessRecord::Identity(id, identity) => {
+                let resource = self
+                    .get(&id)
+                    .filter(|resource| resource.space().is_none())?;
+                let principal = resource.principal();
+                self.identity(&id).is_none() && self.set_identity(&principal, identity).is_ok()
+            }
+            AccessRecord::Role(space, role) => {
+                let own = self.space_access(space).ok()?;
+                own.roles.insert(Arc::clone(&role.name), role).is_none()
+            }
+            AccessRecord::Issuer(space, issuer) => self
+                .space_access(space)
+                .ok()?
+                .issuers
+                .insert(issuer.id, issuer)
+                .is_none(),
+            AccessRecord::Revoked(space, issuer, serial) => {
+                self.issuer(&space, &issuer)?;
+                let own = self.space_access(space).ok()?;
+                own.revoked
+                    .entry(issuer)
+                    .or_default()
+                    .insert(serial)
+                    .is_none()
+            }
+            AccessRecord::Route(key, route) => {
+                self.route(&key).is_none() && self.insert_route(key, route).is_ok()
+            }
+        };
+        is_new.then_some(())
+    }
+
+    /// Frees the login name of a user or device, or removes the roles, issuers and routes of a space.
+    pub(super) fn remove_access(&mut self, resource: &Resource) {
+        let Some(space) = resource.space() else {
+            return self.remove_identity(&resource.principal());
+        };
+        if self.access.spaces.remove(&space).is_some() {
+            let own = self.routes().filter(|(_, route)| route.space == space);
+            for key in own.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                self.access.routes.remove(&key);
+            }
+        }
+    }
+
+    fn space_access(&mut self, space: SpaceId) -> Result<&mut SpaceAccess, Conflict> {
+        if self.live(space.id())?.space() != Some(space) {
+            return Err(Conflict::NotFound);
+        }
+        Ok(self.access.spaces.entry(space).or_default())
+    }
+
+    fn set_identity(
+        &mut self,
+        principal: &Principal,
+        identity: Arc<Identity>,
+    ) -> Result<(), Conflict> {
+        self.remove_identity(principal);
+        let (id, login) = (principal.resource_id(), &identity.settings.login);
+        let has_login = !login.is_empty() || matches!(principal.actor, Actor::User(_));
+        if has_login
+            && let Ok(own) = self.space_access(principal.space)
+            && let Some(by) = own.logins.insert(Arc::clone(login), id)
+        {
+            return Err(Conflict::LoginTaken { by });
+        }
+        if let Some(issuer) = identity.created_by {
+            *self.access.created.entry(issuer).or_default() += 1;
+        }
+        self.access.identities.insert(id, identity);
+        Ok(())
+    }
+
+    fn remove_identity(&mut self, principal: &Principal) {
+        let id = principal.resource_id();
+        let Some(identity) = self.identity(&id).cloned() else {
+            return;
+        };
+        self.access.identities.remove(&id);
+        if let Some(own) = self.access.spaces.get_mut(&principal.space)
+            && own.logins.get(&identity.settings.login) == Some(&id)
+        {
+            own.logins.remove(&identity.settings.login);
+        }
+        if let Some(issuer) = identity.created_by {
+            match self.created_by(&issuer) {
+                0 | 1 => self.access.created.remove(&issuer),
+                count => self.access.created.insert(issuer, count - 1),
+            };
+        }
+    }
+
+    fn insert_route(&mut self, key: RouteKey, route: LoginRoute) -> Result<(), Conflict> {
+        self.space_access(route.space)?.anonymous_routes += u32::from(route.allows_anonymous);
+        self.access.routes.insert(key, route);
+        Ok(())
+    }
+}
+
+/// Changes a copy of the catalog, which is discarded at a conflict.
+struct Editor {
+    catalog: Catalog,
+    version: LogPosition,
+    at: WallTime,
+    change: AccessChange,
+}
+
+impl Editor {
+    fn apply(&mut self, edit: &AccessEdit) -> Result<(), Conflict> {
+        match edit {
+            AccessEdit::CreateUser { space, user } => {
+                match self.catalog.login_named(space, &user.settings.login) {
+                    Some(id) if id == user.id => Ok(()),
+                    _ => self.create_user(*space, user),
+                }
+            }
+            AccessEdit::ImportUsers { space, users } => {
+                users.iter().try_for_each(|user| {
+                    match self.catalog.login_named(space, &user.settings.login) {
+                        Some(by) if self.catalog.device_registry(&by).is_some() => {
+                            Err(Conflict::LoginTaken { by })
+                        }
+                        Some(id) => self.update(id, user, None),
+                        None => self.create_user(*space, user),
+                    }
+                })
+            }
+            AccessEdit::UpdateIdentity { update, expected } => {
+                self.update(update.id, update, *expected)
+            }
+            AccessEdit::Enroll {
+                space,
+                issuer,
+                id,
+                login,
+                device_name,
+                attributes,
+            } => {
+                let issuer = self.issuer(space, issuer)?;
+                match self.catalog.login_named(space, login) {
+                    Some(known) => self.set_attributes(&issuer, known, attributes),
+                    None => self.enroll((*space, &issuer), *id, (login, device_name), attributes),
+                }
+            }
+            AccessEdit::SetRole { space, role } => self.set_role(*space, role),
+            AccessEdit::DeleteRole { space, name } => self.delete_role(*space, name),
+            AccessEdit::SetIssuer {
+                space,
+                id,
+                name,
+                expected,
+                settings,
+            } => self.set_issuer(*space, (*id, name), *expected, settings),
+            AccessEdit::DeleteIssuer { space, id } => {
+                let own = self.catalog.space_access(*space)?;
+                own.issuers.remove(id).ok_or(Conflict::NotFound)?;
+                own.revoked.remove(id);
+                self.revoke(RevokedAccess::Recheck(*space, None));
+                Ok(())
+            }
+            AccessEdit::Revoke {
+                space,
+                issuer,
+                serials,
+                next_update,
+            } => self.revoke_certificates(*space, issuer, serials, *next_update),
+            AccessEdit::SetFetchedKeys {
+                space,
+                issuer,
+                url,
+                keys,
+            } => {
+                let issuer = self.issuer(space, issuer)?;
+                if issuer.settings.jwks_url() != Some(url) {
+                    return Err(Conflict::Stale);
+                }
+                self.store_issuer(
+                    *space,
+                    Issuer {
+                        fetched_keys: keys.clone(),
+                        ..(*issuer).clone()
+                    },
+                )
+            }
+            AccessEdit::SetRoute { key, route } if self.catalog.route(key) == Some(*route) => {
+                Ok(())
+            }
+            AccessEdit::SetRoute { key, route } => {
+                self.remove_route(key);
+                within(self.catalog.access.routes.len() + 1, LOGIN_ROUTES)?;
+                self.change.is_changed = true;
+                self.catalog.insert_route(key.clone(), *route)
+            }
+            AccessEdit::DeleteRoute { key } => self.remove_route(key).ok_or(Conflict::NotFound),
+        }
+    }
+
+    fn revoke(&mut self, revoked: RevokedAccess) {
+        self.change.is_changed = true;
+        self.change.revoked.push(revoked);
+    }
+
+    fn create_user(&mut self, space: SpaceId, user: &IdentityUpdate) -> Result<(), Conflict> {
+        let mut resource = Resource::new(user.id, ResourceParent::User(space), "");
+        resource.settings.description = user.description.clone().unwrap_or_default();
+        resource.passwords = user.passwords.clone().unwrap_or_default();
+        self.create(
+            resource,
+            Identity {
+                settings: user.settings.clone(),
+                ..Identity::default()
+            },
+        )
+    }
+
+    fn create(&mut self, mut resource: Resource, identity: Identity) -> Result<(), Conflict> {
+        let principal = resource.principal();
+        self.catalog.space_access(principal.space)?;
+        self.check_settings(&principal, &identity.settings)?;
+        (resource.created_at, resource.version) = (self.at, self.version);
+        self.change.created.push(resource.id);
+        self.change.is_changed = true;
+        self.catalog.restore(resource)?;
+        self.catalog.set_identity(&principal, Arc::new(identity))
+    }
+
+    fn check_settings(
+        &self,
+        principal: &Principal,
+        settings: &IdentitySettings,
+    ) -> Result<(), Conflict> {
+        let IdentitySettings {
+            rules,
+            roles,
+            attributes,
+            ..
+        } = settings;
+        match principal.actor {
+            Actor::User(_) => {
+                within(rules.len(), MAX_RULES)?;
+                within(attributes.len(), USER_ATTRIBUTES)?;
+                self.check_roles(&principal.space, roles)
+            }
+            Actor::Device(_) => within(rules.len() + roles.len() + attributes.len(), 0),
+            Actor::Registry | Actor::Broker => Err(Conflict::NotFound),
+        }
+    }
+
+    fn check_roles(&self, space: &SpaceId, roles: &[Arc<str>]) -> Result<(), Conflict> {
+        within(roles.len(), USER_ROLES)?;
+        let are_known = roles
+            .iter()
+            .all(|name| self.catalog.role(space, name).is_some());
+        are_known.then_some(()).ok_or(Conflict::UnknownRole)
+    }
+
+    fn update(
+        &mut self,
+        id: ResourceId,
+        update: &IdentityUpdate,
+        expected: Option<LogPosition>,
+    ) -> Result<(), Conflict> {
+        let before = self.catalog.live(id)?;
+        if expected.is_some_and(|expected| expected != before.version) {
+            return Err(Conflict::Stale);
+        }
+        let (principal, mut resource) = (before.principal(), (*before).clone());
+        self.check_settings(&principal, &update.settings)?;
+        if let Some(description) = &update.description {
+            resource.settings.description = Arc::clone(description);
+        }
+        if let Some(passwords) = &update.passwords {
+            within(passwords.len(), MAX_PASSWORDS)?;
+            let kept = |new: &Password| before.passwords.iter().find(|old| old.phc == new.phc);
+            resource.passwords = passwords
+                .iter()
+                .map(|new| kept(new).unwrap_or(new).clone())
+                .collect();
+            for removed in before
+                .passwords
+                .iter()
+                .filter(|old| !resource.passwords.contains(old))
+            {
+                self.revoke(RevokedAccess::Credential(
+                    principal,
+                    Credential::Password(removed.id),
+                ));
+            }
+        }
+        let identity = self.catalog.identity(&id).cloned().unwrap_or_default();
+        let (old, new) = (&identity.settings, &update.settings);
+        if old != new {
+            // A client that logged in by the old name is no longer this identity.
+            let is_renamed = old.login != new.login
+                && (!old.login.is_empty() || principal.actor.device().is_none());
+            self.revoke(match new.is_disabled || is_renamed {
+                true => RevokedAccess::Principal(principal),
+                false => RevokedAccess::Recheck(principal.space, Some(principal.actor)),
+            });
+            let identity = Identity {
+                settings: new.clone(),
+                ..*identity
+            };
+            self.catalog.set_identity(&principal, Arc::new(identity))?;
+        } else if resource == *before {
+            return Ok(());
+        }
+        resource.version = self.version;
+        self.catalog.resources.insert(id, Arc::new(resource));
+        self.change.is_changed = true;
+        Ok(())
+    }
+
+    fn enroll(
+        &mut self,
+        (space, issuer): (SpaceId, &Issuer),
+        id: ResourceId,
+        (login, device_name): (&Arc<str>, &str),
+        attributes: &BTreeMap<Arc<str>, Arc<str>>,
+    ) -> Result<(), Conflict> {
+        if self.catalog.created_by(&issuer.id) >= issuer.settings.create_limit {
+            return Err(Conflict::CreateLimit);
+        }
+        let mut settings = IdentitySettings {
+            login: Arc::clone(login),
+            ..IdentitySettings::default()
+        };
+        let resource = if issuer.settings.is_for_devices {
+            let parent = ResourceParent::Device(space.id());
+            let is_free = self.catalog.named(&parent, device_name).is_none();
+            Resource::new(id, parent, if is_free { device_name } else { "" })
+        } else {
+            (settings.roles, settings.attributes) =
+                (issuer.settings.roles.clone(), attributes.clone());
+            Resource::new(id, ResourceParent::User(space), "")
+        };
+        self.create(
+            resource,
+            Identity {
+                settings,
+                created_by: Some(issuer.id),
+                generation: 0,
+            },
+        )
+    }
+
+    /// Replaces the attributes that the issuer maps. The user's other connections must not inherit the new values.
+    fn set_attributes(
+        &mut self,
+        issuer: &Issuer,
+        id: ResourceId,
+        attributes: &BTreeMap<Arc<str>, Arc<str>>,
+    ) -> Result<(), Conflict> {
+        let principal = self.catalog.live(id)?.principal();
+        if principal.actor.device().is_some() != issuer.settings.is_for_devices {
+            return Err(Conflict::LoginTaken { by: id });
+        }
+        let before = self.catalog.identity(&id).cloned().unwrap_or_default();
+        let mut identity = (*before).clone();
+        identity.settings.attributes.extend(attributes.clone());
+        if issuer.settings.is_for_devices || identity == *before {
+            return Ok(());
+        }
+        self.check_settings(&principal, &identity.settings)?;
+        identity.generation = identity.generation.wrapping_add(1);
+        let version = self.version;
+        self.catalog
+            .change(id, |resource| resource.version = version);
+        self.revoke(RevokedAccess::Principal(principal));
+        self.catalog.set_identity(&principal, Arc::new(identity))
+    }
+
+    fn set_role(&mut self, space: SpaceId, role: &UserRole) -> Result<(), Conflict> {
+        check_custom(&space, &role.name)?;
+        within(role.rules.len(), MAX_RULES)?;
+        let own = self.catalog.space_access(space)?;
+        let before = own
+            .roles
+            .insert(Arc::clone(&role.name), Arc::new(role.clone()));
+        within(own.roles.len(), SPACE_ROLES)?;
+        self.change.is_changed = before.as_deref() != Some(role);
+        if before.is_some_and(|before| before.rules != role.rules) {
+            self.revoke(RevokedAccess::Recheck(space, None));
+        }
+        Ok(())
+    }
+
+    /// A role in use stays: without its deny rules, its users could gain permissions.
+    fn delete_role(&mut self, space: SpaceId, name: &Arc<str>) -> Result<(), Conflict> {
+        check_custom(&space, name)?;
+        let own = self.catalog.space_access(space)?;
+        own.roles.remove(name).ok_or(Conflict::NotFound)?;
+        let (own, catalog) = (own.clone(), &self.catalog);
+        let has_role = |id: &&ResourceId| {
+            catalog
+                .identity(id)
+                .is_some_and(|user| user.settings.roles.contains(name))
+        };
+        let issuer = own
+            .issuers
+            .values()
+            .find(|issuer| issuer.settings.roles.contains(name));
+        if let Some(by) = issuer
+            .map(|issuer| &issuer.id)
+            .or_else(|| own.logins.values().find(has_role))
+        {
+            return Err(Conflict::RoleInUse { by: *by });
+        }
+        self.change.is_changed = true;
+        Ok(())
+    }
+
+    fn issuer(&self, space: &SpaceId, id: &ResourceId) -> Result<Arc<Issuer>, Conflict> {
+        self.catalog
+            .issuer(space, id)
+            .cloned()
+            .ok_or(Conflict::NotFound)
+    }
+
+    fn store_issuer(&mut self, space: SpaceId, issuer: Issuer) -> Result<(), Conflict> {
+        self.change.is_changed |= self
+            .catalog
+            .issuer(&space, &issuer.id)
+            .is_none_or(|before| **before != issuer);
+        let own = self.catalog.space_access(space)?;
+        own.issuers.insert(issuer.id, Arc::new(issuer));
+        within(own.issuers.len(), SPACE_ISSUERS)
+    }
+
+    fn set_issuer(
+        &mut self,
+        space: SpaceId,
+        (id, name): (ResourceId, &Arc<str>),
+        expected: Option<LogPosition>,
+        settings: &IssuerSettings,
+    ) -> Result<(), Conflict> {
+        self.check_roles(&space, &settings.roles)?;
+        let before = self
+            .catalog
+            .issuers(&space)
+            .find(|issuer| issuer.name == *name)
+            .cloned();
+        if expected.is_some() && expected != before.as_ref().map(|before| before.version) {
+            return Err(Conflict::Stale);
+        }
+        let mut issuer = Issuer {
+            id,
+            name: Arc::clone(name),
+            created_at: self.at,
+            version: self.version,
+            revision: 0,
+            settings: settings.clone(),
+            fetched_keys: Vec::new(),
+            crl_next_update: None,
+        };
+        match before {
+            None if self.catalog.issuer(&space, &id).is_some() => return Err(Conflict::IdTaken),
+            None => {}
+            Some(before) if before.settings == *settings => return Ok(()),
+            Some(before) => {
+                issuer = Issuer {
+                    version: self.version,
+                    settings: issuer.settings,
+                    ..(*before).clone()
+                };
+                if settings.jwks_url() != before.settings.jwks_url() {
+                    issuer.fetched_keys.clear();
+                }
+                if !settings.keeps_logins_of(&before.settings) {
+                    issuer.revision = issuer.revision.wrapping_add(1);
+                    self.revoke(RevokedAccess::Recheck(space, None));
+                }
+            }
+        }
+        self.store_issuer(space, issuer)
+    }
+
+    fn revoke_certificates(
+        &mut self,
+        space: SpaceId,
+        id: &ResourceId,
+        serials: &[SerialHash],
+        next_update: Option<WallTime>,
+    ) -> Result<(), Conflict> {
+        let mut issuer = (*self.issuer(&space, id)?).clone();
+        issuer.crl_next_update = issuer.crl_next_update.max(next_update);
+        self.store_issuer(space, issuer)?;
+        let revoked = self
+            .catalog
+            .space_access(space)?
+            .revoked
+            .entry(*id)
+            .or_default();
+        let before = revoked.len();
+        revoked.extend(serials.iter().copied());
+        within(revoked.len(), ISSUER_REVOCATIONS)?;
+        if revoked.len() > before {
+            self.revoke(RevokedAccess::Recheck(space, None));
+        }
+        Ok(())
+    }
+
+    /// A connection does not remember its route, so all anonymous clients of the space have to connect again.
+    fn remove_route(&mut self, key: &RouteKey) -> Option<()> {
+        let LoginRoute {
+            space,
+            allows_anonymous,
+        } = self.catalog.access.routes.remove(key)?;
+        self.change.is_changed = true;
+        if allows_anonymous && let Some(own) = self.catalog.access.spaces.get_mut(&space) {
+            own.anonymous_routes -= 1;
+            if let Some(id) = own.logins.get("").copied() {
+                let principal = Principal {
+                    space,
+                    actor: Actor::User(id),
+                };
+                self.revoke(RevokedAccess::Credential(principal, Credential::Anonymous));
+            }
+        }
+        Some(())
+    }
+}
+
+fn within(count: usize, limit: usize) -> Result<(), Conflict> {
+    (count <= limit).then_some(()).ok_or(Conflict::TooMany)
+}
+
+fn check_custom(space: &SpaceId, name: &str) -> Result<(), Conflict> {
+    let is_custom = UserRole::built_in(space)
+        .iter()
+        .all(|role| *role.name != *name);
+    is_custom.then_some(()).ok_or(Conflict::BuiltInRole)
+}

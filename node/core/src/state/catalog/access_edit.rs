@@ -1,0 +1,113 @@
+//! The changes of users, roles, issuers and routes that the API and logins propose.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{LogPosition, ResourceId, SpaceId},
+    state::catalog::{
+        IdentitySettings, IssuerSettings, JwtKey, LoginRoute, Password, RouteKey, SerialHash,
+        UserRole,
+    },
+    time::WallTime,
+};
+
+/// New variants go to the end. A user is deleted like any resource, by [`super::Edit::Delete`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessEdit {
+    /// One with the same ID, space and login name is left as it is.
+    CreateUser {
+        space: SpaceId,
+        user: IdentityUpdate,
+    },
+    /// Creates users, or updates those with the same login names, which keep their IDs.
+    ImportUsers {
+        space: SpaceId,
+        users: Vec<IdentityUpdate>,
+    },
+    /// Of a user or a device. `expected` is the version of the resource that was read.
+    UpdateIdentity {
+        update: IdentityUpdate,
+        expected: Option<LogPosition>,
+    },
+    /// A login by an issuer creates its user or device, or sets the attributes of its user.
+    Enroll {
+        space: SpaceId,
+        issuer: ResourceId,
+        /// For a new one.
+        id: ResourceId,
+        login: Arc<str>,
+        /// The name of a new device, unless another one has it.
+        device_name: Arc<str>,
+        attributes: BTreeMap<Arc<str>, Arc<str>>,
+    },
+    SetRole {
+        space: SpaceId,
+        role: UserRole,
+    },
+    DeleteRole {
+        space: SpaceId,
+        name: Arc<str>,
+    },
+    /// Creates an issuer, or updates the one with this name, which keeps its ID.
+    SetIssuer {
+        space: SpaceId,
+        id: ResourceId,
+        name: Arc<str>,
+        /// The version that was read, if the settings depend on it.
+        expected: Option<LogPosition>,
+        settings: IssuerSettings,
+    },
+    DeleteIssuer {
+        space: SpaceId,
+        id: ResourceId,
+    },
+    /// Adds to the issuer's revoked certificates.
+    Revoke {
+        space: SpaceId,
+        issuer: ResourceId,
+        serials: Vec<SerialHash>,
+        next_update: Option<WallTime>,
+    },
+    /// Stale if the issuer has another JWKS URL by now.
+    SetFetchedKeys {
+        space: SpaceId,
+        issuer: ResourceId,
+        url: Arc<str>,
+        keys: Vec<JwtKey>,
+    },
+    SetRoute {
+        key: RouteKey,
+        route: LoginRoute,
+    },
+    DeleteRoute {
+        key: RouteKey,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentityUpdate {
+    pub id: ResourceId,
+    pub settings: IdentitySettings,
+    /// `None` keeps the present one, here and below.
+    pub description: Option<Arc<str>>,
+    /// A password with the hash of a present one keeps that one's ID, and its connections.
+    pub passwords: Option<Vec<Password>>,
+}
+
+impl AccessEdit {
+    /// How many bytes it takes in an entry.
+    pub fn bytes(&self) -> usize {
+        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default())
+            .unwrap_or_default()
+    }
+
+    /// Access can still be restricted while the disks are full.
+    pub fn grows(&self) -> bool {
+        matches!(
+            self,
+            Self::CreateUser { .. } | Self::ImportUsers { .. } | Self::Enroll { .. }
+        )
+    }
+}

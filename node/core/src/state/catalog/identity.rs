@@ -1,0 +1,118 @@
+//! Login names, roles and routes. The structs are stored by the position of their fields.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{ResourceId, SpaceId},
+    state::catalog::{Rule, RuleAction, RuleFilter},
+};
+
+/// How a user or device logs in, and what a user may do. Every user has one; a device only if it needs one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub settings: IdentitySettings,
+    /// The issuer that created it.
+    pub created_by: Option<ResourceId>,
+    /// Counts the logins that changed its attributes; see [`super::Issuance`].
+    pub generation: u8,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentitySettings {
+    /// Unique in its space. Empty for the anonymous user, and for a device without a login name.
+    pub login: Arc<str>,
+    pub is_disabled: bool,
+    /// These three are empty for a device.
+    pub rules: Vec<Rule>,
+    pub roles: Vec<Arc<str>>,
+    pub attributes: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+/// Rules that several users of one space share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserRole {
+    pub name: Arc<str>,
+    pub description: Arc<str>,
+    pub rules: Vec<Rule>,
+}
+
+impl UserRole {
+    pub const READ_ONLY: &str = "readonly";
+    pub const READ_WRITE: &str = "readwrite";
+
+    /// The roles that every space has. Apply uses their rules, so changing them needs a feature level.
+    pub fn built_in(space: &SpaceId) -> &'static [Arc<Self>; 2] {
+        static REGISTRY: LazyLock<[Arc<UserRole>; 2]> = LazyLock::new(|| {
+            let topics = ["$devices/#", "$registries/#"];
+            built_in_roles(&topics, "$monitoring/#", &[])
+        });
+        static BROKER: LazyLock<[Arc<UserRole>; 2]> =
+            LazyLock::new(|| built_in_roles(&["#"], "$SYS/#", &["$SYS/broker/connection/#"]));
+        match space {
+            SpaceId::Registry(_) => &REGISTRY,
+            SpaceId::Broker(_) => &BROKER,
+        }
+    }
+}
+
+fn built_in_roles(
+    topics: &[&str],
+    statistics: &str,
+    also_published: &[&str],
+) -> [Arc<UserRole>; 2] {
+    let role = |name: &str, description: &str, action, published: &[&str]| {
+        let rules = topics.iter().map(|filter| (action, *filter));
+        let rules = rules.chain([(RuleAction::Read, statistics)]);
+        let rules = rules.chain(
+            published
+                .iter()
+                .map(|filter| (RuleAction::Publish, *filter)),
+        );
+        let allow = |(action, filter)| Rule {
+            is_allowed: true,
+            action,
+            filter: RuleFilter::new(filter).expect("the built-in filters are valid"),
+        };
+        Arc::new(UserRole {
+            name: name.into(),
+            description: description.into(),
+            rules: rules.map(allow).collect(),
+        })
+    };
+    [
+        role(
+            UserRole::READ_ONLY,
+            "Reads all topics",
+            RuleAction::Read,
+            &[],
+        ),
+        role(
+            UserRole::READ_WRITE,
+            "Reads and publishes to all topics",
+            RuleAction::All,
+            also_published,
+        ),
+    ]
+}
+
+/// The connections that a [`LoginRoute`] is for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RouteKey {
+    /// The TLS server name, in lower case.
+    ServerName(Arc<str>),
+    Listener(Arc<str>),
+    Default,
+}
+
+/// The space in which the login names of some connections are looked up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginRoute {
+    pub space: SpaceId,
+    /// Clients without credentials connect as the space's anonymous user.
+    pub allows_anonymous: bool,
+}

@@ -1,0 +1,144 @@
+//! The CAs and JWT signers that a space trusts. The structs are stored by the position of their fields.
+//!
+//! Nothing here parses or verifies: the node does, before it proposes them and at each login.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{LogPosition, ResourceId},
+    time::WallTime,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issuer {
+    pub id: ResourceId,
+    /// Unique in its space.
+    pub name: Arc<str>,
+    pub created_at: WallTime,
+    /// Where its settings changed last.
+    pub version: LogPosition,
+    /// Counts the changes that invalidated its earlier logins; see [`super::Issuance`].
+    pub revision: u8,
+    pub settings: IssuerSettings,
+    /// The last keys from its JWKS URL.
+    pub fetched_keys: Vec<JwtKey>,
+    /// `nextUpdate` of the newest CRL.
+    pub crl_next_update: Option<WallTime>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuerSettings {
+    pub description: Arc<str>,
+    pub trust: Trust,
+    /// The certificate field or claim with the login name.
+    pub login_field: Arc<str>,
+    /// Attributes by name, and the field that each is set from.
+    pub attribute_fields: BTreeMap<Arc<str>, Arc<str>>,
+    /// It authenticates devices instead of users.
+    pub is_for_devices: bool,
+    /// How many identities it may create at their first connection.
+    pub create_limit: u32,
+    /// The roles of the users that it creates.
+    pub roles: Vec<Arc<str>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Trust {
+    Ca(CaTrust),
+    Jwt(JwtTrust),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaTrust {
+    /// DER.
+    pub certificates: Vec<Bytes>,
+    pub ignores_dates: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JwtTrust {
+    pub keys: Vec<JwtKey>,
+    pub jwks: Option<JwksSource>,
+    /// The required `iss` and `aud`; empty for any.
+    pub issuer: Arc<str>,
+    pub audience: Arc<str>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JwksSource {
+    pub url: Arc<str>,
+    /// PEM; empty for the system's CAs.
+    pub ca: Arc<str>,
+    /// An admin of all folders set the URL, so it may name a private address.
+    pub is_trusted: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JwtKey {
+    /// `kid`; may be empty.
+    pub id: Arc<str>,
+    pub kind: JwtKeyKind,
+    /// The HMAC secret, or the public key as the verifier takes it.
+    pub material: Bytes,
+}
+
+/// Determines the algorithms of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JwtKeyKind {
+    Hmac,
+    Rsa,
+    P256,
+    P384,
+    Ed25519,
+}
+
+impl fmt::Debug for JwtKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JwtKey({:?}, {:?})", self.id, self.kind)
+    }
+}
+
+impl fmt::Debug for JwksSource {
+    /// Without the URL, which may contain a secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JwksSource").finish_non_exhaustive()
+    }
+}
+
+impl IssuerSettings {
+    pub fn jwks(&self) -> Option<&JwksSource> {
+        match &self.trust {
+            Trust::Jwt(jwt) => jwt.jwks.as_ref(),
+            Trust::Ca(_) => None,
+        }
+    }
+
+    /// Whether every login that `earlier` accepted is still accepted, as the same identity.
+    pub(super) fn keeps_logins_of(&self, earlier: &Self) -> bool {
+        let keeps_trust = match (&self.trust, &earlier.trust) {
+            (Trust::Ca(new), Trust::Ca(old)) => {
+                old.certificates
+                    .iter()
+                    .all(|ca| new.certificates.contains(ca))
+                    && (new.ignores_dates || !old.ignores_dates)
+            }
+            (Trust::Jwt(new), Trust::Jwt(old)) => {
+                old.keys.iter().all(|key| new.keys.contains(key))
+                    && (old.jwks.is_none() || self.jwks_url() == earlier.jwks_url())
+                    && (&new.issuer, &new.audience) == (&old.issuer, &old.audience)
+            }
+            _ => false,
+        };
+        keeps_trust
+            && self.login_field == earlier.login_field
+            && self.attribute_fields == earlier.attribute_fields
+            && self.is_for_devices == earlier.is_for_devices
+    }
+
+    pub(super) fn jwks_url(&self) -> Option<&Arc<str>> {
+        self.jwks().map(|jwks| &jwks.url)
+    }
+}

@@ -1,0 +1,203 @@
+//! A rule of a user or role, and the topics that it matches for one client.
+//!
+//! Placeholders are compared while matching, as literal text. So a value cannot act as a wildcard, and all connections
+//! share one copy of a rule.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::topic::{self, TopicFilter};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RuleAction {
+    Publish,
+    /// Subscribing and receiving.
+    Read,
+    All,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    pub is_allowed: bool,
+    pub action: RuleAction,
+    pub filter: RuleFilter,
+}
+
+/// A topic filter that may contain `${username}`, `${clientid}` and `${attr.NAME}`. `${$}` is a dollar sign.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+pub struct RuleFilter {
+    text: Arc<str>,
+    /// The last byte of the literal prefix, and its offset. It rules out most topics without reading `text`.
+    probe: Option<(u16, u8)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RuleFilterError {
+    #[error(transparent)]
+    Filter(#[from] topic::Error),
+    #[error(
+        "invalid placeholder at byte {0}: expected ${{username}}, ${{clientid}} or ${{attr.NAME}}, or ${{$}} for a dollar sign"
+    )]
+    Placeholder(usize),
+    #[error("a rule names the topics of a shared subscription without the prefix $share/GROUP/")]
+    Shared,
+}
+
+/// The values of the placeholders for one client. An empty one is missing.
+#[derive(Clone, Copy, Debug)]
+pub struct PlaceholderValues<'a> {
+    pub username: &'a str,
+    pub client_id: &'a str,
+    pub attributes: &'a BTreeMap<Arc<str>, Arc<str>>,
+}
+
+/// Whether `${attr.NAME}` can have this name: 1 to 64 characters of `a-zA-Z0-9_.-`.
+pub fn is_attribute_name(name: &str) -> bool {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    (1..=64).contains(&name.len()) && name.bytes().all(is_valid)
+}
+
+impl RuleFilter {
+    /// # Errors
+    /// The text is not a topic filter, or has an unknown placeholder.
+    pub fn new(text: &str) -> Result<Self, RuleFilterError> {
+        Self::try_from(Arc::from(text))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Only a rule that is written with a leading `$` matches topics that have one.
+    fn is_for_dollar_topics(&self) -> bool {
+        self.text.starts_with('$')
+            && split_placeholder(&self.text).is_none_or(|(name, _)| name == "$")
+    }
+}
+
+impl TryFrom<Arc<str>> for RuleFilter {
+    type Error = RuleFilterError;
+
+    fn try_from(text: Arc<str>) -> Result<Self, RuleFilterError> {
+        let filter = TopicFilter::new(&text)?;
+        if text.starts_with(TopicFilter::SHARE_PREFIX) {
+            return Err(RuleFilterError::Shared);
+        }
+        for (at, _) in text.match_indices("${") {
+            let is_known = split_placeholder(&text[at..]).is_some_and(|(name, _)| {
+                matches!(name, "username" | "clientid" | "$")
+                    || name.strip_prefix("attr.").is_some_and(is_attribute_name)
+            });
+            if !is_known {
+                return Err(RuleFilterError::Placeholder(at));
+            }
+        }
+        let literal = filter.literal_prefix();
+        let literal = literal
+            .split("${")
+            .next()
+            .unwrap_or(literal)
+            .trim_end_matches('/');
+        let probe = literal
+            .bytes()
+            .last()
+            .map(|byte| (literal.len() as u16 - 1, byte));
+        Ok(Self { text, probe })
+    }
+}
+
+impl From<RuleFilter> for Arc<str> {
+    fn from(filter: RuleFilter) -> Self {
+        filter.text
+    }
+}
+
+impl Rule {
+    #[inline]
+    pub(super) fn applies_to(&self, action: RuleAction) -> bool {
+        self.action == action || self.action == RuleAction::All
+    }
+
+    /// Whether its filter matches a topic name.
+    #[inline]
+    pub fn matches(&self, topic: &str, values: &PlaceholderValues<'_>) -> bool {
+        let is_possible = |(at, byte)| topic.as_bytes().get(usize::from(at)) == Some(&byte);
+        self.filter.probe.is_none_or(is_possible) && self.walk(topic.as_bytes(), values)
+    }
+
+    fn walk(&self, mut topic: &[u8], values: &PlaceholderValues<'_>) -> bool {
+        if topic.first() == Some(&b'$') && !self.filter.is_for_dollar_topics() {
+            return false;
+        }
+        let text = self.filter.as_str();
+        let mut rest = text.as_bytes();
+        loop {
+            (rest, topic) = match (rest, topic) {
+                ([], _) => return topic.is_empty(),
+                ([b'#'], _) | ([b'/', b'#'], []) => return true,
+                ([b'+', rest @ ..], _) => {
+                    let level = topic.iter().take_while(|byte| **byte != b'/').count();
+                    (rest, &topic[level..])
+                }
+                ([b'$', b'{', ..], _) => {
+                    let placeholder = split_placeholder(&text[text.len() - rest.len()..]);
+                    let next = placeholder.and_then(|(name, rest)| {
+                        let topic = topic.strip_prefix(self.value(name, values)?.as_bytes())?;
+                        Some((rest.as_bytes(), topic))
+                    });
+                    let Some(next) = next else { return false };
+                    next
+                }
+                ([expected, rest @ ..], [found, topic @ ..]) if expected == found => (rest, topic),
+                _ => return false,
+            };
+        }
+    }
+
+    /// Its filter with the values inserted; `None` if it matches no topic for this client.
+    pub(super) fn resolve(&self, values: &PlaceholderValues<'_>) -> Option<String> {
+        let (mut resolved, mut rest) = (String::new(), self.filter.as_str());
+        while let Some(at) = rest.find("${") {
+            let (name, after) = split_placeholder(&rest[at..])?;
+            // No topic name contains these, and in a filter they would be wildcards.
+            let value = self
+                .value(name, values)
+                .filter(|value| !value.contains(['+', '#']))?;
+            resolved.extend([&rest[..at], value]);
+            rest = after;
+        }
+        resolved.push_str(rest);
+        (!resolved.starts_with('$') || self.filter.is_for_dollar_topics()).then_some(resolved)
+    }
+
+    fn value<'a>(&self, placeholder: &str, values: &PlaceholderValues<'a>) -> Option<&'a str> {
+        let value = match placeholder {
+            "$" => "$",
+            "username" => values.username,
+            // Clients choose their ID, and could otherwise reach the levels below another client's.
+            "clientid" if self.is_allowed && values.client_id.contains('/') => return None,
+            "clientid" => values.client_id,
+            _ => values.attributes.get(placeholder.strip_prefix("attr.")?)?,
+        };
+        (!value.is_empty()).then_some(value)
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let effect = if self.is_allowed { "allow" } else { "deny" };
+        let action = match self.action {
+            RuleAction::Publish => "publish",
+            RuleAction::Read => "read",
+            RuleAction::All => "all",
+        };
+        write!(f, "{effect} {action} {}", self.filter.text)
+    }
+}
+
+/// `${NAME}REST` as `NAME` and `REST`.
+fn split_placeholder(text: &str) -> Option<(&str, &str)> {
+    text.strip_prefix("${")?.split_once('}')
+}

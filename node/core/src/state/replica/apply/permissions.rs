@@ -1,0 +1,101 @@
+//! The rules of users, where apply decides: queues of persistent sessions, wills and groups.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    ids::{Principal, SessionKey},
+    state::{
+        catalog::{AccessEdit, Conflict, Permissions, RevokedAccess, RuleAction},
+        groups::GroupName,
+        persistent_sessions::Match,
+        replica::{Effect, Replica, apply::CommandContext},
+    },
+    time::WallTime,
+};
+
+impl Replica {
+    /// Returns whether anything changed.
+    pub(super) fn edit_access(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        at: WallTime,
+        edit: &AccessEdit,
+    ) -> Result<bool, Conflict> {
+        let change = self.catalog.edit_access(edit, step.position, at)?;
+        for id in change.created {
+            self.catalog.set_made(id, at);
+        }
+        self.remove_denied_members(step, &change.revoked);
+        let revoked = change.revoked.into_iter();
+        step.effects.extend(revoked.map(|revoked| Effect::Catalog {
+            revoked: Some(revoked),
+        }));
+        Ok(change.is_changed)
+    }
+
+    /// `revoked` is of one edit, and so of one space.
+    fn remove_denied_members(&mut self, step: &mut CommandContext<'_>, revoked: &[RevokedAccess]) {
+        let (mut space, mut actors) = (None, BTreeSet::new());
+        for revoked in revoked {
+            let (of, actor) = match *revoked {
+                RevokedAccess::Recheck(space, actor) => (space, actor),
+                RevokedAccess::Principal(principal) => (principal.space, Some(principal.actor)),
+                RevokedAccess::Credential(..) | RevokedAccess::Space(_) => continue,
+            };
+            space = Some(of);
+            actors.insert(actor);
+        }
+        let is_affected = |key: &SessionKey| {
+            actors.contains(&None) || actors.contains(&Some(key.principal.actor))
+        };
+        let mut denied = Vec::new();
+        for (spool, group) in space.iter().flat_map(|space| self.groups.of_space(space)) {
+            let members = group
+                .members
+                .keys()
+                .filter(|key| is_affected(key) && !self.may_join(key, &group.name));
+            denied.extend(members.map(|key| (spool, Arc::clone(key))));
+        }
+        for (spool, key) in denied {
+            self.remove_group_member(step, spool, &key);
+        }
+    }
+
+    /// A member can get any message of its group, so a user must be allowed to read all of them.
+    pub(super) fn may_join(&self, key: &SessionKey, group: &GroupName) -> bool {
+        let permissions = self.catalog.permissions(&key.principal, &key.client_id);
+        permissions.is_none_or(|permissions| {
+            permissions.reads_all(group.canonical.iter().chain(&group.aliased))
+        })
+    }
+
+    /// Removes the sessions of users that may not read a canonical topic, so that it fills no queue of theirs.
+    pub(super) fn exclude_unreadable(&self, receivers: &mut Vec<Match>, topic: &str) {
+        let mut last: Option<(Principal, Permissions)> = None;
+        receivers.retain(|receiver| {
+            if !receiver.is_user {
+                return true;
+            }
+            let Some(session) = self.persistent_sessions.get(receiver.session) else {
+                return false;
+            };
+            let SessionKey {
+                principal,
+                client_id,
+            } = &*session.key;
+            match &mut last {
+                Some((user, permissions)) if user == principal => {
+                    permissions.set_client_id(client_id)
+                }
+                _ => {
+                    last = self
+                        .catalog
+                        .permissions(principal, client_id)
+                        .map(|found| (*principal, found))
+                }
+            }
+            last.as_ref()
+                .is_some_and(|(_, permissions)| permissions.allows(RuleAction::Read, topic))
+        });
+    }
+}
