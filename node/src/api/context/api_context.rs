@@ -171,6 +171,18 @@ impl ApiContext {
         compare: impl Fn(&Replica, &Operation) -> Result<Comparison<'a>, Status> + Send + Sync,
         plan: impl Fn(&Replica) -> Result<(ResourceId, FolderId, PlannedChange), Status> + Send + Sync,
     ) -> Result<operation::Operation, Status> {
+        self.write_at(request, id, None, compare, plan).await
+    }
+
+    /// As [`Self::write`]. Apply dates what it creates with `created_at`, so a plan that shows that time passes it here.
+    pub(crate) async fn write_at<'a>(
+        &self,
+        request: &AuthenticatedRequest,
+        id: Option<&str>,
+        created_at: Option<WallTime>,
+        compare: impl Fn(&Replica, &Operation) -> Result<Comparison<'a>, Status> + Send + Sync,
+        plan: impl Fn(&Replica) -> Result<(ResourceId, FolderId, PlannedChange), Status> + Send + Sync,
+    ) -> Result<operation::Operation, Status> {
         request.check_precondition()?;
         for _ in 0..STALE_TRIES {
             let state = self.cluster().read().await?;
@@ -194,7 +206,7 @@ impl ApiContext {
                 key: request.key.clone(),
             };
             let change = Change {
-                at,
+                at: created_at.unwrap_or(at),
                 edit: plan.edit.clone(),
                 operation: Some(Box::new(operation.clone())),
             };
@@ -239,7 +251,10 @@ impl ApiContext {
             Comparison::Same => None,
             Comparison::Differs(field) => Some(field),
             Comparison::ByPassword(asked, stored) => {
-                let is_same = self.hasher().is_one_of(asked, &stored).await?;
+                let mut is_same = true;
+                for password in asked {
+                    is_same &= self.hasher().find(password, &stored).await?.is_some();
+                }
                 (!is_same).then_some("password")
             }
         };
@@ -280,7 +295,7 @@ impl ApiContext {
             .map_err(|weak| Status::invalid_argument(format!("password: {weak}")))?;
         Ok(Password {
             id: new_id()?,
-            phc: self.hasher().hash(password).await?,
+            phc: self.hasher().hash(password.as_bytes()).await?,
             created_at: self.cluster().now(),
         })
     }

@@ -28,6 +28,8 @@ use crate::{
 
 /// Bytes of an idempotency key: a UUID has 36.
 const KEY_BYTES: usize = 128;
+/// More than any valid name has.
+const NAME_CHARS: usize = 300;
 
 #[derive(Debug)]
 pub(crate) struct AuthenticatedRequest {
@@ -39,10 +41,11 @@ pub(crate) struct AuthenticatedRequest {
     pub(crate) precondition: Option<Precondition>,
     /// The ID of the request, which its answer has too.
     pub(crate) request_id: String,
-    /// These three are for the audit line, and are set once they are known.
+    /// These four are for the audit line, and are set once they are known.
     folder: OnceLock<FolderId>,
     requested: OnceLock<ResourceId>,
     pub(crate) changed: OnceLock<ResourceId>,
+    name: OnceLock<String>,
 }
 
 impl AuthenticatedRequest {
@@ -80,7 +83,14 @@ impl AuthenticatedRequest {
             folder: OnceLock::new(),
             requested: OnceLock::new(),
             changed: OnceLock::new(),
+            name: OnceLock::new(),
         })
+    }
+
+    /// Names the user, role, issuer or route in the audit line. The text may not be validated yet, so it is cut.
+    pub(crate) fn set_name(&self, name: &str) {
+        self.name
+            .get_or_init(|| name.chars().take(NAME_CHARS).collect());
     }
 
     /// A resource of a state that the caller may do this with.
@@ -161,6 +171,7 @@ impl AuthenticatedRequest {
                 event: &self.method.event(),
                 subject: self.identity.subject.as_str(),
                 resource: resource.map_or("", ResourceId::as_str),
+                name: self.name.get().map(String::as_str),
                 folder: self.folder.get().map_or("", FolderId::as_str),
                 request: &self.request_id,
             },

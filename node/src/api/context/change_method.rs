@@ -126,10 +126,12 @@ mod tests {
                 "broker_id",
                 "resource_id",
                 "connection_id",
+                "user_id",
+                "space_id",
             ];
             assert!(kinds.contains(&fields[0].name()), "{name}");
             count += 1;
         }
-        assert_eq!(count, 7 * 3 + 4 + 9);
+        assert_eq!(count, 7 * 3 + 4 + 9 + 11);
     }
 }

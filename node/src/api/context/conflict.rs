@@ -16,7 +16,10 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::{context::to_proto::quoted, identity::caller::TokenIdentity};
+use crate::api::{
+    context::{access_conflict, to_proto::quoted},
+    identity::caller::TokenIdentity,
+};
 
 /// Said of an ID or certificate that a resource in another folder has. It names neither.
 pub(crate) const FOREIGN: &str = "it belongs to another resource of this cluster, in a folder that the token does not reach; the administrator can find out whose it is";
@@ -28,8 +31,10 @@ pub(crate) fn status(
     caller: &TokenIdentity,
 ) -> Status {
     let edit = &*edit.without_texts();
-    if let Edit::Integration(edit) = edit {
-        return of_integration(conflict, edit);
+    match edit {
+        Edit::Integration(edit) => return of_integration(conflict, edit),
+        Edit::Access(edit) => return access_conflict::status(conflict, edit, state.catalog()),
+        _ => {}
     }
     match conflict {
         Conflict::IdTaken => Status::already_exists("id: the ID belongs to another resource"),
@@ -46,6 +51,11 @@ pub(crate) fn status(
             Status::already_exists(certificate_taken(edit, state, caller, by))
         }
         Conflict::TooMany => Status::failed_precondition(too_many(edit)),
+        Conflict::LoginTaken { .. }
+        | Conflict::UnknownRole
+        | Conflict::RoleInUse { .. }
+        | Conflict::BuiltInRole
+        | Conflict::CreateLimit => Status::failed_precondition(conflict.to_string()),
     }
 }
 
@@ -109,7 +119,7 @@ fn name_taken(edit: &Edit, state: &Replica, by: ResourceId) -> String {
         Some(ResourceParent::Device(registry)) => {
             format!("device {by}; a device's name is unique in its registry {registry}")
         }
-        None => by.to_string(),
+        Some(ResourceParent::User(_)) | None => by.to_string(),
     };
     format!("name: {} belongs to {scope}", quoted(name))
 }
@@ -154,6 +164,7 @@ fn target(edit: &Edit) -> String {
         | Edit::RemoveCertificate { owner, .. } => owner,
         Edit::Create(resource) | Edit::CreateWithTexts { resource, .. } => &resource.id,
         Edit::Integration(_)
+        | Edit::Access(_)
         | Edit::AddToken(_)
         | Edit::RemoveToken { .. }
         | Edit::AddServiceAccount(_)

@@ -1,6 +1,7 @@
 //! What the services share: [`api_context::ApiContext`], the way to change a resource, and the texts and messages that
 //! all of them use. It imports no service.
 
+pub(crate) mod access_conflict;
 pub(crate) mod api_context;
 pub(crate) mod audit;
 pub(crate) mod authenticated_request;

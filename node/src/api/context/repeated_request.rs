@@ -11,13 +11,15 @@ use prost::Message;
 use prost_types::Any;
 use tonic::Status;
 
+use crate::api::context::change_method::part_of;
+
 /// The request beside the one that was done.
 pub(crate) enum Comparison<'a> {
     Same,
     /// This field is another one.
     Differs(&'a str),
-    /// The same if the password that was asked for is one of these, which takes a while to find out.
-    ByPassword(&'a str, Vec<Password>),
+    /// The same if each requested password is among the stored ones, which takes hashing.
+    ByPassword(Vec<&'a [u8]>, Vec<Password>),
 }
 
 impl<'a> Comparison<'a> {
@@ -28,6 +30,19 @@ impl<'a> Comparison<'a> {
             Self::Differs(field)
         }
     }
+}
+
+/// `fields` has the name of each field, and whether it is the same.
+pub(crate) fn first_difference<'a, const N: usize>(fields: [(&'a str, bool); N]) -> Comparison<'a> {
+    let other = fields.into_iter().find(|(_, is_same)| !is_same);
+    other.map_or(Comparison::Same, |(field, _)| Comparison::Differs(field))
+}
+
+/// Whether a later operation with this description changed the same part of the resource.
+pub(crate) fn is_superseded(state: &Replica, kept: &Operation, description: &str) -> bool {
+    let (newest_first, part) = (state.operations().list(kept.resource, None), part_of(kept));
+    let mut later = newest_first.take_while(|one| one.id != kept.id);
+    later.any(|one| *one.description == *description && part_of(one) == part)
 }
 
 /// For methods that take nothing but the ID of a resource, which is compared for all.

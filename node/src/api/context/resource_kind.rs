@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mainstay_core::{
-    ids::FolderId,
+    ids::{FolderId, SpaceId},
     state::catalog::{Catalog, Resource},
 };
 use tonic::Status;
@@ -15,14 +15,23 @@ pub(crate) enum ResourceKind {
     Registry,
     Device,
     Broker,
+    User,
 }
 
 impl ResourceKind {
+    pub(crate) fn of(space: SpaceId) -> Self {
+        match space {
+            SpaceId::Registry(_) => Self::Registry,
+            SpaceId::Broker(_) => Self::Broker,
+        }
+    }
+
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Registry => "registry",
             Self::Device => "device",
             Self::Broker => "broker",
+            Self::User => "user",
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use argon2::{Argon2, PasswordHash, PasswordVerifier};
 use mainstay_core::state::catalog::Password;
+use mainstay_files::password_hash::{self, PasswordHash};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -46,10 +46,30 @@ pub fn check_password(password: &str) -> Result<(), WeakPassword> {
     Ok(())
 }
 
+/// Checks a password that clients may already have, so that its strength cannot be a condition.
+pub(crate) fn check_existing_password(password: &[u8]) -> Result<(), String> {
+    use password_hash::Error::{Malformed, Unsupported};
+    // The most that a CONNECT packet holds.
+    let max = usize::from(u16::MAX);
+    if password.is_empty() || password.len() > max {
+        let found = password.len();
+        return Err(format!("expected 1 to {max} bytes, found {found}"));
+    }
+    match str::from_utf8(password).map(PasswordHash::parse) {
+        Err(_) | Ok(Err(Unsupported | Malformed(_))) => Ok(()),
+        Ok(_) => Err(
+            "this is a password hash, and stored as a password it would let anyone with the hash log in; \
+             import hashes as those of users, for example with `mainstay import mosquitto`"
+                .to_owned(),
+        ),
+    }
+}
+
 /// Hashes new passwords, as many at once as there are cores; a clone shares the bound.
 #[derive(Clone, Debug)]
 pub(crate) struct Hasher {
     permits: Arc<Semaphore>,
+    cores: usize,
 }
 
 impl Hasher {
@@ -57,39 +77,38 @@ impl Hasher {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         Self {
             permits: Arc::new(Semaphore::new(cores)),
+            cores,
         }
     }
 
+    pub(crate) fn concurrency(&self) -> usize {
+        self.cores
+    }
+
     /// The PHC string of a password.
-    pub(crate) async fn hash(&self, password: &str) -> Result<Arc<str>, Status> {
+    pub(crate) async fn hash(&self, password: &[u8]) -> Result<Arc<str>, Status> {
         let password = password.to_owned();
-        let hashed = self
-            .run(move || auth::hash_password(password.as_bytes()))
-            .await?;
+        let hashed = self.run(move || auth::hash_password(&password)).await?;
         match hashed {
             Ok(phc) => Ok(phc.into()),
             Err(error) => Err(Status::internal(error.to_string())),
         }
     }
 
-    /// Whether one of these is the password.
-    pub(crate) async fn is_one_of(
+    /// The hash of the password, if it is one of these.
+    pub(crate) async fn find(
         &self,
-        password: &str,
+        password: &[u8],
         kept: &[Password],
-    ) -> Result<bool, Status> {
+    ) -> Result<Option<Arc<str>>, Status> {
         if kept.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         let password = password.to_owned();
         let hashes: Vec<Arc<str>> = kept.iter().map(|kept| Arc::clone(&kept.phc)).collect();
         self.run(move || {
-            hashes.iter().any(|phc| {
-                PasswordHash::new(phc).is_ok_and(|hash| {
-                    let argon2 = Argon2::default();
-                    argon2.verify_password(password.as_bytes(), &hash).is_ok()
-                })
-            })
+            let mut hashes = hashes.into_iter();
+            hashes.find(|phc| auth::verify_password(phc, &password))
         })
         .await
     }
@@ -137,10 +156,11 @@ mod tests {
     #[tokio::test]
     async fn a_hash_is_found_again() {
         let hasher = Hasher::new();
-        let phc = hasher.hash("Secret-12345678").await.unwrap();
+        let phc = hasher.hash(b"Secret-12345678").await.unwrap();
         let id = crate::runtime::random::resource_id().unwrap();
         let kept = [Password::new(id, &phc)];
-        assert!(hasher.is_one_of("Secret-12345678", &kept).await.unwrap());
-        assert!(!hasher.is_one_of("Secret-12345679", &kept).await.unwrap());
+        let found = hasher.find(b"Secret-12345678", &kept).await;
+        assert_eq!(found.unwrap(), Some(phc));
+        assert_eq!(hasher.find(b"Secret-12345679", &kept).await.unwrap(), None);
     }
 }

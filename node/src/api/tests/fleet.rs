@@ -240,10 +240,18 @@ async fn conflicts_and_what_cannot_work_are_told_apart_and_the_rest_goes_in() {
         (
             Item::Password(PasswordItem {
                 id: DEVICE.into(),
-                password: "weak".into(),
+                password: String::new(),
             }),
             Outcome::Invalid,
-            &["14 characters"],
+            &["password", "expected 1 to 65535 bytes"],
+        ),
+        (
+            Item::Password(PasswordItem {
+                id: DEVICE.into(),
+                password: format!("$7$101${}${}==", "A".repeat(16), "A".repeat(86)),
+            }),
+            Outcome::Invalid,
+            &["this is a password hash"],
         ),
     ] {
         for dry_run in [true, false] {

@@ -1,9 +1,11 @@
 //! Tests of the whole API: its services over a cluster of one replica, and its bindings over test services.
 
+mod test_access;
 mod test_cluster;
 mod test_integrations;
 mod test_resources;
 
+mod access;
 mod backup;
 mod bindings;
 mod conditions;

@@ -11,14 +11,18 @@ use mainstay_core::{
     ids::{FolderId, ResourceId, SpaceId},
     protocol::topic::TopicFilter,
     state::{
-        catalog::{Edit, Grant, Resource, Role, ServiceAccount},
+        catalog::{
+            AccessEdit, Edit, Grant, IdentitySettings, IdentityUpdate, Resource, Role,
+            ServiceAccount,
+        },
         integrations::{IntegrationEdit, IntegrationSettings},
     },
 };
 use mainstay_proto::{
     mainstay::v1::{
-        CreateIntegrationRequest, ImportItem, ImportRequest, ListIntegrationsRequest, Target,
-        WebhookTarget, import_item::Item, target,
+        CreateIntegrationRequest, CreateUserRequest, ImportItem, ImportRequest,
+        ListIntegrationsRequest, SetIssuerRequest, Target, WebhookTarget, import_item::Item,
+        target,
     },
     yandex::cloud::{iot::devices::v1::Device, operation::Operation},
 };
@@ -30,6 +34,7 @@ use crate::{
     api::{
         ApiBindings,
         tests::{
+            test_access::{jwt_issuer, user},
             test_cluster::{START, TestNode},
             test_resources::{PASSWORD, certificate},
         },
@@ -50,8 +55,11 @@ const ROLES: [Role; 5] = [
     Role::Admin,
 ];
 /// These authenticate the caller from the request itself, or return only addresses. Backups and changes of stream connections
-/// need an admin of all folders, and have their own tests, as has the list of folders.
-const WITHOUT_ROLE: [&str; 8] = [
+/// and routes need an admin of all folders, and have their own tests, as have the lists of folders and routes.
+const WITHOUT_ROLE: [&str; 11] = [
+    "AccessService.DeleteRoute",
+    "AccessService.ListRoutes",
+    "AccessService.SetRoute",
     "ApiEndpointService.Get",
     "ApiEndpointService.List",
     "BackupService.Create",
@@ -72,6 +80,7 @@ struct Customer {
     registry: String,
     device: String,
     broker: String,
+    user: String,
     integration: String,
     account: String,
     operation: String,
@@ -86,6 +95,7 @@ impl Customer {
             registry: id('r'),
             device: id('d'),
             broker: id('b'),
+            user: id('u'),
             integration: id('i'),
             account: id('s'),
             operation: id('o'),
@@ -104,6 +114,19 @@ impl Customer {
         ] {
             node.cluster.run(Edit::Create(Box::new(resource)));
         }
+        let user = AccessEdit::CreateUser {
+            space: SpaceId::Broker(id(&made.broker)),
+            user: IdentityUpdate {
+                id: id(&made.user),
+                settings: IdentitySettings {
+                    login: "u".into(),
+                    ..Default::default()
+                },
+                description: None,
+                passwords: None,
+            },
+        };
+        node.cluster.run(Edit::Access(Box::new(user)));
         let filters = vec![TopicFilter::new("#").unwrap()];
         let integration = IntegrationEdit::Create {
             id: id(&made.integration),
@@ -159,6 +182,18 @@ impl Customer {
             };
             return request.encode_to_vec();
         }
+        if method.name == "CreateUser" {
+            let (space_id, user) = (self.broker.clone(), Some(user("new", &[])));
+            return CreateUserRequest { space_id, user }.encode_to_vec();
+        }
+        if method.name == "SetIssuer" {
+            let request = SetIssuerRequest {
+                space_id: self.broker.clone(),
+                name: "new".to_owned(),
+                spec: Some(jwt_issuer(b'k')),
+            };
+            return request.encode_to_vec();
+        }
         if method.input.name() == "ListIntegrationsRequest" {
             let broker_id = self.broker.clone();
             return ListIntegrationsRequest {
@@ -173,6 +208,7 @@ impl Customer {
             let value = match field.kind() {
                 Kind::String if !in_registry => Value::String(self.value(method, field.name())),
                 Kind::Bytes => Value::Bytes(Bytes::from_static(b"x")),
+                Kind::Enum(_) if field.name() == "action" => Value::EnumNumber(1),
                 _ => continue,
             };
             message.set_field(&field, value);
@@ -185,7 +221,8 @@ impl Customer {
             "folder_id" => &self.folder,
             "registry_id" => &self.registry,
             "device_id" | "resource_id" | "password_id" | "data_stream_export_id" => &self.device,
-            "broker_id" => &self.broker,
+            "broker_id" | "space_id" => &self.broker,
+            "user_id" => &self.user,
             "integration_id" => &self.integration,
             "service_account_id" => &self.account,
             "operation_id" => &self.operation,
@@ -216,6 +253,7 @@ impl Customer {
             &self.registry,
             &self.device,
             &self.broker,
+            &self.user,
             &self.integration,
             &self.account,
             &self.operation,

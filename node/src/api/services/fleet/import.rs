@@ -46,7 +46,8 @@ pub(super) async fn run(
     let result = import(context, caller, asked, &mut audit).await;
     let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
     if !asked.dry_run || code != Code::Ok {
-        audit::import(caller.identity.subject, &audit, &caller.request_id, code);
+        let subject = caller.identity.subject;
+        audit::import("devices.Import", subject, &audit, &caller.request_id, code);
     }
     result
 }
@@ -74,6 +75,11 @@ async fn import(
     let mut resources = BTreeSet::new();
     for (phase, items) in phases.into_iter().enumerate() {
         for (at, made) in items {
+            if made.is_credential_of_user(&catalog) {
+                audit.refused_resources.insert(made.owner());
+                statuses[at] = Some(refused(made.unknown_owner(), &made, caller, &catalog));
+                continue;
+            }
             if let Some(folder) = made.folder(&catalog) {
                 if !made.names_its_folder() && !caller.identity.reaches(&folder) {
                     audit.refused_resources.insert(made.owner());
@@ -178,11 +184,8 @@ async fn attempt(
             let Some(resource) = catalog.get(owner).map(Arc::clone) else {
                 return Ok(refused(Conflict::NotFound, made, caller, catalog));
             };
-            if context
-                .hasher()
-                .is_one_of(&secret.0, &resource.passwords)
-                .await?
-            {
+            let (password, stored) = (secret.0.as_bytes(), &resource.passwords);
+            if context.hasher().find(password, stored).await?.is_some() {
                 return Ok(ItemStatus::Unchanged);
             }
             // Stands for the hash, so that the limit is seen; nothing verifies against it.
@@ -252,7 +255,7 @@ async fn create(
             owner: *owner,
             password: Password {
                 id: new_id()?,
-                phc: context.hasher().hash(&secret.0).await?,
+                phc: context.hasher().hash(secret.0.as_bytes()).await?,
                 created_at: now,
             },
         },

@@ -16,7 +16,7 @@ use prost_types::Timestamp;
 use crate::{
     api::{
         context::to_proto::{self, quoted},
-        identity::passwords::check_password,
+        identity::passwords::check_existing_password,
         services::{fleet::rules, resources::RequestedSettings},
     },
     mqtt::auth::new_certificate,
@@ -57,7 +57,7 @@ impl ImportedItem {
         match self {
             Self::Resource(resource) => match resource.parent {
                 ResourceParent::Registry(_) | ResourceParent::Broker(_) => 0,
-                ResourceParent::Device(_) => 1,
+                ResourceParent::Device(_) | ResourceParent::User(_) => 1,
             },
             Self::Certificate(..) | Self::Password(..) => 2,
         }
@@ -77,6 +77,13 @@ impl ImportedItem {
             Self::Resource(resource) => !matches!(resource.parent, ResourceParent::Device(_)),
             Self::Certificate(..) | Self::Password(..) => false,
         }
+    }
+
+    /// Only `AccessService` changes the credentials of users.
+    pub(super) fn is_credential_of_user(&self, catalog: &Catalog) -> bool {
+        let owner = catalog.get(&self.owner());
+        !matches!(self, Self::Resource(_))
+            && owner.is_some_and(|owner| matches!(owner.parent, ResourceParent::User(_)))
     }
 
     /// What the catalog says if registry or owner do not exist.
@@ -162,7 +169,8 @@ pub(super) fn read(
             certificate(owner, &asked.certificate_data, &asked.created_at, now)
         }
         Some(Item::Password(asked)) => {
-            check_password(&asked.password).map_err(|weak| format!("password: {weak}"))?;
+            check_existing_password(asked.password.as_bytes())
+                .map_err(|problem| format!("password: {problem}"))?;
             Ok(ImportedItem::Password(
                 id("id", &asked.id)?,
                 Secret(asked.password.clone()),

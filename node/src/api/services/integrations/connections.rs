@@ -19,7 +19,9 @@ use crate::api::{
         api_context::{ApiContext, PlannedChange, new_id},
         authenticated_request::AuthenticatedRequest,
         change_method::part_of,
-        conflict, to_proto,
+        conflict,
+        repeated_request::first_difference,
+        to_proto,
     },
     identity::rights::Action,
     services::integrations::{changes, messages, repeated, settings},
@@ -62,7 +64,7 @@ pub(super) async fn delete(
 ) -> Result<Operation, Status> {
     let folder = folder(caller, &asked.folder_id)?;
     let compare = |_: &Replica, kept: &Kept| {
-        Ok(repeated::first_difference([
+        Ok(first_difference([
             ("folder_id", kept.folder == folder),
             ("database", part_of(kept) == asked.database),
         ]))

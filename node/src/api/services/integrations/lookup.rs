@@ -64,10 +64,7 @@ pub(super) fn find_space(
 }
 
 pub(super) fn parent(space: SpaceId) -> (ResourceKind, ResourceId) {
-    match space {
-        SpaceId::Registry(id) => (ResourceKind::Registry, id),
-        SpaceId::Broker(id) => (ResourceKind::Broker, id),
-    }
+    (ResourceKind::of(space), space.id())
 }
 
 pub(super) fn list(

@@ -11,10 +11,7 @@ use mainstay_targets::secrets;
 use tonic::Status;
 
 use crate::api::{
-    context::{
-        change_method::part_of,
-        repeated_request::{self, Comparison},
-    },
+    context::repeated_request::{self, Comparison, first_difference, is_superseded},
     services::integrations::{messages, settings},
 };
 
@@ -97,11 +94,6 @@ pub(super) fn connection<'a>(
     ]))
 }
 
-pub(super) fn first_difference<'a, const N: usize>(fields: [(&'a str, bool); N]) -> Comparison<'a> {
-    let other = fields.into_iter().find(|(_, is_same)| !is_same);
-    other.map_or(Comparison::Same, |(field, _)| Comparison::Differs(field))
-}
-
 fn effective(
     state: &Replica,
     target: &Target,
@@ -109,10 +101,4 @@ fn effective(
 ) -> Result<DeliveryPolicy, Status> {
     let settings = settings::with_defaults(target, asked)?;
     Ok(messages::effective_delivery(state, &settings))
-}
-
-fn is_superseded(state: &Replica, kept: &Operation, description: &str) -> bool {
-    let (newest_first, part) = (state.operations().list(kept.resource, None), part_of(kept));
-    let mut later = newest_first.take_while(|one| one.id != kept.id);
-    later.any(|one| *one.description == *description && part_of(one) == part)
 }

@@ -128,7 +128,7 @@ impl<R: PublicResource> ResourceService<R> {
                 let mut stored = owner.into_iter().flat_map(|owner| &owner.passwords);
                 let stored = stored.find(|stored| stored.id.as_str() == id);
                 Ok(stored.map_or(Comparison::Same, |stored| {
-                    Comparison::ByPassword(text, vec![stored.clone()])
+                    Comparison::ByPassword(vec![text.as_bytes()], vec![stored.clone()])
                 }))
             };
             let password = self.context.hash(text).await?;

@@ -92,10 +92,12 @@ fn credentials<'a>(
     };
     match (asked.password, first.is_empty()) {
         ("", is_same) => Comparison::of("password", is_same),
-        (password, false) => Comparison::ByPassword(password, first),
+        (password, false) => Comparison::ByPassword(vec![password.as_bytes()], first),
         // It was removed since, or an earlier release gave it a time of its own.
         (_, true) if since.iter().any(is_removal) => Comparison::Same,
-        (password, true) => Comparison::ByPassword(password, resource.passwords.clone()),
+        (password, true) => {
+            Comparison::ByPassword(vec![password.as_bytes()], resource.passwords.clone())
+        }
     }
 }
 

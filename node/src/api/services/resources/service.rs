@@ -146,7 +146,7 @@ impl<R: PublicResource> ResourceService<R> {
                     ResourceParent::Registry(folder) | ResourceParent::Broker(folder) => {
                         folder.clone()
                     }
-                    ResourceParent::Device(_) => {
+                    ResourceParent::Device(_) | ResourceParent::User(_) => {
                         let kind = ResourceKind::Registry;
                         caller.find(state, Action::Change, kind, new.parent)?.1
                     }

@@ -13,7 +13,7 @@ const SHOWN: usize = 64;
 const NAMED: usize = 4;
 
 /// Fields whose values are never shown, whatever message they are in.
-const SECRET: [&str; 17] = [
+const SECRET: [&str; 28] = [
     "password",
     // Some clients send the password itself.
     "password_id",
@@ -33,6 +33,18 @@ const SECRET: [&str; 17] = [
     "postgres",
     "mqtt",
     "tls",
+    // Of users and issuers, and the messages around them.
+    "passwords",
+    "keep_password_ids",
+    "text",
+    "binary",
+    "hash",
+    "user",
+    "users",
+    "keys",
+    "secret",
+    "jwks_url",
+    "spec",
 ];
 
 /// Whether values of fields with this name stay out of messages and logs.

@@ -1,0 +1,139 @@
+//! Validates the fields that users, devices, roles and issuers share. Errors begin with the field's name.
+//!
+//! The limits that `.proto` options state were checked before.
+
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
+
+use mainstay_core::{
+    ids::SpaceId,
+    limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES},
+    state::catalog::{Rule, RuleAction, RuleFilter, is_attribute_name},
+};
+use mainstay_proto::mainstay::v1::{
+    self as proto,
+    rule::{Action, Effect},
+};
+use prost_types::FieldMask;
+use tonic::Status;
+
+use crate::api::context::to_proto::quoted;
+
+pub(super) fn invalid(field: impl Display, problem: impl Display) -> Status {
+    Status::invalid_argument(format!("{field}: {problem}"))
+}
+
+/// The error of a nested message, as its parent names the field.
+pub(super) fn within(parent: impl Display, status: &Status) -> Status {
+    Status::new(status.code(), format!("{parent}.{}", status.message()))
+}
+
+pub(crate) fn check_login_name(name: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > LOGIN_NAME_BYTES {
+        let found = name.len();
+        return Err(format!(
+            "expected 1 to {LOGIN_NAME_BYTES} bytes, found {found}"
+        ));
+    }
+    check_printable(name)
+}
+
+/// A login removes this prefix, so it would never find the name. The IDs of other spaces have the same effect, but
+/// refusing those would tell a tenant which IDs exist.
+pub(super) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
+    let id = space.id();
+    match name.split_once('/') {
+        Some((prefix, _)) if prefix == id.as_str() => Err(invalid(
+            "name",
+            format!("expected the name without the prefix \"{id}/\", which only clients add"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn rules(requested: &[proto::Rule]) -> Result<Vec<Rule>, Status> {
+    let rules = requested.iter().enumerate();
+    rules
+        .map(|(at, one)| rule(one).map_err(|error| within(format_args!("rules[{at}]"), &error)))
+        .collect()
+}
+
+fn rule(requested: &proto::Rule) -> Result<Rule, Status> {
+    let is_allowed = match requested.effect() {
+        Effect::Allow => true,
+        Effect::Deny => false,
+        Effect::Unspecified => return Err(invalid("effect", "expected ALLOW or DENY")),
+    };
+    let action = match requested.action() {
+        Action::Publish => RuleAction::Publish,
+        Action::Read => RuleAction::Read,
+        Action::All => RuleAction::All,
+        Action::Unspecified => return Err(invalid("action", "expected PUBLISH, READ or ALL")),
+    };
+    let filter = RuleFilter::new(&requested.filter)
+        .map_err(|error| invalid("filter", format!("{}: {error}", quoted(&requested.filter))))?;
+    Ok(Rule {
+        is_allowed,
+        action,
+        filter,
+    })
+}
+
+pub(super) fn names(requested: &[String]) -> Vec<Arc<str>> {
+    requested.iter().map(|name| name.as_str().into()).collect()
+}
+
+/// A map from the names of attributes to values that `check` accepts.
+pub(super) fn attribute_map(
+    field: &str,
+    requested: &BTreeMap<String, String>,
+    check: impl Fn(&str) -> Result<(), String>,
+) -> Result<BTreeMap<Arc<str>, Arc<str>>, Status> {
+    let mut map = BTreeMap::new();
+    for (name, value) in requested {
+        let place = || format!("{field}[{}]", quoted(name));
+        if !is_attribute_name(name) {
+            let problem = "expected a name of 1 to 64 characters from a-z, A-Z, 0-9, _, . and -";
+            return Err(invalid(place(), problem));
+        }
+        check(value).map_err(|problem| invalid(place(), problem))?;
+        map.insert(name.as_str().into(), value.as_str().into());
+    }
+    Ok(map)
+}
+
+pub(super) fn check_attribute_value(value: &str) -> Result<(), String> {
+    if value.len() > ATTRIBUTE_BYTES {
+        let found = value.len();
+        return Err(format!(
+            "expected at most {ATTRIBUTE_BYTES} bytes, found {found}"
+        ));
+    }
+    check_printable(value)
+}
+
+fn check_printable(text: &str) -> Result<(), String> {
+    if text.contains(char::is_control) {
+        return Err(format!("{} contains a control character", quoted(text)));
+    }
+    Ok(())
+}
+
+/// The fields that an update replaces: those of the mask, or without one those that the request sets. `fields` has the
+/// name of each, and whether it is set.
+pub(super) fn masked(
+    mask: Option<&FieldMask>,
+    fields: &[(&'static str, bool)],
+) -> Result<Vec<&'static str>, Status> {
+    let paths = mask.map_or(&[][..], |mask| &mask.paths[..]);
+    let known: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
+    if let Some(unknown) = paths.iter().find(|path| !known.contains(&path.as_str())) {
+        let (unknown, known) = (quoted(unknown), known.join(", "));
+        let problem = format!("{unknown} cannot be updated; expected any of {known}");
+        return Err(invalid("update_mask", problem));
+    }
+    let selected = fields.iter().filter(|(name, is_set)| match paths {
+        [] => *is_set,
+        _ => paths.iter().any(|path| path == name),
+    });
+    Ok(selected.map(|(name, _)| *name).collect())
+}

@@ -1,0 +1,137 @@
+//! The roles of a registry or broker. Their operations belong to it, and name the role in their metadata.
+
+use mainstay_core::state::{
+    catalog::{AccessEdit, Edit, Operation as StoredOperation, UserRole},
+    replica::Replica,
+};
+use mainstay_proto::{
+    mainstay::v1::{
+        DeleteRoleRequest, GetRoleRequest, ListRolesRequest, ListRolesResponse, Role,
+        SetRoleRequest,
+    },
+    yandex::cloud::operation::Operation,
+};
+use prost::Message;
+use tonic::Status;
+
+use crate::api::{
+    context::{
+        api_context::{ApiContext, PlannedChange},
+        authenticated_request::AuthenticatedRequest,
+        change_method::part_of,
+        paging::PageRequest,
+        repeated_request::{self, Comparison, first_difference},
+        to_proto,
+    },
+    identity::rights::Action,
+    services::access::{fields, lookup, messages},
+};
+
+pub(crate) fn role(request: &SetRoleRequest) -> Result<UserRole, Status> {
+    Ok(UserRole {
+        name: request.name.as_str().into(),
+        description: request.description.as_str().into(),
+        rules: fields::rules(&request.rules)?,
+    })
+}
+
+pub(super) fn get(
+    caller: &AuthenticatedRequest,
+    state: &Replica,
+    request: &GetRoleRequest,
+) -> Result<Role, Status> {
+    let (space, _) = lookup::space(caller, state, Action::Read, &request.space_id)?;
+    let role = state.catalog().role(&space, &request.name);
+    let role = role.ok_or_else(|| lookup::missing(space, "role", &request.name))?;
+    Ok(messages::role(space, role))
+}
+
+pub(super) fn list(
+    caller: &AuthenticatedRequest,
+    state: &Replica,
+    request: &ListRolesRequest,
+) -> Result<ListRolesResponse, Status> {
+    let (space, _) = lookup::space(caller, state, Action::Read, &request.space_id)?;
+    let page = PageRequest {
+        list: "roles",
+        of: &request.space_id,
+        size: request.page_size,
+        token: &request.page_token,
+    };
+    // Sorts as the list does: the built-in roles first.
+    let position = |name: &str| {
+        let is_custom = UserRole::built_in(&space).iter().all(|one| *one.name != *name);
+        [&[u8::from(is_custom)], name.as_bytes()].concat()
+    };
+    let entries = |after: Option<Vec<u8>>| {
+        let roles = state.catalog().roles(&space);
+        let later = roles.filter(move |role| Some(position(&role.name)) > after);
+        later.map(|role| messages::role(space, role))
+    };
+    let (roles, next_page_token) = page.read(
+        |position| Ok(position.to_vec()),
+        entries,
+        |last: &Role| position(&last.name),
+        Message::encoded_len,
+    )?;
+    Ok(ListRolesResponse {
+        roles,
+        next_page_token,
+    })
+}
+
+pub(super) async fn set(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    request: &SetRoleRequest,
+) -> Result<Operation, Status> {
+    let id = request.space_id.as_str();
+    caller.set_name(&request.name);
+    let compare = |_: &Replica, kept: &StoredOperation| {
+        let made: Role = repeated_request::response(kept)?;
+        Ok(first_difference([
+            ("name", made.name == request.name),
+            ("description", made.description == request.description),
+            ("rules", made.rules == request.rules),
+        ]))
+    };
+    let plan = |state: &Replica| {
+        let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
+        let role = role(request)?;
+        let change = PlannedChange {
+            part: request.name.clone(),
+            response: to_proto::any(&messages::role(space, &role)),
+            edit: Edit::Access(Box::new(AccessEdit::SetRole { space, role })),
+        };
+        Ok((space.id(), folder, change))
+    };
+    context.write(caller, Some(id), compare, plan).await
+}
+
+pub(super) async fn delete(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    request: &DeleteRoleRequest,
+) -> Result<Operation, Status> {
+    let (id, name) = (request.space_id.as_str(), request.name.as_str());
+    caller.set_name(name);
+    let compare =
+        |_: &Replica, kept: &StoredOperation| Ok(Comparison::of("name", part_of(kept) == name));
+    let plan = |state: &Replica| {
+        let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
+        if state.catalog().role(&space, name).is_none() {
+            return Err(lookup::missing(space, "role", name));
+        }
+        let edit = AccessEdit::DeleteRole {
+            space,
+            name: name.into(),
+        };
+        let change = PlannedChange {
+            edit: Edit::Access(Box::new(edit)),
+            part: name.to_owned(),
+            response: to_proto::empty(),
+        };
+        Ok((space.id(), folder, change))
+    };
+    context.write(caller, Some(id), compare, plan).await
+}
