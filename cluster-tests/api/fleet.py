@@ -314,7 +314,7 @@ def test_broken(cluster, tmp_path):
         assert "nothing was written" in err, (f"broken file {name}: says that nothing was written", err[-500:])
         told.append(name)
     for name, text, line in [("unknown ID", "are00000000000000000,Passw0rd-of-nobody", 2),
-                             ("weak password", f"{whole.registries[0]},short", 2),
+                             ("password hash", f"{whole.registries[0]},$7$101$short$hash", 2),
                              ("no comma", f"{whole.registries[0]},Passw0rd-of-nobody\njust text", 3)]:
         csv = os.path.join(tmp_path, "broken.csv")
         with open(csv, "w") as file:

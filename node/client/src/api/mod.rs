@@ -2,6 +2,7 @@
 //!
 //! Called by `iot` and `fleet`. It prints nothing but what `--debug` asks for, and never a token.
 
+mod access;
 mod answer_stream;
 mod call_fault;
 mod channel;
@@ -17,6 +18,7 @@ mod secret;
 mod settings;
 mod source;
 mod trust;
+mod typed;
 mod variables;
 
 #[cfg(test)]
@@ -32,6 +34,7 @@ mod remote_test;
 #[cfg(test)]
 mod settings_test;
 
+pub use access::ACCESS;
 pub use call_fault::CallFault;
 pub use channel::ApiChannel;
 pub use client::{ApiClient, Dynamic, pool};
@@ -44,4 +47,5 @@ pub use retries::Retries;
 pub use secret::Secret;
 pub use settings::Settings;
 pub use trust::authorities;
+pub(crate) use typed::{dynamic, typed};
 pub use variables::variable;

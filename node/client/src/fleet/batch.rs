@@ -24,6 +24,8 @@ struct Label {
     at: Position,
     /// Of the item's resource.
     id: ResourceId,
+    /// Of a device's items.
+    registry: Option<ResourceId>,
     /// It stands for the resource itself, and those that follow hang on it.
     is_resource: bool,
     /// It is there for the sake of what follows, and was counted elsewhere.
@@ -81,6 +83,7 @@ impl Batch {
                     kind: ItemKind::Registry,
                     at: first.at.clone(),
                     id: parent.id,
+                    registry: None,
                     is_resource: true,
                     repeated: true,
                 },
@@ -94,6 +97,7 @@ impl Batch {
                     kind: entry.kind,
                     at: entry.at.clone(),
                     id: group.id,
+                    registry: group.registry.as_ref().map(|parent| parent.id),
                     is_resource: place == 0,
                     repeated: false,
                 },
@@ -138,6 +142,7 @@ impl Batch {
             }
             if purpose == Purpose::DryRun
                 && label.is_resource
+                && !label.registry.is_some_and(|id| report.with_device_issuer.contains(&id))
                 && without_credentials.iter().any(|id| id == label.id.as_str())
             {
                 report.without_credentials(label.kind, label.id, &label.at);

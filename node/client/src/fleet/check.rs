@@ -59,6 +59,10 @@ pub(super) struct Check {
 }
 
 impl Check {
+    pub(super) fn has(&self, id: ResourceId) -> bool {
+        self.ids.contains_key(&id)
+    }
+
     /// Looks at a group and keeps what later ones must not repeat.
     pub(super) fn group(&mut self, group: &Group) -> Vec<Problem> {
         let mut problems = Vec::new();

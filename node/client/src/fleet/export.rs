@@ -1,6 +1,6 @@
 //! Writes a fleet to files, in the form that import reads.
 //!
-//! Passwords are in no answer of the API, so they cannot be in the files. What is deleted while the export goes on is in
+//! Of passwords, only the hashes of users can be read from the API. What is deleted while the export goes on is in
 //! none of the files, and what moves from one resource to another is in them once at most, so that they fit together.
 
 use std::{
@@ -16,16 +16,18 @@ use tonic::Code;
 
 use super::{
     Error, Export,
-    export_file::{ExportFile, failed},
+    access_export::{self, Exported},
+    export_file::{ExportFile, failed, json},
     export_folder::ExportFolder,
     exported_certificates::{CertificateOwner, ExportedCertificates},
     exported_names::ExportedNames,
     progress::Progress,
     report::tell,
+    source::{Folder, ItemKind},
 };
 use crate::{
     api::{ApiClient, Dynamic, Flags, Settings},
-    output::{self, Names, Printer, Table, Value, of_message},
+    output::{Names, Printer, Table, Value, of_message},
 };
 
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
@@ -48,7 +50,10 @@ pub async fn run(options: &Export, flags: &Flags, printer: &Printer) -> Result<(
     let folders: Vec<&str> = settings.folder()?.split(',').collect();
     let dir = ExportFolder::begin(&options.dir)?;
     let writer = Writer { api, dir };
-    let counts = writer.all(&folders).await?;
+    let mut exported = Exported::default();
+    let mut counts = writer.all(&folders, &mut exported).await?;
+    let path = writer.dir.join(Folder::ACCESS);
+    counts.access = Box::pin(access_export::write(&writer.api, &path, &exported)).await?;
     writer.dir.finish()?;
     counts.print(printer)
 }
@@ -66,6 +71,7 @@ struct Counts {
     brokers: u64,
     aliases: u64,
     certificates: u64,
+    access: BTreeMap<ItemKind, u64>,
 }
 
 /// A list that was written.
@@ -83,24 +89,27 @@ impl Counts {
     fn print(&self, printer: &Printer) -> Result<(), Error> {
         let mut table = Table::new(&["KIND", "WRITTEN"]);
         let mut entries = Vec::new();
-        for (kind, count) in [
+        let resources = [
             ("registries", self.registries),
             ("devices", self.devices),
             ("brokers", self.brokers),
             ("aliases", self.aliases),
             ("certificates", self.certificates),
-        ] {
+        ];
+        let access = self.access.iter().map(|(kind, count)| (kind.plural(), *count));
+        for (kind, count) in resources.into_iter().chain(access) {
             table.push([kind.to_owned(), count.to_string()]);
-            entries.push((kind.to_owned(), Value::from(count)));
+            entries.push((kind.replace(' ', "_"), Value::from(count)));
         }
         printer.list(&Value::Map(entries), &table)?;
-        tell("passwords are not exported: nobody can read them back");
+        let which = if self.access.contains_key(&ItemKind::User) { " of registries, devices and brokers" } else { "" };
+        tell(&format!("passwords{which} are not exported: nobody can read them back"));
         Ok(())
     }
 }
 
 impl Writer {
-    async fn all(&self, folders: &[&str]) -> Result<Counts, Error> {
+    async fn all(&self, folders: &[&str], exported: &mut Exported) -> Result<Counts, Error> {
         let places: Vec<Dynamic<'_>> = folders
             .iter()
             .map(|folder| vec![("folder_id", Field::String((*folder).to_owned()))])
@@ -118,7 +127,7 @@ impl Writer {
         let mut written = BTreeMap::new();
         for registry in &registries {
             let mut own = Counts::default();
-            let is_written = self.registry(registry, &mut own, &mut certificates).await;
+            let is_written = self.registry(registry, &mut own, &mut certificates, exported).await;
             if is_there(is_written)? == Some(true) {
                 written.insert(registry.clone(), own);
             } else {
@@ -151,6 +160,8 @@ impl Writer {
                 }
             }
         }
+        exported.registries = written.keys().cloned().collect();
+        exported.brokers = &BTreeSet::from_iter(brokers.iter().cloned()) - &gone_ids;
         Ok(Counts {
             registries: registries.len() as u64
                 - self.leave_out("registries.json", "id", &gone_ids)?,
@@ -158,6 +169,7 @@ impl Writer {
             brokers: brokers.len() as u64 - self.leave_out("brokers.json", "id", &gone_ids)?,
             aliases: written.values().map(|own| own.aliases).sum(),
             certificates: certificates.count(),
+            access: BTreeMap::new(),
         })
     }
 
@@ -225,6 +237,7 @@ impl Writer {
         id: &str,
         counts: &mut Counts,
         certificates: &mut ExportedCertificates,
+        exported: &mut Exported,
     ) -> Result<bool, Error> {
         let owner = CertificateOwner::Registry(id.to_owned());
         if !self.certificates(&owner, certificates).await? {
@@ -250,6 +263,7 @@ impl Writer {
             }
         }
         self.leave_out_devices(id, &gone, counts)?;
+        exported.devices.extend(listed.ids);
         Ok(true)
     }
 
@@ -425,12 +439,6 @@ fn push_aliases(file: &mut ExportFile, device: &Value) -> Result<(), Error> {
         file.push(&json(&Value::Map(entry.into()))?)?;
     }
     Ok(())
-}
-
-/// An item as text, its lines indented as those of an array.
-fn json(item: &Value) -> Result<String, Error> {
-    let text = serde_json::to_string_pretty(item).map_err(output::Error::from)?;
-    Ok(text.replace('\n', "\n  "))
 }
 
 /// Whether a resource is being deleted: import refuses what is.

@@ -8,6 +8,7 @@ use std::{
 use mainstay_files::atomic::{self, AtomicFile, Durability};
 
 use super::Error;
+use crate::output::{self, Value};
 
 /// A file that is being written.
 #[derive(Debug)]
@@ -52,6 +53,12 @@ impl ExportFile {
             .map_err(|source| failed(&self.path, source))?;
         Ok(self.items)
     }
+}
+
+/// An item as text, its lines indented as those of an array.
+pub(super) fn json(item: &Value) -> Result<String, Error> {
+    let text = serde_json::to_string_pretty(item).map_err(output::Error::from)?;
+    Ok(text.replace('\n', "\n  "))
 }
 
 /// What a file or folder of an export could not do.

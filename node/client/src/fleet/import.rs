@@ -4,13 +4,14 @@ use std::path::Path;
 
 use super::{
     Error, Import,
+    access_import::AccessPlan,
     batch::Purpose,
     check::Check,
     export_folder::is_unfinished,
     missing,
     report::{Report, Summary, tell},
     send::SendPass,
-    source::{Folder, Passwords, Walk},
+    source::{AccessEntry, Folder, Passwords, Walk},
 };
 use crate::{
     api::{ApiClient, Flags, Settings},
@@ -30,7 +31,16 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     }
     let mut report = Report::default();
     let (folder, passwords) = open(options, &mut report)?;
-    let total = check(&folder, &passwords, &mut report);
+    let (total, seen) = check(&folder, &passwords, &mut report);
+    // A resource with a problem would seem to be missing.
+    let is_complete = report.problems == 0;
+    let (access, problems) = AccessEntry::read_all(&folder, |id| !is_complete || seen.has(id));
+    drop(seen);
+    for problem in &problems {
+        report.problem(problem);
+    }
+    let issuers = access.iter().filter(|(entry, _)| entry.is_device_issuer());
+    report.with_device_issuer = issuers.filter_map(|(entry, _)| entry.space_id.parse().ok()).collect();
     report.finish();
     if report.problems > 0 {
         return Err(Error::Problems {
@@ -48,6 +58,9 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     let mut tried = pass(Purpose::DryRun, Default::default())
         .run(&mut report)
         .await?;
+    let access = Box::pin(AccessPlan::new(&api, access, &tried.left_out, &mut report)).await?;
+    tried.conflicts += access.conflicts;
+    tried.summary.add(&access.expected());
     report.finish_answers();
     missing::write(options, &report.missing)?;
     if report.problems > 0 {
@@ -76,6 +89,8 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     let mut written = pass(Purpose::Write, tried.left_out)
         .run(&mut report)
         .await?;
+    let access = Box::pin(access.write(&api, &mut report)).await?;
+    written.summary.add(&access);
     written.summary.add_missing(&report.missing);
     written.summary.print(printer)?;
     finished(&written.summary)
@@ -110,7 +125,7 @@ fn open(options: &Import, report: &mut Report) -> Result<(Folder, Passwords), Er
 }
 
 /// Reads the whole fleet, tells what cannot work, and counts its items.
-fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> u64 {
+fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> (u64, Check) {
     let mut check = Check::default();
     let mut walk = Walk::new(folder, passwords);
     let mut total = 0;
@@ -118,7 +133,7 @@ fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> u64 {
         let group = walk.next();
         report.collected(&walk.take_collected());
         let Some(group) = group.filter(|_| !report.has_too_many_problems()) else {
-            return total;
+            return (total, check);
         };
         total += group.entries.len() as u64;
         for problem in check.group(&group) {

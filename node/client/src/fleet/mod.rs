@@ -4,6 +4,9 @@
 //! checked without a server; `import` asks the server about all of it before anything is written. Nothing here
 //! prints a password.
 
+mod access_export;
+mod access_import;
+mod access_reader;
 mod batch;
 mod check;
 mod counted;
@@ -20,6 +23,7 @@ mod progress;
 mod report;
 mod send;
 mod source;
+mod user_list;
 
 #[cfg(test)]
 mod broken_test;
@@ -36,3 +40,5 @@ pub use error::Error;
 pub use export::run as export;
 pub use import::run as import;
 pub use options::{Export, Import};
+pub(crate) use source::is_strong_password;
+pub(crate) use user_list::read_user_list;

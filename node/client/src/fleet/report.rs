@@ -1,7 +1,7 @@
 //! Tells what is wrong, line by line to standard error, and counts; and the summary of an import.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
 };
 
@@ -22,6 +22,8 @@ pub(super) struct Report {
     unknown_fields: u64,
     other_fingerprints: u64,
     pub(super) missing: Vec<MissingItem>,
+    /// Registries whose devices can log in through an issuer, and so need no credentials of their own.
+    pub(super) with_device_issuer: BTreeSet<ResourceId>,
     /// Files of certificates that are not there, by their owner.
     without_certificates: BTreeMap<ResourceId, MissingItem>,
     /// Registries and brokers that have neither a password nor a certificate: the first, and how many there are.

@@ -1,7 +1,9 @@
 //! Who runs which command of the tree.
 
 use super::{
-    Error, aliases, certificates, exports,
+    Error, aliases, certificates,
+    device_login::{self, LoginChange},
+    exports,
     kind::Kind,
     logs, passwords,
     resources::{self, Changes, New},
@@ -93,6 +95,20 @@ pub(super) async fn device(session: &Session<'_>, command: &Device) -> Result<()
         Device::Delete { which, waiting } => {
             let reference = which.reference()?;
             resources::simple(session, &reference, "Delete", waiting.no_wait).await
+        }
+        Device::Login {
+            which,
+            login_name,
+            clear_login_name,
+        } => {
+            let name = login_name.as_deref().or(clear_login_name.then_some(""));
+            device_login::run(session, which, name.map(LoginChange::Name)).await
+        }
+        Device::Disable(which) => {
+            device_login::run(session, which, Some(LoginChange::Disabled(true))).await
+        }
+        Device::Enable(which) => {
+            device_login::run(session, which, Some(LoginChange::Disabled(false))).await
         }
         Device::Logs { which, logs } => logs::run(session, &which.reference()?, logs).await,
         Device::AddTopicAliases {

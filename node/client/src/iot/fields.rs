@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use prost_reflect::{DynamicMessage, MapKey, Value};
 use prost_types::Timestamp;
 
+pub(super) use crate::api::typed;
 use crate::api::{Error, pool};
 
 pub(super) fn text(text: impl Into<String>) -> Value {
@@ -54,13 +55,6 @@ pub(super) fn duration(duration: Duration) -> Result<Value, Error> {
     )
 }
 
-/// An answer as its generated type.
-pub(super) fn typed<T: prost::Message + Default>(message: &DynamicMessage) -> Result<T, Error> {
-    message.transcode_to().map_err(|_| Error::Answer {
-        what: "a message of another type",
-    })
-}
-
 pub(super) fn time(time: &Timestamp) -> Result<Value, Error> {
     message(
         "google.protobuf.Timestamp",
@@ -72,7 +66,7 @@ pub(super) fn time(time: &Timestamp) -> Result<Value, Error> {
 }
 
 /// A text field of an answer, empty if it is not there.
-pub(super) fn text_of(message: &DynamicMessage, field: &str) -> String {
+pub(crate) fn text_of(message: &DynamicMessage, field: &str) -> String {
     let value = message.get_field_by_name(field);
     value
         .and_then(|value| value.as_str().map(str::to_owned))

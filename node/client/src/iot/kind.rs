@@ -2,7 +2,7 @@
 
 /// What a command works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Registry,
     Device,
     Broker,
@@ -11,7 +11,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// As people call it.
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Registry => "registry",
             Self::Device => "device",
@@ -21,7 +21,7 @@ impl Kind {
     }
 
     /// The full name of its service.
-    pub(super) fn service(self) -> &'static str {
+    pub(crate) fn service(self) -> &'static str {
         match self {
             Self::Registry => "yandex.cloud.iot.devices.v1.RegistryService",
             Self::Device => "yandex.cloud.iot.devices.v1.DeviceService",

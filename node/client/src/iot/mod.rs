@@ -7,6 +7,7 @@
 mod aliases;
 mod args;
 mod certificates;
+mod device_login;
 mod dispatch;
 mod error;
 mod exports;
@@ -22,7 +23,7 @@ mod mqtt_error;
 mod passwords;
 mod reference;
 mod resources;
-mod secrets;
+pub(crate) mod secrets;
 mod session;
 mod times;
 mod tree;
@@ -32,7 +33,13 @@ mod iot_test;
 #[cfg(test)]
 mod logs_test;
 
+pub use args::PasswordFrom;
 pub use error::Error;
+pub(crate) use fields::text_of;
+pub(crate) use kind::Kind;
+pub use limit::Limit;
+pub(crate) use reference::{Reference, ResourceArgument};
+pub(crate) use session::Session;
 pub use tree::IotCommand;
 
 use crate::{
@@ -50,7 +57,7 @@ pub async fn run(command: &IotCommand, flags: &Flags, printer: &Printer) -> Resu
         IotCommand::Mqtt { command } => return mqtt::run(command, &settings, printer).await,
         other => other,
     };
-    let session = session::Session::open(&settings, printer)?;
+    let session = Session::open(&settings, printer)?;
     match command {
         IotCommand::Registry { command } => dispatch::registry(&session, command).await,
         IotCommand::Device { command } => dispatch::device(&session, command).await,

@@ -8,7 +8,7 @@ use super::{Error, fields, kind::Kind, session::Session};
 
 /// What was given to name something.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ResourceArgument {
+pub(crate) enum ResourceArgument {
     Id(String),
     Name(String),
     /// Either: an ID if there is such a resource.
@@ -17,7 +17,7 @@ pub(super) enum ResourceArgument {
 
 /// A resource that was named.
 #[derive(Clone, Debug)]
-pub(super) struct Reference {
+pub(crate) struct Reference {
     kind: Kind,
     given: ResourceArgument,
     /// Of a device or integration whose name is not unique in the folder.
@@ -25,7 +25,7 @@ pub(super) struct Reference {
 }
 
 impl Reference {
-    pub(super) fn new(kind: Kind, given: ResourceArgument) -> Self {
+    pub(crate) fn new(kind: Kind, given: ResourceArgument) -> Self {
         Self {
             kind,
             given,
@@ -53,7 +53,7 @@ impl Reference {
         }
     }
 
-    pub(super) async fn fetch(&self, session: &Session<'_>) -> Result<DynamicMessage, Error> {
+    pub(crate) async fn fetch(&self, session: &Session<'_>) -> Result<DynamicMessage, Error> {
         match &self.given {
             ResourceArgument::Id(id) => self.by_id(session, id).await,
             ResourceArgument::Name(name) => self.by_name(session, name).await,

@@ -20,14 +20,14 @@ const LONGEST: usize = 4_096;
 
 /// A password, and whether it was made here and must be told.
 #[derive(Debug)]
-pub(super) struct ChosenPassword {
-    pub(super) secret: Secret,
-    pub(super) made: bool,
+pub(crate) struct ChosenPassword {
+    pub(crate) secret: Secret,
+    pub(crate) made: bool,
 }
 
 /// The password that the flags name; `None` if they name none. To be called before anything else can fail: in a list on
 /// standard input each command then takes its own line.
-pub(super) fn choose(from: &PasswordFrom) -> Result<Option<ChosenPassword>, Error> {
+pub(crate) fn choose(from: &PasswordFrom) -> Result<Option<ChosenPassword>, Error> {
     if from.generate_password {
         let secret = make().map_err(Error::Secret)?.into();
         return Ok(Some(ChosenPassword { secret, made: true }));
@@ -77,7 +77,7 @@ pub(super) fn read() -> Result<ChosenPassword, Error> {
 }
 
 /// The one line of the file that `flag` names, without the white space around it.
-pub(super) fn of_file(flag: &'static str, path: &Path) -> Result<Secret, Error> {
+pub(crate) fn of_file(flag: &'static str, path: &Path) -> Result<Secret, Error> {
     let unusable = |why: String| Error::FlagFile { flag, why };
     let text = text::read(path).map_err(|error| unusable(error.to_string()))?;
     let why = match text.trim() {
@@ -123,7 +123,7 @@ fn read_line(from: &mut impl Read) -> Result<String, Error> {
 }
 
 /// A password that the service's rule takes: three of four kinds of characters, at least 14.
-pub(super) fn make() -> io::Result<String> {
+pub(crate) fn make() -> io::Result<String> {
     loop {
         let text = random::text::<MADE>()?;
         let has = |kind: fn(&char) -> bool| text.chars().any(|c| kind(&c));

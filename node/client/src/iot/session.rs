@@ -14,7 +14,7 @@ const PAGE: usize = 1_000;
 
 /// What every command needs.
 #[derive(Debug)]
-pub(super) struct Session<'a> {
+pub(crate) struct Session<'a> {
     api: ApiClient,
     settings: &'a Settings,
     printer: &'a Printer,
@@ -24,7 +24,7 @@ pub(super) struct Session<'a> {
 pub(super) type Column = (&'static str, &'static str);
 
 impl<'a> Session<'a> {
-    pub(super) fn open(settings: &'a Settings, printer: &'a Printer) -> Result<Self, Error> {
+    pub(crate) fn open(settings: &'a Settings, printer: &'a Printer) -> Result<Self, Error> {
         Ok(Self {
             api: ApiClient::connect(settings)?,
             settings,
@@ -32,15 +32,15 @@ impl<'a> Session<'a> {
         })
     }
 
-    pub(super) fn api(&self) -> &ApiClient {
+    pub(crate) fn api(&self) -> &ApiClient {
         &self.api
     }
 
-    pub(super) fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         self.settings
     }
 
-    pub(super) fn printer(&self) -> &Printer {
+    pub(crate) fn printer(&self) -> &Printer {
         self.printer
     }
 
@@ -66,7 +66,7 @@ impl<'a> Session<'a> {
     }
 
     /// As many items of a list as `limit` wants.
-    pub(super) async fn list(
+    pub(crate) async fn list(
         &self,
         service: &str,
         method: &str,
@@ -219,7 +219,7 @@ impl<'a> Session<'a> {
     }
 
     /// As [`Session::print_list`], for cells that are not plain fields.
-    pub(super) fn print_rows(
+    pub(crate) fn print_rows(
         &self,
         mut messages: Vec<DynamicMessage>,
         limit: Limit,

@@ -1,6 +1,6 @@
 //! The tree of commands, as the service's command line has it; `dispatch` runs them.
 
-use clap::Subcommand;
+use clap::{Subcommand, builder::NonEmptyStringValueParser};
 
 use super::{
     Error,
@@ -329,6 +329,22 @@ pub enum Device {
         #[command(flatten)]
         waiting: AsyncFlag,
     },
+    /// Show or set the MQTT user name that a device can use instead of its ID.
+    #[command(after_help = "Example:\n  mainstay iot device login pump-1 --registry-name sensors --login-name pump-1")]
+    Login {
+        #[command(flatten)]
+        which: WhichDevice,
+        /// New login name, unique among the users and devices of the registry.
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        login_name: Option<String>,
+        /// Remove the login name.
+        #[arg(long, conflicts_with = "login_name")]
+        clear_login_name: bool,
+    },
+    /// Close the device's connections and refuse new ones.
+    Disable(WhichDevice),
+    /// Allow a disabled device to connect again.
+    Enable(WhichDevice),
     /// Show the device's connection log.
     #[command(after_help = logs::HELP)]
     Logs {

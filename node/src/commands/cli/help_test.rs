@@ -76,8 +76,12 @@ fn common_commands_have_examples_and_all_examples_parse() {
             if !line.starts_with("  mainstay ") {
                 continue;
             }
-            let words = line.split_whitespace().take_while(|word| *word != ">");
-            let words = words.map(|word| word.trim_matches('\''));
+            // Every second part is in quotes.
+            let words = line.split('\'').enumerate().flat_map(|(at, part)| match at % 2 {
+                0 => part.split_whitespace().collect(),
+                _ => vec![part],
+            });
+            let words = words.take_while(|word| *word != ">");
             Arguments::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
             if line.trim_start().starts_with(&name) {
                 with_example.push(name.clone());
@@ -96,6 +100,11 @@ fn common_commands_have_examples_and_all_examples_parse() {
         "node drain",
         "node seed",
         "token create",
+        "user add",
+        "user check",
+        "role set",
+        "issuer set",
+        "route set",
         "iot registry create",
         "iot device create",
         "iot device list",

@@ -27,6 +27,7 @@ pub(super) struct Array {
     line: u32,
     column: u32,
     index: usize,
+    max_element: usize,
     state: State,
     path: PathBuf,
     /// Those that fit the file, found when an element is not UTF-8.
@@ -58,10 +59,18 @@ impl Array {
             line: 1,
             column: 1,
             index: 0,
+            max_element: MAX_ELEMENT,
             state: State::Start,
             path: path.to_owned(),
             pages: None,
         })
+    }
+
+    pub(super) fn with_element_limit(self, max_element: usize) -> Self {
+        Self {
+            max_element,
+            ..self
+        }
     }
 
     /// The next element; after a problem that is not an element's own, none.
@@ -156,8 +165,8 @@ impl Array {
                     _ => {}
                 }
             }
-            if bytes.len() >= MAX_ELEMENT {
-                let why = format!("the element is longer than {MAX_ELEMENT} bytes");
+            if bytes.len() >= self.max_element {
+                let why = format!("the element is longer than {} bytes", self.max_element);
                 return Err(Problem::new(at, why));
             }
             bytes.push(byte);

@@ -1,6 +1,6 @@
 //! Finds the IDs and the passwords in a table: by the names in its header, else by what the columns hold.
 //!
-//! A password has characters of three kinds and an ID of two at most, so no cell can be both.
+//! User names have no form of their own, so a list of them needs a header, or exactly two columns with the name first.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +32,21 @@ const ID_NAMES: [&str; 12] = [
     "benutzername",
     "identifiant",
 ];
+/// Names of a column of user names; of several, the first in this list counts.
+const USER_NAMES: [&str; 12] = [
+    "username",
+    "mqttusername",
+    "loginname",
+    "login",
+    "user",
+    "логин",
+    "имяпользователя",
+    "benutzername",
+    "identifiant",
+    "name",
+    "id",
+    "deviceid",
+];
 const PASSWORD_NAMES: [&str; 14] = [
     "password",
     "passwords",
@@ -51,7 +66,7 @@ const PASSWORD_NAMES: [&str; 14] = [
 
 /// Where IDs and passwords stand in a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Columns {
+pub(in crate::fleet) struct Columns {
     pub(super) id: usize,
     pub(super) password: usize,
     /// How many columns there are. A row with more has a separator in its password.
@@ -80,6 +95,30 @@ pub(super) fn separator(text: &[u8], declared: Option<u8>) -> u8 {
         }
     }
     best.0
+}
+
+/// The separator of a list of names: the one that splits most rows, if only one does.
+pub(super) fn separator_of_names(text: &[u8]) -> Result<u8, BadRow> {
+    let split_rows = |separator: u8| {
+        let rows = Table::new(text, separator).take(SAMPLE).flatten();
+        rows.filter(is_name_row).count()
+    };
+    let mut counts = SEPARATORS.map(|separator| (split_rows(separator), separator));
+    counts.sort_unstable();
+    match counts {
+        [.., (0, _)] => Ok(b','),
+        [.., (second, _), (first, separator)] if first > second => Ok(separator),
+        _ => Err(BadRow {
+            line: 1,
+            column: 1,
+            why: "more than one character could separate names from passwords; add a first line such as name,password",
+        }),
+    }
+}
+
+/// Whether a row is neither a title nor a comment.
+fn is_name_row(row: &Row) -> bool {
+    filled(row) > 1 && !row.cells[0].text.starts_with(b"#")
 }
 
 /// How many cells a row has up to the last that is not empty.
@@ -131,16 +170,6 @@ impl Columns {
         };
         let widths = data.iter().map(|row| row.cells.len());
         let count = header.map_or_else(|| widths.min().unwrap_or(2), |row| row.cells.len());
-        let written: Vec<&[u8]> = header
-            .into_iter()
-            .chain(data.iter().copied())
-            .filter_map(|row| row.cells.get(password))
-            .filter(|cell| !cell.is_quoted)
-            .map(|cell| cell.text.as_slice())
-            .collect();
-        let is_padded = |is_spaced: fn(&[u8]) -> bool| {
-            written.len() > 1 && written.iter().all(|text| is_spaced(text))
-        };
         Ok(Self {
             id,
             password,
@@ -149,10 +178,40 @@ impl Columns {
             from,
             unknown_header,
             header: header.cloned(),
-            is_padded: (
-                is_padded(|text| text.starts_with(b" ")),
-                is_padded(|text| text.ends_with(b" ")),
-            ),
+            is_padded: padding(header.into_iter().chain(data), password),
+        })
+    }
+
+    /// As [`Columns::find`], for a list of user names.
+    pub(super) fn of_names(text: &[u8], separator: u8, read: impl Fn(&[u8]) -> String) -> Result<Self, BadRow> {
+        let rows = Table::new(text, separator).take(SAMPLE).flatten();
+        let rows: Vec<Row> = rows.filter(is_name_row).collect();
+        let cells = rows.first().map_or(&[][..], |row| &row.cells);
+        let names: Vec<String> = cells.iter().map(|cell| name(&read(&cell.text))).collect();
+        let line = rows.first().map_or(1, |row| row.line);
+        let is_exact = |name: &String| is_one_of(name, &PASSWORD_NAMES);
+        // `user,password123` is a login.
+        let is_password = |name: &String| is_exact(name) || (is_worded(name) && !name.contains(char::is_numeric));
+        let user = USER_NAMES.iter().find_map(|known| names.iter().position(|name| is_one_of(name, &[*known])));
+        let (id, password, header) = match (user, named(&names, is_password).as_slice()) {
+            (_, []) => (0, 1, None),
+            (Some(user), [password]) => (user, *password, rows.first()),
+            // As a login, a header would be a user with a known password.
+            _ => {
+                let why = "this line may be a header; the first line must name one column `name` and one `password`";
+                return Err(BadRow { line, column: 1, why });
+            }
+        };
+        let width = rows.iter().map(|row| row.cells.len()).min().unwrap_or(2);
+        Ok(Self {
+            id,
+            password,
+            count: header.map_or(width, |row| row.cells.len()),
+            named: header.map_or(2, filled),
+            from: header.map_or(1, |row| row.line + 1),
+            unknown_header: header.filter(|_| !is_exact(&names[password])).map(|row| row.line),
+            header: header.cloned(),
+            is_padded: padding(rows.iter(), password),
         })
     }
 
@@ -166,6 +225,22 @@ impl Columns {
             header.cells[0].text == row.cells[0].text && texts(header) == texts(row)
         })
     }
+}
+
+/// Whether a space stands before, and behind, each cell of a column that has no quotes.
+fn padding<'a>(rows: impl Iterator<Item = &'a Row>, column: usize) -> (bool, bool) {
+    let written: Vec<&[u8]> = rows
+        .filter_map(|row| row.cells.get(column))
+        .filter(|cell| !cell.is_quoted)
+        .map(|cell| cell.text.as_slice())
+        .collect();
+    let is_padded = |is_spaced: fn(&[u8]) -> bool| {
+        written.len() > 1 && written.iter().all(|text| is_spaced(text))
+    };
+    (
+        is_padded(|text| text.starts_with(b" ")),
+        is_padded(|text| text.ends_with(b" ")),
+    )
 }
 
 /// The name of a column in small letters, with one space between its words and no signs.
@@ -308,7 +383,7 @@ fn password_column(data: &[&Row], id: usize) -> Result<usize, BadRow> {
 fn end_of_title(head: &[Row], read: impl Fn(&[u8]) -> String) -> (usize, Option<usize>) {
     let is_title = |row: &&Row| row.cells.iter().skip(1).all(|cell| is_blank(&cell.text));
     let is_name = |text: String| {
-        !text.contains(|c: char| c.is_numeric()) && login::check_password(&text).is_err()
+        !text.contains(|c: char| c.is_numeric()) && !login::is_strong_password(&text)
     };
     let titles = head.iter().take_while(is_title).count();
     match head.get(titles) {

@@ -30,10 +30,13 @@ pub(in crate::fleet) struct Folder {
     pub(super) path: PathBuf,
     pub(super) registries: bool,
     pub(super) brokers: bool,
+    pub(super) access: bool,
     pub(super) of: BTreeMap<ResourceId, Files>,
 }
 
 impl Folder {
+    pub(in crate::fleet) const ACCESS: &str = "access.json";
+
     /// Whether certificates or lists of aliases are here, as an export has them; a person who writes the files by hand
     /// does without.
     pub(super) fn is_export(&self) -> bool {
@@ -108,6 +111,7 @@ impl Folder {
         match stem {
             "registries" => self.registries = true,
             "brokers" => self.brokers = true,
+            _ if name == Self::ACCESS => self.access = true,
             _ => {
                 if let Some(id) = stem.strip_prefix("devices-") {
                     self.files(id)?.devices = true;

@@ -17,10 +17,17 @@ pub(in crate::fleet) enum ItemKind {
     DeviceCertificate,
     BrokerCertificate,
     Password,
+    // From here on also the order in which they are written.
+    Role,
+    User,
+    DeviceLogin,
+    Issuer,
+    RevokedCertificate,
+    Route,
 }
 
 impl ItemKind {
-    pub(in crate::fleet) const ALL: [Self; 7] = [
+    pub(in crate::fleet) const ALL: [Self; 13] = [
         Self::Registry,
         Self::Device,
         Self::Broker,
@@ -28,6 +35,12 @@ impl ItemKind {
         Self::DeviceCertificate,
         Self::BrokerCertificate,
         Self::Password,
+        Self::Role,
+        Self::User,
+        Self::DeviceLogin,
+        Self::Issuer,
+        Self::RevokedCertificate,
+        Self::Route,
     ];
 
     pub(in crate::fleet) fn plural(self) -> &'static str {
@@ -39,6 +52,12 @@ impl ItemKind {
             Self::DeviceCertificate => "device certificates",
             Self::BrokerCertificate => "broker certificates",
             Self::Password => "passwords",
+            Self::Role => "roles",
+            Self::User => "users",
+            Self::DeviceLogin => "device logins",
+            Self::Issuer => "issuers",
+            Self::RevokedCertificate => "revoked certificates",
+            Self::Route => "routes",
         }
     }
 

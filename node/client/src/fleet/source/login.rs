@@ -5,8 +5,6 @@
 use mainstay_core::ids::{BadResourceId, ResourceId};
 use mainstay_files::code_page;
 
-use crate::fleet::counted::counted;
-
 const MIN_LENGTH: usize = 14;
 const MIN_CLASSES: usize = 3;
 /// Characters that nobody sees: of no width, and marks of direction. Those that join emoji and Persian letters are none.
@@ -88,7 +86,7 @@ pub(super) fn id(text: &str) -> Result<ResourceId, String> {
 }
 
 /// Such as `1.23457E+19`, of which the rest of the digits is lost.
-fn is_number_of_spreadsheet(text: &str) -> bool {
+pub(super) fn is_number_of_spreadsheet(text: &str) -> bool {
     let Some((number, exponent)) = text.split_once(['E', 'e']) else {
         return false;
     };
@@ -107,7 +105,7 @@ fn is_error_of_spreadsheet(text: &str) -> bool {
         && text.chars().all(is_sign)
 }
 
-/// The service's rule of passwords, and what shows that a text is not the password any more.
+/// Refuses a password that a program has damaged on the way.
 pub(super) fn check_password(password: &str) -> Result<(), String> {
     let length = password.chars().count();
     if length == 0 {
@@ -140,25 +138,21 @@ pub(super) fn check_password(password: &str) -> Result<(), String> {
     } else {
         None
     };
-    if let Some(damage) = damage {
-        return Err(format!("the password {damage}"));
-    }
-    if length < MIN_LENGTH {
-        return Err(format!(
-            "the password has {}; it must have at least {MIN_LENGTH}",
-            counted(length, "character")
-        ));
-    }
+    damage.map_or(Ok(()), |damage| Err(format!("the password {damage}")))
+}
+
+/// The API's rule for new passwords. Imported ones need not meet it.
+pub(crate) fn is_strong_password(password: &str) -> bool {
     let has = |kind: fn(char) -> bool| usize::from(password.chars().any(kind));
     let classes = has(|c| c.is_lowercase())
         + has(|c| c.is_uppercase())
         + has(|c| c.is_ascii_digit())
         + has(|c| !c.is_alphanumeric());
-    if classes < MIN_CLASSES {
-        return Err(format!(
-            "the password has {classes} of lower case, upper case, digits and special characters; \
-             it must have at least {MIN_CLASSES}"
-        ));
-    }
-    Ok(())
+    password.chars().count() >= MIN_LENGTH && classes >= MIN_CLASSES
+}
+
+/// Whether a text has the form of a hash of `mosquitto_passwd`, even a damaged one.
+pub(super) fn is_hash(text: &[u8]) -> bool {
+    let prefixes: [&[u8]; 3] = [b"$6$", b"$7$", b"$argon2id$"];
+    prefixes.iter().any(|prefix| text.strip_prefix(*prefix).is_some_and(|rest| rest.contains(&b'$')))
 }

@@ -4,6 +4,7 @@
 //! registry. What is wrong is collected with its position, and reading goes on: `array` and `passwords`
 //! count lines, `element` finds the line of a field.
 
+mod access;
 mod aliases;
 mod array;
 mod certificates;
@@ -13,6 +14,7 @@ mod findings;
 mod folder;
 mod group;
 mod login;
+mod owner;
 mod passwords;
 mod position;
 mod rows;
@@ -25,9 +27,12 @@ mod passwords_test;
 #[cfg(test)]
 mod source_test;
 
+pub(super) use access::{AccessEntry, AccessItem, AccessKey};
 pub(super) use findings::{Findings, MAX_PROBLEMS, MissingItem};
 pub(super) use folder::Folder;
 pub(super) use group::{Entry, Group, ItemKind};
-pub(super) use passwords::Passwords;
+pub(crate) use login::is_strong_password;
+pub(super) use owner::UserName;
+pub(super) use passwords::{PasswordList, Passwords};
 pub(super) use position::{Position, Problem};
 pub(super) use walk::Walk;

@@ -1,4 +1,4 @@
-//! Known passwords: a table of IDs and passwords, as people and spreadsheets save it.
+//! Known passwords: a table of IDs or user names and passwords, as people and spreadsheets save it.
 //!
 //! All forms give the logins of a clean list. Where a file can mean two things, a message names the line and the cause.
 //! No message shows a field of this file, not even an ID: where columns are swapped it is a password.
@@ -15,6 +15,7 @@ use super::{
     MAX_PROBLEMS, Position, Problem,
     columns::{self, Columns},
     login,
+    owner::Owner,
     table::{self, BadRow, Cell, Row, Table, is_blank},
 };
 use crate::{api::Secret, fleet::counted::counted};
@@ -30,9 +31,17 @@ const OTHER_FILES: [(&[u8], &str); 4] = [
 ];
 
 /// Passwords by the ID of their principal.
-#[derive(Clone, Debug, Default)]
-pub(in crate::fleet) struct Passwords {
-    of: BTreeMap<ResourceId, Vec<(Secret, Position)>>,
+pub(in crate::fleet) type Passwords = PasswordList<ResourceId>;
+
+#[derive(Clone, Debug)]
+pub(in crate::fleet) struct PasswordList<O> {
+    of: BTreeMap<O, Vec<(Secret, Position)>>,
+}
+
+impl<O> Default for PasswordList<O> {
+    fn default() -> Self {
+        Self { of: BTreeMap::new() }
+    }
 }
 
 /// What came up while a file was read.
@@ -51,7 +60,7 @@ enum Letters {
     CodePages(Vec<CodePage>),
 }
 
-impl Passwords {
+impl<O: Owner> PasswordList<O> {
     /// Reads a file; a line that cannot work is a problem, and the others count.
     pub(in crate::fleet) fn read(path: &Path) -> io::Result<(Self, ReadNotes)> {
         let name = path.file_name().unwrap_or(path.as_os_str());
@@ -96,11 +105,15 @@ impl Passwords {
             }
         };
         let (text, declared) = plain(&text);
-        let separator = columns::separator(&text, declared);
-        let text = table::without_spaces_before_quotes(&text, separator);
         let bad = |BadRow { line, column, why }| Problem::new(at(&file, line, column), why);
-        let columns = match Columns::find(&text, separator, |cell| letters.read_lossy(cell)) {
-            Ok(columns) => columns,
+        let declared = declared.or_else(|| is_mosquitto_file(&text).then_some(b':'));
+        let layout = O::separator(&text, declared).and_then(|separator| {
+            let text = table::without_spaces_before_quotes(&text, separator);
+            let columns = O::columns(&text, separator, |cell| letters.read_lossy(cell))?;
+            Ok((separator, text, columns))
+        });
+        let (separator, text, columns) = match layout {
+            Ok(layout) => layout,
             Err(row) => {
                 told.problems.push(bad(row));
                 return (passwords, told);
@@ -130,7 +143,7 @@ impl Passwords {
                     continue;
                 }
             };
-            let (id, password) = match reader.read(&row) {
+            let (id, password) = match reader.read::<O>(&row) {
                 Ok(Some(read)) => read,
                 Ok(None) => continue,
                 Err((column, why)) => {
@@ -139,7 +152,7 @@ impl Passwords {
                     continue;
                 }
             };
-            guessed |= !password.is_ascii();
+            guessed |= !password.is_ascii() || !row.cells[columns.id].text.is_ascii();
             if password.trim() != password {
                 spaced.push(row.line);
             }
@@ -148,7 +161,7 @@ impl Passwords {
             match entry.iter().find(|(known, _)| known.reveal() == password) {
                 Some((_, before)) => told.problems.push(Problem::new(
                     place,
-                    format!("the same ID and password as in line {}", before.line),
+                    format!("the same {} and password as in line {}", O::NOUN, before.line),
                 )),
                 None => entry.push((password.into(), place)),
             }
@@ -180,14 +193,24 @@ impl Passwords {
     }
 
     /// Those of a principal; they are gone from here then.
-    pub(super) fn take(&mut self, id: ResourceId) -> Vec<(Secret, Position)> {
+    pub(super) fn take(&mut self, id: O) -> Vec<(Secret, Position)> {
         self.of.remove(&id).unwrap_or_default()
+    }
+
+    pub(in crate::fleet) fn into_entries(self) -> impl Iterator<Item = (O, Vec<(Secret, Position)>)> {
+        self.of.into_iter()
     }
 
     /// Where those stand whose principal did not come.
     pub(super) fn left(&self) -> impl Iterator<Item = &Position> {
         self.of.values().flatten().map(|(_, at)| at)
     }
+}
+
+/// Whether a line is `NAME:HASH`. An Argon2 hash contains commas, which would be taken for separators.
+fn is_mosquitto_file(text: &[u8]) -> bool {
+    let mut lines = text.split(|byte| *byte == b'\n');
+    lines.any(|line| line.split(|byte| *byte == b':').nth(1).is_some_and(login::is_hash))
 }
 
 /// A place; both count from 1.
@@ -272,7 +295,7 @@ struct RowReader<'a> {
 
 impl RowReader<'_> {
     /// ID and password; `None` of a comment, else the column of what is wrong.
-    fn read(&self, row: &Row) -> Result<Option<(ResourceId, String)>, (usize, String)> {
+    fn read<O: Owner>(&self, row: &Row) -> Result<Option<(O, String)>, (usize, String)> {
         let Columns {
             id,
             password,
@@ -284,12 +307,16 @@ impl RowReader<'_> {
             return Ok(None);
         }
         let (Some(id), Some(password)) = (row.cells.get(id), row.cells.get(password)) else {
-            let why =
-                "expected an ID and a password with a comma, a semicolon or a tab between them";
-            return Err((1, why.to_owned()));
+            let why = "and a password with a comma, a semicolon or a tab between them";
+            return Err((1, format!("expected {} {why}", O::A_NOUN)));
         };
-        let principal =
-            login::id(&self.letters.read_lossy(&id.text)).map_err(|why| (id.column, why))?;
+        if login::is_hash(&password.text) {
+            let hash = String::from_utf8_lossy(&password.text);
+            O::check_hash(hash.trim_end()).map_err(|why| (password.column, why))?;
+        }
+        let owner = self.letters.read(&id.text);
+        let owner = owner.map_err(|_| format!("the {} is not UTF-8; save the file as UTF-8", O::NOUN));
+        let principal = owner.and_then(|owner| O::parse(&owner)).map_err(|why| (id.column, why))?;
         if row.cells.len() > count || columns::filled(row) > named {
             let sign = match self.separator {
                 b',' => "comma",

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use super::{Passwords, Problem};
+use super::{PasswordList, Passwords, Problem, UserName};
 
 const ID: &str = "are00000000000000001";
 const OTHER: &str = "are00000000000000002";
@@ -311,11 +311,9 @@ fn wrong_lines_are_named_by_line_and_column() {
     let (mut passwords, told) = Passwords::parse("p.csv", text.as_bytes());
     let taken = passwords.take(ID.parse().unwrap());
     let taken: Vec<&str> = taken.iter().map(|(secret, _)| secret.reveal()).collect();
-    assert_eq!(taken, ["Passw0rd-Passw0rd", "With,comma-\"quote\"-1"]);
+    assert_eq!(taken, ["Passw0rd-Passw0rd", "With,comma-\"quote\"-1", "tooShort1", "onlylowercaseletters"]);
     let expected = [
         "p.csv:5:1: the ID is not 20 characters of a-z and 0-9",
-        "p.csv:6:22: the password has 9 characters; it must have at least 14",
-        "p.csv:7:22: the password has 1 of lower case, upper case, digits and special characters; it must have at least 3",
         "p.csv:8:22: a password with a comma stands in quotes",
         "p.csv:9:22: the quote does not end on this line",
         "p.csv:10:1: expected an ID and a password with a comma, a semicolon or a tab between them",
@@ -387,6 +385,56 @@ fn passwords_whose_code_page_cannot_be_told_are_refused() {
         assert!(passwords.left().next().is_none());
         let problems = texts(&told.problems);
         assert!(problems[0].starts_with(expected), "{problems:?}");
+    }
+}
+
+/// `NAME=PASSWORD` of each user, and the problems.
+fn users(text: &str) -> (Vec<String>, Vec<String>) {
+    let (list, told) = PasswordList::<UserName>::parse("u.csv", text.as_bytes());
+    let users = list.into_entries();
+    let users = users.map(|(name, passwords)| format!("{}={}", name.0, passwords[0].0.reveal()));
+    (users.collect(), texts(&told.problems))
+}
+
+#[test]
+fn lists_of_user_names_are_read() {
+    for (text, expected) in [
+        ("Pump 1,1234", "Pump 1=1234"),
+        ("pump:1234", "pump=1234"),
+        ("# a comment, too\npump;1234;;", "pump=1234"),
+        ("Users\nPassword\tName\n1234\tpump", "pump=1234"),
+        ("id,name,username,MQTT password\n1,Pump,pump,1234", "pump=1234"),
+        ("name,password\naa:bb:cc,12;34", "aa:bb:cc=12;34"),
+        ("user,password123", "user=password123"),
+    ] {
+        assert_eq!(users(text), (vec![expected.to_owned()], vec![]), "{text}");
+    }
+}
+
+#[test]
+fn ambiguous_lists_of_user_names_are_refused() {
+    for (text, expected) in [
+        ("pump:12,34", "u.csv:1:1: more than one character could separate"),
+        ("Device,Password\npump,1234", "u.csv:1:1: this line may be a header"),
+        ("pump,hall,1234", "u.csv:1:6: a password with a comma"),
+        ("a,1234\n,1234", "u.csv:2:1: the name is missing"),
+        ("8.61234E+14,1234", "u.csv:1:1: a spreadsheet has rounded the name"),
+        ("pump:$7$101$cut", "u.csv:1:6: malformed password hash"),
+    ] {
+        let problems = users(text).1;
+        assert!(problems.len() == 1 && problems[0].starts_with(expected), "{text}: {problems:?}");
+    }
+}
+
+#[test]
+fn a_mosquitto_hash_is_not_taken_for_a_password() {
+    for hash in ["$6$c2FsdA==$aGFzaA==", "$7$101$c2FsdA==$aGFzaA==", "$argon2id$v=19$m=8,t=1,p=1$c2FsdA$aGFzaA"] {
+        for name in [ID, "sensor-17"] {
+            let (passwords, told) = Passwords::parse("passwd", format!("{name}:{hash}\n").as_bytes());
+            let problems = texts(&told.problems);
+            assert!(problems.len() == 1 && problems[0].contains("mainstay import mosquitto"), "{problems:?}");
+            assert!(passwords.left().next().is_none());
+        }
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Row {
 
 /// A row whose quotes do not fit, or that is too large.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BadRow {
+pub(in crate::fleet) struct BadRow {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) why: &'static str,

@@ -1,0 +1,304 @@
+"""The commands `user`, `role`, `issuer` and `route`, and users in `export` and `import`."""
+
+import base64
+import hashlib
+import json
+import subprocess
+from pathlib import Path
+
+import pki
+import pytest
+from spaces import PASSWORD, Space, cli
+from support.client import Mqtt
+from support.cluster import Cluster
+from support.packets import Login
+
+REFUSED = (4, 5)
+
+
+def local(cluster, *arguments, stdin=""):
+    command = [cluster.program, *map(str, arguments), "--data", str(cluster.data)]
+    return subprocess.run(command, check=False, input=stdin, capture_output=True, text=True, timeout=60)
+
+
+def accepts(cluster, user=None, password=None, **options):
+    client = Mqtt(cluster.nodes[0], "probe", user, password, **options)
+    client.drop()
+    assert client.code in (0, *REFUSED), client.code
+    return client.code == 0
+
+
+def mosquitto_hash(password):
+    salt = b"twelve bytes"
+    digest = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, 101)
+    return f"$7$101${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}"
+
+
+def token(cluster, role):
+    return cluster.local("token", "create", "--role", role, "--folder", cluster.folder_id).split()[-1]
+
+
+def run_as(cluster, secret, *arguments):
+    login = ["--endpoint", cluster.nodes[0]["api"], "--token", secret, "--ca", cluster.ca, "--folder-id", cluster.folder_id]
+    return subprocess.run([cluster.program, *map(str, arguments), *login], check=False, capture_output=True, text=True, timeout=60)
+
+
+def test_concurrent_first_users_share_one_broker_and_print_only_their_passwords():
+    with Cluster(1) as cluster:
+        early = local(cluster, "user", "list")
+        assert early.returncode == 2 and "mainstay user add" in early.stderr
+        before = len(json.loads(cluster.local("iot", "broker", "list", "--json")))
+        names = [f"user-{number}" for number in range(6)]
+        running = [cluster.processes.pipe([cluster.program, "user", "add", name, "--data", cluster.data], None) for name in names]
+        results = [process.communicate(timeout=60) for process in running]
+        assert [process.returncode for process in running] == [0] * len(names), results
+        assert sum("created the broker default" in err for _, err in results) == 1
+        assert len(json.loads(cluster.local("iot", "broker", "list", "--json"))) == before + 1
+        for name, (out, err) in zip(names, results, strict=True):
+            (password,) = out.split()
+            assert password not in err and accepts(cluster, name, password)
+        table = cluster.local("user", "list")
+        assert all(f"| {name} | ACTIVE | readwrite |" in table for name in names), table
+        assert "| default | broker default |" in cluster.local("route", "list")
+
+
+def test_without_a_route_the_note_gives_the_prefix(broker):
+    code, out, err = broker.run("user", "add", "alice", "--json")
+    user = json.loads(out)
+    assert code == 0 and user["username"] == f"{broker.id}/alice" and user["roles"] == ["readwrite"]
+    assert f"{broker.id}/alice" in err and f"mainstay route set --default --broker {broker.name}" in err
+    broker.client(Login(user["username"], user["password"]))
+
+
+def test_every_source_of_a_password_logs_in(cluster, broker, tmp_path):
+    file = tmp_path / "password"
+    file.write_text("from file\r\n", encoding="utf-16")
+    for name, password, flags in [
+        ("flag", "1234", ["--password", "1234"]),
+        ("file", "from file", ["--password-file", file]),
+        ("stdin", "piped", ["--read-password"]),
+        ("hash", "hashed", ["--password-hash", mosquitto_hash("hashed")]),
+    ]:
+        done = local(cluster, "user", "add", name, *flags, *broker.flags, stdin="piped\n")
+        assert (done.returncode, done.stdout) == (0, ""), done.stderr
+        assert ("password is weak" in done.stderr) == (name != "hash")
+        broker.client(broker.login(name, password))
+    assert "passwords" not in broker.cli("user", "add", "none", "--no-password")
+
+
+def test_passwd_disable_enable_and_delete(broker):
+    client = broker.client(broker.user("alice"))
+    code, out, _ = broker.run("user", "passwd", "alice")
+    assert code == 0 and client.wait_closed(5) is not None
+    assert broker.connect(broker.login("alice")).code in REFUSED
+    login = broker.login("alice", out.strip())
+    assert broker.run("user", "disable", "alice")[1] == "disabled the user alice\n"
+    assert "DISABLED" in broker.run("user", "list")[1] and broker.connect(login).code in REFUSED
+    broker.cli("user", "enable", "alice")
+    broker.client(login)
+    broker.cli("user", "delete", "alice")
+    assert broker.cli("user", "list") == [] and broker.connect(login).code in REFUSED
+
+
+def test_update_replaces_only_the_given_lists(broker):
+    login = broker.user("alice", "--attribute", "site=a=b", "--description", "Alice")
+    code, out, err = broker.run("user", "update", "alice", "--rule", "allow read living room/#")
+    assert code == 0 and "allow read living room/#" in out and "--clear-roles" in err
+    user = broker.cli("user", "update", "alice", "--clear-roles")
+    assert "roles" not in user and (user["attributes"], user["description"]) == ({"site": "a=b"}, "Alice")
+    assert user["rules"] == [{"effect": "ALLOW", "action": "READ", "filter": "living room/#"}]
+    assert broker.client(login).subscribe("living room/lamp", "hall") == [1, 0x80]
+
+
+def test_check_prints_the_deciding_rule(broker):
+    rules = ["deny publish s/${username}/config", "allow all s/${username}/#", "allow publish c/${clientid}"]
+    broker.cli("role", "set", "sensor", *(word for rule in rules for word in ("--rule", rule)))
+    assert "; ".join(rules) in broker.run("role", "list")[1]
+    broker.user("s1", "--role", "sensor")
+    for arguments, code, line in [
+        (["publish", "s/s1/t"], 0, f"allowed: rule 2 of role sensor: {rules[1]}"),
+        (["publish", "s/s1/config"], 1, f"denied: rule 1 of role sensor: {rules[0]}"),
+        (["read", "s/s2/t"], 1, "denied: no rule matches"),
+        (["publish", "c/x", "--client-id", "x"], 0, f"allowed: rule 3 of role sensor: {rules[2]}"),
+    ]:
+        assert broker.run("user", "check", "s1", *arguments)[:2] == (code, line + "\n")
+    assert json.loads(broker.run("user", "check", "s1", "read", "x", "--json")[1])["allowed"] is False
+
+
+def test_anonymous_access_names_the_missing_half(cluster, broker):
+    code, out, err = broker.run("user", "add", "--anonymous", "--role", "readonly")
+    assert (code, out) == (0, "") and "--allow-anonymous" in err and not accepts(cluster)
+    broker.cli("route", "set", "--listener", "mqtt", "--allow-anonymous")
+    try:
+        assert accepts(cluster) and broker.run("user", "check", "--anonymous", "publish", "a")[0] == 1
+        broker.cli("user", "delete", "--anonymous")
+        assert "user add --anonymous" in broker.run("route", "set", "--listener", "mqtt", "--allow-anonymous")[2]
+    finally:
+        cli(cluster, "route", "delete", "--listener", "mqtt")
+
+
+@pytest.mark.parametrize(("arguments", "code", "text"), [
+    (["user", "add", "alice"], 1, "mainstay user passwd"),
+    (["user", "get", "bob"], 1, "mainstay user list --broker"),
+    (["user", "delete", ""], 2, "--anonymous"),
+    (["user", "add", "bob", "--rule", "allow write a"], 2, "expected publish, read"),
+    (["user", "add", "bob", "--rule", "allow read a/#/b"], 1, "a/#/b"),
+    (["user", "add", "bob", "--role", "typo"], 1, "typo"),
+    (["user", "add", "bob", "--password", ""], 2, "--no-password"),
+    (["user", "add", "bob", "--password-hash", "01"], 2, "single quotes"),
+    (["user", "add", "bob", "--password", "x", "--no-password"], 2, "cannot be used with"),
+    (["user", "update", "alice"], 2, "nothing to change"),
+    (["user", "check", "alice", "write", "a"], 2, "publish or read"),
+    (["role", "get", "typo"], 1, "mainstay role list --broker"),
+    (["issuer", "set", "ca"], 2, "--ca-cert"),
+    (["issuer", "delete", "typo"], 1, "mainstay issuer list --broker"),
+    (["route", "set", "--listener", ""], 2, "--listener"),
+])
+def test_errors_name_the_next_step(broker, arguments, code, text):
+    broker.user("alice")
+    found, out, err = broker.run(*arguments)
+    assert (found, out) == (code, "") and text in err, err
+    assert [user["name"] for user in broker.cli("user", "list")] == ["alice"]
+
+
+def test_import_takes_any_password_and_keeps_existing_permissions(broker, tmp_path):
+    broker.user("old", "--role", "readonly")
+    file = tmp_path / "users.csv"
+    file.write_text('Password;User name\r\n1234;pump 1\r\n"a;b";aa:bb:cc\r\nnew;old\r\n', encoding="utf-16")
+    assert broker.cli("user", "import", file) == {"created": 2, "updated": 1, "unchanged": 0}
+    assert broker.cli("user", "import", file) == {"created": 0, "updated": 0, "unchanged": 3}
+    for name, password in [("pump 1", "1234"), ("aa:bb:cc", "a;b"), ("old", "new")]:
+        broker.client(broker.login(name, password))
+    assert broker.cli("user", "get", "old")["roles"] == ["readonly"]
+    file.write_text("good,Secret-1\nbad\n")
+    code, _, err = broker.run("user", "import", file)
+    assert code == 1 and "users.csv:2:1" in err and "Secret" not in err and len(broker.cli("user", "list")) == 3
+
+
+def test_import_reads_a_mosquitto_password_file_of_several_batches(broker, tmp_path):
+    file, hashed = tmp_path / "passwd", mosquitto_hash("1234")
+    file.write_text("".join(f"u{number}:{hashed}\n" for number in range(2100)))
+    assert broker.cli("user", "import", file, "--role", "readonly")["created"] == 2100
+    assert broker.cli("user", "import", file)["unchanged"] == 2100
+    broker.client(broker.login("u999", "1234"))
+    assert "only the first 1000" in broker.run("user", "list")[2]
+
+
+def test_a_device_gets_a_login_name_and_is_disabled(cluster, registry):
+    device = registry.device()
+    assert cluster.iot("device", "login", device.user, "--login-name", "pump")["name"] == "pump"
+    client = registry.client(registry.login("pump"))
+    cluster.iot("device", "disable", device.user)
+    assert client.wait_closed(5) is not None and registry.connect(device).code in REFUSED
+    assert cluster.iot("device", "login", device.user) == {"device_id": device.user, "name": "pump", "disabled": True}
+    cluster.iot("device", "enable", device.user)
+    cluster.iot("device", "login", device.user, "--clear-login-name")
+    registry.client(device)
+    assert registry.connect(registry.login("pump")).code in REFUSED
+
+
+def test_a_stale_crl_is_a_warning(broker, tmp_path):
+    ca, crl = pki.root(tmp_path), tmp_path / "ca.crl"
+    assert "no permissions" in broker.run("issuer", "set", "factory", "--ca-cert", ca.file(), "--create")[2]
+    for due in (-1, 7):
+        crl.write_bytes(ca.crl(serials=[5], due=due))
+        for command in (["revoke", "factory", "--crl", crl], ["get", "factory"], ["list"]):
+            code, out, err = broker.run("issuer", *command)
+            assert code == 0 and "factory" in out and ("warning: the CRL was due" in err) == (due < 0), err
+    code, _, err = broker.run("issuer", "set", "sso", "--jwt-key", ca.files()[1])
+    assert code == 1 and "private key" in err
+
+
+def test_fleet_passwords_may_be_weak_but_not_hashes(cluster, tmp_path):
+    fleet, passwords, broker = tmp_path / "fleet", tmp_path / "passwd", "areb0000000000000036"
+    fleet.mkdir()
+    (fleet / "registries.json").write_text("[]")
+    (fleet / "brokers.json").write_text(json.dumps([{"id": broker, "folder_id": "elsewhere", "name": "weak"}]))
+    passwords.write_text(f"{broker}:{mosquitto_hash('1234')}\n")
+    code, _, err = cluster.run("import", fleet, "--passwords", passwords)
+    assert code == 1 and "mainstay import mosquitto" in err and "nothing was written" in err and "$7$" not in err
+    passwords.write_text(f"{broker},1234\n")
+    cli(cluster, "import", fleet, "--passwords", passwords)
+    assert accepts(cluster, broker, "1234")
+
+
+def summary(cluster, *arguments):
+    return {row.pop("kind"): {key: count for key, count in row.items() if count} for row in cli(cluster, "import", *arguments)}
+
+
+def test_the_same_logins_work_after_export_and_import(tmp_path):
+    ca, export, secret, crl = pki.root(tmp_path), tmp_path / "export", tmp_path / "secret", tmp_path / "ca.crl"
+    good, revoked, disabled = (ca.issue(f"CN={name}") for name in ("good", "revoked", "disabled"))
+    secret.write_text("an HMAC secret of more than 32 bytes\n")
+    crl.write_bytes(ca.crl(revoked, serials=range(1, 1500)))
+
+    def logins(cluster):
+        by_certificate = [accepts(cluster, certificate=one.files(), ca=cluster.ca) for one in (good, revoked, disabled)]
+        by_password = [accepts(cluster, *login) for login in [("alice", "1234"), ("alice", "other"), ("bob", PASSWORD)]]
+        return [*by_certificate, *by_password, accepts(cluster)]
+
+    def settings(cluster):
+        users = cli(cluster, "user", "list", *broker.flags)
+        users = {user.get("name"): [user.get(key) for key in ("rules", "roles", "attributes", "description")] for user in users}
+        return users, cli(cluster, "role", "list", *broker.flags), cli(cluster, "route", "list")
+
+    expected = [True, False, False, True, False, False, True]
+    with Cluster(1) as old:
+        broker, registry = Space(old), Space(old, "registry")
+        broker.cli("role", "set", "site", "--rule", "allow all ${attr.site}/#", "--description", "One site")
+        broker.user("alice", "--role", "site", "--attribute", "site=hall", "--rule", "deny read hall/door", password="1234")
+        broker.user("bob", "--description", "Has left")
+        broker.cli("user", "disable", "bob")
+        broker.cli("user", "add", "--anonymous", "--role", "readonly")
+        broker.cli("issuer", "set", "sso", "--jwt-secret-file", secret)
+        broker.cli("route", "set", "--default", "--allow-anonymous")
+        registry.cli("issuer", "set", "factory", "--ca-cert", ca.file(), "--devices", "--create")
+        registry.cli("issuer", "revoke", "factory", "--crl", crl)
+        registry.cli("route", "set", "--listener", "mqtts")
+        assert accepts(old, certificate=disabled.files(), ca=old.ca)
+        (device,) = old.iot("device", "list", "--registry-id", registry.id)
+        old.iot("device", "disable", device["id"])
+        assert logins(old) == expected
+        before, folder = settings(old), old.folder_id
+
+        code, out, err = old.run("export", export, "--folder-id", folder, "--json")
+        assert code == 0 and "HMAC secrets" in err and "password hashes" not in err, err
+        counts = {"roles": 1, "users": 3, "device_logins": 2, "issuers": 2, "revoked_certificates": 1500, "routes": 2}
+        assert json.loads(out).items() >= counts.items()
+        assert base64.b64encode(secret.read_bytes()[:30]).decode() not in (export / "access.json").read_text()
+        by_editor = run_as(old, token(old, "editor"), "export", tmp_path / "by-editor")
+        assert by_editor.returncode == 0 and "password hashes of 2 users are not exported" in by_editor.stderr
+        assert "$argon2" not in (tmp_path / "by-editor/access.json").read_text()
+
+    with Cluster(1) as new:
+        # The resources of `mainstay dev` have the same names in both clusters.
+        flags = [export, "--skip-conflicts"]
+        assert summary(new, *flags, "--dry-run")["users"] == {"created": 3} and cli(new, "route", "list") == []
+        first = summary(new, *flags)
+        assert first["issuers"] == {"created": 1, "missing": 1} and first["revoked certificates"] == {"created": 1500}
+        assert device["id"] not in Path(f"{export}-missing.csv").read_text()
+        assert logins(new) == expected and settings(new) == before
+        again = summary(new, *flags)
+        for kind in ("roles", "users", "device logins", "revoked certificates", "routes"):
+            assert again[kind] == {"unchanged": counts[kind.replace(" ", "_")]}
+        assert again["issuers"] == {"unchanged": 1, "missing": 1}
+
+        cli(new, "user", "disable", "alice")
+        code, _, err = new.run("import", export)
+        assert code == 1 and "conflict: access.json" in err
+        assert summary(new, *flags)["users"] == {"unchanged": 2, "skipped": 1} and not accepts(new, "alice", "1234")
+
+
+@pytest.mark.parametrize(("entry", "text"), [
+    ({"user": {"name": "a", "disable": True}}, "disable"),
+    ({"user": {"name": "a", "passwords": [{"text": 123456}]}}, "wrong type"),
+    ({"group": {}}, "expected space_id and one of"),
+    ({"device_login": {"device_id": "ared0000000000000000"}}, "the export has no"),
+])
+def test_a_damaged_access_file_imports_nothing(cluster, tmp_path, entry, text):
+    broker = "areb0000000000000037"
+    (tmp_path / "brokers.json").write_text(json.dumps([{"id": broker, "folder_id": "elsewhere"}]))
+    (tmp_path / "access.json").write_text(json.dumps([{"space_id": broker, **entry}]))
+    code, _, err = cluster.run("import", tmp_path)
+    assert code == 1 and "problem: access.json:1:2" in err and text in err and "123456" not in err, err
+    assert cluster.run("iot", "broker", "get", "--id", broker)[0] == 1

@@ -1,0 +1,294 @@
+//! `mainstay issuer`.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use clap::ArgGroup;
+use mainstay_files::{pem, text};
+use mainstay_proto::mainstay::v1::{
+    CertificateTrust, DeleteIssuerRequest, GetIssuerRequest, Issuer, IssuerSpec, JwtKey, JwtTrust,
+    RevokeCertificatesRequest, SetIssuerRequest, issuer_spec::Trust, jwt_key::Material,
+};
+use prost_types::Timestamp;
+
+use super::{
+    Error, note, show,
+    space::{Space, SpaceFlags},
+    user_flags::attribute,
+};
+use crate::{
+    api::{ACCESS, Secret},
+    iot::{self, Session},
+};
+
+const DEFAULT_CREATE_LIMIT: i64 = 100_000;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum IssuerCommand {
+    /// Trust a CA or a signer of JWTs, or replace all settings of an issuer.
+    #[command(after_help = "Examples:
+  mainstay issuer set factory --registry sensors --ca-cert factory-ca.pem --devices --create
+  mainstay issuer set sso --jwks-url https://sso.example.org/jwks --iss https://sso.example.org --aud mqtt --create --role readonly")]
+    Set(Box<SetFlags>),
+    /// List issuers.
+    List(SpaceFlags),
+    /// Show an issuer, without its secrets.
+    Get(WhichIssuer),
+    /// Delete an issuer and close its connections; the users and devices that it created stay.
+    Delete(WhichIssuer),
+    /// Revoke the certificates in a CRL and close their connections.
+    #[command(after_help = "Example:\n  mainstay issuer revoke factory --registry sensors --crl factory.crl")]
+    Revoke {
+        #[command(flatten)]
+        which: WhichIssuer,
+        /// Certificate revocation list (PEM or DER), signed by one of the issuer's CAs.
+        #[arg(long, value_name = "FILE")]
+        crl: PathBuf,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct WhichIssuer {
+    /// Issuer name.
+    name: String,
+    #[command(flatten)]
+    space: SpaceFlags,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = ArgGroup::new("trust").required(true).multiple(true))]
+pub struct SetFlags {
+    #[command(flatten)]
+    which: WhichIssuer,
+    /// CA certificates (PEM or DER) that sign client certificates; can be repeated.
+    #[arg(long, value_name = "FILE", group = "trust")]
+    #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud"])]
+    ca_cert: Vec<PathBuf>,
+    /// Accept certificates that have expired or are not yet valid.
+    #[arg(long, conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url"])]
+    ignore_dates: bool,
+    /// Public keys that verify JWTs: PEM, a JWK or a JWK set; can be repeated.
+    #[arg(long, value_name = "FILE", group = "trust")]
+    jwt_key: Vec<PathBuf>,
+    /// File that contains an HMAC secret for JWTs; can be repeated.
+    #[arg(long, value_name = "FILE", group = "trust")]
+    jwt_secret_file: Vec<PathBuf>,
+    /// URL of the keys that verify JWTs; needs --iss and --aud.
+    #[arg(long, value_name = "URL", group = "trust")]
+    jwks_url: Option<Secret>,
+    /// CA of the server at --jwks-url (default: system CAs).
+    #[arg(long, value_name = "FILE", requires = "jwks_url")]
+    jwks_ca: Option<PathBuf>,
+    /// Required value of the claim iss.
+    #[arg(long, value_name = "TEXT")]
+    iss: Option<String>,
+    /// Required value of the claim aud.
+    #[arg(long, value_name = "TEXT")]
+    aud: Option<String>,
+    /// Field with the login name: cn (default), san.dns, san.email, san.uri, o, ou or serial_number; for JWTs a claim (default: sub).
+    #[arg(long, value_name = "FIELD")]
+    login_field: Option<String>,
+    /// Set the user's attribute NAME from a certificate field or claim at each login; can be repeated.
+    #[arg(long, value_name = "NAME=FIELD", value_parser = attribute)]
+    attribute: Vec<(String, String)>,
+    /// Authenticate devices of a registry instead of users.
+    #[arg(long)]
+    devices: bool,
+    /// Create an unknown user or device at its first connection.
+    #[arg(long)]
+    create: bool,
+    /// Maximum number of users or devices to create (default: 100000).
+    #[arg(long, value_name = "N", requires = "create", value_parser = clap::value_parser!(i64).range(1..))]
+    create_limit: Option<i64>,
+    /// Role of the users that the issuer creates; can be repeated.
+    #[arg(long, value_name = "ROLE")]
+    role: Vec<String>,
+    /// Description.
+    #[arg(long)]
+    description: Option<String>,
+}
+
+pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Result<(), Error> {
+    let api = session.api();
+    match command {
+        IssuerCommand::Set(flags) => set(session, flags).await,
+        IssuerCommand::List(space) => list(session, space).await,
+        IssuerCommand::Get(which) => get(session, &which.space.resolve(session).await?, &which.name).await,
+        IssuerCommand::Delete(which) => {
+            let space = which.space.resolve(session).await?;
+            let request = DeleteIssuerRequest {
+                space_id: space.id.clone(),
+                name: which.name.clone(),
+            };
+            let deleted = api.change::<()>(ACCESS, "DeleteIssuer", &request).await;
+            deleted.map_err(|error| space.with_list_hint(error, "issuer"))?;
+            show::deleted(session.printer(), &format!("the issuer {} from {space}", which.name))
+        }
+        IssuerCommand::Revoke { which, crl } => {
+            let crl = read("crl", crl)?;
+            let space = which.space.resolve(session).await?;
+            let request = RevokeCertificatesRequest {
+                space_id: space.id.clone(),
+                name: which.name.clone(),
+                crl: crl.into(),
+                ..Default::default()
+            };
+            let revoked = api.change::<()>(ACCESS, "RevokeCertificates", &request).await;
+            revoked.map_err(|error| space.with_list_hint(error, "issuer"))?;
+            get(session, &space, &which.name).await
+        }
+    }
+}
+
+async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
+    let default_limit = if flags.create { DEFAULT_CREATE_LIMIT } else { 0 };
+    let spec = IssuerSpec {
+        description: flags.description.clone().unwrap_or_default(),
+        trust: Some(trust(flags)?),
+        login_field: flags.login_field.clone().unwrap_or_default(),
+        attribute_fields: flags.attribute.iter().cloned().collect(),
+        devices: flags.devices,
+        create_limit: flags.create_limit.unwrap_or(default_limit),
+        roles: flags.role.clone(),
+    };
+    let space = flags.which.space.resolve(session).await?;
+    let request = SetIssuerRequest {
+        space_id: space.id.clone(),
+        name: flags.which.name.clone(),
+        spec: Some(spec),
+    };
+    let issuer: Issuer = session.api().change(ACCESS, "SetIssuer", &request).await?;
+    show::one(session.printer(), &issuer, &[])?;
+    if flags.create && !flags.devices && flags.role.is_empty() {
+        note("warning: the users that it creates can connect but have no permissions; give them a role with --role");
+    }
+    if space.routes(session).await?.is_empty() {
+        note(&format!(
+            "note: no route leads to {space}, so clients must send the user name {}/. To drop it: mainstay route set \
+             --default {}",
+            space.id,
+            space.flag()
+        ));
+    }
+    Ok(())
+}
+
+async fn get(session: &Session<'_>, space: &Space, name: &str) -> Result<(), Error> {
+    let request = GetIssuerRequest {
+        space_id: space.id.clone(),
+        name: name.to_owned(),
+    };
+    let issuer = session.api().query(ACCESS, "GetIssuer", &request).await;
+    let issuer: Issuer = issuer.map_err(|error| space.with_list_hint(error, "issuer"))?;
+    show::one(session.printer(), &issuer, &[])?;
+    warn_of_stale_crl(&issuer);
+    Ok(())
+}
+
+async fn list(session: &Session<'_>, space: &SpaceFlags) -> Result<(), Error> {
+    const HEADERS: [&str; 7] = ["NAME", "TYPE", "FOR", "LOGIN FIELD", "CREATED", "ROLES", "REVOKED"];
+    let issuers = session.api().issuers(&space.resolve(session).await?.id).await?;
+    show::list(session.printer(), &issuers, HEADERS, |issuer| {
+        let spec = issuer.spec.clone().unwrap_or_default();
+        let is_ca = matches!(spec.trust, Some(Trust::Ca(_)));
+        [
+            issuer.name.clone(),
+            if is_ca { "CA" } else { "JWT" }.to_owned(),
+            if spec.devices { "devices" } else { "users" }.to_owned(),
+            spec.login_field,
+            format!("{} of {}", issuer.created_identities, spec.create_limit),
+            spec.roles.join(", "),
+            issuer.revoked_certificates.to_string(),
+        ]
+    })?;
+    issuers.iter().for_each(warn_of_stale_crl);
+    Ok(())
+}
+
+fn warn_of_stale_crl(issuer: &Issuer) {
+    let now = Timestamp::from(SystemTime::now());
+    if let Some(due) = issuer.crl_next_update.filter(|due| due.seconds < now.seconds) {
+        note(&format!(
+            "warning: the CRL was due for renewal at {due}; logins continue. Upload a current one: mainstay issuer \
+             revoke {} --crl FILE",
+            issuer.name
+        ));
+    }
+}
+
+fn trust(flags: &SetFlags) -> Result<Trust, Error> {
+    if !flags.ca_cert.is_empty() {
+        let files = flags.ca_cert.iter().map(|path| certificates(path));
+        return Ok(Trust::Ca(CertificateTrust {
+            certificates: files.collect::<Result<String, _>>()?,
+            ignore_dates: flags.ignore_dates,
+        }));
+    }
+    let public = flags.jwt_key.iter().map(|path| public_key(path));
+    let materials = public.chain(flags.jwt_secret_file.iter().map(|path| secret(path)));
+    let key = |material| JwtKey {
+        id: String::new(),
+        material: Some(material),
+    };
+    let jwks_ca = flags.jwks_ca.as_deref().map(certificates).transpose()?;
+    Ok(Trust::Jwt(JwtTrust {
+        keys: materials.map(|material| material.map(key)).collect::<Result<_, _>>()?,
+        jwks_url: flags.jwks_url.as_ref().map_or("", Secret::reveal).to_owned(),
+        jwks_ca: jwks_ca.unwrap_or_default(),
+        issuer: flags.iss.clone().unwrap_or_default(),
+        audience: flags.aud.clone().unwrap_or_default(),
+    }))
+}
+
+/// Only the certificates of a file, so that a private key in it is never sent.
+fn certificates(path: &Path) -> Result<String, iot::Error> {
+    let certificates = pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
+        path: path.to_owned(),
+        why: error.to_string(),
+    })?;
+    Ok(pem::write_certificates(&certificates))
+}
+
+fn public_key(path: &Path) -> Result<Material, iot::Error> {
+    const FLAG: &str = "jwt-key";
+    let bytes = read(FLAG, path)?;
+    let text = text::decode(&bytes).map_err(|_| unusable(FLAG, "it is not text; expected PEM, a JWK or a JWK set"))?;
+    if text.contains("PRIVATE KEY-----") {
+        let why = "it has a private key; extract the public key with `openssl pkey -in FILE -pubout`";
+        return Err(unusable(FLAG, why));
+    }
+    Ok(Material::PublicKey(text.into_owned()))
+}
+
+/// A text without its BOM and final line break; any other file unchanged.
+fn secret(path: &Path) -> Result<Material, iot::Error> {
+    const FLAG: &str = "jwt-secret-file";
+    let bytes = read(FLAG, path)?;
+    let secret = match text::decode(&bytes) {
+        Ok(text) => {
+            let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n'));
+            line.unwrap_or(&text).as_bytes().to_vec()
+        }
+        Err(_) => bytes.clone(),
+    };
+    // The API takes an empty secret to mean the stored one.
+    if secret.is_empty() {
+        return Err(unusable(FLAG, "it is empty"));
+    }
+    Ok(Material::Secret(secret.into()))
+}
+
+fn read(flag: &'static str, path: &Path) -> Result<Vec<u8>, iot::Error> {
+    match fs::read(path) {
+        Ok(bytes) if bytes.is_empty() => Err(unusable(flag, "it is empty")),
+        read => read.map_err(|error| unusable(flag, &error.to_string())),
+    }
+}
+
+fn unusable(flag: &'static str, why: &str) -> iot::Error {
+    let why = why.to_owned();
+    iot::Error::FlagFile { flag, why }
+}

@@ -1,0 +1,130 @@
+//! `mainstay route`.
+
+use std::collections::BTreeMap;
+
+use clap::builder::NonEmptyStringValueParser;
+use mainstay_proto::mainstay::v1::{DeleteRouteRequest, ListUsersRequest, Route, SetRouteRequest};
+use tonic::Code;
+
+use super::{
+    Error, note, show,
+    space::{Space, SpaceFlags},
+};
+use crate::{api::ACCESS, iot::Session};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum RouteCommand {
+    /// Create or replace a route to the space of --broker or --registry; needs an admin of all folders.
+    ///
+    /// A connection uses the route of its TLS server name, else that of its listener, else the default route.
+    #[command(after_help = "Examples:
+  mainstay route set --default --broker home
+  mainstay route set --listener mqtt --broker home --allow-anonymous
+  mainstay route set --server-name plant.example.org --registry sensors")]
+    Set {
+        #[command(flatten)]
+        key: RouteKey,
+        #[command(flatten)]
+        space: SpaceFlags,
+        /// Connect clients without credentials as the anonymous user; see `user add --anonymous`.
+        #[arg(long)]
+        allow_anonymous: bool,
+    },
+    /// List routes.
+    List,
+    /// Delete a route; needs an admin of all folders.
+    Delete(RouteKey),
+}
+
+// An empty value would mean the default route.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct RouteKey {
+    /// The route of connections that no other route matches.
+    #[arg(long)]
+    default: bool,
+    /// The route of a listener: mqtt, mqtts, ws or wss.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    listener: Option<String>,
+    /// The route of a TLS server name (SNI).
+    #[arg(long, value_name = "HOST", value_parser = NonEmptyStringValueParser::new())]
+    server_name: Option<String>,
+}
+
+pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result<(), Error> {
+    match command {
+        RouteCommand::Set { key, space, allow_anonymous } => {
+            let space = space.named(session).await?.ok_or_else(|| {
+                Error::Usage("select the route's target with --broker or --registry".into())
+            })?;
+            let request = SetRouteRequest {
+                server_name: key.server_name.clone().unwrap_or_default(),
+                listener: key.listener.clone().unwrap_or_default(),
+                space_id: space.id.clone(),
+                allow_anonymous: *allow_anonymous,
+            };
+            set(session, &space, &request).await
+        }
+        RouteCommand::List => list(session).await,
+        RouteCommand::Delete(key) => {
+            let request = DeleteRouteRequest {
+                server_name: key.server_name.clone().unwrap_or_default(),
+                listener: key.listener.clone().unwrap_or_default(),
+            };
+            match session.api().change::<()>(ACCESS, "DeleteRoute", &request).await {
+                Err(error) if error.code() == Some(Code::NotFound) => {
+                    return Err(Error::refused(error, "see `mainstay route list`"));
+                }
+                deleted => deleted?,
+            }
+            let key = key_text(&request.server_name, &request.listener);
+            show::deleted(session.printer(), &format!("the route ({key})"))
+        }
+    }
+}
+
+async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) -> Result<(), Error> {
+    let route: Route = session.api().change(ACCESS, "SetRoute", request).await?;
+    let key = key_text(&route.server_name, &route.listener);
+    let value = show::value(session.printer(), &route)?;
+    show::result(session.printer(), &value, &format!("set the route ({key}) to {space}"))?;
+    let anonymous = ListUsersRequest {
+        space_id: space.id.clone(),
+        anonymous: true,
+        ..Default::default()
+    };
+    if route.allow_anonymous && session.api().users(anonymous).await?.is_empty() {
+        note(&format!(
+            "note: anonymous clients are refused until their user exists: mainstay user add --anonymous {} --role readonly",
+            space.flag()
+        ));
+    }
+    Ok(())
+}
+
+async fn list(session: &Session<'_>) -> Result<(), Error> {
+    let routes = session.api().routes().await?;
+    let mut labels = BTreeMap::new();
+    for route in routes.iter().filter(|_| session.printer().is_text()) {
+        if !labels.contains_key(&route.space_id) {
+            let space = Space::with_id(session, &route.space_id).await?;
+            labels.insert(&route.space_id, space.label());
+        }
+    }
+    show::list(session.printer(), &routes, ["ROUTE", "TARGET", "ID", "ANONYMOUS"], |route| {
+        [
+            key_text(&route.server_name, &route.listener),
+            labels.get(&route.space_id).cloned().unwrap_or_default(),
+            route.space_id.clone(),
+            if route.allow_anonymous { "allowed" } else { "refused" }.to_owned(),
+        ]
+    })
+}
+
+fn key_text(server_name: &str, listener: &str) -> String {
+    match (server_name, listener) {
+        ("", "") => "default".to_owned(),
+        ("", listener) => format!("listener {listener}"),
+        (server_name, _) => format!("server name {server_name}"),
+    }
+}

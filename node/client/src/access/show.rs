@@ -1,0 +1,79 @@
+//! How users, roles, issuers and routes are printed. JSON has the API's fields; text has rules as they are typed.
+
+use std::io::{self, Write};
+
+use mainstay_proto::mainstay::v1::Rule;
+use prost::Name;
+
+use super::{Error, rule_text};
+use crate::{
+    api,
+    output::{Printer, Table, Value, escape, of_message},
+};
+
+/// A table lists this many rules of a row, and counts the rest.
+const RULES_IN_CELL: usize = 3;
+
+/// Writes a line to standard error, which may be closed.
+pub(crate) fn note(line: &str) {
+    let _ = writeln!(io::stderr().lock(), "{}", escape::text(line));
+}
+
+pub(super) fn value(printer: &Printer, message: &impl Name) -> Result<Value, Error> {
+    Ok(of_message(&api::dynamic(message)?, printer.names()))
+}
+
+/// Replaces or appends a field.
+pub(super) fn set_field(value: &mut Value, name: &str, new: Value) {
+    if let Value::Map(fields) = value {
+        match fields.iter_mut().find(|(key, _)| key == name) {
+            Some((_, old)) => *old = new,
+            None => fields.push((name.to_owned(), new)),
+        }
+    }
+}
+
+/// Prints a message whose field `rules`, if it has one, holds these.
+pub(super) fn one(printer: &Printer, message: &impl Name, rules: &[Rule]) -> Result<(), Error> {
+    let mut value = value(printer, message)?;
+    if printer.is_text() && !rules.is_empty() {
+        let texts = rules.iter().map(|rule| rule_text(rule).into());
+        set_field(&mut value, "rules", Value::List(texts.collect()));
+    }
+    Ok(printer.one(&value)?)
+}
+
+/// Prints the result of a change: `line` as text, otherwise `value`.
+pub(super) fn result(printer: &Printer, value: &Value, line: &str) -> Result<(), Error> {
+    if printer.is_text() {
+        return Ok(printer.line(value, &escape::text(line))?);
+    }
+    Ok(printer.one(value)?)
+}
+
+pub(super) fn deleted(printer: &Printer, what: &str) -> Result<(), Error> {
+    result(printer, &Value::Map(Vec::new()), &format!("deleted {what}"))
+}
+
+pub(super) fn list<T: Name, const N: usize>(
+    printer: &Printer,
+    items: &[T],
+    headers: [&'static str; N],
+    row: impl Fn(&T) -> [String; N],
+) -> Result<(), Error> {
+    let mut table = Table::new(&headers);
+    let mut values = Vec::new();
+    for item in items {
+        table.push(row(item));
+        values.push(value(printer, item)?);
+    }
+    Ok(printer.list(&Value::List(values), &table)?)
+}
+
+pub(super) fn rules_cell(rules: &[Rule]) -> String {
+    let mut parts: Vec<String> = rules.iter().take(RULES_IN_CELL).map(rule_text).collect();
+    if rules.len() > RULES_IN_CELL {
+        parts.push(format!("{} more", rules.len() - RULES_IN_CELL));
+    }
+    parts.join("; ")
+}

@@ -1,0 +1,73 @@
+//! `mainstay user import`.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use mainstay_proto::mainstay::v1::{ImportUsersRequest, ListUsersRequest, User, UserSpec};
+
+use super::{Error, note, show, space::SpaceFlags, user_flags::PermissionFlags};
+use crate::{fleet, iot::Session, output::Value};
+
+#[derive(Debug, clap::Args)]
+pub struct ImportFlags {
+    /// NAME,PASSWORD lines, a table saved from a spreadsheet, or a Mosquitto password file.
+    file: PathBuf,
+    #[command(flatten)]
+    space: SpaceFlags,
+    #[command(flatten)]
+    permissions: PermissionFlags,
+}
+
+pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<(), Error> {
+    let listed = fleet::read_user_list(&flags.file)?;
+    if listed.is_empty() {
+        let file = flags.file.display();
+        return Err(Error::refused(format!("{file} has no users"), "expected NAME,PASSWORD lines"));
+    }
+    let space = flags.space.resolve_or_create(session).await?;
+    let all = ListUsersRequest {
+        space_id: space.id.clone(),
+        ..Default::default()
+    };
+    let present = session.api().users(all).await?.into_iter();
+    let mut present: BTreeMap<String, User> = present.map(|user| (user.name.clone(), user)).collect();
+    let users = listed.into_iter().map(|(name, passwords)| UserSpec {
+        passwords,
+        ..settings(present.remove(&name), name, &flags.permissions)
+    });
+    let request = ImportUsersRequest {
+        space_id: space.id.clone(),
+        users: users.collect(),
+        ..Default::default()
+    };
+    if request.users.len() > 1 {
+        note(&format!("importing {} users into {space}", request.users.len()));
+    }
+    let response = session.api().import_users(&request).await?;
+    space.login_prefix(&space.routes(session).await?, "NAME");
+    let counts = [
+        ("created", response.created),
+        ("updated", response.updated),
+        ("unchanged", response.unchanged),
+    ];
+    let line = counts.map(|(what, count)| format!("{count} {what}")).join(", ");
+    let fields = counts.map(|(what, count)| (what.to_owned(), Value::Number(count.into())));
+    show::result(session.printer(), &Value::Map(fields.into()), &format!("users: {line}"))
+}
+
+/// `ImportUsers` replaces a user, so a password list must repeat what it does not change.
+fn settings(present: Option<User>, name: String, permissions: &PermissionFlags) -> UserSpec {
+    let (roles, rules) = match &present {
+        Some(user) if permissions.is_empty() => (user.roles.clone(), user.rules.clone()),
+        _ => (permissions.roles_of_new_user(), permissions.rule.clone()),
+    };
+    let present = present.unwrap_or_default();
+    UserSpec {
+        name,
+        description: present.description,
+        rules,
+        roles,
+        attributes: present.attributes,
+        disabled: present.disabled,
+        ..Default::default()
+    }
+}

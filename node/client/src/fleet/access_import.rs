@@ -1,0 +1,286 @@
+//! Imports `access.json`. As with resources, an entry that differs from what the cluster has is a conflict, and is never
+//! overwritten: an old export must not enable a user again, or redirect another tenant's route.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use mainstay_core::ids::ResourceId;
+use mainstay_proto::mainstay::v1::{
+    ImportUsersRequest, NewPassword, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
+    UpdateDeviceLoginRequest, UserSpec, new_password,
+};
+use prost_types::FieldMask;
+use tokio::task::JoinSet;
+use tonic::Code;
+
+use super::{
+    Error,
+    access_reader::AccessReader,
+    report::{Report, Summary, tell},
+    source::{AccessEntry, AccessItem, AccessKey, ItemKind, MissingItem, Position, Problem},
+};
+use crate::api::{self, ACCESS, ApiClient};
+
+/// Each device login is a call of its own, and a fleet may have one per device.
+const IN_FLIGHT: usize = 32;
+
+/// What an import will write.
+#[derive(Debug, Default)]
+pub(super) struct AccessPlan {
+    new: Vec<(AccessEntry, Position)>,
+    /// Of the entries that are not written.
+    summary: Summary,
+    pub(super) conflicts: u64,
+}
+
+/// What the cluster has in the spaces of the file.
+#[derive(Debug, Default)]
+struct Present {
+    entries: BTreeMap<AccessKey, AccessEntry>,
+    revoked: BTreeMap<AccessKey, BTreeSet<String>>,
+}
+
+enum Comparison {
+    New,
+    Unchanged,
+    Conflict,
+}
+
+impl AccessPlan {
+    /// `left_out` are the resources that the import skips.
+    pub(super) async fn new(
+        api: &ApiClient,
+        mut entries: Vec<(AccessEntry, Position)>,
+        left_out: &HashSet<ResourceId>,
+        report: &mut Report,
+    ) -> Result<Self, Error> {
+        let mut plan = Self::default();
+        entries.retain(|(entry, _)| {
+            let is_left_out = entry.resources().any(|id| id.parse().is_ok_and(|id| left_out.contains(&id)));
+            if is_left_out {
+                plan.summary.of(entry.kind()).skipped += entry.count();
+            }
+            !is_left_out
+        });
+        if entries.is_empty() {
+            return Ok(plan);
+        }
+        entries.sort_by_key(|(entry, _)| entry.kind());
+        let present = Present::read(api, &entries).await?;
+        for (mut entry, at) in entries {
+            let (kind, count) = (entry.kind(), entry.count());
+            if let Some(known) = present.revoked.get(&entry.key())
+                && let AccessItem::Revoked(revoked) = &mut entry.item
+            {
+                revoked.serial_hashes.retain(|serial| !known.contains(serial));
+                plan.summary.of(kind).unchanged += count - entry.count();
+            }
+            match present.compare(&entry) {
+                Comparison::Unchanged => plan.summary.of(kind).unchanged += 1,
+                Comparison::Conflict => {
+                    plan.summary.of(kind).skipped += 1;
+                    plan.conflicts += 1;
+                    tell(&format!("conflict: {at}: the cluster has this with other settings"));
+                }
+                Comparison::New if entry.lacks_secret() => report.missing(&missing_secret(&entry, at)),
+                Comparison::New if entry.count() > 0 => plan.new.push((entry, at)),
+                Comparison::New => {}
+            }
+        }
+        Ok(plan)
+    }
+
+    /// The summary of a dry run.
+    pub(super) fn expected(&self) -> Summary {
+        let mut summary = self.summary;
+        for (entry, _) in &self.new {
+            summary.of(entry.kind()).created += entry.count();
+        }
+        summary
+    }
+
+    /// Writes kind after kind, so that each entry finds its roles or issuer, and routes come last.
+    pub(super) async fn write(self, api: &ApiClient, report: &mut Report) -> Result<Summary, Error> {
+        let mut summary = self.summary;
+        let is_same_call = |a: &AccessEntry, b: &AccessEntry| {
+            a.kind() == ItemKind::User && a.space_id == b.space_id
+        };
+        for of_kind in self.new.chunk_by(|(a, _), (b, _)| a.kind() == b.kind()) {
+            let mut calls = of_kind.chunk_by(|(a, _), (b, _)| is_same_call(a, b));
+            let mut running = JoinSet::new();
+            loop {
+                while running.len() < IN_FLIGHT
+                    && let Some(call) = calls.next()
+                {
+                    let (api, call) = (api.clone(), call.to_vec());
+                    running.spawn(async move {
+                        let result = Box::pin(send(&api, &call)).await;
+                        (call, result)
+                    });
+                }
+                match running.join_next().await {
+                    Some(Ok((call, result))) => record(&call, result, &mut summary, report)?,
+                    Some(Err(_)) => return Err(Error::Results { asked: 1, got: 0 }),
+                    None => break,
+                }
+            }
+        }
+        Ok(summary)
+    }
+}
+
+impl Present {
+    async fn read(api: &ApiClient, entries: &[(AccessEntry, Position)]) -> Result<Self, Error> {
+        let mut reader = AccessReader::new(api);
+        let mut found = reader.routes().await?;
+        let mut spaces = BTreeMap::<&str, bool>::new();
+        for (entry, _) in entries {
+            *spaces.entry(&entry.space_id).or_default() |= entry.kind() == ItemKind::DeviceLogin;
+        }
+        for (space, has_device_logins) in spaces {
+            found.extend(reader.space(space).await?);
+            if has_device_logins {
+                found.extend(reader.device_logins(space).await?);
+            }
+        }
+        let mut present = Self::default();
+        for entry in found {
+            let key = entry.key();
+            if let AccessItem::Revoked(revoked) = entry.item {
+                present.revoked.entry(key).or_default().extend(revoked.serial_hashes);
+            } else {
+                present.entries.insert(key, entry);
+            }
+        }
+        Ok(present)
+    }
+
+    fn compare(&self, entry: &AccessEntry) -> Comparison {
+        let Some(present) = self.entries.get(&entry.key()) else {
+            return Comparison::New;
+        };
+        match (&entry.item, &present.item) {
+            (AccessItem::User(user), AccessItem::User(present)) => compare_users(user, present),
+            _ if entry == present => Comparison::Unchanged,
+            _ => Comparison::Conflict,
+        }
+    }
+}
+
+/// Passwords count only where both sides have hashes. A user without any may still get them.
+fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
+    let settings = |user: &UserSpec| UserSpec {
+        passwords: Vec::new(),
+        ..user.clone()
+    };
+    let is_hash = |password: &NewPassword| matches!(password.value, Some(new_password::Value::Hash(_)));
+    let is_other = |password: &NewPassword| is_hash(password) && !present.passwords.contains(password);
+    if settings(user) != settings(present) {
+        Comparison::Conflict
+    } else if present.passwords.is_empty() && !user.passwords.is_empty() {
+        Comparison::New
+    } else if present.passwords.iter().any(is_hash) && user.passwords.iter().any(is_other) {
+        Comparison::Conflict
+    } else {
+        Comparison::Unchanged
+    }
+}
+
+fn missing_secret(entry: &AccessEntry, at: Position) -> MissingItem {
+    let (kind, space, name) = entry.key();
+    MissingItem {
+        kind,
+        owner: space.parse().ok(),
+        at,
+        why: format!(
+            "the issuer {name} of {space} is not imported, because its secret was not exported; create it with \
+             `mainstay issuer set`"
+        ),
+    }
+}
+
+/// Writes one entry, or the users of one space.
+async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), api::Error> {
+    let Some(AccessEntry { space_id, item }) = call.first().map(|(entry, _)| entry.clone()) else {
+        return Ok(());
+    };
+    match item {
+        AccessItem::Role(role) => {
+            let request = SetRoleRequest {
+                space_id,
+                name: role.name,
+                description: role.description,
+                rules: role.rules,
+            };
+            api.change(ACCESS, "SetRole", &request).await
+        }
+        AccessItem::User(_) => {
+            let users = call.iter().filter_map(|(entry, _)| match &entry.item {
+                AccessItem::User(user) => Some(user.clone()),
+                _ => None,
+            });
+            let request = ImportUsersRequest {
+                space_id,
+                users: users.collect(),
+                ..Default::default()
+            };
+            api.import_users(&request).await.map(drop)
+        }
+        AccessItem::DeviceLogin(login) => {
+            let paths = vec!["name".to_owned(), "disabled".to_owned()];
+            let request = UpdateDeviceLoginRequest {
+                device_id: login.device_id,
+                update_mask: Some(FieldMask { paths }),
+                name: login.name,
+                disabled: login.disabled,
+            };
+            api.change(ACCESS, "UpdateDeviceLogin", &request).await
+        }
+        AccessItem::Issuer(issuer) => {
+            let request = SetIssuerRequest {
+                space_id,
+                name: issuer.name,
+                spec: issuer.spec,
+            };
+            api.change(ACCESS, "SetIssuer", &request).await
+        }
+        AccessItem::Revoked(revoked) => {
+            let request = RevokeCertificatesRequest { space_id, ..revoked };
+            api.change(ACCESS, "RevokeCertificates", &request).await
+        }
+        AccessItem::Route(route) => {
+            let request = SetRouteRequest {
+                server_name: route.server_name,
+                listener: route.listener,
+                space_id,
+                allow_anonymous: route.allow_anonymous,
+            };
+            api.change(ACCESS, "SetRoute", &request).await
+        }
+    }
+}
+
+fn record(
+    call: &[(AccessEntry, Position)],
+    result: Result<(), api::Error>,
+    summary: &mut Summary,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let Some((first, at)) = call.first() else {
+        return Ok(());
+    };
+    let count: u64 = call.iter().map(|(entry, _)| entry.count()).sum();
+    let tally = summary.of(first.kind());
+    match result {
+        Ok(()) => tally.created += count,
+        Err(error) if error.code() == Some(Code::Unavailable) => return Err(error.into()),
+        Err(error) if first.kind() == ItemKind::Route && error.code() == Some(Code::PermissionDenied) => {
+            tally.skipped += count;
+            tell(&format!("note: {at}: the route is skipped; only an admin of all folders can set it"));
+        }
+        Err(error) => {
+            tally.failed += count;
+            report.problem(&Problem::new(at.clone(), error.to_string()));
+        }
+    }
+    Ok(())
+}
