@@ -1,6 +1,7 @@
 //! What everything else runs on: tasks, clock, randomness, logs, sockets, TLS. Nothing here knows what it runs.
 
 pub mod causes;
+pub mod jwt;
 pub mod random;
 pub mod rfc3339;
 

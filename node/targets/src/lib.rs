@@ -20,3 +20,4 @@ mod kinds;
 
 pub use kinds::{DeliveryDefaults, check, decode, defaults, destination, encode, limits, open};
 pub use sink::{InboundMessage, InvalidTarget, LocalNode, Sink, SinkContext, Unpublishable};
+pub use webhook::{Download, InvalidDownload};

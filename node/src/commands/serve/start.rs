@@ -201,6 +201,11 @@ pub(super) async fn start(
         clients: Arc::new(drainer.clone()),
     };
     let observer = node_services::observer(sources, consensus.channels, &raft, &control);
+    let state = control.clone();
+    let statistics = shards
+        .clone()
+        .publish_statistics(observer.clone(), move || state.state());
+    tasks.spawn(Kind::Watch, statistics);
     start.keep_token_uses(token_uses.clone(), &control);
     let (end, end_requests) = mpsc::channel(1);
     let parts = api::Parts {

@@ -24,6 +24,11 @@ pub fn redact(target: &mut Target) {
     }
 }
 
+/// Replaces the credentials and the query of an HTTP URL with [`MASK`].
+pub fn redact_url(url: &str) -> String {
+    redacted(Secrecy::WebhookUrl, url)
+}
+
 /// The paths of the fields that contain a secret, such as `webhook.bearer_token` or `webhook.url`.
 pub fn present(target: &Target) -> Vec<&'static str> {
     paths(target, |secrecy, value| {

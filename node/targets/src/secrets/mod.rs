@@ -5,5 +5,5 @@ mod scrubber;
 #[cfg(test)]
 mod secrets_test;
 
-pub use fields::{MASK, masked, present, redact};
+pub use fields::{MASK, masked, present, redact, redact_url};
 pub use scrubber::Scrubber;

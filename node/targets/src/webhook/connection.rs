@@ -80,6 +80,25 @@ impl Connection {
         text
     }
 
+    /// The whole body, or `None` if it is longer than `max_bytes`.
+    pub(super) async fn read_all(
+        mut self,
+        mut body: Incoming,
+        max_bytes: usize,
+    ) -> hyper::Result<Option<Vec<u8>>> {
+        let read = async {
+            let mut read = Vec::new();
+            while let Some(frame) = body.frame().await {
+                read.extend_from_slice(&frame?.into_data().unwrap_or_default());
+                if read.len() > max_bytes {
+                    return Ok(None);
+                }
+            }
+            Ok(Some(read))
+        };
+        self.io.drive(read).await
+    }
+
     /// The server may have closed it nevertheless.
     pub(super) fn is_reusable(&self) -> bool {
         self.io.0.is_some() && self.last_used.elapsed() < MAX_IDLE

@@ -98,6 +98,14 @@ impl Endpoint {
         ))
     }
 
+    pub(super) fn get_request(&self) -> Request<Full<Bytes>> {
+        let mut request = Request::new(Full::default());
+        *request.uri_mut() = self.path_and_query.clone();
+        *request.headers_mut() = self.headers.clone();
+        request.headers_mut().remove(header::CONTENT_TYPE);
+        request
+    }
+
     /// `unix_time` is in seconds.
     pub(super) fn request(&self, body: &Bytes, unix_time: u64) -> Request<Full<Bytes>> {
         let mut request = Request::new(Full::new(body.clone()));

@@ -2,8 +2,10 @@
 
 mod body;
 mod connection;
+mod download;
 mod endpoint;
 mod reply;
 mod sink;
 
+pub use download::{Download, InvalidDownload};
 pub(crate) use sink::{LIMITS, Webhook};

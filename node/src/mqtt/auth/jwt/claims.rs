@@ -1,0 +1,110 @@
+//! Checks the claims of a token against the settings of an issuer, and takes the login from them.
+
+use std::sync::Arc;
+
+use mainstay_core::{
+    state::catalog::{Issuer, JwtTrust},
+    time::WallTime,
+};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::refusal::JwtRefusal;
+use crate::{
+    mqtt::auth::issued::{IssuedLogin, Proof},
+    runtime::jwt::{Audiences, SKEW, Seconds},
+};
+
+const SECOND: i64 = 1_000_000_000;
+
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct Claims(Map<String, Value>);
+
+impl Claims {
+    /// Empty if there is none.
+    pub(super) fn issuer(&self) -> &str {
+        let issuer = self.0.get("iss").and_then(Value::as_str);
+        issuer.unwrap_or_default()
+    }
+
+    /// The login that the token gives if its signature is valid.
+    pub(super) fn login(
+        &self,
+        issuer: &Arc<Issuer>,
+        trust: &JwtTrust,
+        now: WallTime,
+    ) -> Result<IssuedLogin, JwtRefusal> {
+        self.check_audience(&trust.audience)?;
+        let expires_at = self.check_times(now)?;
+        let settings = &issuer.settings;
+        let login = self.text(&settings.login_field)?;
+        // The empty login name is that of the anonymous user.
+        if login.is_empty() {
+            return Err(invalid(&settings.login_field, "a login name"));
+        }
+        let attributes = settings.attribute_fields.iter().map(|(name, claim)| {
+            let value = self.text(claim);
+            value.map(|value| (Arc::clone(name), Arc::from(value)))
+        });
+        Ok(IssuedLogin {
+            issuer: Arc::clone(issuer),
+            login,
+            attributes: attributes.collect::<Result<_, _>>()?,
+            proof: Proof::Token { expires_at },
+        })
+    }
+
+    fn check_audience(&self, expected: &Arc<str>) -> Result<(), JwtRefusal> {
+        let found = self.0.get("aud");
+        let found = found.and_then(|found| Audiences::deserialize(found).ok());
+        let has = |found: Audiences| found.as_slice().iter().any(|one| **one == **expected);
+        if expected.is_empty() || found.is_some_and(has) {
+            return Ok(());
+        }
+        Err(JwtRefusal::Audience(Arc::clone(expected)))
+    }
+
+    /// Returns the expiry. It has no tolerance for skew: the connection ends then, and the token must not log in again.
+    fn check_times(&self, now: WallTime) -> Result<WallTime, JwtRefusal> {
+        let expires_at = self.time("exp")?;
+        if expires_at <= now {
+            return Err(JwtRefusal::Expired(expires_at));
+        }
+        let has_start = self.0.get("nbf").is_some_and(|start| !start.is_null());
+        if has_start && self.time("nbf")?.0 > now.0.saturating_add(SKEW * SECOND) {
+            return Err(JwtRefusal::NotYetValid);
+        }
+        Ok(expires_at)
+    }
+
+    fn time(&self, name: &str) -> Result<WallTime, JwtRefusal> {
+        let found = self.0.get(name);
+        let found = found.and_then(|found| Seconds::deserialize(found).ok());
+        let time = found.map(Seconds::wall_time);
+        time.ok_or_else(|| invalid(name, "a number of seconds since 1970"))
+    }
+
+    /// A claim with exactly this name comes before a path, since namespaced claims are URLs with dots.
+    fn text(&self, name: &str) -> Result<String, JwtRefusal> {
+        let nested = || {
+            let (first, rest) = name.split_once('.')?;
+            let mut members = rest.split('.');
+            members.try_fold(self.0.get(first)?, |value, member| value.get(member))
+        };
+        match self.0.get(name).or_else(nested) {
+            Some(Value::String(text)) => Ok(text.clone()),
+            Some(Value::Bool(value)) => Ok(value.to_string()),
+            // A larger number is rounded, so that two could give the same text.
+            Some(Value::Number(number)) if !number.is_f64() => Ok(number.to_string()),
+            _ => Err(invalid(name, "a string, an integer or a boolean")),
+        }
+    }
+}
+
+fn invalid(name: &str, expected: &'static str) -> JwtRefusal {
+    JwtRefusal::Claim {
+        name: name.into(),
+        expected,
+    }
+}

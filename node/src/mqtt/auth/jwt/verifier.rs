@@ -1,0 +1,165 @@
+//! Verifies a password as a token of one of a space's issuers.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use mainstay_core::{
+    ids::SpaceId,
+    state::catalog::{Catalog, Issuer, JwtKey, JwtTrust, Trust},
+    time::WallTime,
+};
+use mainstay_outbound::AddressPolicy;
+
+use super::{
+    algorithm::Algorithm,
+    claims::Claims,
+    fetcher::KeyFetcher,
+    refusal::{JwtRefusal, excerpt},
+};
+use crate::{
+    cluster::control,
+    mqtt::auth::issued::IssuedLogin,
+    runtime::{jwt::Jwt, tasks::Tasks},
+};
+
+/// Half the time that a login may take, which leaves the rest for the password check.
+const FETCH_WAIT: Duration = Duration::from_secs(5);
+/// For one login. A token without `kid` matches every key of its kind, and a check may take a millisecond.
+const SIGNATURE_CHECKS: usize = 64;
+
+/// The default one uses only the keys in the catalog.
+#[derive(Clone, Debug, Default)]
+pub struct JwtVerifier {
+    fetcher: Option<Arc<KeyFetcher>>,
+}
+
+impl JwtVerifier {
+    /// Starts fetching JWKS URLs. `policy` is that of integrations, by whether an admin of all folders set the URL.
+    pub fn spawn(
+        tasks: &Tasks,
+        control: control::Handle,
+        policy: impl Fn(bool) -> AddressPolicy + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            fetcher: Some(KeyFetcher::spawn(tasks, control, Box::new(policy))),
+        }
+    }
+
+    /// The login by the first issuer that accepts the token. If only the key is missing, it waits for a fetch.
+    ///
+    /// # Errors
+    /// The most specific refusal. The password may still be that of a user.
+    pub async fn verify(
+        &self,
+        catalog: &Catalog,
+        space: &SpaceId,
+        password: &[u8],
+        now: WallTime,
+    ) -> Result<IssuedLogin, JwtRefusal> {
+        let mut token = Token::parse(password)?;
+        let mut refusal = JwtRefusal::Issuer(excerpt(token.jwt.claims.issuer()));
+        let mut lacking_keys = Vec::new();
+        for issuer in catalog.issuers(space) {
+            let Some(trust) = token.trust_of(issuer) else {
+                continue;
+            };
+            let signature = token.check_signature(trust.keys.iter().chain(&issuer.fetched_keys));
+            let login = token.jwt.claims.login(issuer, trust, now);
+            let refused = match (signature, login) {
+                (Ok(()), Ok(login)) => return Ok(login),
+                // Only a token that a new key would let in causes a fetch. Clients that keep sending an expired one
+                // would otherwise use up the fetch that a rotation needs.
+                (Err(refused), Ok(login)) if trust.jwks.is_some() && token.has_public_key() => {
+                    lacking_keys.push(login);
+                    refused
+                }
+                (Err(refused), _) | (Ok(()), Err(refused)) => refused,
+            };
+            refusal = refusal.most_specific(refused);
+        }
+        let Some(fetcher) = &self.fetcher else {
+            return Err(refusal);
+        };
+        let fetches = lacking_keys.iter();
+        let fetches = fetches.map(|login| fetcher.new_keys(*space, &login.issuer, FETCH_WAIT));
+        let fetched = join_all(fetches).await;
+        for (login, keys) in lacking_keys.into_iter().zip(fetched) {
+            match token.check_signature(keys.iter()) {
+                Ok(()) => return Ok(login),
+                Err(refused) => refusal = refusal.most_specific(refused),
+            }
+        }
+        Err(refusal)
+    }
+}
+
+/// Whether a password has the form of a JWT.
+pub fn is_token(password: &[u8]) -> bool {
+    parse(password).is_some()
+}
+
+/// A token that was read from a file may end with a line break.
+fn parse(password: &[u8]) -> Option<Jwt<'_, Claims>> {
+    Jwt::parse(str::from_utf8(password.trim_ascii_end()).ok()?).ok()
+}
+
+struct Token<'a> {
+    jwt: Jwt<'a, Claims>,
+    algorithm: Algorithm,
+    checks_left: usize,
+}
+
+impl<'a> Token<'a> {
+    fn parse(password: &'a [u8]) -> Result<Self, JwtRefusal> {
+        let jwt = parse(password).ok_or(JwtRefusal::Malformed)?;
+        let alg = &jwt.header.alg;
+        let algorithm = Algorithm::named(alg).ok_or_else(|| JwtRefusal::Algorithm(excerpt(alg)))?;
+        if jwt.header.crit.is_some() {
+            return Err(JwtRefusal::Critical);
+        }
+        Ok(Self {
+            jwt,
+            algorithm,
+            checks_left: SIGNATURE_CHECKS,
+        })
+    }
+
+    /// `None` for a CA, and for an issuer that expects another `iss`.
+    fn trust_of<'i>(&self, issuer: &'i Issuer) -> Option<&'i JwtTrust> {
+        let Trust::Jwt(trust) = &issuer.settings.trust else {
+            return None;
+        };
+        (trust.issuer.is_empty() || *trust.issuer == *self.jwt.claims.issuer()).then_some(trust)
+    }
+
+    fn has_public_key(&self) -> bool {
+        matches!(self.algorithm, Algorithm::Public(..))
+    }
+
+    fn check_signature<'k>(
+        &mut self,
+        keys: impl Iterator<Item = &'k JwtKey>,
+    ) -> Result<(), JwtRefusal> {
+        let (jwt, algorithm) = (&self.jwt, self.algorithm);
+        let kid = jwt.header.kid.as_deref().unwrap_or_default();
+        let mut is_known = false;
+        for key in keys.filter(|key| key.kind == algorithm.key_kind()) {
+            if !(kid.is_empty() || key.id.is_empty() || *key.id == *kid) {
+                continue;
+            }
+            is_known = true;
+            let checks_left = self.checks_left.checked_sub(1);
+            self.checks_left = checks_left.ok_or(JwtRefusal::TooManyKeys)?;
+            if algorithm.verifies(key, jwt.signed.as_bytes(), &jwt.signature) {
+                return Ok(());
+            }
+        }
+        if is_known {
+            return Err(JwtRefusal::Signature);
+        }
+        Err(JwtRefusal::UnknownKey {
+            alg: excerpt(&jwt.header.alg),
+            kid: excerpt(kid),
+        })
+    }
+}
