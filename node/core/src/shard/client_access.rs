@@ -11,7 +11,7 @@ use crate::{
         reason::{CloseReason, DropReason},
         topic::TopicFilter,
     },
-    shard::{ClientActivity, Shard},
+    shard::{ClientActivity, Shard, connection::Flag},
     state::catalog::{Catalog, Credential, Permissions, RuleAction},
     time::Moment,
 };
@@ -110,12 +110,13 @@ impl Shard {
         if let Some(access) = self.access.get_mut(slot)
             && let Some(permissions) = &access.permissions
             && let Some(connection) = self.connections.get_mut(slot)
-            && !connection.checks_reads
+            && !connection.has(Flag::ChecksReads)
             && !permissions.reads_all(filters)
         {
             let mut hasher = self.settings.hash.build_hasher();
             permissions.hash_read_rules(&mut hasher);
-            (access.read_class, connection.checks_reads) = (hasher.finish(), true);
+            access.read_class = hasher.finish();
+            connection.set(Flag::ChecksReads, true);
         }
     }
 
@@ -134,7 +135,7 @@ impl Shard {
             let is_checked = self
                 .connections
                 .get(*slot)
-                .is_some_and(|connection| connection.checks_reads);
+                .is_some_and(|connection| connection.has(Flag::ChecksReads));
             let Some(access) = self.access.get(*slot).filter(|_| is_checked) else {
                 return true;
             };
@@ -190,7 +191,7 @@ impl Shard {
             .flat_map(|one| &one.routes)
             .map(|route| route.filter.clone())
             .collect();
-        connection.checks_reads = false;
+        connection.set(Flag::ChecksReads, false);
         self.subscriptions.outdate_match();
         self.check_reads_of(slot, filters.iter());
         if !left.is_empty() {

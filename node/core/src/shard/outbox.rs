@@ -12,7 +12,7 @@ use crate::{
     shard::{
         ApiPublishError, ClientActivity,
         cluster_view::{ClusterView, Origin, RemoteReceivers},
-        connection::Connection,
+        connection::{Connection, Flag},
     },
     state::{replica::SessionUpdate, spools::Chunk},
 };
@@ -90,8 +90,8 @@ impl Outbox {
     /// Lists a connection that has output, or is to be closed.
     #[inline]
     pub(super) fn mark_dirty(&mut self, slot: u32, connection: &mut Connection) {
-        if !connection.dirty {
-            connection.dirty = true;
+        if !connection.has(Flag::Dirty) {
+            connection.set(Flag::Dirty, true);
             self.dirty.push(slot);
         }
     }

@@ -1,12 +1,16 @@
 //! The driver's side of writing: buffers out, progress in.
 
-use crate::{session::OutBuf, shard::Shard, time::Moment};
+use crate::{
+    session::OutBuf,
+    shard::{Shard, connection::Flag},
+    time::Moment,
+};
 
 impl Shard {
     /// The write buffer of a connection, to be written as far as the socket takes it.
     pub fn output(&mut self, slot: u32) -> Option<&mut OutBuf> {
         let connection = self.connections.get_mut(slot)?;
-        connection.dirty = false;
+        connection.set(Flag::Dirty, false);
         Some(connection.outbound.writer.output())
     }
 
@@ -35,7 +39,7 @@ impl Shard {
             return;
         }
         let catalog = self.cluster.catalog();
-        let permissions = if connection.checks_reads {
+        let permissions = if connection.has(Flag::ChecksReads) {
             self.access.permissions(slot)
         } else {
             None

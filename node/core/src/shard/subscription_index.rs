@@ -18,7 +18,7 @@ use crate::{
     session::{PendingFilter, RoutedFilter, Subscription},
     shard::{
         SpaceCounts,
-        connection::{Connection, Connections},
+        connection::{Connection, Connections, Flag},
     },
     state::catalog::{self, Catalog, TopicForm},
 };
@@ -328,7 +328,7 @@ impl SubscriptionIndex {
                 };
                 if subscriber.add_match(connection, (version, publisher), &mut self.options) {
                     receivers.push(subscriber.slot);
-                    self.has_checked_receivers |= connection.checks_reads;
+                    self.has_checked_receivers |= connection.has(Flag::ChecksReads);
                 }
                 is_any_plain |= subscriber.form == TopicForm::Plain;
             }
@@ -374,7 +374,7 @@ impl SubscriptionIndex {
                     && subscriber.add_match(connection, (version, publisher), &mut self.options)
                 {
                     receivers.push(subscriber.slot);
-                    self.has_checked_receivers |= connection.checks_reads;
+                    self.has_checked_receivers |= connection.has(Flag::ChecksReads);
                 }
             }
         });

@@ -101,6 +101,7 @@ fn log_in(shards: &Shards) -> TcpStream {
             keep_alive: Duration::ZERO,
             will: None,
             is_clean: true,
+            expires_at: None,
             address: None,
         },
         plain: Vec::new(),

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Shards, resource};
+use super::Shards;
 use crate::{
     runtime::logging,
     storage::connection_log::{EventKind, PublishLimit},
@@ -114,7 +114,7 @@ impl Publisher {
             && let Some(left_out) = logging::api_line()
         {
             tracing::warn!(
-                resource = %resource(principal),
+                resource = %principal.resource_id(),
                 ?limit,
                 left_out,
                 "a publish by the API is refused because of a limit"

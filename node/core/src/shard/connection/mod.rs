@@ -76,6 +76,14 @@ pub(super) enum ReadPause {
     Rate,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Flag {
+    /// It is in [`super::Outbox::dirty`].
+    Dirty = 1,
+    /// It is of a user that may not read all that it subscribes to; see [`super::client_access`].
+    ChecksReads = 2,
+}
+
 /// One connection and its session.
 ///
 /// Publishers do not wait for one that is not read. A closing one has no subscriptions, no unanswered publishes, and is
@@ -91,11 +99,8 @@ pub(super) struct Connection {
     pub(super) space: u32,
     pub(super) phase: Phase,
     pub(super) pause: ReadPause,
-    /// Whether it is in [`super::Outbox::dirty`].
-    pub(super) dirty: bool,
-    /// It is of a user that may not read all it subscribes to; see [`super::client_access`].
-    pub(super) checks_reads: bool,
-
+    /// One bit for each [`Flag`].
+    flags: u8,
     /// How long the client may be silent: one and a half keep-alives, or [`ANY_SILENCE`].
     pub(super) max_silence_ms: u32,
     pub(super) last_input: Moment,
@@ -135,8 +140,7 @@ impl Connection {
             space,
             phase: Phase::Claiming,
             pause: ReadPause::None,
-            dirty: false,
-            checks_reads: false,
+            flags: 0,
 
             max_silence_ms,
             last_input: now,
@@ -155,6 +159,16 @@ impl Connection {
             quota: None,
             used: UnreportedActivity::default(),
         }
+    }
+
+    #[inline]
+    pub(super) fn has(&self, flag: Flag) -> bool {
+        self.flags & flag as u8 != 0
+    }
+
+    #[inline]
+    pub(super) fn set(&mut self, flag: Flag, is_set: bool) {
+        self.flags = self.flags & !(flag as u8) | if is_set { flag as u8 } else { 0 };
     }
 
     pub(super) fn space_id(&self) -> SpaceId {

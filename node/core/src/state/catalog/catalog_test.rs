@@ -96,7 +96,7 @@ fn a_deleted_resource_leaves_nothing() {
             deleting,
             made,
             certificate_texts,
-            // `access_test.rs` checks this part.
+            // `replica/access_test.rs` checks this part.
             access: _,
         } = catalog;
         [

@@ -23,6 +23,8 @@ mod issuer;
 mod lookup;
 mod operations;
 mod permissions;
+#[cfg(test)]
+mod permissions_test;
 mod record_ends;
 mod resource;
 mod rule;

@@ -23,6 +23,8 @@ mod space_limits;
 mod state;
 
 #[cfg(test)]
+mod access_test;
+#[cfg(test)]
 mod apply_test;
 #[cfg(test)]
 mod change_test;

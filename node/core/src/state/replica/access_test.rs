@@ -1,0 +1,325 @@
+//! Users, roles, issuers and routes in the replicated state.
+
+use std::collections::BTreeMap;
+
+use super::{testing::*, *};
+use crate::{
+    ids::{Actor, ClientId, Incarnation, Principal, SessionKey},
+    state::catalog::{
+        AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
+        IssuerSettings, LoginRoute, Password, RevokedAccess, RouteKey, SerialHash, Trust, UserRole,
+    },
+};
+
+struct Cluster {
+    log: Log,
+    node: Incarnation,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let (mut log, node) = Log::start();
+        let raises = (2..=FeatureLevel::NEWEST.0).map(|level| Command::RaiseLevel {
+            level: FeatureLevel(level),
+        });
+        log.run(node, raises.collect());
+        Self { log, node }
+    }
+
+    /// Also checks that the state survives a snapshot, with its indexes.
+    fn run(&mut self, command: Command) -> (Vec<Effect>, Outcome) {
+        let mut restored = Replica::read_snapshot(&self.log.replica.write_snapshot()).unwrap();
+        let (effects, outcome) = self.log.one(self.node, command);
+        let again = restored.apply(self.log.index(), self.log.entries.last().unwrap());
+        assert_eq!(
+            (&again.effects[..effects.len()], restored.hash()),
+            (&effects[..], self.log.replica.hash())
+        );
+        (effects, outcome)
+    }
+
+    fn edit(&mut self, edit: AccessEdit) -> Result<Vec<RevokedAccess>, Conflict> {
+        let (effects, outcome) = self.run(catalog_edit(Edit::Access(Box::new(edit))));
+        if let Outcome::Refused(Refusal::Conflict(conflict)) = outcome {
+            return Err(conflict);
+        }
+        let revoked = effects.into_iter().filter_map(|effect| match effect {
+            Effect::Catalog { revoked } => revoked,
+            _ => None,
+        });
+        Ok(revoked.collect())
+    }
+
+    fn import(&mut self, users: Vec<IdentityUpdate>) -> Result<Vec<RevokedAccess>, Conflict> {
+        self.edit(AccessEdit::ImportUsers {
+            space: space(),
+            users,
+        })
+    }
+
+    fn set_issuer(&mut self, authorities: &[&'static str]) {
+        let certificates = authorities.iter().map(|ca| (*ca).into()).collect();
+        let settings = IssuerSettings {
+            description: "".into(),
+            trust: Trust::Ca(CaTrust {
+                certificates,
+                ignores_dates: false,
+            }),
+            login_field: "cn".into(),
+            attribute_fields: BTreeMap::from([("site".into(), "ou".into())]),
+            is_for_devices: false,
+            create_limit: 1,
+            roles: Vec::new(),
+        };
+        self.edit(AccessEdit::SetIssuer {
+            space: space(),
+            id: id("issuer"),
+            name: "ca".into(),
+            expected: None,
+            settings,
+        })
+        .unwrap();
+    }
+
+    /// The credential of a login with a certificate.
+    fn enroll(&mut self, name: &str, site: &str, serial: u8) -> Result<Credential, Conflict> {
+        self.edit(AccessEdit::Enroll {
+            space: space(),
+            issuer: id("issuer"),
+            id: id(name),
+            login: name.into(),
+            device_name: "".into(),
+            attributes: BTreeMap::from([("site".into(), site.into())]),
+        })?;
+        let catalog = self.log.replica.catalog();
+        let issuance =
+            catalog.issuance(catalog.issuer(&space(), &id("issuer")).unwrap(), &id(name));
+        Ok(Credential::Issued(issuance, SerialHash([serial; 10])))
+    }
+
+    fn admits(&mut self, name: &str, credential: Credential) -> bool {
+        let key = SessionKey {
+            principal: principal(name),
+            client_id: ClientId("c".into()),
+        };
+        let claim = Claim {
+            key,
+            credential,
+            ..claim_persistent("c", 1)
+        };
+        matches!(self.run(Command::Claim(claim)).1, Outcome::Done(_))
+    }
+
+    fn delete(&mut self, name: &str) {
+        self.run(catalog_edit(Edit::Delete { id: id(name) }));
+        while self.run(catalog_edit(Edit::Purge { id: id(name) })).1 != Outcome::Unchanged {}
+    }
+}
+
+fn principal(name: &str) -> Principal {
+    Principal {
+        space: space(),
+        actor: Actor::User(id(name)),
+    }
+}
+
+fn user(name: &str, login: &str, roles: &[&str]) -> IdentityUpdate {
+    let roles = roles.iter().map(|role| (*role).into()).collect();
+    IdentityUpdate {
+        id: id(name),
+        settings: IdentitySettings {
+            login: login.into(),
+            roles,
+            ..IdentitySettings::default()
+        },
+        description: None,
+        passwords: Some(vec![Password::new(id(&format!("pw{name}")), "hash")]),
+    }
+}
+
+fn set_role(name: &str) -> AccessEdit {
+    AccessEdit::SetRole {
+        space: space(),
+        role: UserRole {
+            name: name.into(),
+            description: "".into(),
+            rules: Vec::new(),
+        },
+    }
+}
+
+fn set_route(key: RouteKey, allows_anonymous: bool) -> AccessEdit {
+    AccessEdit::SetRoute {
+        key,
+        route: LoginRoute {
+            space: space(),
+            allows_anonymous,
+        },
+    }
+}
+
+#[test]
+fn an_import_is_atomic_and_a_repeated_one_revokes_nothing() {
+    let mut cluster = Cluster::new();
+    assert_eq!(
+        cluster.import(vec![user("a", "a", &[]), user("b", "b", &["missing"])]),
+        Err(Conflict::UnknownRole)
+    );
+    assert_eq!(
+        cluster.log.replica.catalog().login_named(&space(), "a"),
+        None
+    );
+    assert_eq!(cluster.import(vec![user("a", "a", &[])]), Ok(vec![]));
+    assert_eq!(cluster.import(vec![user("other", "a", &[])]), Ok(vec![]));
+    assert!(cluster.admits("a", Credential::Password(id("pwa"))));
+    let changed = IdentityUpdate {
+        passwords: Some(vec![Password::new(id("new"), "other")]),
+        ..user("other", "a", &[])
+    };
+    let revoked = RevokedAccess::Credential(principal("a"), Credential::Password(id("pwa")));
+    assert_eq!(cluster.import(vec![changed]), Ok(vec![revoked]));
+}
+
+#[test]
+fn a_user_does_not_have_the_credentials_of_its_space() {
+    let mut cluster = Cluster::new();
+    cluster.import(vec![user("a", "a", &[])]).unwrap();
+    assert!(!cluster.admits("a", Credential::Password(id("pwregistry"))));
+    assert!(!cluster.admits("missing", Credential::Password(id("pwregistry"))));
+    assert!(!cluster.log.replica.catalog().serves(&principal("missing")));
+}
+
+#[test]
+fn users_and_devices_share_login_names_and_deleting_frees_one_at_once() {
+    let mut cluster = Cluster::new();
+    let update = IdentityUpdate {
+        passwords: None,
+        ..user("device", "pump", &[])
+    };
+    assert!(
+        cluster
+            .edit(AccessEdit::UpdateIdentity {
+                update,
+                expected: None
+            })
+            .is_ok()
+    );
+    assert_eq!(
+        cluster.import(vec![user("a", "pump", &[])]),
+        Err(Conflict::LoginTaken { by: id("device") })
+    );
+    cluster.run(catalog_edit(Edit::Delete { id: id("device") }));
+    assert_eq!(cluster.import(vec![user("a", "pump", &[])]), Ok(vec![]));
+    cluster.run(catalog_edit(Edit::Purge { id: id("device") }));
+    assert_eq!(
+        cluster.log.replica.catalog().login_named(&space(), "pump"),
+        Some(id("a"))
+    );
+}
+
+#[test]
+fn a_role_in_use_and_a_built_in_one_stay() {
+    let mut cluster = Cluster::new();
+    let delete = |name: &str| AccessEdit::DeleteRole {
+        space: space(),
+        name: name.into(),
+    };
+    assert_eq!(
+        cluster.edit(set_role("readonly")),
+        Err(Conflict::BuiltInRole)
+    );
+    assert_eq!(
+        cluster.edit(delete("readwrite")),
+        Err(Conflict::BuiltInRole)
+    );
+    cluster.edit(set_role("r")).unwrap();
+    cluster.import(vec![user("a", "a", &["r"])]).unwrap();
+    assert_eq!(
+        cluster.edit(delete("r")),
+        Err(Conflict::RoleInUse { by: id("a") })
+    );
+    cluster.delete("a");
+    assert_eq!(cluster.edit(delete("r")), Ok(vec![]));
+}
+
+#[test]
+fn an_issued_login_that_is_overtaken_by_a_change_gets_no_session() {
+    let mut cluster = Cluster::new();
+    cluster.set_issuer(&["one"]);
+    let north = cluster.enroll("a", "north", 1).unwrap();
+    cluster.set_issuer(&["one", "two"]);
+    assert!(cluster.admits("a", north));
+    let (south, spare) = (
+        cluster.enroll("a", "south", 2).unwrap(),
+        cluster.enroll("a", "south", 3).unwrap(),
+    );
+    assert!(!cluster.admits("a", north) && cluster.admits("a", south));
+    let serials = vec![SerialHash([2; 10])];
+    cluster
+        .edit(AccessEdit::Revoke {
+            space: space(),
+            issuer: id("issuer"),
+            serials,
+            next_update: None,
+        })
+        .unwrap();
+    assert!(!cluster.admits("a", south) && cluster.admits("a", spare));
+    cluster.set_issuer(&["two"]);
+    assert!(!cluster.admits("a", spare));
+}
+
+#[test]
+fn an_issuer_creates_identities_up_to_its_limit() {
+    let mut cluster = Cluster::new();
+    cluster.set_issuer(&["one"]);
+    cluster.enroll("a", "north", 1).unwrap();
+    assert_eq!(cluster.enroll("b", "north", 2), Err(Conflict::CreateLimit));
+    cluster.delete("a");
+    assert!(cluster.enroll("b", "north", 2).is_ok());
+}
+
+#[test]
+fn anonymous_clients_need_a_route_that_allows_them() {
+    let mut cluster = Cluster::new();
+    cluster
+        .import(vec![user("anon", "", &[]), user("a", "a", &[])])
+        .unwrap();
+    assert!(!cluster.admits("anon", Credential::Anonymous));
+    cluster.edit(set_route(RouteKey::Default, true)).unwrap();
+    assert!(
+        cluster.admits("anon", Credential::Anonymous)
+            && !cluster.admits("a", Credential::Anonymous)
+    );
+    let revoked = RevokedAccess::Credential(principal("anon"), Credential::Anonymous);
+    assert_eq!(
+        cluster.edit(set_route(RouteKey::Default, false)),
+        Ok(vec![revoked])
+    );
+    assert!(!cluster.admits("anon", Credential::Anonymous));
+}
+
+#[test]
+fn nothing_is_left_of_a_deleted_space() {
+    let mut cluster = Cluster::new();
+    cluster.set_issuer(&["one"]);
+    let credential = cluster.enroll("a", "north", 1).unwrap();
+    assert!(cluster.admits("a", credential));
+    cluster.edit(set_role("r")).unwrap();
+    cluster
+        .edit(set_route(RouteKey::Listener("mqtt".into()), true))
+        .unwrap();
+    cluster.delete("registry");
+    let (catalog, sessions) = (
+        cluster.log.replica.catalog(),
+        cluster.log.replica.persistent_sessions(),
+    );
+    assert!(catalog.is_empty() && sessions.is_empty());
+    assert_eq!(
+        (
+            catalog.access_records().count(),
+            catalog.created_by(&id("issuer"))
+        ),
+        (0, 0)
+    );
+    assert_eq!(catalog.login_named(&space(), "a"), None);
+}
