@@ -1,5 +1,7 @@
 """Rules on three nodes. Every check follows the API's response at once, on other nodes than the one that was asked."""
 
+import signal
+
 import pytest
 from spaces import Space, unique
 from support import admin, packets
@@ -257,7 +259,7 @@ def test_a_restored_session_keeps_its_user(cluster):
         client = broker.client(user, "c", clean=False)
         client.subscribe("#")
         client.disconnect(10)
-        cluster.restart_node(0)
+        cluster.restart(0, signal.SIGKILL)
         publisher = broker.client(broker.own)
         for topic in ("u/c/1", "u/other/1"):
             publisher.publish(topic, b"x")

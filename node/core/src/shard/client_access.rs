@@ -90,15 +90,22 @@ impl ClientAccessTable {
 }
 
 impl Shard {
-    /// Takes a user's rules from the present table.
-    pub(super) fn load_permissions(&mut self, slot: u32) {
-        if let Some(access) = self.access.get_mut(slot)
-            && let Some((connection, catalog)) =
-                self.connections.get(slot).zip(self.cluster.catalog())
-        {
-            access.permissions =
-                catalog.permissions(&connection.key.principal, &connection.key.client_id);
-        }
+    /// Takes a user's rules from the present table. Returns whether they may have changed.
+    pub(super) fn load_permissions(&mut self, slot: u32) -> bool {
+        let mut load = || {
+            let (access, key) = (self.access.get_mut(slot)?, &self.connections.get(slot)?.key);
+            let present = self
+                .cluster
+                .catalog()?
+                .permissions(&key.principal, &key.client_id)?;
+            let is_same = access
+                .permissions
+                .as_ref()
+                .is_some_and(|before| before.is_same(&present));
+            access.permissions = Some(present);
+            Some(!is_same)
+        };
+        load().unwrap_or(false)
     }
 
     /// Checks a user's deliveries from now on, unless it may read all of these filters.
@@ -164,10 +171,9 @@ impl Shard {
 
     /// Applies changed rules to a user's subscriptions, groups and waiting messages.
     pub(super) fn apply_permissions(&mut self, now: Moment, slot: u32) {
-        let Some(table) = self.cluster.table.clone() else {
+        let (true, Some(table)) = (self.load_permissions(slot), self.cluster.table.clone()) else {
             return;
         };
-        self.load_permissions(slot);
         let Some((connection, permissions)) = self
             .connections
             .get_mut(slot)

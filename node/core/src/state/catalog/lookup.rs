@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{FolderId, Principal, ResourceId, SpaceId},
+    ids::{Actor, FolderId, Principal, ResourceId, SpaceId},
     state::catalog::{
         Alias, AliasedTopic, Catalog, Credential, FULL_QUEUE_LABEL, Fingerprint, GROUP_ORDER_LABEL,
         HOLD_PUBLISHERS, Password, Resource, ResourceParent, Status,
@@ -50,10 +50,11 @@ impl Catalog {
                 .is_some_and(|registry| registry.status == Status::Disabled),
             SpaceId::Broker(_) => false,
         };
-        is_registry_disabled
-            || self
-                .identity(&principal.resource_id())
-                .is_some_and(|identity| identity.settings.is_disabled)
+        let identity = match &principal.actor {
+            Actor::Device(id) | Actor::User(id) => self.identity(id),
+            Actor::Registry | Actor::Broker => None,
+        };
+        is_registry_disabled || identity.is_some_and(|identity| identity.settings.is_disabled)
     }
 
     /// Whether the principal exists and the credential is one of its own.

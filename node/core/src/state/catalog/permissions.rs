@@ -50,6 +50,16 @@ impl Catalog {
 }
 
 impl Permissions {
+    /// Whether neither the user nor its roles have been replaced. Cheap; may be `false` for equal ones.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.identity, &other.identity)
+            && self
+                .roles
+                .iter()
+                .map(Arc::as_ptr)
+                .eq(other.roles.iter().map(Arc::as_ptr))
+    }
+
     /// For another client of the same user.
     pub fn set_client_id(&mut self, client_id: &ClientId) {
         self.client_id.clone_from(client_id);

@@ -3,7 +3,7 @@
 //! Placeholders are compared while matching, as literal text. So a value cannot act as a wildcard, and all connections
 //! share one copy of a rule.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -157,8 +157,11 @@ impl Rule {
     }
 
     /// Its filter with the values inserted; `None` if it matches no topic for this client.
-    pub(super) fn resolve(&self, values: &PlaceholderValues<'_>) -> Option<String> {
+    pub(super) fn resolve(&self, values: &PlaceholderValues<'_>) -> Option<Cow<'_, str>> {
         let (mut resolved, mut rest) = (String::new(), self.filter.as_str());
+        if !rest.contains("${") {
+            return Some(rest.into());
+        }
         while let Some(at) = rest.find("${") {
             let (name, after) = split_placeholder(&rest[at..])?;
             // No topic name contains these, and in a filter they would be wildcards.
@@ -169,7 +172,8 @@ impl Rule {
             rest = after;
         }
         resolved.push_str(rest);
-        (!resolved.starts_with('$') || self.filter.is_for_dollar_topics()).then_some(resolved)
+        (!resolved.starts_with('$') || self.filter.is_for_dollar_topics())
+            .then_some(resolved.into())
     }
 
     fn value<'a>(&self, placeholder: &str, values: &PlaceholderValues<'a>) -> Option<&'a str> {
