@@ -61,7 +61,9 @@ pub(crate) fn login_taken(catalog: &Catalog, by: ResourceId) -> Status {
     let kind = catalog.get(&by).map_or("user", |one| one.parent.kind());
     let name = catalog.identity(&by).map(|one| &*one.settings.login);
     Status::already_exists(match name {
-        Some("") => format!("anonymous: the registry or broker already has the anonymous user {by}"),
+        Some("") => {
+            format!("anonymous: the registry or broker already has the anonymous user {by}")
+        }
         Some(name) => format!(
             "name: {} belongs to {kind} {by}; a login name is unique in its registry or broker",
             quoted(name)

@@ -15,9 +15,8 @@ pub(crate) mod tokens;
 
 use mainstay_proto::{
     mainstay::v1::{
-        access_service_server::AccessServiceServer,
-        backup_service_server::BackupServiceServer, cluster_service_server::ClusterServiceServer,
-        fleet_service_server::FleetServiceServer,
+        access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
+        cluster_service_server::ClusterServiceServer, fleet_service_server::FleetServiceServer,
         integration_service_server::IntegrationServiceServer,
         token_service_server::TokenServiceServer,
     },

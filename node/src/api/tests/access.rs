@@ -67,9 +67,18 @@ async fn changes_need_the_feature_level_and_lists_do_not() {
     let node = &s.node;
     let change_all = async || {
         [
-            access.create_user(node.ask(create(&space_id))).await.map(drop),
-            access.import_users(node.ask(import(&space_id))).await.map(drop),
-            access.update_device_login(node.ask(device.clone())).await.map(drop),
+            access
+                .create_user(node.ask(create(&space_id)))
+                .await
+                .map(drop),
+            access
+                .import_users(node.ask(import(&space_id)))
+                .await
+                .map(drop),
+            access
+                .update_device_login(node.ask(device.clone()))
+                .await
+                .map(drop),
             access.set_role(node.ask(role.clone())).await.map(drop),
             access.set_issuer(node.ask(issuer.clone())).await.map(drop),
             access.set_route(node.ask(route.clone())).await.map(drop),

@@ -99,7 +99,10 @@ pub(super) async fn update(
         let made: DeviceLogin = repeated_request::response(kept)?;
         Ok(first_difference([
             ("name", !sets_name || made.name == name),
-            ("disabled", !sets_disabled || made.disabled == request.disabled),
+            (
+                "disabled",
+                !sets_disabled || made.disabled == request.disabled,
+            ),
         ]))
     };
     let plan = |state: &Replica| {

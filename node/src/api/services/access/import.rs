@@ -42,7 +42,9 @@ pub(super) async fn run(
     let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
     if code != Code::Ok {
         audit.refused = request.users.len();
-        audit.refused_resources.extend(request.space_id.parse::<ResourceId>().ok());
+        audit
+            .refused_resources
+            .extend(request.space_id.parse::<ResourceId>().ok());
     }
     if !request.dry_run || code != Code::Ok {
         let (event, subject) = (caller.method.event(), caller.identity.subject);

@@ -145,7 +145,10 @@ pub(super) async fn set(
         let has_same_trust = stored.is_none_or(|stored| stored.settings.trust == wanted.trust);
         Ok(first_difference([
             ("name", made.name == name),
-            ("spec", has_same_trust && made.spec == Some(spec_message(&wanted))),
+            (
+                "spec",
+                has_same_trust && made.spec == Some(spec_message(&wanted)),
+            ),
         ]))
     };
     let now = context.cluster().now();
@@ -181,7 +184,9 @@ pub(super) async fn set(
         };
         Ok((space.id(), folder, change))
     };
-    context.write_at(caller, Some(id), Some(now), compare, plan).await
+    context
+        .write_at(caller, Some(id), Some(now), compare, plan)
+        .await
 }
 
 pub(super) async fn delete(

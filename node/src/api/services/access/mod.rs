@@ -58,7 +58,10 @@ impl AccessService for AccessHandler {
         users::get(&caller, &state, &request.get_ref().user_id).map(Response::new)
     }
 
-    async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> Reply<v1::ListUsersResponse> {
+    async fn list_users(
+        &self,
+        request: Request<v1::ListUsersRequest>,
+    ) -> Reply<v1::ListUsersResponse> {
         let (caller, state) = self.read(&request).await?;
         let page = users::list(&caller, &state, request.get_ref());
         if request.get_ref().with_password_hashes {
@@ -83,32 +86,52 @@ impl AccessService for AccessHandler {
         caller.answer(users::delete(&self.context, &caller, &request.get_ref().user_id).await)
     }
 
-    async fn import_users(&self, request: Request<v1::ImportUsersRequest>) -> Reply<v1::ImportUsersResponse> {
+    async fn import_users(
+        &self,
+        request: Request<v1::ImportUsersRequest>,
+    ) -> Reply<v1::ImportUsersResponse> {
         let caller = self.context.authenticate(&request).await?;
-        import::run(&self.context, &caller, request.get_ref()).await.map(Response::new)
+        import::run(&self.context, &caller, request.get_ref())
+            .await
+            .map(Response::new)
     }
 
-    async fn check_access(&self, request: Request<v1::CheckAccessRequest>) -> Reply<v1::CheckAccessResponse> {
+    async fn check_access(
+        &self,
+        request: Request<v1::CheckAccessRequest>,
+    ) -> Reply<v1::CheckAccessResponse> {
         let (caller, state) = self.read(&request).await?;
         users::check_access(&caller, &state, request.get_ref()).map(Response::new)
     }
 
-    async fn list_device_logins(&self, request: Request<v1::ListDeviceLoginsRequest>) -> Reply<v1::ListDeviceLoginsResponse> {
+    async fn list_device_logins(
+        &self,
+        request: Request<v1::ListDeviceLoginsRequest>,
+    ) -> Reply<v1::ListDeviceLoginsResponse> {
         let (caller, state) = self.read(&request).await?;
         device_logins::list(&caller, &state, request.get_ref()).map(Response::new)
     }
 
-    async fn get_device_login(&self, request: Request<v1::GetDeviceLoginRequest>) -> Reply<v1::DeviceLogin> {
+    async fn get_device_login(
+        &self,
+        request: Request<v1::GetDeviceLoginRequest>,
+    ) -> Reply<v1::DeviceLogin> {
         let (caller, state) = self.read(&request).await?;
         device_logins::get(&caller, &state, &request.get_ref().device_id).map(Response::new)
     }
 
-    async fn update_device_login(&self, request: Request<v1::UpdateDeviceLoginRequest>) -> Reply<Operation> {
+    async fn update_device_login(
+        &self,
+        request: Request<v1::UpdateDeviceLoginRequest>,
+    ) -> Reply<Operation> {
         let caller = self.context.authenticate(&request).await?;
         caller.answer(device_logins::update(&self.context, &caller, request.get_ref()).await)
     }
 
-    async fn list_roles(&self, request: Request<v1::ListRolesRequest>) -> Reply<v1::ListRolesResponse> {
+    async fn list_roles(
+        &self,
+        request: Request<v1::ListRolesRequest>,
+    ) -> Reply<v1::ListRolesResponse> {
         let (caller, state) = self.read(&request).await?;
         roles::list(&caller, &state, request.get_ref()).map(Response::new)
     }
@@ -128,7 +151,10 @@ impl AccessService for AccessHandler {
         caller.answer(roles::delete(&self.context, &caller, request.get_ref()).await)
     }
 
-    async fn list_issuers(&self, request: Request<v1::ListIssuersRequest>) -> Reply<v1::ListIssuersResponse> {
+    async fn list_issuers(
+        &self,
+        request: Request<v1::ListIssuersRequest>,
+    ) -> Reply<v1::ListIssuersResponse> {
         let (caller, state) = self.read(&request).await?;
         issuers::list(&caller, &state, &request.get_ref().space_id).map(Response::new)
     }
@@ -148,17 +174,26 @@ impl AccessService for AccessHandler {
         caller.answer(issuers::delete(&self.context, &caller, request.get_ref()).await)
     }
 
-    async fn revoke_certificates(&self, request: Request<v1::RevokeCertificatesRequest>) -> Reply<Operation> {
+    async fn revoke_certificates(
+        &self,
+        request: Request<v1::RevokeCertificatesRequest>,
+    ) -> Reply<Operation> {
         let caller = self.context.authenticate(&request).await?;
         caller.answer(ca::revoke(&self.context, &caller, request.get_ref()).await)
     }
 
-    async fn list_revoked_certificates(&self, request: Request<v1::ListRevokedCertificatesRequest>) -> Reply<v1::ListRevokedCertificatesResponse> {
+    async fn list_revoked_certificates(
+        &self,
+        request: Request<v1::ListRevokedCertificatesRequest>,
+    ) -> Reply<v1::ListRevokedCertificatesResponse> {
         let (caller, state) = self.read(&request).await?;
         ca::list_revoked(&caller, &state, request.get_ref()).map(Response::new)
     }
 
-    async fn list_routes(&self, request: Request<v1::ListRoutesRequest>) -> Reply<v1::ListRoutesResponse> {
+    async fn list_routes(
+        &self,
+        request: Request<v1::ListRoutesRequest>,
+    ) -> Reply<v1::ListRoutesResponse> {
         let (caller, state) = self.read(&request).await?;
         Ok(Response::new(routes::list(&caller, &state)))
     }

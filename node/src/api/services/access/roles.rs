@@ -60,7 +60,9 @@ pub(super) fn list(
     };
     // Sorts as the list does: the built-in roles first.
     let position = |name: &str| {
-        let is_custom = UserRole::built_in(&space).iter().all(|one| *one.name != *name);
+        let is_custom = UserRole::built_in(&space)
+            .iter()
+            .all(|one| *one.name != *name);
         [&[u8::from(is_custom)], name.as_bytes()].concat()
     };
     let entries = |after: Option<Vec<u8>>| {

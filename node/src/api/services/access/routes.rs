@@ -51,7 +51,10 @@ pub(crate) fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, S
                 quoted(server_name)
             ),
         )),
-        _ => Err(invalid("listener", "cannot be set together with server_name")),
+        _ => Err(invalid(
+            "listener",
+            "cannot be set together with server_name",
+        )),
     }
 }
 
@@ -77,7 +80,10 @@ pub(super) async fn set(
         let made: Route = repeated_request::response(kept)?;
         Ok(first_difference([
             ("server_name or listener", part_of(kept) == name),
-            ("allow_anonymous", made.allow_anonymous == request.allow_anonymous),
+            (
+                "allow_anonymous",
+                made.allow_anonymous == request.allow_anonymous,
+            ),
         ]))
     };
     let plan = |state: &Replica| {

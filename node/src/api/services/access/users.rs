@@ -118,8 +118,14 @@ pub(super) fn check_access(
         }
     };
     let (principal, topic) = (user.principal(), &request.topic);
-    let check = access::check(state.catalog(), &principal, &request.client_id, action, topic)
-        .map_err(|error| invalid("topic", format!("{}: {error}", quoted(topic))))?;
+    let check = access::check(
+        state.catalog(),
+        &principal,
+        &request.client_id,
+        action,
+        topic,
+    )
+    .map_err(|error| invalid("topic", format!("{}: {error}", quoted(topic))))?;
     let mut response = CheckAccessResponse {
         allowed: check.is_allowed,
         reason: check.reason,
@@ -177,7 +183,9 @@ pub(super) async fn create(
         };
         Ok((user.id, folder.clone(), planned(edit, &user, &identity)))
     };
-    context.write_at(caller, None, Some(now), compare, plan).await
+    context
+        .write_at(caller, None, Some(now), compare, plan)
+        .await
 }
 
 pub(super) async fn update(
@@ -319,7 +327,9 @@ fn apply(
     for field in mask {
         match *field {
             "name" if spec.name == *settings.login => {}
-            "name" if is_anonymous => return Err(invalid("name", "the anonymous user has no name")),
+            "name" if is_anonymous => {
+                return Err(invalid("name", "the anonymous user has no name"));
+            }
             "name" => {
                 fields::check_login_name(&spec.name).map_err(|problem| invalid("name", problem))?;
                 fields::check_no_prefix(user.principal().space, &spec.name)?;
@@ -354,7 +364,8 @@ fn rotated(user: &Resource, keep: &[String], new: &[Password]) -> Result<Vec<Pas
     }
     let mut passwords = user.passwords.clone();
     passwords.retain(|stored| {
-        keep.iter().any(|id| id == stored.id.as_str()) || new.iter().any(|one| one.phc == stored.phc)
+        keep.iter().any(|id| id == stored.id.as_str())
+            || new.iter().any(|one| one.phc == stored.phc)
     });
     let is_new = |one: &&Password| user.passwords.iter().all(|stored| stored.phc != one.phc);
     passwords.extend(new.iter().filter(is_new).cloned());
