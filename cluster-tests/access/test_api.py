@@ -62,8 +62,13 @@ def path(space, rest):
     return f"{V1}/spaces/{space.id}/{rest}"
 
 
+def write(api, verb, url, body=None):
+    """The response of a change, as a GET would return it."""
+    return {key: value for key, value in api.good(verb, url, body).items() if key != "@type"}
+
+
 def create(space, user):
-    return space.cluster.apis[0].good("POST", path(space, "users"), {"user": user})
+    return write(space.cluster.apis[0], "POST", path(space, "users"), {"user": user})
 
 
 def refused(result, code, *words):
@@ -106,13 +111,13 @@ def test_a_user_is_managed_on_any_node(three_nodes):
         assert third.get(path(broker, "users"), name="jörg/1") == {}
         broker.client(broker.login("Jörg/1", "x"), node=2)
 
-        updated = second.good("PATCH", url, {"user": {"name": "ann", "roles": ["readonly"]}})
+        updated = write(second, "PATCH", url, {"user": {"name": "ann", "roles": ["readonly"]}})
         assert updated == {**user, "name": "ann", "roles": ["readonly"]} == third.get(url)
-        cleared = third.good("PATCH", url, {"updateMask": "rules,attributes", "user": {"description": "not in the mask"}})
+        cleared = write(third, "PATCH", url, {"updateMask": "rules,attributes", "user": {"description": "not in the mask"}})
         assert cleared == {key: value for key, value in updated.items() if key not in ("rules", "attributes")} == first.get(url)
 
         client = broker.client(broker.login("ann", "x"), node=1)
-        first.good("DELETE", url)
+        write(first, "DELETE", url)
         assert client.wait_closed(WAIT)
         refused(second.call("GET", url), NOT_FOUND, "user_id")
         assert create(broker, spec("ann"))["id"] != user["id"]
@@ -140,11 +145,11 @@ def test_a_password_is_rotated_without_closing_the_connections_of_the_new_one(ap
     user = create(broker, spec("ann", "old"))
     url, old = f"{V1}/users/{user['id']}", broker.client(broker.login("ann", "old"))
     change = {"updateMask": "passwords", "user": {"passwords": [{"text": "new"}]}}
-    both = api.good("PATCH", url, {**change, "keepPasswordIds": [user["passwords"][0]["id"]]})["passwords"]
+    both = write(api, "PATCH", url, {**change, "keepPasswordIds": [user["passwords"][0]["id"]]})["passwords"]
     assert both[:1] == user["passwords"]
     new = broker.client(broker.login("ann", "new"))
     old.ping()
-    assert api.good("PATCH", url, change)["passwords"] == both[1:] == api.get(url)["passwords"]
+    assert write(api, "PATCH", url, change)["passwords"] == both[1:] == api.get(url)["passwords"]
     assert old.wait_closed(WAIT)
     new.ping()
     refused(api.call("PATCH", url, {**change, "keepPasswordIds": [SECRET]}), NOT_FOUND, "keep_password_ids[0]")
@@ -180,7 +185,7 @@ def test_users_and_devices_share_the_login_names_of_their_space(api, registry, b
     device, users = registry.device().user, path(registry, "users")
     login, logins = f"{V1}/devices/{device}/login", path(registry, "deviceLogins")
     assert (api.get(login), api.get(logins)) == ({"deviceId": device}, {})
-    assert api.good("PATCH", login, {"name": "d"}) == {"deviceId": device, "name": "d"}
+    assert write(api, "PATCH", login, {"name": "d"}) == {"deviceId": device, "name": "d"}
     registry.client(registry.login("d"))
     ann = create(registry, spec("ann"))
     create(broker, spec("ann"))
@@ -191,7 +196,7 @@ def test_users_and_devices_share_the_login_names_of_their_space(api, registry, b
     refused(api.call("POST", users, {"user": spec(f"{registry.id}/bob")}), INVALID, "without the prefix")
     assert api.get(users, name="d") == api.get(logins, name="ann") == {}
     assert api.get(logins) == api.get(logins, name="d") == {"logins": [api.get(login)]}
-    assert api.good("PATCH", login, {"updateMask": "name,disabled", "disabled": True}) == {"deviceId": device, "disabled": True}
+    assert write(api, "PATCH", login, {"updateMask": "name,disabled", "disabled": True}) == {"deviceId": device, "disabled": True}
     create(registry, spec("d"))
 
     create(registry, spec(f"{broker.id}/bob"))
@@ -217,23 +222,23 @@ def test_an_import_writes_all_users_or_none_and_can_be_repeated(api, broker):
     url = path(broker, "users:import")
     users = [spec("plain", "short"), {"name": "hashed", "passwords": [{"hash": mosquitto_hash("pw")}]}, {"anonymous": True}]
     with_role = [*users, spec("late", roles=["missing"])]
-    assert api.good("POST", url, {"users": with_role, "dryRun": True}) == {"created": "4"}
+    assert write(api, "POST", url, {"users": with_role, "dryRun": True}) == {"created": "4"}
     refused(api.call("POST", url, {"users": with_role}), PRECONDITION, '"missing"', '"late"')
     refused(api.call("POST", url, {"users": [*users, spec("plain")]}), INVALID, "users[3].name", "users[0]")
     assert api.get(path(broker, "users")) == {}
 
-    assert api.good("POST", url, {"users": users}) == {"created": "3"}
+    assert write(api, "POST", url, {"users": users}) == {"created": "3"}
     stored = pages(api, path(broker, "users"), "users", pageSize=2)
     assert len(stored) == 3
     clients = [broker.client(broker.login("plain", "short")), broker.client(broker.login("hashed", "pw"))]
-    assert api.good("POST", url, {"users": users}) == {"unchanged": "3"}
-    assert api.good("POST", url, {"users": [spec("hashed", "pw")]}) == {"unchanged": "1"}
-    assert api.good("POST", url, {"users": [{"name": "plain"}], "keepPasswords": True}) == {"unchanged": "1"}
-    assert api.good("POST", url, {"users": [{"name": "plain"}], "dryRun": True}) == {"updated": "1"}
+    assert write(api, "POST", url, {"users": users}) == {"unchanged": "3"}
+    assert write(api, "POST", url, {"users": [spec("hashed", "pw")]}) == {"unchanged": "1"}
+    assert write(api, "POST", url, {"users": [{"name": "plain"}], "keepPasswords": True}) == {"unchanged": "1"}
+    assert write(api, "POST", url, {"users": [{"name": "plain"}], "dryRun": True}) == {"updated": "1"}
     assert api.get(path(broker, "users"))["users"] == stored
 
     changed = [{"name": "plain", "roles": ["readonly"]}, spec("hashed", "other"), spec("new")]
-    assert api.good("POST", url, {"users": changed, "keepPasswords": True}) == {"created": "1", "updated": "2"}
+    assert write(api, "POST", url, {"users": changed, "keepPasswords": True}) == {"created": "1", "updated": "2"}
     clients[0].ping()
     assert clients[1].wait_closed(WAIT)
     assert {user["id"] for user in stored} < {user["id"] for user in api.get(path(broker, "users"))["users"]}
@@ -241,14 +246,15 @@ def test_an_import_writes_all_users_or_none_and_can_be_repeated(api, broker):
 
 def test_roles_are_listed_in_pages_and_decide_access(api, broker):
     for name in "z", "a":
-        role = api.good("POST", path(broker, f"roles/{name}"), {"rules": [rule("deny read x"), rule("allow all c/${clientid}")]})
+        rules = [rule("deny read x"), rule("allow all c/${clientid}")]
+        role = write(api, "POST", path(broker, f"roles/{name}"), {"rules": rules})
         assert api.get(path(broker, f"roles/{name}")) == role
     roles = pages(api, path(broker, "roles"), "roles", pageSize=1)
     assert [one["name"] for one in roles] == ["readonly", "readwrite", "a", "z"]
     assert ["builtIn" in one for one in roles] == [True, True, False, False]
     user = f"{V1}/users/{create(broker, spec('ann', roles=['a']))['id']}"
     check = api.get(user + "/access", action="PUBLISH", topic="c/7", clientId="7")
-    assert (check["allowed"], check["role"], check["position"], check["rule"]) == (True, "a", "2", role["rules"][1])
+    assert (check["allowed"], check["role"], check["position"], check["rule"]) == (True, "a", "2", rules[1])
     assert api.get(user + "/access", action="PUBLISH", topic="c/7").keys() == {"reason"}
     refused(api.call("GET", user + "/access", query={"topic": "t"}), INVALID, "action")
     refused(api.call("GET", user + "/access", query={"action": "PUBLISH", "topic": "a/#"}), INVALID, "topic")
@@ -256,19 +262,19 @@ def test_roles_are_listed_in_pages_and_decide_access(api, broker):
     refused(api.call("PATCH", user, {"user": {"roles": ["b"]}}), PRECONDITION, '"b"')
     for verb in "POST", "DELETE":
         refused(api.call(verb, path(broker, "roles/readonly")), PRECONDITION, "built-in")
-    api.good("DELETE", path(broker, "roles/z"))
+    write(api, "DELETE", path(broker, "roles/z"))
     for verb in "GET", "DELETE":
         refused(api.call(verb, path(broker, "roles/z")), NOT_FOUND, '"z"')
 
 
 def test_issuers_get_their_defaults_and_keep_their_ids(api, broker, registry):
-    api.good("POST", path(broker, "roles/r"), {})
+    write(api, "POST", path(broker, "roles/r"), {})
     url = path(broker, "issuers/tokens")
-    tokens = api.good("POST", url, {"spec": jwt_spec(roles=["r"], createLimit=5)})
-    factory = api.good("POST", path(broker, "issuers/factory"), {"spec": ca_spec()})
+    tokens = write(api, "POST", url, {"spec": jwt_spec(roles=["r"], createLimit=5)})
+    factory = write(api, "POST", path(broker, "issuers/factory"), {"spec": ca_spec()})
     assert (tokens["spec"]["loginField"], factory["spec"]["loginField"]) == ("sub", "cn")
     assert api.get(path(broker, "issuers")) == {"issuers": [factory, tokens]}
-    assert api.good("POST", url, {"spec": tokens["spec"]}) == tokens == api.get(url)
+    assert write(api, "POST", url, {"spec": tokens["spec"]}) == tokens == api.get(url)
     refused(api.call("DELETE", path(broker, "roles/r")), PRECONDITION, 'issuer "tokens"')
     for space, invalid, code, field in [
         (broker, {}, INVALID, "spec.trust"),
@@ -280,12 +286,12 @@ def test_issuers_get_their_defaults_and_keep_their_ids(api, broker, registry):
         (broker, jwt_spec(roles=["missing"]), PRECONDITION, '"missing"'),
     ]:
         refused(api.call("POST", path(space, "issuers/new"), {"spec": invalid}), code, field)
-    api.good("DELETE", url)
+    write(api, "DELETE", url)
     refused(api.call("GET", url), NOT_FOUND, '"tokens"')
 
 
 def test_routes_are_validated_and_end_with_their_space(api, broker):
-    route = api.good("POST", f"{V1}/routes:set", {"serverName": "MQTT.Example.com.", "spaceId": broker.id})
+    route = write(api, "POST", f"{V1}/routes:set", {"serverName": "MQTT.Example.com.", "spaceId": broker.id})
     assert route == {"serverName": "mqtt.example.com", "spaceId": broker.id}
     assert api.get(f"{V1}/routes") == {"routes": [route]}
     for key, words in [
@@ -294,12 +300,12 @@ def test_routes_are_validated_and_end_with_their_space(api, broker):
         *(({"serverName": name}, ["server_name"]) for name in ("*.example.com", "127.0.0.1", "a:8883", "a b", ".")),
     ]:
         refused(api.call("POST", f"{V1}/routes:set", {**key, "spaceId": broker.id}), INVALID, *words)
-    api.good("POST", f"{V1}/routes:delete", {"serverName": "mqtt.EXAMPLE.com"})
+    write(api, "POST", f"{V1}/routes:delete", {"serverName": "mqtt.EXAMPLE.com"})
     refused(api.call("POST", f"{V1}/routes:delete", {"serverName": "mqtt.example.com"}), NOT_FOUND, "mqtt.example.com")
 
-    api.good("POST", f"{V1}/routes:set", {"listener": "ws", "spaceId": broker.id})
+    write(api, "POST", f"{V1}/routes:set", {"listener": "ws", "spaceId": broker.id})
     user = create(broker, spec("ann"))
-    api.good("DELETE", f"/iot-broker/v1/brokers/{broker.id}")
+    write(api, "DELETE", f"/iot-broker/v1/brokers/{broker.id}")
     assert api.get(f"{V1}/routes") == {}
     refused(api.call("GET", f"{V1}/users/{user['id']}"), NOT_FOUND)
 
@@ -311,12 +317,12 @@ def test_only_an_admin_of_all_folders_changes_routes_and_reads_hashes(cluster, a
     assert stored not in json.dumps(api.get(path(broker, "users")))
     assert api.get(path(broker, "users"), withPasswordHashes="true")["users"][0]["passwords"][0]["hash"] == stored
     refused(own.call("GET", path(broker, "users"), query={"withPasswordHashes": "true"}), DENIED, "all folders")
-    route = api.good("POST", f"{V1}/routes:set", {"spaceId": broker.id})
+    route = write(api, "POST", f"{V1}/routes:set", {"spaceId": broker.id})
     refused(own.call("POST", f"{V1}/routes:set", route), DENIED, "all folders")
     refused(own.call("POST", f"{V1}/routes:delete", {}), DENIED, "all folders")
     assert own.get(f"{V1}/routes") == {"routes": [route]}
     assert foreign.get(f"{V1}/routes") == tenant(cluster, cluster.folder_id, "publisher").get(f"{V1}/routes") == {}
-    api.good("POST", f"{V1}/routes:delete", {})
+    write(api, "POST", f"{V1}/routes:delete", {})
 
 
 def test_the_yandex_api_and_the_fleet_import_do_not_accept_a_user(cluster, api, registry):
@@ -342,7 +348,7 @@ def test_the_yandex_api_and_the_fleet_import_do_not_accept_a_user(cluster, api, 
         {"password": {"id": device, "password": mosquitto_hash("pw")}},
         {"password": {"id": device, "password": "weak"}},
     ]
-    results = api.good("POST", f"{V1}/fleet:import", {"items": items})["results"]
+    results = write(api, "POST", f"{V1}/fleet:import", {"items": items})["results"]
     assert [one["outcome"] for one in results] == ["CONFLICT", "INVALID", "INVALID", "INVALID", "CREATED"]
     assert api.get(f"{V1}/users/{user['id']}") == user
     registry.client(Login(device, "weak"))
@@ -362,7 +368,7 @@ def test_a_repeated_request_returns_its_operation_and_another_one_is_refused(api
         status, operation = call(key, verb, url, body)
         assert status == 200, operation
         assert call(key, verb, url, body) == (200, operation)
-        assert api.get(f"/operations/{operation['id']}") == operation
+        assert api.call("GET", f"/operations/{operation['id']}") == (200, operation)
         for other in others:
             refused(call(key, verb, *(other if isinstance(other, tuple) else (url, other))), INVALID, "idempotency-key")
         return operation["response"]
@@ -386,16 +392,16 @@ def test_a_repeated_request_returns_its_operation_and_another_one_is_refused(api
 def test_every_change_is_audited_without_secrets(cluster, api, registry):
     device, stored = registry.device().user, mosquitto_hash("audited")
     user = create(registry, spec("ann", SECRET))["id"]
-    api.good("POST", path(registry, "users:import"), {"users": [{"name": "ann", "passwords": [{"hash": stored}]}]})
+    write(api, "POST", path(registry, "users:import"), {"users": [{"name": "ann", "passwords": [{"hash": stored}]}]})
     api.get(path(registry, "users"), withPasswordHashes="true")
-    api.good("PATCH", f"{V1}/users/{user}", {"user": {"disabled": True}})
-    api.good("DELETE", f"{V1}/users/{user}")
-    api.good("PATCH", f"{V1}/devices/{device}/login", {"disabled": True})
+    write(api, "PATCH", f"{V1}/users/{user}", {"user": {"disabled": True}})
+    write(api, "DELETE", f"{V1}/users/{user}")
+    write(api, "PATCH", f"{V1}/devices/{device}/login", {"disabled": True})
     for url, body in ("roles/a", {}), ("issuers/b", {"spec": jwt_spec()}):
-        api.good("POST", path(registry, url), body)
-        api.good("DELETE", path(registry, url))
-    api.good("POST", f"{V1}/routes:set", {"listener": "wss", "spaceId": registry.id})
-    api.good("POST", f"{V1}/routes:delete", {"listener": "wss"})
+        write(api, "POST", path(registry, url), body)
+        write(api, "DELETE", path(registry, url))
+    write(api, "POST", f"{V1}/routes:set", {"listener": "wss", "spaceId": registry.id})
+    write(api, "POST", f"{V1}/routes:delete", {"listener": "wss"})
     api.call("DELETE", path(registry, "roles/readonly"))
     for event, *words in [
         *((event, user, '"ann"', "Ok") for event in ("CreateUser", "UpdateUser", "DeleteUser")),
@@ -411,15 +417,15 @@ def test_every_change_is_audited_without_secrets(cluster, api, registry):
 def test_a_restore_keeps_users_roles_issuers_revocations_and_routes():
     with Cluster(1) as cluster, Space(cluster, "registry") as registry:
         api = cluster.apis[0]
-        api.good("POST", path(registry, "roles/r"), {"rules": [rule("allow read $devices/+/events")]})
+        write(api, "POST", path(registry, "roles/r"), {"rules": [rule("allow read $devices/+/events")]})
         create(registry, spec("ann", roles=["r"], rules=[rule("deny all $devices/a/#")], attributes={"site": "7"}))
         create(registry, spec("off", disabled=True))
         create(registry, {"anonymous": True})
-        api.good("PATCH", f"{V1}/devices/{registry.device().user}/login", {"name": "sensor"})
-        api.good("POST", path(registry, "issuers/tokens"), {"spec": jwt_spec(roles=["r"], createLimit=5)})
-        api.good("POST", path(registry, "issuers/factory"), {"spec": ca_spec()})
-        api.good("POST", path(registry, "issuers/factory:revoke"), {"serialHashes": ["ab" * 10]})
-        api.good("POST", f"{V1}/routes:set", {"listener": "mqtt", "spaceId": registry.id, "allowAnonymous": True})
+        write(api, "PATCH", f"{V1}/devices/{registry.device().user}/login", {"name": "sensor"})
+        write(api, "POST", path(registry, "issuers/tokens"), {"spec": jwt_spec(roles=["r"], createLimit=5)})
+        write(api, "POST", path(registry, "issuers/factory"), {"spec": ca_spec()})
+        write(api, "POST", path(registry, "issuers/factory:revoke"), {"serialHashes": ["ab" * 10]})
+        write(api, "POST", f"{V1}/routes:set", {"listener": "mqtt", "spaceId": registry.id, "allowAnonymous": True})
 
         def read():
             lists = "users?withPasswordHashes=true", "deviceLogins", "roles", "issuers", "issuers/factory/revoked"
