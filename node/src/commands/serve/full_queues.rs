@@ -11,7 +11,7 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use crate::{
     cluster::{control, raft},
-    mqtt::shards::{self, ConnectionLogSink},
+    mqtt::shards::ConnectionLogSink,
     runtime::{logging, tasks::clock},
     storage::connection_log::{ClientIdText, EventKind},
 };
@@ -80,7 +80,7 @@ fn write(state: &Replica, events: &ConnectionLogSink, session: &SessionKey) {
     if let Some(left_out) = logging::client_line() {
         tracing::warn!(
             client_id = &*client_id.0,
-            resource = %shards::resource(principal),
+            resource = %principal.resource_id(),
             left_out,
             "a queue is full, and its oldest messages are dropped"
         );

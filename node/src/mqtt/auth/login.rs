@@ -1,16 +1,22 @@
-//! A CONNECT's username and password, and its connection's certificate, against the catalog.
+//! Decides who a client is, from its password, token or certificate.
 //!
-//! The password decides where one is given. A certificate costs a look-up: no hash, and never a turn of the
-//! hashing threads.
+//! A registered certificate costs a lookup, and an issued one or a token a signature check. Only a password needs the hashing
+//! threads. A failed login never becomes an anonymous one.
 
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 use mainstay_core::{
-    ids::{Actor, Principal, ResourceId, SpaceId},
-    state::catalog::{Catalog, Credential},
+    ids::{Principal, SpaceId},
+    state::catalog::{Catalog, Credential, Trust},
+    time::Moment,
 };
 
 use super::{
+    attempt::Attempt,
+    ca::{self, CaRefusal},
+    enrollment,
+    issued::{IssuedLogin, Proof},
+    jwt::{self, JwtVerifier},
     metrics::{self, Method},
     password::HashError,
     pool::{HashTimeout, Pool},
@@ -18,42 +24,33 @@ use super::{
     verifier::{PasswordCheck, Verifier},
 };
 use crate::{
+    cluster::control,
     mqtt::auth::LoginRefusal,
-    runtime::{tasks::Tasks, tls::ClientCertificate},
+    runtime::{
+        tasks::{Tasks, clock},
+        tls::ClientCertificate,
+    },
 };
 
-/// What a client brings.
-#[derive(Clone, Copy, Debug)]
-pub struct Attempt<'a> {
-    /// The client's own address, not its balancer's where that is known.
-    pub address: IpAddr,
-    pub username: Option<&'a str>,
-    /// The CONNECT's password. No principal has an empty one: clients that always send both fields mean none.
-    pub password: Option<&'a [u8]>,
-    /// What the TLS handshake says of the client's certificate.
-    pub certificate: Option<&'a ClientCertificate>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Authenticated {
+    pub principal: Principal,
+    pub credential: Credential,
+    /// When its token expires.
+    pub expires_at: Option<Moment>,
 }
 
-impl Attempt<'_> {
-    /// Whose login it would be: the owner of a certificate that is used, else whoever has the user name. The latter is not
-    /// proven.
-    pub fn named(&self, catalog: &Catalog) -> Option<Principal> {
-        let has_password = self.password.is_some_and(|password| !password.is_empty());
-        let owner = match self.certificate.filter(|_| !has_password) {
-            Some(ClientCertificate::Proven(proven)) => {
-                catalog.certificate_owner(&proven.fingerprint())
-            }
-            Some(ClientCertificate::Vouched(vouched)) => {
-                catalog.certificate_owner(&vouched.fingerprint())
-            }
-            _ => None,
-        };
-        owner.or_else(|| {
-            let id = self.username?.parse().ok()?;
-            catalog.login(&id).map(|(principal, _)| principal)
-        })
+impl Authenticated {
+    fn new(principal: Principal, credential: Credential) -> Self {
+        Self {
+            principal,
+            credential,
+            expires_at: None,
+        }
     }
 }
+
+type Checked = Result<Authenticated, LoginRefusal>;
 
 /// A new password was not hashed.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +77,9 @@ pub enum LoginStartError {
 pub struct Authenticator {
     pool: Pool,
     verifier: Arc<Verifier>,
+    tokens: JwtVerifier,
+    /// Stores the identities that issuers create.
+    control: Option<control::Handle>,
 }
 
 impl std::fmt::Debug for Authenticator {
@@ -103,7 +103,19 @@ impl Authenticator {
         Ok(Self {
             pool,
             verifier: Arc::new(verifier),
+            tokens: JwtVerifier::default(),
+            control: None,
         })
+    }
+
+    /// Lets issuers create identities and fetch keys.
+    #[must_use]
+    pub fn with_issuers(self, control: control::Handle, tokens: JwtVerifier) -> Self {
+        Self {
+            control: Some(control),
+            tokens,
+            ..self
+        }
     }
 
     /// Hashes a new password for `node seed`, with a fresh salt, as a PHC string. The API hashes by itself.
@@ -124,27 +136,52 @@ impl Authenticator {
         &self,
         catalog: &Catalog,
         attempt: Attempt<'_>,
-    ) -> Result<(Principal, Credential), LoginRefusal> {
-        let password = attempt.password.filter(|password| !password.is_empty());
-        let (method, result) = match (password, attempt.certificate) {
-            (Some(password), _) => (
-                Method::Password,
-                self.by_password(catalog, &attempt, password).await,
-            ),
-            (None, Some(certificate)) => (
-                Method::Certificate,
-                by_certificate(catalog, attempt.username, certificate),
-            ),
-            (None, None) => (Method::Password, Err(LoginRefusal::NoCredential)),
-        };
-        let result = result.and_then(|login| {
-            if catalog.is_disabled(&login.0) {
-                return Err(LoginRefusal::Disabled);
+    ) -> Result<Authenticated, LoginRefusal> {
+        let (method, result) = match (attempt.password(), attempt.certificate) {
+            (Some(password), _) => self.with_password(catalog, &attempt, password).await,
+            (None, Some(certificate)) => {
+                let issued = self.by_issued_certificate(catalog, &attempt).await;
+                let registered = || by_fingerprint(catalog, attempt.username(), certificate);
+                (Method::Certificate, issued.unwrap_or_else(registered))
             }
-            Ok(login)
-        });
+            (None, None) => match anonymously(catalog, &attempt) {
+                Some(result) => (Method::Anonymous, result),
+                None => (Method::Password, Err(LoginRefusal::NoCredential)),
+            },
+        };
+        let result = result.and_then(|login| check_enabled(catalog, login));
         metrics::checked(method, result.as_ref().err());
         result
+    }
+
+    /// The first credential that is valid decides. Those of issuers cost no hash, so they come first, except that no issuer may
+    /// change who a login by ID is.
+    async fn with_password(
+        &self,
+        catalog: &Catalog,
+        attempt: &Attempt<'_>,
+        password: &[u8],
+    ) -> (Method, Checked) {
+        let (stored, issued);
+        if attempt.is_password_login_by_id(catalog) {
+            stored = self.by_password(catalog, attempt, password).await;
+            issued = match stored {
+                Ok(_) => None,
+                Err(_) => self.by_issuer(catalog, attempt, password).await,
+            };
+        } else {
+            issued = self.by_issuer(catalog, attempt, password).await;
+            if let Some(accepted @ (_, Ok(_))) = issued {
+                return accepted;
+            }
+            stored = self.by_password(catalog, attempt, password).await;
+        }
+        // An issuer's refusal says more than "wrong password", but a client that may retry must be told so.
+        let is_decided = matches!(stored, Ok(_) | Err(LoginRefusal::Busy));
+        match issued {
+            Some(issued) if issued.1.is_ok() || !is_decided => issued,
+            _ => (Method::Password, stored),
+        }
     }
 
     async fn by_password(
@@ -152,33 +189,140 @@ impl Authenticator {
         catalog: &Catalog,
         attempt: &Attempt<'_>,
         password: &[u8],
-    ) -> Result<(Principal, Credential), LoginRefusal> {
-        let username = attempt.username.unwrap_or_default();
-        let id: Option<ResourceId> = username.parse().ok();
-        let user = id.and_then(|id| Some((id, catalog.login(&id)?)));
-        let hashes = user.map_or(&[][..], |(_, (_, passwords))| passwords);
-        let hashes = hashes.iter().map(|known| known.phc.clone()).collect();
-        let verifier = &self.verifier;
-        let found = verifier.find(username, attempt.address, hashes, password);
-        let found = found.await;
-        match (found, user) {
-            (PasswordCheck::Right(place), Some((_, (principal, passwords)))) => {
-                Ok((principal, Credential::Password(passwords[place].id)))
-            }
-            (PasswordCheck::Busy, _) => Err(LoginRefusal::Busy),
-            (PasswordCheck::Unseen, _) => Err(LoginRefusal::TooManyGuesses),
-            (PasswordCheck::Wrong, Some((id, _))) => Err(LoginRefusal::WrongPassword(id)),
-            (PasswordCheck::Wrong | PasswordCheck::Right(_), _) => Err(LoginRefusal::UnknownUser),
+    ) -> Checked {
+        let mut refusal = None;
+        for candidate in attempt.candidates(catalog) {
+            let hashes = candidate.passwords.iter().map(|known| known.phc.clone());
+            let hashes = hashes.collect();
+            let found = self
+                .verifier
+                .find(candidate.name, attempt.address, hashes, password);
+            let wrong = LoginRefusal::WrongPassword(candidate.principal.resource_id());
+            match found.await {
+                PasswordCheck::Right(place) => {
+                    let credential = Credential::Password(candidate.passwords[place].id);
+                    return Ok(Authenticated::new(candidate.principal, credential));
+                }
+                PasswordCheck::Busy => return Err(LoginRefusal::Busy),
+                PasswordCheck::Unseen => refusal.get_or_insert(LoginRefusal::TooManyGuesses),
+                PasswordCheck::Wrong => refusal.get_or_insert(wrong),
+            };
         }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
+        // An unknown user takes as long as a wrong password, and has the same limit on guesses.
+        let name = attempt.id().unwrap_or_else(|| attempt.login_name(catalog));
+        Err(
+            match self
+                .verifier
+                .find(name, attempt.address, Vec::new(), password)
+                .await
+            {
+                PasswordCheck::Busy => LoginRefusal::Busy,
+                PasswordCheck::Unseen => LoginRefusal::TooManyGuesses,
+                PasswordCheck::Wrong | PasswordCheck::Right(_) => LoginRefusal::UnknownUser,
+            },
+        )
+    }
+
+    /// By the certificate, else by the password as a token. `None` if no issuer of the space applies to either.
+    async fn by_issuer(
+        &self,
+        catalog: &Catalog,
+        attempt: &Attempt<'_>,
+        password: &[u8],
+    ) -> Option<(Method, Checked)> {
+        let certificate = self.by_issued_certificate(catalog, attempt).await;
+        let certificate = certificate.map(|result| (Method::Certificate, result));
+        if matches!(certificate, Some((_, Ok(_)))) {
+            return certificate;
+        }
+        let token = self.by_token(catalog, attempt, password).await;
+        token.map(|result| (Method::Token, result)).or(certificate)
+    }
+
+    /// `None` if the certificate is registered, or no CA of the space signed it.
+    async fn by_issued_certificate(
+        &self,
+        catalog: &Catalog,
+        attempt: &Attempt<'_>,
+    ) -> Option<Checked> {
+        let ClientCertificate::Proven(proven) = attempt.certificate? else {
+            return None;
+        };
+        if catalog.certificate_owner(&proven.fingerprint()).is_some() {
+            return None;
+        }
+        let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Ca(_)))?;
+        Some(
+            match ca::verify(catalog, &space, attempt.chain, clock::wall()) {
+                Ok(login) => self.identify(catalog, space, &login).await,
+                Err(CaRefusal::Untrusted) => return None,
+                Err(why) => Err(LoginRefusal::IssuedCertificate(space, why)),
+            },
+        )
+    }
+
+    async fn by_token(
+        &self,
+        catalog: &Catalog,
+        attempt: &Attempt<'_>,
+        password: &[u8],
+    ) -> Option<Checked> {
+        let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Jwt(_)))?;
+        if !jwt::is_token(password) {
+            return None;
+        }
+        let verified = Box::pin(self.tokens.verify(catalog, &space, password, clock::wall()));
+        Some(match verified.await {
+            Ok(login) => self.identify(catalog, space, &login).await,
+            Err(why) => Err(LoginRefusal::Token(space, why)),
+        })
+    }
+
+    async fn identify(&self, catalog: &Catalog, space: SpaceId, login: &IssuedLogin) -> Checked {
+        // Boxed, or every connection's task would have its size.
+        let identified = Box::pin(enrollment::identify(
+            self.control.as_ref(),
+            catalog,
+            space,
+            login,
+        ));
+        let (principal, credential) = identified
+            .await
+            .map_err(|why| LoginRefusal::Enrollment(space, why))?;
+        let expires_at = match login.proof {
+            Proof::Token { expires_at } => Some(clock::now() + expires_at.since(clock::wall())),
+            Proof::Certificate(_) => None,
+        };
+        Ok(Authenticated {
+            principal,
+            credential,
+            expires_at,
+        })
     }
 }
 
-/// The owner of a proven certificate; a username must be the owner's, or empty.
-fn by_certificate(
+/// The space of a login, if it has an issuer of the wanted kind.
+fn space_trusting(
+    catalog: &Catalog,
+    attempt: &Attempt<'_>,
+    is_wanted: fn(&Trust) -> bool,
+) -> Option<SpaceId> {
+    let space = attempt.space(catalog)?;
+    let has_issuer = catalog
+        .issuers(&space)
+        .any(|issuer| is_wanted(&issuer.settings.trust));
+    has_issuer.then_some(space)
+}
+
+/// The owner of a registered certificate. A user name must be the owner's.
+fn by_fingerprint(
     catalog: &Catalog,
     username: Option<&str>,
     certificate: &ClientCertificate,
-) -> Result<(Principal, Credential), LoginRefusal> {
+) -> Checked {
     let fingerprint = match certificate {
         ClientCertificate::Proven(proven) => proven.fingerprint(),
         ClientCertificate::Vouched(vouched) => vouched.fingerprint(),
@@ -188,23 +332,52 @@ fn by_certificate(
         .certificate_owner(&fingerprint)
         .ok_or(LoginRefusal::UnknownCertificate)?;
     if let ClientCertificate::Vouched(vouched) = certificate {
-        let owner = catalog.get(&username_of(&principal)).into_iter();
+        let owner = catalog.get(&principal.resource_id()).into_iter();
         let mut stored = owner.flat_map(|owner| &owner.certificates);
         let stored = stored.find(|one| one.fingerprint == fingerprint);
         let stored = stored.ok_or(LoginRefusal::UnknownCertificate)?;
         vouched.check(&stored.der).map_err(LoginRefusal::Unproven)?;
     }
-    let username = username.filter(|name| !name.is_empty());
-    if username.is_some_and(|name| name != username_of(&principal).as_str()) {
+    if username.is_some_and(|name| !is_name_of(catalog, &principal, name)) {
         return Err(LoginRefusal::OtherUser);
     }
-    Ok((principal, Credential::Certificate(fingerprint)))
+    Ok(Authenticated::new(
+        principal,
+        Credential::Certificate(fingerprint),
+    ))
 }
 
-/// The ID that a principal logs in with.
-fn username_of(principal: &Principal) -> ResourceId {
-    match (principal.actor, principal.space) {
-        (Actor::Device(id), _) => id,
-        (_, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
+/// Whether a user name is the principal's ID, or its login name with or without the prefix of its space.
+fn is_name_of(catalog: &Catalog, principal: &Principal, username: &str) -> bool {
+    let (id, space) = (principal.resource_id(), principal.space);
+    let is_login = |name: &str| !name.is_empty() && catalog.login_named(&space, name) == Some(id);
+    username == id.as_str()
+        || is_login(username)
+        || username
+            .split_once('/')
+            .is_some_and(|(prefix, name)| prefix == space.id().as_str() && is_login(name))
+}
+
+/// `None` unless the client sent no user name either, and its route allows that.
+fn anonymously(catalog: &Catalog, attempt: &Attempt<'_>) -> Option<Checked> {
+    let route = attempt.route(catalog)?;
+    if !route.allows_anonymous || attempt.username().is_some() {
+        return None;
     }
+    let user = catalog.login_named(&route.space, "");
+    Some(match user.and_then(|id| catalog.login(&id)) {
+        Some((principal, _)) => Ok(Authenticated::new(principal, Credential::Anonymous)),
+        None => Err(LoginRefusal::NoAnonymousUser),
+    })
+}
+
+fn check_enabled(catalog: &Catalog, login: Authenticated) -> Checked {
+    if !catalog.is_disabled(&login.principal) {
+        return Ok(login);
+    }
+    let identity = catalog.identity(&login.principal.resource_id());
+    if identity.is_some_and(|identity| identity.settings.is_disabled) {
+        return Err(LoginRefusal::IdentityDisabled(login.principal));
+    }
+    Err(LoginRefusal::Disabled)
 }

@@ -47,9 +47,12 @@ const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 fn with<'a>(username: Option<&'a str>, password: Option<&'a [u8]>) -> Attempt<'a> {
     Attempt {
         address: HERE,
+        listener: "mqtt",
+        server_name: None,
         username,
         password,
         certificate: None,
+        chain: &[],
     }
 }
 
@@ -62,12 +65,16 @@ async fn the_right_password_says_who_it_is_and_by_which_credential() {
         let login = auth
             .check(&catalog, with(Some(id(2).as_str()), Some(b"new")))
             .await;
-        let (principal, credential) = login.unwrap();
+        let Authenticated {
+            principal,
+            credential,
+            ..
+        } = login.unwrap();
         assert_eq!(principal.space, SpaceId::Registry(id(2)));
         assert_eq!(principal.actor, Actor::Registry);
         assert_eq!(credential, Credential::Password(id(11)));
     }
-    let (principal, _) = auth
+    let Authenticated { principal, .. } = auth
         .check(&catalog, with(Some(id(3).as_str()), Some(b"dev")))
         .await
         .unwrap();
@@ -253,16 +260,16 @@ fn proven(fingerprint: Fingerprint) -> ClientCertificate {
 type Outcome = Result<(ResourceId, Credential), LoginRefusal>;
 
 async fn log_in(catalog: &Catalog, auth: &Authenticator, attempt: Attempt<'_>) -> Outcome {
-    let (principal, credential) = auth.check(catalog, attempt).await?;
+    let Authenticated {
+        principal,
+        credential,
+        ..
+    } = auth.check(catalog, attempt).await?;
     assert!(
         catalog.is_login_allowed(&principal, credential),
         "the Claim will be refused"
     );
-    let who = match (principal.actor, principal.space) {
-        (Actor::Device(id), _) => id,
-        (_, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
-    };
-    Ok((who, credential))
+    Ok((principal.resource_id(), credential))
 }
 
 #[tokio::test]
@@ -349,10 +356,8 @@ async fn the_table_of_certificate_and_password_holds_row_by_row() {
     ];
     for (number, (certificate, username, password, expected)) in rows.into_iter().enumerate() {
         let attempt = Attempt {
-            address: HERE,
-            username,
-            password,
             certificate,
+            ..with(username, password)
         };
         let outcome = log_in(&catalog, &auth, attempt).await;
         assert_eq!(outcome, expected, "row {number}");
@@ -413,10 +418,8 @@ async fn a_right_credential_of_a_disabled_space_is_told_so_and_a_wrong_one_is_no
     let device = id(3);
     let own = proven(OWN);
     let attempt = |password, certificate| Attempt {
-        address: HERE,
-        username: Some(device.as_str()),
-        password,
         certificate,
+        ..with(Some(device.as_str()), password)
     };
     for (attempt, expected) in [
         (attempt(Some(b"dev"), None), LoginRefusal::Disabled),

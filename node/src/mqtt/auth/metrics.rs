@@ -13,6 +13,8 @@ const REMEMBERED: &str = "mainstay_passwords_remembered_total";
 pub(super) enum Method {
     Password,
     Certificate,
+    Token,
+    Anonymous,
 }
 
 impl Method {
@@ -20,6 +22,8 @@ impl Method {
         match self {
             Self::Password => "password",
             Self::Certificate => "certificate",
+            Self::Token => "token",
+            Self::Anonymous => "anonymous",
         }
     }
 }
@@ -37,7 +41,12 @@ pub fn describe() {
         "Passwords verified without the full hash because they were remembered from before the node's restart"
     );
     counter!(REMEMBERED).absolute(0);
-    for method in [Method::Password, Method::Certificate] {
+    for method in [
+        Method::Password,
+        Method::Certificate,
+        Method::Token,
+        Method::Anonymous,
+    ] {
         for result in ["ok", "denied", "disabled", "error"] {
             let labels = [("method", method.label()), ("result", result)];
             counter!(AUTHENTICATIONS, &labels).absolute(0);
@@ -52,17 +61,9 @@ pub(super) fn remembered() {
 pub(super) fn checked(method: Method, denied: Option<&LoginRefusal>) {
     let result = match denied {
         None => "ok",
-        Some(
-            LoginRefusal::NoCredential
-            | LoginRefusal::UnknownUser
-            | LoginRefusal::WrongPassword(_)
-            | LoginRefusal::TooManyGuesses
-            | LoginRefusal::UnknownCertificate
-            | LoginRefusal::Unproven(_)
-            | LoginRefusal::OtherUser,
-        ) => "denied",
-        Some(LoginRefusal::Disabled) => "disabled",
-        Some(LoginRefusal::Busy) => "error",
+        Some(refusal) if refusal.is_disabled() => "disabled",
+        Some(refusal) if refusal.is_temporary() => "error",
+        Some(_) => "denied",
     };
     let labels = [("method", method.label()), ("result", result)];
     counter!(AUTHENTICATIONS, &labels).increment(1);

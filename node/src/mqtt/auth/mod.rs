@@ -1,12 +1,17 @@
-//! Who a client is: passwords and certificates against the catalog, off the hot path.
+//! Who a client is: passwords, certificates and tokens against the catalog, off the hot path.
 //!
 //! `listener` asks [`Authenticator::check`] with the newest catalog; who creates a password, [`Authenticator::hash`].
 //! Hashing runs on threads of its own with a bounded queue; what was verified once is remembered by a keyed tag, never
 //! as a password, and by a shorter hash on disk, for the next start (`remembered`); who guesses gets so many tries a
 //! minute (`guesses`).
 
+mod attempt;
+pub mod ca;
 mod cache;
+mod enrollment;
 mod guesses;
+pub mod issued;
+pub mod jwt;
 mod login;
 pub mod metrics;
 pub mod new_certificate;
@@ -22,8 +27,10 @@ mod login_test;
 #[cfg(test)]
 mod new_certificate_test;
 
-pub use login::{Attempt, Authenticator, LoginStartError, NotHashed};
-pub use password::{HashError, hash_password};
+pub use attempt::Attempt;
+pub use enrollment::EnrollmentRefusal;
+pub use login::{Authenticated, Authenticator, LoginStartError, NotHashed};
+pub use password::{HashError, hash_password, verify_password};
 pub use pool::HashTimeout;
 pub use refusal::LoginRefusal;
 pub use remembered::KnownPasswords;

@@ -1,13 +1,15 @@
-//! Hashing and verifying one password: argon2id, 8 MiB, 1 pass, 1 lane, as a PHC string.
+//! Hashing and verifying one password. New hashes are argon2id, 8 MiB, 1 pass, 1 lane, as a PHC string; imported ones may
+//! have any scheme of Mosquitto.
 //!
 //! Called on the hashing threads for logins, and on blocking threads for new passwords of the API. A hash takes some
 //! milliseconds and its memory; it must never run on a shard or on the runtime.
 
 use argon2::{
     Algorithm, Argon2, Block, Params, Version,
-    password_hash::{Output, PasswordHash, Salt, SaltString},
+    password_hash::{Output, SaltString},
 };
-use ring::rand::SecureRandom;
+use mainstay_files::password_hash::{PasswordHash, Scheme};
+use ring::{digest, pbkdf2, rand::SecureRandom};
 
 /// Memory of one hash in KiB: devices log in by the thousands after an outage, and 8 MiB for each thread is what
 /// a small node can spare.
@@ -17,9 +19,6 @@ const MEMORY_KIB: u32 = 8 * 1024;
 const SHORT_KIB: u32 = 512;
 const PASSES: u32 = 1;
 const LANES: u32 = 1;
-/// A stored hash that asks for more than this is refused: its cost would be a way to stop the node.
-const MAX_MEMORY_KIB: u32 = 64 * 1024;
-const MAX_PASSES: u32 = 16;
 /// Bytes of a hash.
 const OUTPUT_BYTES: usize = 32;
 /// Bytes of a salt, as argon2 recommends.
@@ -43,6 +42,12 @@ pub enum HashError {
 /// [`HashError`].
 pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
     Scratch::new().hash(password)
+}
+
+/// Whether `password` is that of a hash of any scheme, in memory of its own.
+pub fn verify_password(hash: &str, password: &[u8]) -> bool {
+    let hash = PasswordHash::parse(hash).ok();
+    hash.is_some_and(|hash| Scratch(Vec::new()).try_verify(&hash, password) == Some(true))
 }
 
 /// A PHC string that no password verifies, and that costs as much to try as one of ours.
@@ -107,34 +112,65 @@ impl Scratch {
         Some(short)
     }
 
-    /// Whether `password` is the one of the PHC string; false as well if the string is none of ours.
-    pub(super) fn verify(&mut self, phc: &str, password: &[u8]) -> bool {
-        self.try_verify(phc, password).unwrap_or(false)
+    /// Whether `password` is that of the hash; false as well if the text is not a hash.
+    pub(super) fn verify(&mut self, hash: &str, password: &[u8]) -> bool {
+        let Ok(hash) = PasswordHash::parse(hash) else {
+            return false;
+        };
+        let is_right = self.try_verify(&hash, password) == Some(true);
+        if !is_right && is_cheap(hash.scheme) {
+            // An unknown user costs one of our hashes, so a faster refusal would show that this user exists.
+            let _ = std::hint::black_box(self.hash(password));
+        }
+        is_right
     }
 
-    fn try_verify(&mut self, phc: &str, password: &[u8]) -> Option<bool> {
-        let hash = PasswordHash::new(phc).ok()?;
-        let algorithm = Algorithm::try_from(hash.algorithm).ok()?;
-        let version = hash.version.unwrap_or(0x13).try_into().ok()?;
-        let params = Params::try_from(&hash).ok()?;
-        if params.m_cost() > MAX_MEMORY_KIB || params.t_cost() > MAX_PASSES {
-            return None;
-        }
-        let expected = hash.hash?;
-        let mut salt = [0; Salt::MAX_LENGTH];
-        let salt = hash.salt?.decode_b64(&mut salt).ok()?;
-        if self.0.len() < params.block_count() {
-            self.0.resize(params.block_count(), Block::default());
-        }
-        let blocks = &mut self.0[..params.block_count()];
-        let hasher = Argon2::new(algorithm, version, params);
+    fn try_verify(&mut self, hash: &PasswordHash, password: &[u8]) -> Option<bool> {
         let mut bytes = [0; Output::MAX_LENGTH];
-        let bytes = bytes.get_mut(..expected.len())?;
-        hasher
-            .hash_password_into_with_memory(password, salt, bytes, blocks)
-            .ok()?;
+        let bytes = bytes.get_mut(..hash.output.len())?;
+        match hash.scheme {
+            Scheme::Sha512 => {
+                let mut context = digest::Context::new(&digest::SHA512);
+                context.update(password);
+                context.update(&hash.salt);
+                bytes.copy_from_slice(context.finish().as_ref().get(..bytes.len())?);
+            }
+            Scheme::Pbkdf2 { rounds } => {
+                pbkdf2::derive(
+                    pbkdf2::PBKDF2_HMAC_SHA512,
+                    rounds,
+                    &hash.salt,
+                    password,
+                    bytes,
+                );
+            }
+            Scheme::Argon2id {
+                memory_kib,
+                passes,
+                lanes,
+            } => {
+                let params = Params::new(memory_kib, passes, lanes, Some(bytes.len())).ok()?;
+                if self.0.len() < params.block_count() {
+                    self.0.resize(params.block_count(), Block::default());
+                }
+                let blocks = &mut self.0[..params.block_count()];
+                Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+                    .hash_password_into_with_memory(password, &hash.salt, bytes, blocks)
+                    .ok()?;
+            }
+        }
         // Output compares in constant time.
-        Some(Output::new(bytes).ok()? == expected)
+        Some(Output::new(bytes).ok()? == Output::new(&hash.output).ok()?)
+    }
+}
+
+/// Whether it may cost less than one of our hashes. Mosquitto's default is 101 or 1,000 rounds of PBKDF2.
+fn is_cheap(scheme: Scheme) -> bool {
+    match scheme {
+        Scheme::Sha512 | Scheme::Pbkdf2 { .. } => true,
+        Scheme::Argon2id {
+            memory_kib, passes, ..
+        } => memory_kib * passes < MEMORY_KIB * PASSES,
     }
 }
 
@@ -151,6 +187,22 @@ mod tests {
         assert!(!scratch.verify(&phc, b"Secret"));
         assert!(!scratch.verify(&phc, b""));
         assert!(scratch.verify(&phc, b"secret"), "used memory does no harm");
+    }
+
+    #[test]
+    fn a_wrong_password_for_a_hash_of_mosquitto_costs_one_of_ours() {
+        // By mosquitto_passwd 2.0.11.
+        for hash in [
+            "$6$koZZQxlmZ5p41qYw$wJUFWQh+Rlzi8mUCzwNfgKqW2R4YzFi1S5etWqp7robchl6XmvlB7Xu9dEOJIhlasazBq+7rMtoa0NaD6CN85A==",
+            "$7$101$OBLoBq1m+zTDZ+PT$safpLR1IZtx9cl0He4Kn2IsUT6oqsC174ptBauiZBZtD1WPHU40kNeOCBaL36XQgp9L16nvIL5djsU7jj1PCuw==",
+        ] {
+            let has_run_argon2 =
+                |scratch: &Scratch| scratch.0[0].as_ref().iter().any(|word| *word != 0);
+            let mut scratch = Scratch::new();
+            assert!(scratch.verify(hash, b"secret") && !has_run_argon2(&scratch));
+            assert!(!scratch.verify(hash, b"Secret") && has_run_argon2(&scratch));
+            assert!(verify_password(hash, b"secret") && !verify_password(hash, b""));
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Why a login is refused.
 
-use mainstay_core::ids::ResourceId;
+use mainstay_core::ids::{Principal, ResourceId, SpaceId};
 
+use super::{ca::CaRefusal, enrollment::EnrollmentRefusal, jwt::JwtRefusal};
 use crate::runtime::tls::{self};
 
 /// Why a login is refused. The texts are for the log: a client is told no more than the CONNACK code.
@@ -28,10 +29,45 @@ pub enum LoginRefusal {
     /// The username, without a password, is not the owner of the certificate: CONNACK 4.
     #[error("the client certificate is not that of the user name")]
     OtherUser,
-    /// The credential is right and its owner may not connect: CONNACK 5.
+    /// No credentials, on a route that allows that: CONNACK 4.
+    #[error("the route allows anonymous clients, but its registry or broker has no anonymous user")]
+    NoAnonymousUser,
+    /// A CA of the space signed the certificate: CONNACK 4.
+    #[error("client certificate not accepted: {1}")]
+    IssuedCertificate(SpaceId, CaRefusal),
+    /// The password is a JWT, and the space has an issuer of those: CONNACK 4.
+    #[error("token not accepted: {1}")]
+    Token(SpaceId, JwtRefusal),
+    /// The certificate or token is valid: CONNACK 4, or 3 if the cause is temporary.
+    #[error("{1}")]
+    Enrollment(SpaceId, EnrollmentRefusal),
+    /// The credential is right and its registry is disabled: CONNACK 5.
     #[error("disabled")]
     Disabled,
+    /// The credential is right and its user or device is disabled: CONNACK 5.
+    #[error("the user or device is disabled")]
+    IdentityDisabled(Principal),
     /// The check could not be made in time: CONNACK 3.
     #[error("too many logins wait for a password check")]
     Busy,
+}
+
+impl LoginRefusal {
+    /// Whether the same login may succeed when it is repeated.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Busy => true,
+            Self::Enrollment(_, refusal) => refusal.is_temporary(),
+            _ => false,
+        }
+    }
+
+    pub fn is_disabled(&self) -> bool {
+        matches!(
+            self,
+            Self::Disabled
+                | Self::IdentityDisabled(_)
+                | Self::Enrollment(_, EnrollmentRefusal::RegistryDisabled)
+        )
+    }
 }

@@ -11,6 +11,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
+    attempt::ScopedName,
     cache::Cache,
     guesses::FailedLogins,
     password::{HashError, unmatched},
@@ -78,7 +79,7 @@ impl Verifier {
     /// Which of the user's hashes is that of the password. An unknown user has none, and takes as long.
     pub(super) async fn find(
         &self,
-        username: &str,
+        user: ScopedName<'_>,
         address: IpAddr,
         mut hashes: Vec<Arc<str>>,
         password: &[u8],
@@ -91,20 +92,23 @@ impl Verifier {
         if hashes.is_empty() {
             hashes.push(self.dummy.clone());
         }
-        let source = self.source(username, address);
-        self.verify_once(source, username, &hashes, password).await
+        let space = user.space.map(|space| space.id());
+        let space = space.as_ref().map_or("", |id| id.as_str());
+        let user = [space.as_bytes(), user.name.as_bytes()];
+        let source = self.source(user, address);
+        self.verify_once(source, user, &hashes, password).await
     }
 
     /// Finds out what a password is that is not known to be right, once for all who ask at the same time.
     async fn verify_once(
         &self,
         source: Tag,
-        username: &str,
+        user: [&[u8]; 2],
         hashes: &[Arc<str>],
         password: &[u8],
     ) -> PasswordCheck {
         // The username stands for unknown users, who share one hash: the time must not tell them from others.
-        let texts = [username.as_bytes(), password].into_iter();
+        let texts = user.into_iter().chain([password]);
         let attempt = self
             .key
             .tag(texts.chain(hashes.iter().map(|hash| hash.as_bytes())));
@@ -159,10 +163,10 @@ impl Verifier {
         self.key.tag([hash.as_bytes(), password])
     }
 
-    /// A username at an address.
-    fn source(&self, username: &str, address: IpAddr) -> Tag {
+    /// A user name in its space, at an address.
+    fn source(&self, [space, name]: [&[u8]; 2], address: IpAddr) -> Tag {
         let network = Network::of_client(address).to_string();
-        self.key.tag([username.as_bytes(), network.as_bytes()])
+        self.key.tag([space, name, network.as_bytes()])
     }
 
     fn join(&self, attempt: Tag) -> SharedCheck {

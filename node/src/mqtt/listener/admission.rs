@@ -7,10 +7,10 @@ use std::{net::SocketAddr, sync::Arc};
 
 use mainstay_core::{
     cluster::routing_table::RoutingTable,
-    ids::{ClientId, Principal, SessionKey},
+    ids::{ClientId, SessionKey},
     protocol::codec::{Connect, Version},
     shard::{ConnectOptions, Login},
-    state::{catalog::Catalog, replica::FeatureLevel},
+    state::replica::FeatureLevel,
     time::Moment,
 };
 use ring::rand::SecureRandom;
@@ -22,15 +22,15 @@ use super::{
     connect::{self, ReceivedConnect},
     half_open::Place,
     pipe::{self, Pipe},
-    proxied::{self, ProxiedTls},
-    refusal_report::{self, NO_FILE},
+    proxied::{self, ProxyHeader},
+    refusal_report::{self, NO_FILE, RefusedLogin},
 };
 use crate::{
     config::ProxyProtocol,
     mqtt::{
         auth::{Attempt, LoginRefusal},
         listener::reject::Reject,
-        shards::{self, CountedConnection, Handover, ShardSeat},
+        shards::{CountedConnection, Handover, ShardSeat},
         websocket::{self, Upgrade},
     },
     runtime::{
@@ -38,7 +38,7 @@ use crate::{
         open_files::ConnectionFile,
         sockets,
         tasks::clock,
-        tls::{self, ClientCertificate, HandshakeError},
+        tls::{self, HandshakeError, TlsSession},
     },
     storage::connection_log::LoginFailure,
 };
@@ -94,8 +94,8 @@ pub(super) async fn admit(
 ) {
     let mut client = newcomer.peer;
     let kind = listener.kind();
-    let mut proxied_tls = None;
-    let opening = open(listener, &mut stream, &mut client, &mut proxied_tls);
+    let mut proxy = ProxyHeader::default();
+    let opening = open(listener, &mut stream, &mut client, &mut proxy);
     let (first, incoming) = match newcomer.within_deadline(listener, opening).await {
         Ok(opened) => opened,
         Err(RefusedConnection {
@@ -116,7 +116,7 @@ pub(super) async fn admit(
         listener,
         &mut pipe,
         &mut newcomer,
-        (client, proxied_tls),
+        (client, proxy),
         &mut client_id,
     );
     match logging_in.await {
@@ -171,7 +171,7 @@ async fn open(
     listener: &ClientListener,
     stream: &mut TcpStream,
     client: &mut SocketAddr,
-    proxied_tls: &mut Option<ProxiedTls>,
+    proxy: &mut ProxyHeader,
 ) -> Result<(Vec<u8>, Option<tls::TlsConnection>), RefusedConnection> {
     // Each step before the login has a deadline, so no dead peer has to be detected yet.
     stream
@@ -202,7 +202,7 @@ async fn open(
                 })
             })?;
             *client = header.source.map_or(*client, pipe::canonical);
-            *proxied_tls = header.tls;
+            *proxy = header;
         }
     }
     let Some(server) = &listener.options.tls else {
@@ -233,7 +233,7 @@ async fn log_in(
     listener: &ClientListener,
     pipe: &mut Pipe,
     newcomer: &mut NewConnection,
-    (client, proxied_tls): (SocketAddr, Option<ProxiedTls>),
+    (client, proxy): (SocketAddr, ProxyHeader),
     client_id: &mut Option<ClientId>,
 ) -> Result<AcceptedLogin, RefusedConnection> {
     let connect = async {
@@ -251,20 +251,29 @@ async fn log_in(
         return Err(RefusedConnection::new(Reject::OpenFiles, NO_FILE));
     }
     let context = &listener.context;
-    let counted = context.gate.connections.add();
-    let is_full = || RefusedConnection::new(Reject::Quota, "too many connections");
-    // No password is hashed for a client that would not come in.
-    if counted.is_none() && !context.may_exceed_limit(&connect) {
-        return Err(is_full());
-    }
     let certificate = pipe.session().zip(listener.options.tls.as_ref());
-    let certificate = match proxied_tls {
+    let certificate = match proxy.tls {
         Some(proxied) => proxied.certificate,
         None => certificate.and_then(|(session, tls)| tls.client_certificate(session)),
     };
+    let attempt = Attempt {
+        address: client.ip(),
+        listener: listener.kind().name(),
+        server_name: pipe.server_name().or(proxy.server_name.as_deref()),
+        username: connect.username,
+        password: connect.password,
+        certificate: certificate.as_ref(),
+        chain: pipe.session().map_or(&[][..], TlsSession::peer_chain),
+    };
+    let counted = context.gate.connections.add();
+    let is_full = || RefusedConnection::new(Reject::Quota, "too many connections");
+    // No password is hashed for a client that would not come in.
+    if counted.is_none() && !context.may_exceed_limit(&attempt, connect.client_id) {
+        return Err(is_full());
+    }
     let turn = async {
         newcomer.place.connect_arrived().await;
-        check(listener, &connect, client, certificate.as_ref(), client_id).await
+        check(listener, &connect, client, &attempt, client_id).await
     };
     let login = timeout(LOGIN_TIMEOUT, turn)
         .await
@@ -282,7 +291,7 @@ async fn log_in(
     let limits = &context.gate.bounds.connections;
     let seat = context.shards.seat(&login.principal, limits, replaces);
     let seat = seat.map_err(|limit| {
-        let resource = shards::resource(&login.principal);
+        let resource = login.principal.resource_id();
         RefusedConnection::new(Reject::Quota, format!("{resource}: {limit}"))
     })?;
     Ok(AcceptedLogin {
@@ -374,18 +383,21 @@ async fn check(
     listener: &ClientListener,
     connect: &Connect<'_>,
     client: SocketAddr,
-    certificate: Option<&ClientCertificate>,
+    attempt: &Attempt<'_>,
     client_id: &mut Option<ClientId>,
 ) -> Result<Login, RefusedConnection> {
     let mut random = [0; 16];
     ring::rand::SystemRandom::new()
         .fill(&mut random)
         .map_err(|_| RefusedConnection::new(Reject::Busy, "no randomness"))?;
-    let report = |cause| {
-        refusal_report::report_to_named(&listener.context, connect, client, certificate, cause);
+    let report = RefusedLogin {
+        shards: &listener.context.shards,
+        attempt,
+        client,
+        client_id: connect.client_id,
     };
     let id = connect::client_id(connect, random).map_err(|why| {
-        report(LoginFailure::BadClientId);
+        report.log(LoginFailure::BadClientId);
         RefusedConnection::new(why, "client ID not allowed")
     })?;
     *client_id = Some(id.clone());
@@ -394,23 +406,20 @@ async fn check(
     let table = serving_table(&listener.context, connect).await?;
     connect::check_version(connect, listener.context.gate.bounds.mqtt5, table.level).map_err(
         |(why, cause)| {
-            report(LoginFailure::Unsupported(cause));
+            report.log(LoginFailure::Unsupported(cause));
             RefusedConnection::new(why, cause)
         },
     )?;
-    let login = authenticate(
-        listener,
-        &table.catalog,
-        connect,
-        client,
-        certificate,
-        report,
-    );
-    let (principal, credential) = login.await?;
+    let checked = listener.context.auth.check(&table.catalog, *attempt).await;
+    let login = checked.map_err(|refusal| {
+        report.log_refusal(&refusal);
+        RefusedConnection::new(reject(&refusal), refusal.to_string())
+    })?;
     let keep_alive = connect::keep_alive(connect);
     Ok(Login {
-        principal,
-        credential,
+        principal: login.principal,
+        credential: login.credential,
+        expires_at: login.expires_at,
         client_id: id,
         keep_alive,
         will,
@@ -443,31 +452,13 @@ async fn serving_table(
     serving().await
 }
 
-async fn authenticate(
-    listener: &ClientListener,
-    catalog: &Catalog,
-    connect: &Connect<'_>,
-    client: SocketAddr,
-    certificate: Option<&ClientCertificate>,
-    report: impl Fn(LoginFailure),
-) -> Result<(Principal, mainstay_core::state::catalog::Credential), RefusedConnection> {
-    let attempt = Attempt {
-        address: client.ip(),
-        username: connect.username,
-        password: connect.password,
-        certificate,
-    };
-    let check = listener.context.auth.check(catalog, attempt);
-    check.await.map_err(|denied| {
-        refusal_report::failure(&denied).map(report);
-        let why = match denied {
-            LoginRefusal::Busy => Reject::Busy,
-            LoginRefusal::Disabled => Reject::Disabled,
-            LoginRefusal::TooManyGuesses => Reject::RateLimited,
-            _ => Reject::BadCredential,
-        };
-        RefusedConnection::new(why, denied.to_string())
-    })
+fn reject(refusal: &LoginRefusal) -> Reject {
+    match refusal {
+        LoginRefusal::TooManyGuesses => Reject::RateLimited,
+        _ if refusal.is_temporary() => Reject::Busy,
+        _ if refusal.is_disabled() => Reject::Disabled,
+        _ => Reject::BadCredential,
+    }
 }
 
 fn hand_over(

@@ -2,16 +2,13 @@
 
 use std::{fmt, sync::Arc};
 
-use mainstay_core::{
-    ids::{ClientId, SessionKey},
-    protocol::codec::Connect,
-};
+use mainstay_core::ids::{ClientId, SessionKey};
 
 use super::Gate;
 use crate::{
     config::{Network, ProxyProtocol},
     mqtt::{
-        auth::Authenticator,
+        auth::{Attempt, Authenticator},
         shards::{ListenerKind, Shards},
     },
     runtime::{tasks::Tasks, tls},
@@ -64,24 +61,16 @@ pub struct ListenerContext {
 }
 
 impl ListenerContext {
-    /// Whether a client may come in above the limit, since it may replace a connection of its own. Judged by the name that it
-    /// gives; one with a certificate gives none.
-    pub(super) fn may_exceed_limit(&self, connect: &Connect<'_>) -> bool {
-        let Some(username) = connect.username.filter(|_| connect.password.is_some()) else {
-            return true;
-        };
-        let table = self.shards.serving();
-        let principal = table.and_then(|table| {
-            let id = username.parse().ok()?;
-            table.catalog.login(&id).map(|(principal, _)| principal)
-        });
-        principal.is_some_and(|principal| {
-            let client_id = ClientId(connect.client_id.into());
+    /// Whether a client may come in above the limit, since it may replace a connection of its own.
+    pub(super) fn may_exceed_limit(&self, attempt: &Attempt<'_>, client_id: &str) -> bool {
+        let is_connected = |principal| {
             self.connected.has(&SessionKey {
                 principal,
-                client_id,
+                client_id: ClientId(client_id.into()),
             })
-        })
+        };
+        let table = self.shards.serving();
+        table.is_some_and(|table| attempt.may_be(&table.catalog, is_connected))
     }
 }
 

@@ -55,6 +55,14 @@ impl Pipe {
         }
     }
 
+    /// The server name of its TLS handshake.
+    pub(super) fn server_name(&self) -> Option<&str> {
+        match &self.layer {
+            Layer::Plain(_) => None,
+            Layer::Tls(incoming) => incoming.server_name.as_deref(),
+        }
+    }
+
     /// The plain bytes that are there.
     pub(super) fn bytes(&self) -> &[u8] {
         match &self.layer {

@@ -12,7 +12,7 @@ use super::proxy::{self, ParsedHeader};
 use crate::{
     config::ProxyProtocol,
     mqtt::listener::reject::Reject,
-    runtime::tls::{ClientCertificate, ExpiredPolicy, VouchedCertificate},
+    runtime::tls::{ClientCertificate, ExpiredPolicy, VouchedCertificate, canonical_server_name},
 };
 
 /// Why there is no header; without a reason for a probe that connects and closes.
@@ -24,6 +24,8 @@ pub(super) struct ProxyHeader {
     /// The client's address.
     pub(super) source: Option<SocketAddr>,
     pub(super) tls: Option<ProxiedTls>,
+    /// The TLS server name that the client sent to the proxy.
+    pub(super) server_name: Option<Box<str>>,
 }
 
 /// The client's TLS as the proxy has seen it.
@@ -76,13 +78,19 @@ pub(super) async fn read_header(
             ParsedHeader::Header {
                 length,
                 source,
-                unique_id,
+                tlvs,
             } => {
-                let tls = unique_id.zip(certificates);
+                let authority = tlvs.authority.and_then(|name| str::from_utf8(name).ok());
+                let server_name = authority.map(canonical_server_name);
+                let tls = tlvs.unique_id.zip(certificates);
                 let tls = tls.map(|(id, expired)| ProxiedTls::of(id, expired));
                 let tls = tls.transpose()?;
                 first.drain(..length);
-                return Ok(ProxyHeader { source, tls });
+                return Ok(ProxyHeader {
+                    source,
+                    tls,
+                    server_name,
+                });
             }
             ParsedHeader::Absent if mode == ProxyProtocol::Required => {
                 return Err(Some((Reject::ProxyError, "no PROXY header".to_owned())));

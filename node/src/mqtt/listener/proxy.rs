@@ -14,6 +14,8 @@ const V2_FIXED: usize = 16;
 const V2_ADDRESSES: usize = 216;
 /// TLVs of version 2: no balancer that is known sends more without being asked to.
 const V2_TLVS: usize = 4 * 1024;
+/// The type of the TLV with the server name that the client sent to the balancer.
+const TLV_AUTHORITY: u8 = 0x02;
 /// The type of the checksum's TLV.
 const TLV_CRC32C: u8 = 0x03;
 /// The type of the TLV with an ID that the balancer gave the connection.
@@ -33,9 +35,16 @@ pub(super) enum ParsedHeader<'a> {
         length: usize,
         /// The client's address; none for the balancer's own checks (LOCAL) and for families other than IP.
         source: Option<SocketAddr>,
-        /// The ID that the balancer gave the connection, if it did.
-        unique_id: Option<&'a [u8]>,
+        tlvs: Tlvs<'a>,
     },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tlvs<'a> {
+    /// The ID that the balancer gave the connection.
+    pub(super) unique_id: Option<&'a [u8]>,
+    /// The client's TLS server name.
+    pub(super) authority: Option<&'a [u8]>,
 }
 
 /// A header that breaks the protocol; the connection must be closed.
@@ -100,7 +109,7 @@ fn parse_v1(bytes: &[u8]) -> Result<ParsedHeader<'_>, ProxyError> {
         return Ok(ParsedHeader::Header {
             length,
             source: None,
-            unique_id: None,
+            tlvs: Tlvs::default(),
         });
     }
     let mut word = || words.next().ok_or(ProxyError::Line);
@@ -122,7 +131,7 @@ fn parse_v1(bytes: &[u8]) -> Result<ParsedHeader<'_>, ProxyError> {
     Ok(ParsedHeader::Header {
         length,
         source: Some(source),
-        unique_id: None,
+        tlvs: Tlvs::default(),
     })
 }
 
@@ -160,18 +169,18 @@ fn parse_v2(bytes: &[u8]) -> Result<ParsedHeader<'_>, ProxyError> {
             return Ok(ParsedHeader::Header {
                 length,
                 source: None,
-                unique_id: None,
+                tlvs: Tlvs::default(),
             });
         }
     };
     if body.len() < addresses {
         return Err(ProxyError::TooShort);
     }
-    let unique_id = read_tlvs(header, V2_FIXED + addresses)?;
+    let tlvs = read_tlvs(header, V2_FIXED + addresses)?;
     Ok(ParsedHeader::Header {
         length,
         source: source(family, body),
-        unique_id,
+        tlvs,
     })
 }
 
@@ -191,12 +200,12 @@ fn source(family: u8, body: &[u8]) -> Option<SocketAddr> {
     }
 }
 
-/// Checks what follows the addresses; the unique ID in it.
-fn read_tlvs(header: &[u8], mut at: usize) -> Result<Option<&[u8]>, ProxyError> {
+/// Checks what follows the addresses.
+fn read_tlvs(header: &[u8], mut at: usize) -> Result<Tlvs<'_>, ProxyError> {
     if header.len() - at > V2_TLVS {
         return Err(ProxyError::TooLong(header.len()));
     }
-    let mut unique_id = None;
+    let mut tlvs = Tlvs::default();
     while at < header.len() {
         let [kind, high, low] = *header.get(at..at + 3).ok_or(ProxyError::Tlv)? else {
             return Err(ProxyError::Tlv);
@@ -214,10 +223,12 @@ fn read_tlvs(header: &[u8], mut at: usize) -> Result<Option<&[u8]>, ProxyError> 
                 return Err(ProxyError::Checksum);
             }
         }
-        if kind == TLV_UNIQUE_ID {
-            unique_id = Some(bytes);
+        match kind {
+            TLV_UNIQUE_ID => tlvs.unique_id = Some(bytes),
+            TLV_AUTHORITY => tlvs.authority = Some(bytes),
+            _ => {}
         }
         at = end;
     }
-    Ok(unique_id)
+    Ok(tlvs)
 }

@@ -154,7 +154,7 @@ fn version_2_gives_the_unique_id() {
     let unique_id = |command, tlvs: &[u8]| {
         let header = v2(command, 0x11, &[&IPV4[..], tlvs].concat());
         match parse(&header) {
-            Ok(ParsedHeader::Header { unique_id, .. }) => unique_id.map(<[u8]>::to_vec),
+            Ok(ParsedHeader::Header { tlvs, .. }) => tlvs.unique_id.map(<[u8]>::to_vec),
             other => panic!("{other:?}"),
         }
     };
@@ -210,7 +210,7 @@ fn the_block_of_a_local_header_is_dropped_unread() {
             let expected = ParsedHeader::Header {
                 length: header.len(),
                 source: None,
-                unique_id: None,
+                tlvs: Default::default(),
             };
             assert_eq!(parse(&header), Ok(expected), "{padding} bytes of {fill}");
         }

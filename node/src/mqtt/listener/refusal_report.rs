@@ -2,16 +2,19 @@
 
 use std::net::SocketAddr;
 
-use mainstay_core::protocol::codec::Connect;
+use mainstay_core::{
+    ids::{Principal, SpaceId},
+    state::catalog::Catalog,
+};
 
-use super::{ListenerContext, metrics};
+use super::metrics;
 use crate::{
     mqtt::{
         auth::{Attempt, LoginRefusal},
         listener::reject::Reject,
-        shards::ListenerKind,
+        shards::{ListenerKind, Shards},
     },
-    runtime::{logging, tls::ClientCertificate},
+    runtime::logging,
     storage::connection_log::LoginFailure,
 };
 
@@ -44,39 +47,59 @@ pub(super) fn report(
     }
 }
 
-/// Writes a refused login into the connection log of the device, registry or broker that it names, if it names one.
-pub(super) fn report_to_named(
-    context: &ListenerContext,
-    connect: &Connect<'_>,
-    client: SocketAddr,
-    certificate: Option<&ClientCertificate>,
-    cause: LoginFailure,
-) {
-    let attempt = Attempt {
-        address: client.ip(),
-        username: connect.username,
-        password: connect.password,
-        certificate,
-    };
-    let table = context.shards.serving();
-    if let Some(named) = table.and_then(|table| attempt.named(&table.catalog)) {
-        let client_id = connect.client_id;
-        context
-            .shards
-            .log_refused_login(named, cause, client, client_id);
-    }
+/// Writes a refused login into the connection log of the resource that it names, if it names one.
+pub(super) struct RefusedLogin<'a> {
+    pub(super) shards: &'a Shards,
+    pub(super) attempt: &'a Attempt<'a>,
+    pub(super) client: SocketAddr,
+    pub(super) client_id: &'a str,
 }
 
-/// What the log of the named device says of a refusal; `None` if it does not concern the device.
-pub(super) fn failure(refusal: &LoginRefusal) -> Option<LoginFailure> {
-    Some(match refusal {
-        LoginRefusal::NoCredential => LoginFailure::NoCredential,
-        LoginRefusal::WrongPassword(_) => LoginFailure::WrongPassword,
-        LoginRefusal::TooManyGuesses => LoginFailure::Unchecked,
-        LoginRefusal::UnknownCertificate => LoginFailure::UnknownCertificate,
-        LoginRefusal::Unproven(_) => LoginFailure::BadCertificate,
-        LoginRefusal::OtherUser => LoginFailure::OtherUserName,
-        LoginRefusal::Disabled => LoginFailure::Disabled,
-        LoginRefusal::UnknownUser | LoginRefusal::Busy => return None,
-    })
+impl RefusedLogin<'_> {
+    pub(super) fn log(&self, cause: LoginFailure) {
+        self.write(|catalog| self.attempt.named(catalog), cause, None);
+    }
+
+    pub(super) fn log_refusal(&self, refusal: &LoginRefusal) {
+        // The name in a refused certificate or token may be forged or unknown, so these go to the log of the space.
+        let log_to_space = |space: &SpaceId, cause, detail: String| {
+            let owner = |catalog: &Catalog| Some(catalog.login(&space.id())?.0);
+            self.write(owner, cause, Some(&detail));
+        };
+        match refusal {
+            LoginRefusal::NoCredential => self.log(LoginFailure::NoCredential),
+            LoginRefusal::WrongPassword(_) => self.log(LoginFailure::WrongPassword),
+            LoginRefusal::TooManyGuesses => self.log(LoginFailure::Unchecked),
+            LoginRefusal::UnknownCertificate => self.log(LoginFailure::UnknownCertificate),
+            LoginRefusal::Unproven(_) => self.log(LoginFailure::BadCertificate),
+            LoginRefusal::OtherUser => self.log(LoginFailure::OtherUserName),
+            LoginRefusal::Disabled => self.log(LoginFailure::Disabled),
+            LoginRefusal::IdentityDisabled(principal) => {
+                self.write(|_| Some(*principal), LoginFailure::IdentityDisabled, None);
+            }
+            LoginRefusal::IssuedCertificate(space, why) => {
+                log_to_space(space, LoginFailure::BadCertificate, why.to_string());
+            }
+            LoginRefusal::Token(space, why) => {
+                log_to_space(space, LoginFailure::BadToken, why.to_string());
+            }
+            LoginRefusal::Enrollment(space, why) => {
+                log_to_space(space, LoginFailure::NoIdentity, why.to_string());
+            }
+            LoginRefusal::UnknownUser | LoginRefusal::NoAnonymousUser | LoginRefusal::Busy => {}
+        }
+    }
+
+    fn write(
+        &self,
+        owner: impl FnOnce(&Catalog) -> Option<Principal>,
+        cause: LoginFailure,
+        detail: Option<&str>,
+    ) {
+        let table = self.shards.serving();
+        if let Some(owner) = table.and_then(|table| owner(&table.catalog)) {
+            self.shards
+                .log_refused_login(owner, cause, detail, self.client, self.client_id);
+        }
+    }
 }

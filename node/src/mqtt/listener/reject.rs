@@ -26,7 +26,7 @@ pub(super) enum Reject {
     BadCredential,
     /// A password that was not looked at, after too many wrong ones.
     RateLimited,
-    /// The credential is right, but its registry is disabled.
+    /// The credential is right, but its user, device or registry is disabled.
     Disabled,
     Quota,
     /// The process may open no more files, except those that it keeps in reserve.
@@ -73,7 +73,9 @@ impl Reject {
                 .because(
                     "the credential is unknown or wrong, or there were too many failed logins",
                 ),
-            Self::Disabled => ReasonCode::NOT_AUTHORIZED.because("the registry is disabled"),
+            Self::Disabled => {
+                ReasonCode::NOT_AUTHORIZED.because("the user, device or registry is disabled")
+            }
             Self::Quota => ReasonCode::QUOTA_EXCEEDED.because("connection limit reached"),
             Self::Busy | Self::OpenFiles => {
                 ReasonCode::SERVER_BUSY.because("the node is overloaded")

@@ -11,7 +11,6 @@ use mainstay_core::{
 use super::{
     activity::{self, device},
     conn::Conn,
-    connection_log_sink::resource,
     driver::Driver,
 };
 use crate::{
@@ -41,6 +40,9 @@ impl Driver {
     fn take_note(&mut self, note: ClientActivity) {
         match note {
             ClientActivity::Connected { slot } => self.connected(slot),
+            ClientActivity::StatisticsWanted { space, is_urgent } => {
+                self.statistics.add(space, is_urgent)
+            }
             ClientActivity::Used {
                 slot,
                 published,
@@ -67,6 +69,7 @@ impl Driver {
                     self.emit(principal, what);
                 }
             }
+            ClientActivity::SubscribedToAliases { slot } => self.hint_at_registry_topics(slot),
             ClientActivity::Throttled { slot, scope } => {
                 self.beyond_limit(slot, EventKind::Throttled { scope }, "is slowed down");
             }
@@ -95,6 +98,7 @@ impl Driver {
             ClientActivity::PublishRefused { slot, topic, why } => {
                 self.publish_refused(slot, &topic, why);
             }
+            ClientActivity::PublishIgnored { slot, topic } => self.publish_ignored(slot, &topic),
             ClientActivity::WillDropped { slot, topic, why } => {
                 if let Some(principal) = self.core.principal(slot) {
                     let topic = TopicText::new(&topic);
@@ -110,7 +114,7 @@ impl Driver {
         let Some(principal) = self.core.principal(slot) else {
             return;
         };
-        let key = (resource(&principal), why as u8);
+        let key = (principal.resource_id(), why as u8);
         if let ThrottleDecision::Write { left_out } = self.refused_publishes.decide(&key, self.now)
         {
             self.emit(principal, || EventKind::MessageRefused {
@@ -122,6 +126,23 @@ impl Driver {
         }
     }
 
+    /// Shares its rate limit with refusals for the same reason.
+    fn publish_ignored(&self, slot: u32, topic: &str) {
+        let Some(principal) = self.core.principal(slot) else {
+            return;
+        };
+        let why = PublishRefusal::NotAuthorized;
+        let key = (principal.resource_id(), why as u8);
+        if let ThrottleDecision::Write { left_out } = self.refused_publishes.decide(&key, self.now)
+        {
+            self.emit(principal, || EventKind::MessageIgnored {
+                topic: TopicText::new(topic),
+                left_out,
+            });
+            self.log_refusal(slot, &principal, why, "publish ignored");
+        }
+    }
+
     /// The topic is the tenant's data, so only the connection log has it.
     fn log_refusal(&self, slot: u32, principal: &Principal, why: PublishRefusal, what: &str) {
         if let Some(Some(conn)) = self.conns.get(slot as usize)
@@ -130,10 +151,30 @@ impl Driver {
             tracing::info!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
-                resource = %resource(principal),
+                resource = %principal.resource_id(),
                 cause = why.reason().text,
                 left_out,
                 "{what}"
+            );
+        }
+    }
+
+    /// Tools subscribe to `#` by default, and their users cannot tell why it stays silent.
+    fn hint_at_registry_topics(&self, slot: u32) {
+        let (Some(principal), Some(catalog)) = (self.core.principal(slot), self.core.catalog())
+        else {
+            return;
+        };
+        if !catalog.has_aliases(&principal.space.id())
+            && let Some(Some(conn)) = self.conns.get(slot as usize)
+            && let Some(left_out) = logging::client_line()
+        {
+            tracing::info!(
+                client = %conn.info.client,
+                client_id = &*conn.info.client_id.0,
+                resource = %principal.resource_id(),
+                left_out,
+                "a subscription to # receives nothing in a registry without aliases; subscribe to $devices/# and $registries/#"
             );
         }
     }
@@ -152,7 +193,7 @@ impl Driver {
             tracing::warn!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
-                resource = %resource(&principal),
+                resource = %principal.resource_id(),
                 left_out,
                 "a client {what}"
             );
@@ -226,7 +267,7 @@ impl Driver {
         let catalog = self.core.catalog();
         self.log.emit(catalog, clock::wall_millis(), principal, || {
             EventKind::Connected {
-                credential: CredentialUsed::new(catalog, &resource(&principal), &credential),
+                credential: CredentialUsed::new(catalog, &principal, &credential),
                 address,
                 client_id,
             }

@@ -3,13 +3,13 @@
 //! Shards emit through a [`ConnectionLogSink`] and never wait: what finds it full is dropped, and counted by the log.
 
 use mainstay_core::{
-    ids::{Actor, Principal, ResourceId, SpaceId},
-    state::catalog::{Catalog, ResourceParent},
+    ids::{Actor, Principal},
+    state::catalog::Catalog,
     time::WallTime,
 };
 use tokio::sync::mpsc;
 
-use crate::storage::connection_log::{self, ConnectionEvent, EventKind};
+use crate::storage::connection_log::{self, ConnectionEvent, EventKind, ShortText};
 
 /// Where events go. A clone leads to the same place; the default takes nothing.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +56,7 @@ impl ConnectionLogSink {
         let event = ConnectionEvent {
             wall,
             principal,
+            user: user_name(catalog, &principal),
             what: what(),
         };
         match &self.end {
@@ -69,32 +70,29 @@ impl ConnectionLogSink {
     }
 }
 
-/// The resource whose credentials a principal uses.
-pub fn resource(principal: &Principal) -> ResourceId {
-    match (principal.actor, principal.space) {
-        (Actor::Device(id), _) => id,
-        (_, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
-    }
+/// The login name of a user, or its ID once it is deleted.
+fn user_name(catalog: Option<&Catalog>, principal: &Principal) -> Option<ShortText> {
+    let Actor::User(id) = principal.actor else {
+        return None;
+    };
+    let identity = catalog.and_then(|catalog| catalog.identity(&id));
+    let name = identity.map_or(id.as_str(), |identity| &*identity.settings.login);
+    Some(ShortText::new(name))
 }
 
-/// Whether the resource's log is off; a device's is its registry's.
+/// Devices and users follow the log options of their registry or broker.
 fn is_off(catalog: &Catalog, principal: &Principal) -> bool {
-    let disabled = |id: &ResourceId| {
-        let resource = catalog.get(id);
-        let log = resource.and_then(|resource| resource.settings.log.as_ref());
-        log.is_some_and(|log| log.disabled)
-    };
-    let id = resource(principal);
-    let parent = catalog.get(&id).and_then(|resource| match resource.parent {
-        ResourceParent::Device(registry) => Some(registry),
-        _ => None,
-    });
-    disabled(&id) || parent.is_some_and(|registry| disabled(&registry))
+    let space = catalog.get(&principal.space.id());
+    let log = space.and_then(|space| space.settings.log.as_ref());
+    log.is_some_and(|log| log.disabled)
 }
 
 #[cfg(test)]
 mod tests {
-    use mainstay_core::state::catalog::{LogOptions, Resource};
+    use mainstay_core::{
+        ids::ResourceId,
+        state::catalog::{LogOptions, Resource},
+    };
 
     use super::*;
     use crate::storage::connection_log::RefusedFilters;

@@ -34,13 +34,13 @@ use super::{
     placement::{ConnectionLimitReached, ConnectionLimits, Placement, ShardSeat},
     publish_quotas::Quotas,
     refused_login_lines::RefusedLogins,
-    resource,
     space_traffic::TrafficTable,
+    statistics_requests::StatisticsRequests,
 };
 use crate::{
     cluster::links::carrier::{Carriers, LinkedPeers, Links, OpenStream, PeerEvent, ShardSender},
     runtime::tasks::{Kind, Tasks, clock},
-    storage::connection_log::{ClientIdText, ConnectionLimit, EventKind, LoginFailure},
+    storage::connection_log::{ClientIdText, ConnectionLimit, EventKind, LoginFailure, ShortText},
 };
 
 /// Requests of all shards that wait for control. It drains them in batches; a full channel stops the shards'
@@ -87,6 +87,7 @@ struct Inner {
     table: ArcSwapOption<RoutingTable>,
     activities: ActivityTable,
     traffic: TrafficTable,
+    statistics: Arc<StatisticsRequests>,
     events: ConnectionLogSink,
     refused_logins: RefusedLogins,
     /// Between `Serve` and the next `Fence` or `Drain`.
@@ -117,7 +118,8 @@ impl Shards {
         let quotas = Arc::new(Quotas::new(options.quotas));
         let unread = NodeUnreadBytes::default();
         let placement = Arc::new(Placement::new(mailboxes.len()));
-        let traffic = TrafficTable::new(mailboxes.len(), placement.clone());
+        let traffic = TrafficTable::new(mailboxes.len(), placement.clone(), mailboxes.clone());
+        let statistics = Arc::new(StatisticsRequests::default());
         tasks.spawn(Kind::Watch, traffic.clone().take_samples());
         for (id, poll) in (0..count).map(ShardId).zip(polls) {
             let lease_end = options.lease_end.clone();
@@ -136,6 +138,7 @@ impl Shards {
                 activities: activities.clone(),
                 quotas: quotas.clone(),
                 traffic: traffic.clone(),
+                statistics: statistics.clone(),
             };
             let body = move || Driver::new(parts).run();
             tasks.spawn_thread(Kind::Shard, usize::from(id.0), body)?;
@@ -147,6 +150,7 @@ impl Shards {
             table: ArcSwapOption::empty(),
             activities,
             traffic,
+            statistics,
             events: options.events,
             refused_logins: RefusedLogins::default(),
             serving: AtomicBool::new(false),
@@ -230,18 +234,20 @@ impl Shards {
         &self,
         named: Principal,
         cause: LoginFailure,
+        detail: Option<&str>,
         address: SocketAddr,
         client_id: &str,
     ) {
         let admitted = self
             .inner
             .refused_logins
-            .admit(resource(&named), cause, clock::now());
+            .admit(named.resource_id(), cause, clock::now());
         let Some(left_out) = admitted else { return };
         let table = self.inner.table.load_full();
         let catalog = table.as_ref().map(|table| &table.catalog);
         let event = || EventKind::LoginRefused {
             cause,
+            detail: detail.map(ShortText::new),
             address,
             client_id: ClientIdText::new(client_id),
             left_out,
@@ -270,6 +276,10 @@ impl Shards {
     pub(super) fn submit(&self, submission: Submission, reply: Reply) {
         let shard = self.inner.placement.home(submission.principal.space);
         self.push(shard, Item::Submit(Box::new((submission, reply))));
+    }
+
+    pub(super) fn statistics_requests(&self) -> &StatisticsRequests {
+        &self.inner.statistics
     }
 
     pub(super) fn mailboxes(&self) -> &[Arc<Mailbox>] {
@@ -315,13 +325,14 @@ impl Carriers for Shards {
 impl ShardSender for Shards {
     fn push_event(&self, shard: ShardId, event: ShardEvent) {
         match &event {
-            ShardEvent::AdoptTable(table) => {
-                // Each shard is sent the same table.
-                if let Some(before) = self.inner.table.swap(Some(table.clone()))
-                    && !Arc::ptr_eq(&before, table)
-                {
-                    self.inner.traffic.forget_deleted(&before, table);
+            // Each shard is sent the same table, in order. Logins see it last, so that none reaches a shard before its user.
+            ShardEvent::AdoptTable(table) if shard.0 + 1 == self.count() => {
+                let table = Arc::clone(table);
+                self.push(shard, Item::Event(event));
+                if let Some(before) = self.inner.table.swap(Some(Arc::clone(&table))) {
+                    self.inner.traffic.forget_deleted(&before, &table);
                 }
+                return;
             }
             ShardEvent::Serve(_) => self.inner.serving.store(true, Ordering::SeqCst),
             ShardEvent::Fence | ShardEvent::Drain => {

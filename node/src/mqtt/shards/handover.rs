@@ -23,6 +23,16 @@ impl ListenerKind {
     /// All, for counters that start at zero.
     pub const ALL: [Self; 4] = [Self::Plain, Self::Tls, Self::Ws, Self::Wss];
 
+    /// Its key in `[listeners]`, by which routes name it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "mqtt",
+            Self::Tls => "mqtts",
+            Self::Ws => "ws",
+            Self::Wss => "wss",
+        }
+    }
+
     /// The label in metrics and logs.
     pub fn label(self) -> &'static str {
         match self {

@@ -30,13 +30,15 @@ mod read;
 mod refused_login_lines;
 mod scratch;
 mod space_traffic;
+mod statistics_requests;
+mod system_topics;
 #[cfg(test)]
 mod usage_test;
 
 pub use activity::ActivityTable;
 pub use activity_file::ActivityFile;
 pub use connection_count::{ConnectionCount, CountedConnection};
-pub use connection_log_sink::{ConnectionLogSink, resource};
+pub use connection_log_sink::ConnectionLogSink;
 pub use handle::{Options, REQUESTS, Shards};
 pub use handover::{Handover, ListenerKind};
 pub use placement::{ConnectionLimitReached, ConnectionLimits, ShardSeat};

@@ -96,7 +96,7 @@ impl Placement {
         let space = principal.space;
         let device = match principal.actor {
             Actor::Device(id) => Some(id),
-            Actor::Registry | Actor::Broker => None,
+            Actor::Registry | Actor::Broker | Actor::User(_) => None,
         };
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let own = device.and_then(|device| state.devices.get(&device));

@@ -72,7 +72,7 @@ impl Quotas {
     pub(super) fn of(&self, principal: &Principal) -> Option<Quota> {
         let device = match principal.actor {
             Actor::Device(id) => get(&self.devices, id, self.rates.device),
-            Actor::Registry | Actor::Broker => None,
+            Actor::Registry | Actor::Broker | Actor::User(_) => None,
         };
         let space = get(&self.spaces, principal.space, self.rates.space);
         (device.is_some() || space.is_some()).then_some(Quota { device, space })

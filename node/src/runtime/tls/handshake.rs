@@ -12,6 +12,7 @@ use tokio::{
 
 use super::{
     RecordError, TlsServer, TlsSession,
+    resolver::with_server_name,
     session::{MAX_RECORD, Progress},
 };
 
@@ -38,6 +39,8 @@ pub enum HandshakeError {
 #[derive(Debug)]
 pub struct TlsConnection {
     pub session: TlsSession,
+    /// The name that the client asked for (SNI), in lower case.
+    pub server_name: Option<Box<str>>,
     /// The beginning of a record.
     pub cipher: Vec<u8>,
     /// Decrypted bytes.
@@ -59,6 +62,7 @@ pub async fn shake_hands(
     let session = TlsSession::new(server)?;
     let mut incoming = TlsConnection {
         session,
+        server_name: None,
         cipher: first,
         plain: Vec::new(),
         closed: false,
@@ -111,9 +115,13 @@ impl TlsConnection {
 
     async fn advance(&mut self, stream: &mut TcpStream) -> Result<(), HandshakeError> {
         let mut out = Vec::new();
-        let result = self
-            .session
-            .receive(&mut self.cipher, &mut self.plain, &mut out);
+        let (result, server_name) = with_server_name(|| {
+            self.session
+                .receive(&mut self.cipher, &mut self.plain, &mut out)
+        });
+        if server_name.is_some() {
+            self.server_name = server_name;
+        }
         if !out.is_empty() {
             stream.write_all(&out).await?;
         }

@@ -1,6 +1,7 @@
 //! Which server certificate a client is shown: by the name that it asks for, and what it can verify.
 
 use std::{
+    cell::Cell,
     collections::{BTreeSet, HashMap},
     sync::Arc,
 };
@@ -14,6 +15,23 @@ use rustls::{
 
 use super::key_pair::KeyPair;
 use crate::runtime::logging;
+
+thread_local! {
+    /// rustls shows the server name only to the resolver: its unbuffered connection has no accessor.
+    static SERVER_NAME: Cell<Option<Box<str>>> = const { Cell::new(None) };
+}
+
+/// Runs a step of a handshake, and returns the server name if that step read a ClientHello with one.
+pub(super) fn with_server_name<T>(step: impl FnOnce() -> T) -> (T, Option<Box<str>>) {
+    // The API's handshakes on this thread leave theirs.
+    SERVER_NAME.set(None);
+    (step(), SERVER_NAME.take())
+}
+
+/// A server name as routes store it.
+pub fn canonical_server_name(name: &str) -> Box<str> {
+    name.trim_end_matches('.').to_ascii_lowercase().into()
+}
 
 /// Certificates by name. Whole tables are swapped; a handshake sees one.
 #[derive(Debug)]
@@ -102,6 +120,7 @@ impl Table {
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let (name, schemes) = (hello.server_name(), hello.signature_schemes());
+        SERVER_NAME.set(name.map(canonical_server_name));
         let table = self.0.load();
         let chosen = table.choose(name, schemes);
         if chosen.is_none() {

@@ -5,6 +5,7 @@
 //! the caller until the rest is there.
 
 use rustls::{
+    pki_types::CertificateDer,
     server::UnbufferedServerConnection,
     unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus},
 };
@@ -82,11 +83,15 @@ impl TlsSession {
 
     /// The certificate that the peer sent, DER; once the handshake is done, that is.
     pub(super) fn peer_certificate(&self) -> Option<&[u8]> {
+        self.peer_chain().first().map(|certificate| &**certificate)
+    }
+
+    /// That certificate and the others that came with it.
+    pub fn peer_chain(&self) -> &[CertificateDer<'static>] {
         if self.failed || !self.established {
-            return None;
+            return &[];
         }
-        let chain = self.inner.peer_certificates()?;
-        chain.first().map(|certificate| &**certificate)
+        self.inner.peer_certificates().unwrap_or_default()
     }
 
     /// Whether the handshake is done.

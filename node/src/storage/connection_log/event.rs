@@ -6,14 +6,14 @@
 use std::net::SocketAddr;
 
 use mainstay_core::{
-    ids::{Actor, Principal, ResourceId, SpaceId},
+    ids::{Actor, Principal, ResourceId},
     protocol::reason::CloseReason,
     shard::{PublishRefusal, Scope},
     state::catalog::{Catalog, Credential, ShownFingerprint},
     time::WallTime,
 };
 
-use super::{ClientIdText, RefusedFilters, TopicText};
+use super::{ClientIdText, RefusedFilters, ShortText, TopicText};
 
 /// One event of one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct ConnectionEvent {
     pub wall: WallTime,
     /// Whose credentials the connection used.
     pub principal: Principal,
+    /// The login name, if the principal is a user; empty for the anonymous one.
+    pub user: Option<ShortText>,
     pub what: EventKind,
 }
 
@@ -58,6 +60,11 @@ pub enum EventKind {
         /// Lines that were left out since the last one with this reason.
         left_out: u64,
     },
+    /// A message without permission was dropped, as the broker's label asks; the connection stays open.
+    MessageIgnored {
+        topic: TopicText,
+        left_out: u64,
+    },
     /// The client was accepted without its will.
     WillDropped {
         topic: TopicText,
@@ -66,6 +73,8 @@ pub enum EventKind {
     /// A login was refused.
     LoginRefused {
         cause: LoginFailure,
+        /// What is wrong with a certificate or token.
+        detail: Option<ShortText>,
         /// The client's own address.
         address: SocketAddr,
         client_id: ClientIdText,
@@ -99,11 +108,16 @@ pub enum LoginFailure {
     UnknownCertificate,
     /// A certificate of a kind or date that is not accepted.
     BadCertificate,
+    BadToken,
+    /// The certificate or token is valid, but its user or device does not exist and was not created.
+    NoIdentity,
     /// The certificate is that of this ID, and the user name is another one's.
     OtherUserName,
     BadClientId,
     /// The credential is right, and its registry is disabled.
     Disabled,
+    /// The credential is right, and its user or device is disabled.
+    IdentityDisabled,
     /// The CONNECT asks for a protocol version or feature that is not available; the credential was not checked.
     Unsupported(&'static str),
 }
@@ -124,12 +138,19 @@ pub enum PublishLimit {
 }
 
 /// The credential that a connection used, as it is shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CredentialUsed {
     /// A certificate; without its fingerprint where it was removed before it could be looked up.
     Certificate(Option<ShownFingerprint>),
     /// The password of this ID.
     Password(ResourceId),
+    /// The same for a user, whose line need not have the wording of Yandex IoT Core.
+    UserPassword(ResourceId),
+    /// A certificate of the issuer with this name.
+    Issued(ShortText),
+    /// A JWT of the issuer with this name.
+    Token(ShortText),
+    Anonymous,
 }
 
 /// Why a connection ended.
@@ -144,13 +165,21 @@ pub enum DisconnectCause {
 }
 
 impl CredentialUsed {
-    /// How a credential of a resource is shown.
-    pub fn new(catalog: Option<&Catalog>, resource: &ResourceId, credential: &Credential) -> Self {
-        let fingerprint = match credential {
-            Credential::Password(id) => return Self::Password(*id),
-            Credential::Certificate(fingerprint) => fingerprint,
+    /// How a credential of a principal is shown.
+    pub fn new(catalog: Option<&Catalog>, principal: &Principal, credential: &Credential) -> Self {
+        let name = |id: &ResourceId| {
+            let issuer = catalog.and_then(|catalog| catalog.issuer(&principal.space, id));
+            ShortText::new(issuer.map_or("removed", |issuer| &*issuer.name))
         };
-        let resource = catalog.and_then(|catalog| catalog.get(resource));
+        let fingerprint = match (credential, principal.actor) {
+            (Credential::Password(id), Actor::User(_)) => return Self::UserPassword(*id),
+            (Credential::Password(id), _) => return Self::Password(*id),
+            (Credential::Issued(issuance, _), _) => return Self::Issued(name(&issuance.issuer)),
+            (Credential::Token(issuance), _) => return Self::Token(name(&issuance.issuer)),
+            (Credential::Anonymous, _) => return Self::Anonymous,
+            (Credential::Certificate(fingerprint), _) => fingerprint,
+        };
+        let resource = catalog.and_then(|catalog| catalog.get(&principal.resource_id()));
         let shown = resource.and_then(|resource| {
             let mut certificates = resource.certificates.iter();
             certificates.find(|certificate| certificate.fingerprint == *fingerprint)
@@ -160,12 +189,11 @@ impl CredentialUsed {
 }
 
 impl ConnectionEvent {
-    /// In whose log it stands: a registry's log has what was done with the registry's own credentials, not what its
-    /// devices did.
+    /// In whose log it stands: that of a registry or broker has its own login and its users, but not its devices.
     pub fn resource(&self) -> ResourceId {
-        match (self.principal.actor, self.principal.space) {
-            (Actor::Device(device), _) => device,
-            (Actor::Registry | Actor::Broker, SpaceId::Registry(id) | SpaceId::Broker(id)) => id,
+        match self.principal.actor {
+            Actor::Device(device) => device,
+            Actor::Registry | Actor::Broker | Actor::User(_) => self.principal.space.id(),
         }
     }
 }

@@ -9,6 +9,8 @@ pub(super) const SHOWN_CLIENT_ID_BYTES: usize = 256;
 pub(super) const SHOWN_TOPIC_BYTES: usize = 1_024;
 /// Bytes of all filters together that a line shows: two of the longest, or many of the usual ones.
 pub(super) const FILTERS_BYTES: usize = 2_048;
+/// Bytes of a [`ShortText`] that a line shows, escapes counted: as many as a login name may have.
+pub(super) const SHOWN_TEXT_BYTES: usize = 256;
 /// Filters that a line shows.
 const FILTERS: usize = 32;
 
@@ -37,6 +39,17 @@ impl ClientIdText {
     /// Copies at most 256 bytes.
     pub fn new(text: &str) -> Self {
         Self(Excerpt::new(text, SHOWN_CLIENT_ID_BYTES))
+    }
+}
+
+/// The name of a user or an issuer, or the details of a refusal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShortText(pub(super) Excerpt);
+
+impl ShortText {
+    /// Copies at most 256 bytes.
+    pub fn new(text: &str) -> Self {
+        Self(Excerpt::new(text, SHOWN_TEXT_BYTES))
     }
 }
 

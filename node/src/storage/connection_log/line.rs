@@ -8,15 +8,26 @@ use mainstay_core::{
 };
 
 use super::{
-    ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, Level, LoginFailure, PublishLimit,
-    RefusedFilters, TopicText,
+    ConnectionEvent, ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, Level,
+    LoginFailure, PublishLimit, RefusedFilters, ShortText, TopicText,
     escape::push_quoted,
-    excerpt::{FILTERS_BYTES, SHOWN_CLIENT_ID_BYTES, SHOWN_TOPIC_BYTES},
+    excerpt::{FILTERS_BYTES, SHOWN_CLIENT_ID_BYTES, SHOWN_TEXT_BYTES, SHOWN_TOPIC_BYTES},
 };
 
 const RETAINED_FULL: &str = "the registry or broker has as many retained messages as it may";
 /// Bytes of a line at most: all filters that it shows, quotes, what was cut, and the words around them.
 pub(super) const MESSAGE_BYTES: usize = 2_560;
+/// Bytes that the name of a user adds at most.
+pub(super) const USER_BYTES: usize = SHOWN_TEXT_BYTES + 32;
+
+/// As [`message_of`], with the name of a user at the end.
+pub(super) fn line_of(event: &ConnectionEvent) -> (Level, String) {
+    let (level, mut line) = message_of(&event.what);
+    if let Some(user) = &event.user {
+        push_field(&mut line, ", user: ", user);
+    }
+    (level, line)
+}
 
 /// The line of an event, on one line of the terminal, whatever the client sent.
 pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
@@ -28,13 +39,8 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
             address,
             client_id,
         } => {
-            let _ = match credential {
-                CredentialUsed::Certificate(Some(shown)) => {
-                    write!(line, "connected, cert: \"{shown}\"")
-                }
-                CredentialUsed::Certificate(None) => write!(line, "connected, cert: \"removed\""),
-                CredentialUsed::Password(id) => write!(line, "connected, password: \"{id}\""),
-            };
+            line.push_str("connected, ");
+            push_credential(&mut line, credential);
             let _ = write!(line, ", address: \"{address}\", clientID: ");
             push_quoted(&mut line, &client_id.0, SHOWN_CLIENT_ID_BYTES);
             Level::Info
@@ -77,6 +83,12 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
             push_left_out(&mut line, *left_out);
             Level::Warn
         }
+        EventKind::MessageIgnored { topic, left_out } => {
+            line.push_str("publish ignored: ");
+            push_refusal(&mut line, PublishRefusal::NotAuthorized, topic);
+            push_left_out(&mut line, *left_out);
+            Level::Warn
+        }
         EventKind::WillDropped { topic, why } => {
             line.push_str("will dropped: ");
             push_refusal(&mut line, *why, topic);
@@ -84,15 +96,16 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
         }
         EventKind::LoginRefused {
             cause,
+            detail,
             address,
             client_id,
             left_out,
         } => {
-            let why = why_refused(*cause);
-            let _ = write!(
-                line,
-                "login refused: {why}, address: \"{address}\", clientID: "
-            );
+            let _ = write!(line, "login refused: {}", why_refused(*cause));
+            if let Some(detail) = detail {
+                push_field(&mut line, ": ", detail);
+            }
+            let _ = write!(line, ", address: \"{address}\", clientID: ");
             push_quoted(&mut line, &client_id.0, SHOWN_CLIENT_ID_BYTES);
             push_left_out(&mut line, (*left_out).into());
             Level::Warn
@@ -127,6 +140,23 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
     (level, line)
 }
 
+fn push_credential(line: &mut String, credential: &CredentialUsed) {
+    let _ = match credential {
+        CredentialUsed::Certificate(Some(shown)) => write!(line, "cert: \"{shown}\""),
+        CredentialUsed::Certificate(None) => write!(line, "cert: \"removed\""),
+        CredentialUsed::Password(id) => write!(line, "password: \"{id}\""),
+        CredentialUsed::UserPassword(id) => write!(line, "passwordID: \"{id}\""),
+        CredentialUsed::Issued(issuer) => return push_field(line, "cert issuer: ", issuer),
+        CredentialUsed::Token(issuer) => return push_field(line, "token issuer: ", issuer),
+        CredentialUsed::Anonymous => write!(line, "anonymous"),
+    };
+}
+
+fn push_field(line: &mut String, label: &str, text: &ShortText) {
+    line.push_str(label);
+    push_quoted(line, &text.0, SHOWN_TEXT_BYTES);
+}
+
 fn why_refused(cause: LoginFailure) -> &'static str {
     match cause {
         LoginFailure::WrongPassword => "wrong password",
@@ -136,6 +166,9 @@ fn why_refused(cause: LoginFailure) -> &'static str {
         LoginFailure::NoCredential => "neither password nor client certificate",
         LoginFailure::UnknownCertificate => "unknown client certificate",
         LoginFailure::BadCertificate => "client certificate not accepted",
+        LoginFailure::BadToken => "token not accepted",
+        LoginFailure::NoIdentity => "no user or device for the certificate or token",
+        LoginFailure::IdentityDisabled => "the user or device is disabled",
         LoginFailure::OtherUserName => "the user name is not that of the client certificate",
         LoginFailure::BadClientId => "client ID too long, or empty for a persistent session",
         LoginFailure::Disabled => "the registry is disabled",
@@ -209,6 +242,7 @@ fn words(why: CloseReason) -> &'static str {
         CloseReason::DiskFull => "no room on the cluster's disks or in its memory",
         CloseReason::Quota => RETAINED_FULL,
         CloseReason::Rebalance => "connections are spread evenly over the nodes",
+        CloseReason::TokenExpired => "token expired",
         // Reasons that are added to core show their label until they have words here.
         #[allow(unreachable_patterns)]
         other => other.label(),

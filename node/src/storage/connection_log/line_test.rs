@@ -1,15 +1,19 @@
 //! Lines are the service's, and nothing that a client sends changes their shape.
 
 use mainstay_core::{
-    protocol::reason::CloseReason, shard::PublishRefusal, state::catalog::ShownFingerprint,
+    ids::{Actor, Principal, ResourceId, SpaceId},
+    protocol::reason::CloseReason,
+    shard::PublishRefusal,
+    state::catalog::ShownFingerprint,
+    time::WallTime,
 };
 use proptest::prelude::*;
 
 use super::{
-    ClientIdText, CredentialUsed, DisconnectCause, EventKind, Level, LoginFailure, RefusedFilters,
-    TopicText,
+    ClientIdText, ConnectionEvent, CredentialUsed, DisconnectCause, EventKind, Level, LoginFailure,
+    RefusedFilters, ShortText, TopicText,
     escape::shows,
-    line::{MESSAGE_BYTES, message_of},
+    line::{MESSAGE_BYTES, USER_BYTES, line_of, message_of},
 };
 
 const CERT: &str = "0102030405060708090a0b0c0d0e0f1011121314";
@@ -24,6 +28,26 @@ fn connected(client_id: &str) -> EventKind {
         address: "192.0.2.7:50123".parse().unwrap(),
         client_id: ClientIdText::new(client_id),
     }
+}
+
+#[test]
+fn the_name_of_a_user_is_quoted_and_bounded() {
+    let id = ResourceId::from_random([1; 17]);
+    let line = |name: &str| {
+        let event = ConnectionEvent {
+            wall: WallTime(0),
+            principal: Principal {
+                space: SpaceId::Broker(id),
+                actor: Actor::User(id),
+            },
+            user: Some(ShortText::new(name)),
+            what: denied("t"),
+        };
+        line_of(&event).1
+    };
+    let (_, message) = message_of(&denied("t"));
+    assert_eq!(line("a\n"), format!("{message}, user: \"a\\n\""));
+    assert!(line(&"\u{202e}".repeat(1_000)).len() <= message.len() + USER_BYTES);
 }
 
 fn denied(topic: &str) -> EventKind {
@@ -106,6 +130,7 @@ fn ours_say_who_came_by_password_and_why_a_connection_ended() {
     );
     let refused_login = |left_out| EventKind::LoginRefused {
         cause: LoginFailure::WrongPassword,
+        detail: None,
         address: "192.0.2.7:50123".parse().unwrap(),
         client_id: ClientIdText::new("a\"b"),
         left_out,

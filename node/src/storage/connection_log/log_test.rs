@@ -31,6 +31,7 @@ fn event(wall: i64, actor: Actor, what: EventKind) -> ConnectionEvent {
             space: SpaceId::Registry(id(REGISTRY)),
             actor,
         },
+        user: None,
         what,
     }
 }

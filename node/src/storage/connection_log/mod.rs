@@ -33,7 +33,7 @@ pub use event::{
     ConnectionEvent, ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, LoginFailure,
     PublishLimit,
 };
-pub use excerpt::{ClientIdText, RefusedFilters, TopicText};
+pub use excerpt::{ClientIdText, RefusedFilters, ShortText, TopicText};
 pub use level::{Level, Levels};
 pub use log::{ConnectionLogStore, Options};
 pub use read::{LogLine, LogPage, Order, Query, ReadError};

@@ -39,6 +39,7 @@ pub fn verdict(catalog: &Catalog, id: &ResourceId) -> LoggingPolicy {
     }
     let owner = match &resource.parent {
         ResourceParent::Device(registry) => catalog.get(registry),
+        ResourceParent::User(space) => catalog.get(&space.id()),
         ResourceParent::Registry(_) | ResourceParent::Broker(_) => Some(resource),
     };
     let Some(owner) = owner.filter(|owner| owner.status != Status::Deleting) else {

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     ConnectionEvent, Level, LineId, LoggingPolicy, Rule,
     bucket::{self, Bucket},
-    line::message_of,
+    line::line_of,
     metrics::{LeftOutCause, bytes, dropped, events},
     pace::{LINES_A_SECOND, Pace, PaceDecision},
     record::Record,
@@ -132,7 +132,7 @@ impl Writer {
 
     fn take_event(&mut self, event: &ConnectionEvent) {
         let resource = event.resource();
-        let (mut level, mut message) = message_of(&event.what);
+        let (mut level, mut message) = line_of(event);
         let verdict = self
             .rule
             .get()

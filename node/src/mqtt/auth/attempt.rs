@@ -1,0 +1,161 @@
+//! What a client presents at login, and which space and identities that refers to. Nothing here verifies anything.
+
+use std::{fmt, net::IpAddr};
+
+use mainstay_core::{
+    ids::{Principal, ResourceId, SpaceId},
+    state::catalog::{Catalog, Fingerprint, LoginRoute, Password},
+};
+use rustls::pki_types::CertificateDer;
+
+use crate::runtime::tls::ClientCertificate;
+
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The client's own address, not its balancer's where that is known.
+    pub address: IpAddr,
+    /// The listener's name in the configuration.
+    pub listener: &'a str,
+    /// The TLS server name, in lower case.
+    pub server_name: Option<&'a str>,
+    pub username: Option<&'a str>,
+    pub password: Option<&'a [u8]>,
+    /// What the TLS handshake says of the client's certificate.
+    pub certificate: Option<&'a ClientCertificate>,
+    /// The certificates that the client sent, its own first.
+    pub chain: &'a [CertificateDer<'static>],
+}
+
+/// A user name within its scope. Failed logins are counted by this, so that each tenant has its own count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ScopedName<'a> {
+    /// `None` for a resource ID, which is unique in the cluster.
+    pub(super) space: Option<SpaceId>,
+    pub(super) name: &'a str,
+}
+
+/// An identity that a user name may refer to.
+pub(super) struct Candidate<'a> {
+    pub(super) name: ScopedName<'a>,
+    pub(super) principal: Principal,
+    pub(super) passwords: &'a [Password],
+}
+
+impl<'a> Attempt<'a> {
+    /// Whose login it would be: the owner of a certificate that is used, else the owner of the user name, which is not proven.
+    pub fn named(&self, catalog: &Catalog) -> Option<Principal> {
+        let fingerprint = self.fingerprint().filter(|_| self.password().is_none());
+        fingerprint
+            .and_then(|fingerprint| catalog.certificate_owner(&fingerprint))
+            .or_else(|| Some(self.candidates(catalog).next()?.principal))
+    }
+
+    /// Whether the login may turn out to be one of a principal that satisfies `is_wanted`. Costs no hash.
+    pub fn may_be(&self, catalog: &Catalog, is_wanted: impl Fn(Principal) -> bool) -> bool {
+        if self.username.is_none() || self.password.is_none() {
+            return true;
+        }
+        let has_issuer = |space| catalog.issuers(&space).next().is_some();
+        self.candidates(catalog).any(|one| is_wanted(one.principal))
+            || (!self.is_password_login_by_id(catalog)
+                && self.space(catalog).is_some_and(has_issuer))
+            || (self.username().is_none() && self.password().is_none())
+    }
+
+    /// Clients that always send both fields leave them empty to mean none.
+    pub(super) fn username(&self) -> Option<&'a str> {
+        self.username.filter(|name| !name.is_empty())
+    }
+
+    pub(super) fn password(&self) -> Option<&'a [u8]> {
+        self.password.filter(|password| !password.is_empty())
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        match self.certificate? {
+            ClientCertificate::Proven(proven) => Some(proven.fingerprint()),
+            ClientCertificate::Vouched(vouched) => Some(vouched.fingerprint()),
+            ClientCertificate::Unproven(_) => None,
+        }
+    }
+
+    pub(super) fn route(&self, catalog: &Catalog) -> Option<LoginRoute> {
+        catalog.route_for(self.server_name, self.listener)
+    }
+
+    /// The space whose issuers the login is checked against.
+    pub(super) fn space(&self, catalog: &Catalog) -> Option<SpaceId> {
+        self.login_name(catalog).space
+    }
+
+    /// The user name without its prefix, in the space that the prefix or else the route selects.
+    pub(super) fn login_name(&self, catalog: &Catalog) -> ScopedName<'a> {
+        self.prefixed(catalog)
+            .unwrap_or_else(|| self.routed(catalog))
+    }
+
+    /// The user name as an ID, whether or not a resource has it.
+    pub(super) fn id(&self) -> Option<ScopedName<'a>> {
+        let name = self.username?;
+        let is_id = name.parse::<ResourceId>().is_ok();
+        is_id.then_some(ScopedName { space: None, name })
+    }
+
+    pub(super) fn is_password_login_by_id(&self, catalog: &Catalog) -> bool {
+        let owner = self.id().and_then(|id| id.find(catalog));
+        owner.is_some_and(|owner| !owner.passwords.is_empty())
+    }
+
+    /// The owner of the ID, of the name after the prefix, and of the whole name in the route's space. Tenants choose the IDs that
+    /// they import, so an ID must not hide a login name: the password decides.
+    pub(super) fn candidates<'b>(
+        &self,
+        catalog: &'b Catalog,
+    ) -> impl Iterator<Item = Candidate<'b>> + use<'a, 'b>
+    where
+        'a: 'b,
+    {
+        let routed = Some(self.routed(catalog)).filter(|name| name.space.is_some());
+        let names = [self.id(), self.prefixed(catalog), routed];
+        let found = names.map(|name| name?.find(catalog));
+        found.into_iter().flatten()
+    }
+
+    /// Splits `SPACE_ID/NAME` only at the ID of an existing registry or broker, since login names may contain a slash.
+    fn prefixed(&self, catalog: &Catalog) -> Option<ScopedName<'a>> {
+        let (prefix, name) = self.username?.split_once('/')?;
+        let space = Some(catalog.space(&prefix.parse().ok()?)?);
+        Some(ScopedName { space, name })
+    }
+
+    fn routed(&self, catalog: &Catalog) -> ScopedName<'a> {
+        ScopedName {
+            space: self.route(catalog).map(|route| route.space),
+            name: self.username.unwrap_or_default(),
+        }
+    }
+}
+
+impl<'a> ScopedName<'a> {
+    fn find(self, catalog: &'a Catalog) -> Option<Candidate<'a>> {
+        let id = match self.space {
+            None => self.name.parse().ok()?,
+            // The empty name is that of the anonymous user.
+            Some(_) if self.name.is_empty() => return None,
+            Some(space) => catalog.login_named(&space, self.name)?,
+        };
+        let (principal, passwords) = catalog.login(&id)?;
+        Some(Candidate {
+            name: self,
+            principal,
+            passwords,
+        })
+    }
+}
+
+impl fmt::Debug for Attempt<'_> {
+    /// Without the credentials.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Attempt({}, {})", self.address, self.listener)
+    }
+}

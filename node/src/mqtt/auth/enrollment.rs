@@ -1,0 +1,223 @@
+//! Finds the user or device that a certificate or token names, and creates it at its first login if its issuer may.
+//!
+//! Only a new identity or a changed attribute costs an entry in the Raft log. Apply decides between concurrent first logins.
+
+use mainstay_core::{
+    ids::{Actor, Principal, ResourceId, SpaceId},
+    limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES},
+    state::{
+        catalog::{AccessEdit, Catalog, Change, Credential, Edit},
+        replica::{Outcome, Refusal},
+    },
+};
+
+use super::issued::{IssuedLogin, Proof};
+use crate::{
+    cluster::control::{self, Unavailable},
+    runtime::{random, tasks::clock},
+};
+
+/// The API's limit for the name of a device.
+const DEVICE_NAME_CHARS: usize = 50;
+
+/// Why a valid certificate or token does not log in.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EnrollmentRefusal {
+    #[error("no user or device has the login name, and the issuer does not create any")]
+    Unknown,
+    #[error("the issuer has reached its limit of {0} created users or devices")]
+    CreateLimit(u32),
+    #[error("the login name must have 1 to {LOGIN_NAME_BYTES} bytes and no control characters")]
+    InvalidName,
+    #[error("the login name of a new user or device must not contain /, + or #")]
+    TopicCharacters,
+    #[error("an attribute exceeds {ATTRIBUTE_BYTES} bytes")]
+    LongAttribute,
+    #[error("the login name belongs to a user, but the issuer is for devices")]
+    NotDevice,
+    #[error("the login name belongs to a device, but the issuer is for users")]
+    NotUser,
+    #[error("the registry is disabled")]
+    RegistryDisabled,
+    #[error("the user or device cannot be stored: {0}")]
+    Refused(Refusal),
+    #[error("the user or device cannot be stored: {0}")]
+    Unavailable(#[from] Unavailable),
+    #[error("the user or device changed during the login")]
+    Changed,
+}
+
+impl EnrollmentRefusal {
+    /// Whether the same login may succeed when it is repeated.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::Changed)
+    }
+}
+
+/// The principal and credential of a verified login. The caller refuses a disabled principal.
+pub(super) async fn identify(
+    control: Option<&control::Handle>,
+    catalog: &Catalog,
+    space: SpaceId,
+    login: &IssuedLogin,
+) -> Result<(Principal, Credential), EnrollmentRefusal> {
+    check_texts(login)?;
+    match find(catalog, space, login)? {
+        Some(known) if is_current(catalog, &known, login) || catalog.is_disabled(&known) => {
+            return Ok((known, credential(catalog, &known, login)));
+        }
+        Some(_) => {}
+        None => check_creation(catalog, space, login)?,
+    }
+
+    let control = control.ok_or(Unavailable::NoQuorum)?;
+    let id = random::resource_id().map_err(|_| Unavailable::NoQuorum)?;
+    // Waits for all nodes, so that the shards know the identity, and connections with its old attributes are closed.
+    let (outcome, state) = control.change(enroll(space, id, login)).await?;
+    if let Outcome::Refused(refusal) = outcome {
+        return Err(EnrollmentRefusal::Refused(refusal));
+    }
+    let catalog = state.catalog();
+    if catalog.get(&id).is_some() {
+        audit(catalog, id, login);
+    }
+    let principal = find(catalog, space, login)?;
+    let principal = principal.filter(|principal| is_current(catalog, principal, login));
+    let principal = principal.ok_or(EnrollmentRefusal::Changed)?;
+    Ok((principal, credential(catalog, &principal, login)))
+}
+
+fn check_texts(login: &IssuedLogin) -> Result<(), EnrollmentRefusal> {
+    let name = &login.login;
+    if !(1..=LOGIN_NAME_BYTES).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(EnrollmentRefusal::InvalidName);
+    }
+    let mut values = login.attributes.values();
+    if values.any(|value| value.len() > ATTRIBUTE_BYTES) {
+        return Err(EnrollmentRefusal::LongAttribute);
+    }
+    Ok(())
+}
+
+/// By login name; an issuer for devices may also name a device by its ID.
+fn find(
+    catalog: &Catalog,
+    space: SpaceId,
+    login: &IssuedLogin,
+) -> Result<Option<Principal>, EnrollmentRefusal> {
+    let is_for_devices = login.issuer.settings.is_for_devices;
+    let device = || {
+        let id = login.login.parse().ok()?;
+        (is_for_devices && catalog.device_in(&space.id(), &id)).then_some(id)
+    };
+    let id = catalog.login_named(&space, &login.login).or_else(device);
+    let Some((principal, _)) = id.and_then(|id| catalog.login(&id)) else {
+        return Ok(None);
+    };
+    match (matches!(principal.actor, Actor::Device(_)), is_for_devices) {
+        (true, false) => Err(EnrollmentRefusal::NotUser),
+        (false, true) => Err(EnrollmentRefusal::NotDevice),
+        _ => Ok(Some(principal)),
+    }
+}
+
+/// Whether the stored attributes are those of this login. Devices have none.
+fn is_current(catalog: &Catalog, principal: &Principal, login: &IssuedLogin) -> bool {
+    let Actor::User(id) = principal.actor else {
+        return true;
+    };
+    catalog.identity(&id).is_some_and(|identity| {
+        let mut attributes = login.attributes.iter();
+        attributes.all(|(name, value)| identity.settings.attributes.get(name) == Some(value))
+    })
+}
+
+/// Apply checks the limit too; refusing here keeps a client that retries from writing to the log.
+fn check_creation(
+    catalog: &Catalog,
+    space: SpaceId,
+    login: &IssuedLogin,
+) -> Result<(), EnrollmentRefusal> {
+    let limit = login.issuer.settings.create_limit;
+    if limit == 0 {
+        return Err(EnrollmentRefusal::Unknown);
+    }
+    if catalog.created_by(&login.issuer.id) >= limit {
+        return Err(EnrollmentRefusal::CreateLimit(limit));
+    }
+    if login.login.contains(['/', '+', '#']) {
+        return Err(EnrollmentRefusal::TopicCharacters);
+    }
+    let owner = catalog.login(&space.id());
+    if owner.is_some_and(|(owner, _)| catalog.is_disabled(&owner)) {
+        return Err(EnrollmentRefusal::RegistryDisabled);
+    }
+    Ok(())
+}
+
+fn enroll(space: SpaceId, id: ResourceId, login: &IssuedLogin) -> Change {
+    let edit = AccessEdit::Enroll {
+        space,
+        issuer: login.issuer.id,
+        id,
+        login: login.login.as_str().into(),
+        device_name: device_name(&login.login).into(),
+        attributes: login.attributes.clone(),
+    };
+    Change {
+        at: clock::wall_millis(),
+        edit: Edit::Access(Box::new(edit)),
+        operation: None,
+    }
+}
+
+/// The closest name that the API accepts for a device.
+fn device_name(login: &str) -> String {
+    let allowed = |c: char| {
+        if c.is_ascii_alphanumeric() || c == '_' {
+            c
+        } else {
+            '-'
+        }
+    };
+    login.chars().take(DEVICE_NAME_CHARS).map(allowed).collect()
+}
+
+fn credential(catalog: &Catalog, principal: &Principal, login: &IssuedLogin) -> Credential {
+    let issuance = catalog.issuance(&login.issuer, &principal.resource_id());
+    match login.proof {
+        Proof::Certificate(serial) => Credential::Issued(issuance, serial),
+        Proof::Token { .. } => Credential::Token(issuance),
+    }
+}
+
+/// A line in the form of the API's audit lines, with the issuer as its subject.
+fn audit(catalog: &Catalog, id: ResourceId, login: &IssuedLogin) {
+    let folder = catalog.get(&id).and_then(|created| catalog.folder(created));
+    let kind = if login.issuer.settings.is_for_devices {
+        "Device"
+    } else {
+        "User"
+    };
+    tracing::info!(
+        target: "audit",
+        event = %format_args!("yandex.cloud.audit.mainstay.Enroll{kind}"),
+        subject = login.issuer.id.as_str(),
+        resource = id.as_str(),
+        folder = folder.as_ref().map(|folder| folder.as_str()),
+        login = login.login.as_str(),
+        result = %"Ok",
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_name_has_only_what_the_api_accepts() {
+        assert_eq!(device_name("pump_1-a"), "pump_1-a");
+        assert_eq!(device_name("pü.example.org"), "p--example-org");
+        assert_eq!(device_name(&"x".repeat(256)).len(), DEVICE_NAME_CHARS);
+    }
+}

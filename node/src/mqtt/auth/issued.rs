@@ -1,0 +1,28 @@
+//! What a verified certificate or token says about its holder.
+//!
+//! `ca` and `jwt` produce it, and `enrollment` finds or creates the user or device that it names.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mainstay_core::{
+    state::catalog::{Issuer, SerialHash},
+    time::WallTime,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuedLogin {
+    /// As it was when the proof was verified.
+    pub issuer: Arc<Issuer>,
+    pub login: String,
+    pub attributes: BTreeMap<Arc<str>, Arc<str>>,
+    pub proof: Proof,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    Certificate(SerialHash),
+    /// The connection is closed at `expires_at`.
+    Token {
+        expires_at: WallTime,
+    },
+}
