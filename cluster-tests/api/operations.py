@@ -94,20 +94,20 @@ def test_a_token_is_created_and_revoked_over_the_network(cluster):
 
 
 def test_only_the_named_node_drains_and_leaves():
-    with Cluster(4) as cluster:
+    with Cluster() as cluster:
         wait_until_steady(cluster)
-        api = cluster.apis[3]
+        api = cluster.apis[2]
         status, body = api.call("POST", f"{V1}/nodes/n0:drain", {})
-        assert status == 400 and 'reached n3 but names "n0"' in body["message"], body
-        assert cluster.is_ready(0) and cluster.is_ready(3)
-        assert api.good("POST", f"{V1}/nodes/n3:drain", {"perSecond": 10})["othersReady"]
-        assert not cluster.is_ready(3) and api.get(f"{V1}/cluster")["drainingConnections"] == "0"
-        audit_line(cluster, "mainstay.DrainNode", "n3", "Ok")
-        api.good("POST", f"{V1}/nodes/n3:undrain", {})
-        cluster.wait_ready(3)
-        api.good("POST", f"{V1}/nodes/n3:leave", {})
-        until("n3 exits", lambda: has_ended(cluster.nodes[3]["pid"]), 2 * READY_SECONDS)
-        until("n3 is no member", lambda: len(cluster.status()["members"]) == 3, READY_SECONDS)
+        assert status == 400 and 'reached n2 but names "n0"' in body["message"], body
+        assert cluster.is_ready(0) and cluster.is_ready(2)
+        assert api.good("POST", f"{V1}/nodes/n2:drain", {"perSecond": 10})["othersReady"]
+        assert not cluster.is_ready(2) and api.get(f"{V1}/cluster")["drainingConnections"] == "0"
+        audit_line(cluster, "mainstay.DrainNode", "n2", "Ok")
+        api.good("POST", f"{V1}/nodes/n2:undrain", {})
+        cluster.wait_ready(2)
+        api.good("POST", f"{V1}/nodes/n2:leave", {})
+        until("n2 exits", lambda: has_ended(cluster.nodes[2]["pid"]), 2 * READY_SECONDS)
+        until("n2 is no member", lambda: len(cluster.status()["members"]) == 2, READY_SECONDS)
 
 
 @pytest.fixture(scope="module")
@@ -122,7 +122,7 @@ def released():
 @pytest.mark.parametrize("is_node_released", [False, True])
 def test_node_and_command_line_may_be_of_different_releases(released, is_node_released):
     nodes, program = (released, binary()) if is_node_released else (binary(), released)
-    with Cluster(5, program=nodes) as cluster:
+    with Cluster(program=nodes) as cluster:
 
         def run(*arguments, node=0):
             line = [program, *arguments, "--data", cluster.data / f"n{node}"]
@@ -140,7 +140,7 @@ def test_node_and_command_line_may_be_of_different_releases(released, is_node_re
             return [member["name"] for member in value("cluster", "status")["members"]]
 
         wait_until_steady(cluster)
-        assert len(members()) == 5
+        assert len(members()) == 3
         token = value("token", "create", "--role", "viewer", "--folder", "f", "--name", "t", "--expires", "1h")
         assert (token["role"], token["folder_id"], token["name"]) == ("viewer", "f", "t") and token["expires_at"]
         assert token["id"] in command("token", "list")
@@ -151,14 +151,16 @@ def test_node_and_command_line_may_be_of_different_releases(released, is_node_re
         command("token", "service-account", "delete", account)
         assert value("token", "service-account", "list") == []
         assert value("cluster", "finalize")["held_by"] == []
-        assert len(value("cluster", "rebalance", "--rate", "5")["nodes"]) == 5
+        assert len(value("cluster", "rebalance", "--rate", "5")["nodes"]) == 3
         assert value("node", "drain", "--rate", "5", "--wait") == {"connections": 0}
         assert not cluster.is_ready(0)
         command("node", "undrain")
         cluster.wait_ready(0)
-        command("node", "leave", node=4)
-        cluster.end_node(3, signal.SIGKILL)
-        # It is refused until n3 has been unreachable for some seconds.
-        removed = until("n3 is removed", lambda: run("cluster", "remove", "n3", "--json").stdout, READY_SECONDS, 0.5)
-        assert json.loads(removed)["name"] == "n3"
-        until("three members are left", lambda: members() == ["n0", "n1", "n2"], READY_SECONDS)
+        cluster.end_node(2, signal.SIGKILL)
+        # It is refused until n2 has been unreachable for some seconds.
+        removed = until("n2 is removed", lambda: run("cluster", "remove", "n2", "--json").stdout, READY_SECONDS, 0.5)
+        assert json.loads(removed)["name"] == "n2"
+        until("two members are left", lambda: members() == ["n0", "n1"], READY_SECONDS)
+        wait_until_steady(cluster)
+        command("node", "leave", node=1)
+        until("one member is left", lambda: members() == ["n0"], READY_SECONDS)
