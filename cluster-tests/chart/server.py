@@ -115,6 +115,8 @@ class Server:
                     (folder / file).write_text(self.mainstay(*words))
                 case ["mainstay", *words]:
                     printed = self.mainstay(*words)
+                case ["mosquitto_pub" | "mosquitto_sub", *_] as words:
+                    printed = self.outside(*self.enter(), *words)
                 case ["useradd", *words]:
                     self.outside("useradd", "--prefix", str(self.root), *words)
                 case ["chown", "-R", "mainstay:", *paths]:
@@ -128,6 +130,9 @@ class Server:
                 case ["docker", "run", *words]:
                     self.node = self.container(words)
                     until("the container serves", lambda: self.probe("/readyz") == 200, WAIT)
+                case ["docker", "exec", "mainstay", "/mainstay", *words]:
+                    command = self.inside("/usr/local/bin/mainstay", *words, user=self.user())
+                    printed = self.outside(*command)
                 case ["docker", "build" | "create" | "rm", *_]:
                     pass
                 case words:
@@ -193,10 +198,12 @@ class Server:
         """Runs the image with the files and variables that it gets; all else that it may write to belongs to others."""
         options = list(zip(words, words[1:]))
         mounts = [value.split(":")[:2] for name, value in options if name == "-v"]
-        assert words[-1] == "mainstay" and all(outside == inside for outside, inside in mounts)
+        # The image follows the last mount; a named volume starts as the image's directory, which the caller has prepared.
+        image, *arguments = words[len(words) - words[::-1].index("-v") + 1 :]
+        assert image == "mainstay" and all(outside in (inside, "mainstay") for outside, inside in mounts)
         dockerfile = (ROOT / "deploy/Dockerfile").read_text()
         (user,) = re.findall(r"^USER (.*)$", dockerfile, re.MULTILINE)
-        command = json.loads(re.search(r"^CMD (.*)$", dockerfile, re.MULTILINE)[1])
+        command = arguments or json.loads(re.search(r"^CMD (.*)$", dockerfile, re.MULTILINE)[1])
         environment = dict(value.split("=", 1) for name, value in options if name == "-e")
         with open(self.folder / "log", "ab") as log:
             command = self.inside("/usr/local/bin/mainstay", *command, user=user)
@@ -215,6 +222,12 @@ class Server:
 
     def log(self):
         return (self.folder / "log").read_text()
+
+    def ports(self):
+        """The TCP ports on which something listens."""
+        tables = pathlib.Path(f"/proc/{self.system.pid}/net").glob("tcp*")
+        rows = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
+        return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}
 
     def probe(self, path):
         """The status of a probe; 0 while nobody answers."""

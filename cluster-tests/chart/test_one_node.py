@@ -14,7 +14,7 @@ from server import ROOT, WAIT, Server, blocks, shell_blocks
 from support.polling import until
 
 BINARY = os.environ.get("MAINSTAY_BIN")
-MISSING = [tool for tool in ["unshare", "nsenter", "chroot", "useradd", "dpkg", "dpkg-deb"] if not shutil.which(tool)]
+MISSING = [tool for tool in ["unshare", "nsenter", "chroot", "useradd", "dpkg", "dpkg-deb", "mosquitto_pub"] if not shutil.which(tool)]
 
 
 @pytest.fixture(scope="module")
@@ -69,6 +69,21 @@ def login(answer, kind):
     return {name.upper(): value for name, value in found.items()}
 
 
+def first_user(server, start):
+    """Follows a block that ends with `user add`, and exchanges a message as that user on port 1883."""
+    (password,) = server.follow(start).split()
+    assert server.ports() == {1883, 9464}
+    assert server.follow(shell_blocks("2. Start and add a user")[1], PASSWORD=password) == "world\n"
+
+
+def prepare_tls(server):
+    """Step 3, and the configuration of step 4."""
+    server.follow(shell_blocks("From a CA of your own")[0])
+    (config,) = blocks("4. Enable TLS and the API", "toml")
+    assert config in (ROOT / "deploy/one-node.toml").read_text()
+    (server.root / "etc/mainstay/mainstay.toml").write_text(config)
+
+
 def exchange(server, registry, device):
     """The last two commands: one prints what the other sends."""
     *_, (subscribe,), publish = shell_blocks("5. First device")
@@ -112,9 +127,13 @@ def test_a_debian_pre_release_sorts_before_its_release(packages: pathlib.Path) -
 @pytest.mark.parametrize("kind", ["deb", "archive"])
 def test_the_page_leads_to_a_message_of_a_device_also_after_a_restore(packages, server, kind):
     install(server, packages, kind)
-    for heading in ["From a CA of your own", "4. Start"]:
-        for block in shell_blocks(heading):
-            server.follow(block)
+    first_user(server, shell_blocks("2. Start and add a user")[0])
+    # Root's `user add` must leave nothing that the service cannot read.
+    owners = {file.lstat().st_uid for file in (server.root / "var/lib/mainstay").rglob("*")}
+    assert owners == {int(server.user().split(":")[0])}
+    prepare_tls(server)
+    server.follow(*shell_blocks("4. Enable TLS and the API"))
+    assert server.ports() == {8883, 8443, 9464}
     registry, device = first_device(server)
     exchange(server, registry, device)
     if kind == "deb":
@@ -129,8 +148,71 @@ def test_the_page_leads_to_a_message_of_a_device_also_after_a_restore(packages, 
     exchange(server, registry, device)
 
 
+def test_the_commands_of_the_readme_work_after_a_fresh_install(packages, server):
+    assert "mainstay user add NAME --data /var/lib/mainstay" in install(server, packages, "deb")
+    assert server.ports() == set()
+    (_, serve), add, *_ = shell_blocks("Quick start", ROOT / "README.md")
+    with open(server.folder / "log", "ab") as log:
+        server.node = subprocess.Popen(server.command(*serve.split()[1:]), env=server.environment, stderr=log)
+    until("the next command is logged", lambda: "mainstay user add NAME --data /data" in server.log(), WAIT)
+    first_user(server, add)
+
+
+def test_root_cannot_run_a_node_on_the_directory_of_the_service(packages, server):
+    install(server, packages, "deb")
+    server.follow(["systemctl start mainstay", "systemctl stop mainstay"])
+    command = server.command("serve", "--data", "/var/lib/mainstay")
+    done = subprocess.run(command, env=server.environment, capture_output=True, text=True, timeout=WAIT)
+    assert done.returncode == 1 and "systemctl start mainstay" in done.stderr, done.stderr
+
+
+def install_0_2_0(server, packages):
+    """The package with the released configuration as a conffile. Only what dpkg decides by is that of 0.2.0."""
+    (package,) = packages.glob("*.deb")
+    root = server.folder / "old"
+    server.outside("dpkg-deb", "--raw-extract", str(package), str(root))
+    (root / "etc/mainstay/mainstay.toml").write_text("# 0.2.0\n" + (ROOT / "deploy/one-node.toml").read_text())
+    (root / "DEBIAN/conffiles").write_text("/etc/mainstay/mainstay.toml\n")
+    control = root / "DEBIAN/control"
+    control.write_text(re.sub(r"^Version: .*$", "Version: 0.2.0", control.read_text(), flags=re.MULTILINE))
+    server.outside("dpkg-deb", "-Znone", "--build", str(root), "old.deb")
+    dpkg(server, "--install", "old.deb")
+
+
+@pytest.mark.parametrize("before", ["unedited", "edited", "removed"])
+def test_an_upgrade_opens_no_new_port(packages, server, before):
+    install_0_2_0(server, packages)
+    server.follow(shell_blocks("From a CA of your own")[0])
+    config = server.root / "etc/mainstay/mainstay.toml"
+    if before == "edited":
+        config.write_text(config.read_text() + "# changed\n")
+    if before == "removed":
+        dpkg(server, "--remove", "mainstay")
+    text = config.read_text()
+    # The second time, the file is an obsolete conffile.
+    for _ in range(2):
+        install(server, packages, "deb")
+        assert config.read_text() == text
+    server.systemctl("start")
+    assert server.ports() == {8883, 8443, 9464}
+
+
+def test_an_upgrade_does_not_recreate_a_deleted_configuration(packages, server):
+    install_0_2_0(server, packages)
+    config = server.root / "etc/mainstay/mainstay.toml"
+    config.unlink()
+    install(server, packages, "deb")
+    assert not config.exists()
+
+
+def test_the_image_serves_a_user_without_a_configuration(packages, server):
+    prepare, _ = shell_blocks("With TLS and the API", ROOT / "node/docs/docker.md")
+    server.follow([line for line in prepare if "mainstay.toml" not in line], folder=ROOT)
+    first_user(server, *shell_blocks("Without TLS", ROOT / "node/docs/docker.md"))
+
+
 def test_the_page_leads_to_a_message_with_docker_too(packages, server):
-    prepare, run = shell_blocks("With Docker", ROOT / "node/docs/docker.md")
+    prepare, run = shell_blocks("With TLS and the API", ROOT / "node/docs/docker.md")
     server.follow(prepare, folder=ROOT)
     server.follow(shell_blocks("From a CA of your own")[0])
     server.follow(run)
@@ -140,7 +222,7 @@ def test_the_page_leads_to_a_message_with_docker_too(packages, server):
 
 def test_the_service_manager_is_told_and_a_start_waits_for_the_former_process(packages, server):
     install(server, packages, "deb")
-    server.follow(shell_blocks("From a CA of your own")[0])
+    prepare_tls(server)
     former = server.node = server.start()
     assert "serves clients" in server.told("READY=1")
     former.send_signal(signal.SIGHUP)

@@ -12,6 +12,7 @@ pub struct ProbeState {
     control: control::Handle,
     started: Arc<AtomicBool>,
     draining: Arc<AtomicBool>,
+    level_rising: Arc<AtomicBool>,
 }
 
 impl ProbeState {
@@ -21,12 +22,18 @@ impl ProbeState {
             control,
             started: Arc::default(),
             draining: Arc::default(),
+            level_rising: Arc::default(),
         }
     }
 
     /// Whether the node drains: it is unready then.
     pub fn set_draining(&self, draining: bool) {
         self.draining.store(draining, Ordering::Relaxed);
+    }
+
+    /// Keeps the node unready until it has raised the feature level.
+    pub fn set_level_rising(&self, is_rising: bool) {
+        self.level_rising.store(is_rising, Ordering::Relaxed);
     }
 
     /// The log is replayed, and all addresses are bound.
@@ -42,7 +49,10 @@ impl ProbeState {
 
     /// For `/readyz`: the API and the local socket open, serving, the lease far enough from its end, not draining.
     pub fn is_ready(&self) -> bool {
-        self.is_started() && self.control.is_ready() && !self.is_draining()
+        self.is_started()
+            && self.control.is_ready()
+            && !self.is_draining()
+            && !self.is_level_rising()
     }
 
     /// What `/readyz` says beside "not ready": some lines, each with its end.
@@ -53,7 +63,14 @@ impl ProbeState {
         if !self.is_started() {
             return "this node is starting: its API and local socket are not open yet\n".to_owned();
         }
+        if self.is_level_rising() && self.control.is_ready() {
+            return "this node is raising its feature level\n".to_owned();
+        }
         self.control.why_unready()
+    }
+
+    fn is_level_rising(&self) -> bool {
+        self.level_rising.load(Ordering::Relaxed)
     }
 
     /// Whether the node drains.

@@ -25,6 +25,7 @@ mod source;
 mod validate;
 mod variables;
 mod warnings;
+mod without_file;
 
 pub use addresses::ListenAddress;
 pub use drain::Drain;
@@ -42,3 +43,4 @@ pub use network::{BadNetwork, Network};
 pub use seed::Seed;
 pub use source::{load, parse};
 pub use validate::check_node_name;
+pub use without_file::without_file;

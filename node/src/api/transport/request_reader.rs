@@ -6,7 +6,7 @@ use serde_json::{Map, Value as Json};
 use tonic::Status;
 
 use super::{
-    descriptors::{Descriptors, Error},
+    descriptors::{Descriptors, Error, Method},
     gateway,
     validate::{Validator, Violations},
 };
@@ -29,13 +29,24 @@ impl RequestReader {
 
     /// Checks the names, types and limits of fields.
     pub(crate) fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
-        let mut methods = self.descriptors.methods();
-        let method = methods.find(|method| method.input.full_name() == T::full_name());
-        let method = method.ok_or_else(|| Status::internal("no method takes this request"))?;
+        let method = self.method_of::<T>()?;
         let mut message = DynamicMessage::new(method.input.clone());
         gateway::fill(&mut message, object, "").map_err(Violations::into_status)?;
         let bytes = message.encode_to_vec();
         self.validator.check(method, &bytes)?;
         T::decode(&bytes[..]).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Checks the limits of fields.
+    pub(crate) fn check<T: Name>(&self, request: &T) -> Result<(), Status> {
+        self.validator
+            .check(self.method_of::<T>()?, &request.encode_to_vec())
+    }
+
+    fn method_of<T: Name>(&self) -> Result<&Method, Status> {
+        let mut methods = self.descriptors.methods();
+        let method = methods.find(|method| method.input.full_name() == T::full_name());
+        let method = method.ok_or_else(|| Status::internal("no method takes this request"))?;
+        Ok(method)
     }
 }

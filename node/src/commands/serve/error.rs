@@ -29,6 +29,12 @@ pub enum Error {
     /// Another process uses the data folder.
     #[error("data directory {} is used by {holder}", path.display())]
     InUse { path: PathBuf, holder: String },
+    #[error(
+        "data directory {} belongs to user {user}, who could not read the files that root creates; run the node as that \
+         user, for example with `systemctl start mainstay`",
+        path.display()
+    )]
+    OtherOwner { path: PathBuf, user: u32 },
     /// The runtimes, threads or signals cannot be had.
     #[error("starting {what}")]
     Start {

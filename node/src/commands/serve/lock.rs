@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read, Seek, Write},
+    os::unix::fs::MetadataExt,
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -79,6 +80,22 @@ impl DataLock {
             written => written.map_err(file_error)?,
         }
         Ok(Self { _file: file })
+    }
+
+    /// Keeps root from running a node on the directory of a service, which could not read the new files afterwards.
+    ///
+    /// # Errors
+    /// If this process is root's, and the directory belongs to the node of another user.
+    pub fn check_owner(data: &Path) -> Result<(), Error> {
+        match data.join("lock").metadata() {
+            Ok(lock) if lock.uid() != 0 && rustix::process::geteuid().is_root() => {
+                Err(Error::OtherOwner {
+                    path: data.to_owned(),
+                    user: lock.uid(),
+                })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The process that holds, or last held, the lock of a data folder.

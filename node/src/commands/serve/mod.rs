@@ -7,6 +7,7 @@ mod configured_files;
 mod consensus;
 mod derived;
 mod error;
+mod first_login;
 mod first_token;
 mod full_queues;
 mod lock;

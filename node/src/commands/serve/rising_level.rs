@@ -1,7 +1,7 @@
 //! Holds MQTT 5 clients back while a starting node's cluster is about to reach their feature level.
 //!
 //! A new or restored cluster serves for a moment before its level rises. The refusal that is right during an upgrade would
-//! make clients fall back to MQTT 3.1.1 here.
+//! make clients fall back to MQTT 3.1.1 here. A single node also stays unready until then, since users need the same level.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -9,6 +9,7 @@ use mainstay_core::state::replica::FeatureLevel;
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    admin::ProbeState,
     cluster::raft::{MemberDetails, RaftHandle},
     mqtt::{listener::Gate, shards::Shards},
 };
@@ -17,13 +18,19 @@ const POLL: Duration = Duration::from_millis(20);
 /// A level that has not risen by then is held back by a member that is down.
 const RISES_WITHIN: Duration = Duration::from_secs(30);
 
-/// Ends the hold that [`Gate::set_level_rising`] began.
-pub(super) async fn watch(gate: Gate, shards: Shards, raft: RaftHandle) -> Result<(), Infallible> {
+/// Releases the holds of [`Gate::set_level_rising`] and [`ProbeState::set_level_rising`].
+pub(super) async fn watch(
+    gate: Gate,
+    probes: ProbeState,
+    shards: Shards,
+    raft: RaftHandle,
+) -> Result<(), Infallible> {
     let level = serves_at(&shards, FeatureLevel::FIRST).await;
     if level < FeatureLevel::MQTT5 && rises_by_itself(&raft.member_details().await) {
         let _ = timeout(RISES_WITHIN, serves_at(&shards, FeatureLevel::MQTT5)).await;
     }
     gate.set_level_rising(false);
+    probes.set_level_rising(false);
     Ok(())
 }
 

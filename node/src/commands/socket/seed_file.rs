@@ -1,14 +1,17 @@
 //! `SEED.toml`: a folder, registries with their devices, and brokers, each with passwords. Its integrations and stream
-//! connections are checked in `seed_integrations`.
+//! connections are checked in `seed_integrations`, and its users, roles, issuers and routes in `seed_access`.
+
+use std::collections::BTreeMap;
 
 use mainstay_core::ids::{BadResourceId, FolderId, ResourceId};
-use mainstay_files::text;
+use mainstay_files::{password_hash::PasswordHash, text};
 use mainstay_proto::internal::v1::{SeedResponse, Seeded};
 use serde::Deserialize;
 use toml::de::DeTable;
+use tonic::Status;
 
 use crate::{
-    api,
+    api::{identity::passwords::check_existing_password, services::access::check_login_name},
     mqtt::auth::new_certificate::{self, Certificate, InvalidCertificate},
 };
 
@@ -41,6 +44,7 @@ pub struct Registry {
     pub name: String,
     /// A password of its own.
     pub password: Option<String>,
+    pub password_hash: Option<String>,
     /// A certificate of its own, PEM.
     pub certificate: Option<String>,
     /// `[[registry.device]]`
@@ -49,6 +53,14 @@ pub struct Registry {
     /// `[[registry.integration]]`
     #[serde(default)]
     pub integration: Vec<RequestTable>,
+    #[serde(default)]
+    pub role: Vec<Role>,
+    #[serde(default)]
+    pub user: Vec<User>,
+    #[serde(default)]
+    pub issuer: Vec<RequestTable>,
+    #[serde(default)]
+    pub route: Vec<Route>,
 }
 
 /// `[[broker]]`
@@ -59,10 +71,19 @@ pub struct Broker {
     pub id: Option<String>,
     pub name: String,
     pub password: Option<String>,
+    pub password_hash: Option<String>,
     pub certificate: Option<String>,
     /// `[[broker.integration]]`
     #[serde(default)]
     pub integration: Vec<RequestTable>,
+    #[serde(default)]
+    pub role: Vec<Role>,
+    #[serde(default)]
+    pub user: Vec<User>,
+    #[serde(default)]
+    pub issuer: Vec<RequestTable>,
+    #[serde(default)]
+    pub route: Vec<Route>,
 }
 
 /// `[[registry.device]]`
@@ -73,7 +94,45 @@ pub struct Account {
     pub id: Option<String>,
     pub name: String,
     pub password: Option<String>,
+    pub password_hash: Option<String>,
     pub certificate: Option<String>,
+    pub login_name: Option<String>,
+}
+
+/// `[[registry.role]]` and `[[broker.role]]`
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Role {
+    pub name: String,
+    #[serde(default)]
+    pub description: String,
+    /// As `--rule` takes them.
+    pub rules: Vec<String>,
+}
+
+/// `[[registry.user]]` and `[[broker.user]]`
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct User {
+    pub name: String,
+    pub anonymous: bool,
+    pub description: String,
+    pub password: Option<String>,
+    pub password_hash: Option<String>,
+    /// Without these two keys the user gets the role `readwrite`, as with `user add`.
+    pub roles: Option<Vec<String>>,
+    pub rules: Option<Vec<String>>,
+    pub attributes: BTreeMap<String, String>,
+    pub disabled: bool,
+}
+
+/// `[[registry.route]]` and `[[broker.route]]`
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Route {
+    pub server_name: String,
+    pub listener: String,
+    pub allow_anonymous: bool,
 }
 
 /// A seed file that cannot be used: where, and what was expected. Its text is never shown: it holds passwords.
@@ -104,52 +163,153 @@ impl SeedFile {
         }
         let check = |way: Way<'_>, account: Fields<'_>| {
             parse_id(account.id).map_err(|error| wrong(way, "id", error.to_string()))?;
-            if let Some(password) = account.password {
-                api::check_password(password)
-                    .map_err(|error| wrong(way, "password", error.to_string()))?;
-            }
+            check_password(account.password, account.password_hash)
+                .map_err(|(key, why)| wrong(way, key, why))?;
             check_certificate(account.certificate)
                 .map_err(|error| wrong(way, "certificate", error.to_string()))?;
             Ok(())
         };
+        let check_users = |space: (&str, usize), users: &[User]| {
+            users.iter().enumerate().try_for_each(|(at, user)| {
+                check_password(user.password.as_deref(), user.password_hash.as_deref())
+                    .map_err(|(key, why)| wrong(&[space, ("user", at)], key, why))
+            })
+        };
         for (at, registry) in seed.registry.iter().enumerate() {
-            let fields = Fields {
-                id: registry.id.as_deref(),
-                password: registry.password.as_deref(),
-                certificate: registry.certificate.as_deref(),
-            };
-            check(&[("registry", at)], fields)?;
+            check(&[("registry", at)], registry.fields())?;
+            check_users(("registry", at), &registry.user)?;
             for (below, device) in registry.device.iter().enumerate() {
-                check(&[("registry", at), ("device", below)], device.fields())?;
+                let way = [("registry", at), ("device", below)];
+                check(&way, device.fields())?;
+                if let Some(name) = &device.login_name {
+                    check_login_name(name).map_err(|why| wrong(&way, "login_name", why))?;
+                }
             }
         }
         for (at, broker) in seed.broker.iter().enumerate() {
-            let fields = Fields {
-                id: broker.id.as_deref(),
-                password: broker.password.as_deref(),
-                certificate: broker.certificate.as_deref(),
-            };
-            check(&[("broker", at)], fields)?;
+            check(&[("broker", at)], broker.fields())?;
+            check_users(("broker", at), &broker.user)?;
         }
         Ok(seed)
     }
+
+    /// Whether it has anything that nodes below the feature level of users cannot apply or verify.
+    pub(super) fn needs_access_level(&self) -> bool {
+        let registries = self.registry.iter().map(|one| (one.fields(), one.access()));
+        let mut spaces =
+            registries.chain(self.broker.iter().map(|one| (one.fields(), one.access())));
+        let mut devices = self.registry.iter().flat_map(|one| &one.device);
+        spaces.any(|(fields, access)| fields.password_hash.is_some() || !access.is_empty())
+            || devices.any(|one| one.password_hash.is_some() || one.login_name.is_some())
+    }
 }
 
-/// What is checked of a registry, device or broker.
-struct Fields<'a> {
-    id: Option<&'a str>,
-    password: Option<&'a str>,
-    certificate: Option<&'a str>,
+pub(super) struct AccessTables<'a> {
+    pub(super) roles: &'a [Role],
+    pub(super) users: &'a [User],
+    pub(super) issuers: &'a [RequestTable],
+    pub(super) routes: &'a [Route],
 }
 
-impl Account {
-    fn fields(&self) -> Fields<'_> {
+impl AccessTables<'_> {
+    fn is_empty(&self) -> bool {
+        self.roles.is_empty()
+            && self.users.is_empty()
+            && self.issuers.is_empty()
+            && self.routes.is_empty()
+    }
+}
+
+/// What a registry, a device and a broker have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Fields<'a> {
+    pub(super) id: Option<&'a str>,
+    pub(super) name: &'a str,
+    pub(super) password: Option<&'a str>,
+    pub(super) password_hash: Option<&'a str>,
+    pub(super) certificate: Option<&'a str>,
+}
+
+impl Registry {
+    pub(super) fn access(&self) -> AccessTables<'_> {
+        AccessTables {
+            roles: &self.role,
+            users: &self.user,
+            issuers: &self.issuer,
+            routes: &self.route,
+        }
+    }
+
+    pub(super) fn fields(&self) -> Fields<'_> {
         Fields {
             id: self.id.as_deref(),
+            name: &self.name,
             password: self.password.as_deref(),
+            password_hash: self.password_hash.as_deref(),
             certificate: self.certificate.as_deref(),
         }
     }
+}
+
+impl Broker {
+    pub(super) fn access(&self) -> AccessTables<'_> {
+        AccessTables {
+            roles: &self.role,
+            users: &self.user,
+            issuers: &self.issuer,
+            routes: &self.route,
+        }
+    }
+
+    pub(super) fn fields(&self) -> Fields<'_> {
+        Fields {
+            id: self.id.as_deref(),
+            name: &self.name,
+            password: self.password.as_deref(),
+            password_hash: self.password_hash.as_deref(),
+            certificate: self.certificate.as_deref(),
+        }
+    }
+}
+
+impl Account {
+    pub(super) fn fields(&self) -> Fields<'_> {
+        Fields {
+            id: self.id.as_deref(),
+            name: &self.name,
+            password: self.password.as_deref(),
+            password_hash: self.password_hash.as_deref(),
+            certificate: self.certificate.as_deref(),
+        }
+    }
+}
+
+/// There is no rule for strength, since the passwords may be those of existing firmware. An error has its key.
+fn check_password(text: Option<&str>, hash: Option<&str>) -> Result<(), (&'static str, String)> {
+    match (text, hash) {
+        (Some(_), Some(_)) => Err((
+            "password",
+            "expected password or password_hash, not both".into(),
+        )),
+        (Some(text), None) if PasswordHash::parse(text).is_ok() => Err((
+            "password",
+            "this is a password hash; its key is password_hash".into(),
+        )),
+        (Some(text), None) => check_existing_password(text.as_bytes())
+            .map_err(|why| ("password", format!("password: {why}"))),
+        (None, Some(hash)) => PasswordHash::parse(hash)
+            .map(drop)
+            .map_err(|error| ("password_hash", error.to_string())),
+        (None, None) => Ok(()),
+    }
+}
+
+/// An error of the table at `place`, such as `broker 1, user 2`.
+pub(super) fn at(place: &str, status: &Status) -> Status {
+    Status::new(
+        status.code(),
+        format!("seed file: {place}: {}", status.message()),
+    )
 }
 
 /// Where a value stands in the text.
@@ -253,12 +413,16 @@ mod tests {
                 "line 3, column 15: not a certificate",
             ),
             (
-                "[[broker]]\nname = \"b\"\npassword = \"hidden\"",
-                "line 3, column 12: a password has at least 14 characters",
+                "[[broker]]\nname = \"b\"\npassword = \"hidden\"\npassword_hash = \"hidden\"",
+                "line 3, column 12: expected password or password_hash",
             ),
             (
-                "[[registry]]\nname = \"r\"\n[[registry.device]]\nname = \"d\"\npassword = \"hiddenhiddenhidden\"",
-                "line 5, column 12: a password has",
+                "[[broker]]\nname = \"b\"\n[[broker.user]]\nname = \"u\"\npassword_hash = \"hidden\"",
+                "line 5, column 17: ",
+            ),
+            (
+                "[[registry]]\nname = \"r\"\n[[registry.device]]\nname = \"d\"\npassword = \"\"",
+                "line 5, column 12: password: expected 1 to 65535 bytes",
             ),
             (
                 "registry = \"hidden\"",

@@ -24,7 +24,7 @@ use crate::{
         services::integrations::{SettingsRules, check_level},
         transport::request_reader::RequestReader,
     },
-    commands::socket::seed_file::{RequestTable, SeedFile},
+    commands::socket::seed_file::{RequestTable, SeedFile, at},
 };
 
 /// Checked before anything of the file is created. Registries and brokers are in the file's order.
@@ -239,11 +239,4 @@ async fn propose(
         Outcome::Refused(refusal) => Status::failed_precondition(refusal.to_string()),
     };
     Err(at(place, &status))
-}
-
-fn at(place: &str, status: &Status) -> Status {
-    Status::new(
-        status.code(),
-        format!("seed file: {place}: {}", status.message()),
-    )
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use mainstay_proto::internal::v1::{
-    BackupRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse,
-    UsageRequest, UsageResponse, local_server::Local,
+    BackupRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse, UsageRequest,
+    UsageResponse, local_server::Local,
 };
 use mainstay_proto::mainstay::v1::ListUsageRequest;
 use prost::Message;
@@ -16,12 +16,7 @@ use crate::{
         usage,
     },
     cluster::{control, monitoring::Observer, raft},
-    commands::socket::{
-        SeedFile,
-        diverged_state::DivergedState,
-        measure,
-        seed_resources,
-    },
+    commands::socket::{SeedFile, diverged_state::DivergedState, measure, seed_resources},
     mqtt::auth::Authenticator,
 };
 
