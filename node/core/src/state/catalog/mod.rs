@@ -6,6 +6,7 @@
 mod access;
 mod access_changes;
 mod access_edit;
+mod access_lookup;
 mod alias_index;
 mod alias_names;
 #[expect(
