@@ -2,17 +2,15 @@
 
 import collections
 import contextlib
-import datetime
 import ipaddress
 import re
 import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+import pki
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 from integrations.servers.received import unavailable
 from mosquitto_files import WAIT, entry, installation, password_of, program
 from spaces import unique
@@ -23,7 +21,6 @@ from support.packets import CONNACK, PUBACK, Login, Will
 from support.ports import free_port
 
 PAGE = Path(__file__).parents[2] / "node/docs/mosquitto.md"
-PEM = serialization.Encoding.PEM
 SENTINEL = "sentinel"
 ROUTES = ["--default", "--anonymous-on", "mqtt"]
 
@@ -79,6 +76,8 @@ topic write +/+/lock
 topic deny users/bob/denied
 topic shared/closed
 topic write $SYS/#
+topic $SYSTEM/#
+topic write $SYSTEM
 topic read /+
 topic $share/group/home/#
 
@@ -175,7 +174,7 @@ def collect(case, admin, clients):
 
 def observe_connect(broker, case):
     logins = [Login(None), Login("ghost", "x"), Login("ALICE", password_of("alice")), Login("alice"), Login("alice", ""),
-              Login("alice", password_of("bob")), Login("#commented", password_of("#commented")), Login("", "x"),
+              Login("alice", password_of("bob")), Login("#commented", password_of("#commented")), Login(""), Login("", ""),
               Login("real", "made by mosquitto_passwd"), Login("padded", password_of("padded")),
               *(peer.login() for peer in case.peers)]
     return {login: broker.code(login) == 0 for login in logins}
@@ -298,6 +297,11 @@ def test_difference_wrong_password(site, both, version, codes):
     assert [broker.code(Login("alice", "wrong")) for broker in both(version, ["--default"])] == codes
 
 
+def test_difference_password_without_a_user_name(site, both):
+    site.configure(entry("alice"), None, "allow_anonymous true")
+    assert [[broker.code(Login(name, "x")) == 0 for name in (None, "")] for broker in both()] == [[True] * 2, [False] * 2]
+
+
 def test_difference_no_password_file(site, both):
     site.configure(None, None, "allow_anonymous true")
     brokers = both()
@@ -351,11 +355,11 @@ def test_difference_same_client_id_another_user(site, both):
 
 def test_difference_retained_message_after_its_publisher_loses_access(site, both):
     passwords = entry("admin") + entry("alice")
-    site.configure(passwords, f"{ADMIN_ACL}user alice\ntopic a\n")
+    site.configure(passwords, f"{ADMIN_ACL}user alice\ntopic a\n", "check_retain_source true")
     brokers = both(flags=["--default"])
     for broker in brokers:
-        broker.connect(ALICE).publish("a", "stored", retain=True)
-    site.configure(passwords, ADMIN_ACL)
+        assert publish(broker.connect(ALICE), ["a"], "stored", retain=True) == {"a": 0}
+    site.write("acl_file", ADMIN_ACL)
     site.reload()
     site.load()
     received = []
@@ -386,36 +390,20 @@ class Authority:
     """The files of a CA, of a server, and of a CRL that lists the client `revoked`."""
 
     def __init__(self, site):
-        self.site, self.key = site, ec.generate_private_key(ec.SECP256R1())
-        self.name, self.issued = x509.Name.from_rfc4514_string("CN=Factory"), {}
-        now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
-        self.dates = now - day, now + day
-        self.ca_file, _ = self.issue("Factory", x509.BasicConstraints(True, None), self.key)
-        self.server = self.issue("server", x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]))
-        self.clients = {"revoked": self.issue("revoked", x509.BasicConstraints(False, None))}
-        revoked = x509.RevokedCertificateBuilder(self.issued["revoked"], now - day).build()
-        crl = x509.CertificateRevocationListBuilder(self.name, *self.dates).add_revoked_certificate(revoked)
-        self.crl_file = site.write("crl.pem", crl.sign(self.key, hashes.SHA256()).public_bytes(PEM).decode())
-
-    def issue(self, name, extension, key=None):
-        key, subject = key or ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(x509.OID_COMMON_NAME, name)])
-        serial = self.issued[name] = x509.random_serial_number()
-        builder = x509.CertificateBuilder(self.name, subject, key.public_key(), serial, *self.dates)
-        certificate = builder.add_extension(extension, False).sign(self.key, hashes.SHA256())
-        private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        public = certificate.public_bytes(PEM)
-        return self.site.write(f"{serial}.crt", public.decode()), self.site.write(f"{serial}.key", private.decode())
+        self.site, self.root = site, pki.root(site.directory)
+        address = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+        self.server, self.revoked = self.root.issue("CN=server", address).files(), self.root.issue("CN=revoked")
+        self.crl_file = site.write("crl.pem", self.root.crl(self.revoked).decode())
 
     def context(self, name=None):
-        """It trusts both servers."""
-        if name and name not in self.clients:
-            self.clients[name] = self.issue(name, x509.BasicConstraints(False, None))
-        context = certificate_context(self.ca_file, self.clients.get(name))
+        """For a client with this common name. It trusts both servers."""
+        holder = self.revoked if name == "revoked" else name and self.root.issue(f"CN={name}")
+        context = certificate_context(self.root.file(), holder and holder.files())
         context.load_verify_locations(self.site.cluster.ca)
         return context
 
     def listener(self, port):
-        return (f"listener {port} 127.0.0.1\ncertfile {self.server[0]}\nkeyfile {self.server[1]}\ncafile {self.ca_file}\n"
+        return (f"listener {port} 127.0.0.1\ncertfile {self.server[0]}\nkeyfile {self.server[1]}\ncafile {self.root.file()}\n"
                 f"crlfile {self.crl_file}\nrequire_certificate true\nuse_identity_as_username true\n")
 
 

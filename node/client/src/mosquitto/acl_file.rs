@@ -51,7 +51,7 @@ impl Acl {
                         None => insert(&mut acl.anonymous, rule),
                     },
                     Ok(None) => {
-                        diagnostics.warning(&place, "a rule for $share never matches in Mosquitto and is skipped");
+                        diagnostics.warning(&place, "the rule has no effect in Mosquitto and is skipped");
                         Ok(())
                     }
                     Err(text) => Err(text),
@@ -89,17 +89,31 @@ fn parse_rule(keyword: &str, text: &str) -> Result<Option<Rule>, String> {
         ("read", topic) => (Effect::Allow, Action::Read, topic),
         ("write", topic) => (Effect::Allow, Action::Publish, topic),
         ("deny", topic) => (Effect::Deny, Action::All, topic),
-        (access, _) => return Err(format!("invalid access type {access:?}: expected read, write, readwrite or deny")),
+        (access, _) => {
+            return Err(format!(
+                "invalid access type {access:?}: expected read, write, readwrite or deny"
+            ));
+        }
     };
-    if topic.starts_with("$share") {
-        return Ok(None);
-    }
+    // Mosquitto reserves these two as prefixes, Mainstay only as whole levels.
+    let resembles_sys = topic.starts_with("$SYS") && topic.split('/').next() != Some("$SYS");
+    let action = match (effect, action) {
+        _ if topic.starts_with("$share") => return Ok(None),
+        (Effect::Allow, Action::Publish) if resembles_sys => return Ok(None),
+        (Effect::Allow, _) if resembles_sys => Action::Read,
+        _ => action,
+    };
     let mut filter = topic.replace("${", "${$}{");
     if keyword == "pattern" {
-        filter = filter.replace("%u", "${username}").replace("%c", "${clientid}");
+        filter = filter
+            .replace("%u", "${username}")
+            .replace("%c", "${clientid}");
     }
     if filter.len() > TOPIC_BYTES {
-        return Err(format!("the topic has {} bytes; the limit is {TOPIC_BYTES}", filter.len()));
+        return Err(format!(
+            "the topic has {} bytes; the limit is {TOPIC_BYTES}",
+            filter.len()
+        ));
     }
     RuleFilter::new(&filter).map_err(|error| format!("invalid topic {topic:?}: {error}"))?;
     Ok(Some(rule(effect, action, filter)))
@@ -121,7 +135,9 @@ fn insert(rules: &mut Vec<Rule>, rule: Rule) -> Result<(), String> {
     rules.insert(position, rule);
     // Only the first line over the limit is reported.
     if rules.len() == MAX_RULES + 1 {
-        return Err(format!("the limit is {MAX_RULES} topics per user, and as many patterns"));
+        return Err(format!(
+            "the limit is {MAX_RULES} topics per user, and as many patterns"
+        ));
     }
     Ok(())
 }

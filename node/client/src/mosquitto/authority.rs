@@ -27,22 +27,35 @@ impl Authority {
                 ));
             }
             (None, Some(place)) => {
-                return Err(format!("{place}: use_identity_as_username needs require_certificate true"));
+                return Err(format!(
+                    "{place}: use_identity_as_username needs require_certificate true"
+                ));
             }
         };
         let mut certificates = Vec::new();
         for Setting { value, place } in ca_files(listener)? {
             let found = pem::certificates_of_file(&value);
-            certificates.extend(found.map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?);
+            certificates.extend(
+                found.map_err(|error| {
+                    format!("{place}: cannot read {}: {error}", value.display())
+                })?,
+            );
         }
         if certificates.is_empty() {
-            return Err(format!("{place}: require_certificate needs a cafile, or a capath prepared by `openssl rehash`"));
+            return Err(format!(
+                "{place}: require_certificate needs a cafile, or a capath prepared by `openssl rehash`"
+            ));
         }
         let trust = CertificateTrust {
             certificates: pem::write_certificates(&certificates),
             ignore_dates: listener.ignores_dates,
         };
-        let crls = listener.crlfile.as_ref().map(read_crls).transpose()?.unwrap_or_default();
+        let crls = listener
+            .crlfile
+            .as_ref()
+            .map(read_crls)
+            .transpose()?
+            .unwrap_or_default();
         Ok(Some(Self { trust, crls }))
     }
 }
@@ -50,16 +63,24 @@ impl Authority {
 fn ca_files(listener: &Listener) -> Result<Vec<Setting<PathBuf>>, String> {
     let mut files = Vec::from_iter(listener.cafile.clone());
     if let Some(Setting { value, place }) = &listener.capath {
-        let mut paths = list(value).map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?;
+        let mut paths = list(value)
+            .map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?;
         // OpenSSL trusts only the files named HASH.N.
         paths.retain(|path| {
-            let name = path.file_name().and_then(|name| name.to_str()?.split_once('.'));
+            let name = path
+                .file_name()
+                .and_then(|name| name.to_str()?.split_once('.'));
             name.is_some_and(|(hash, number)| {
-                hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && number.parse::<u32>().is_ok()
+                hash.len() == 8
+                    && u32::from_str_radix(hash, 16).is_ok()
+                    && number.parse::<u32>().is_ok()
             })
         });
         paths.sort();
-        files.extend(paths.into_iter().map(|value| Setting { value, place: place.clone() }));
+        files.extend(paths.into_iter().map(|value| Setting {
+            value,
+            place: place.clone(),
+        }));
     }
     Ok(files)
 }

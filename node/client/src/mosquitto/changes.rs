@@ -1,8 +1,7 @@
 //! Compares a plan with the cluster, and finds what must be written. It only reads.
 
 use mainstay_proto::mainstay::v1::{
-    Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserSpec,
-    issuer_spec::Trust,
+    Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserSpec, issuer_spec::Trust,
 };
 
 use super::{
@@ -32,14 +31,28 @@ impl Existing {
     pub(super) async fn read(api: &ApiClient, broker_id: Option<&str>) -> Result<Self, api::Error> {
         let routes = api.routes().await?;
         let Some(id) = broker_id else {
-            return Ok(Self { routes, ..Self::default() });
+            return Ok(Self {
+                routes,
+                ..Self::default()
+            });
         };
-        let request = ListUsersRequest { space_id: id.to_owned(), ..Default::default() };
+        let request = ListUsersRequest {
+            space_id: id.to_owned(),
+            ..Default::default()
+        };
         Ok(Self {
             broker_id: id.to_owned(),
             users: api.users(request).await?,
-            role: api.roles(id).await?.into_iter().find(|role| role.name == NAME),
-            issuer: api.issuers(id).await?.into_iter().find(|issuer| issuer.name == NAME),
+            role: api
+                .roles(id)
+                .await?
+                .into_iter()
+                .find(|role| role.name == NAME),
+            issuer: api
+                .issuers(id)
+                .await?
+                .into_iter()
+                .find(|issuer| issuer.name == NAME),
             routes,
         })
     }
@@ -65,19 +78,39 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    pub(super) fn find(plan: Plan, existing: &Existing, options: &Options, diagnostics: &mut Diagnostics) -> Self {
+    pub(super) fn find(
+        plan: Plan,
+        existing: &Existing,
+        options: &Options,
+        diagnostics: &mut Diagnostics,
+    ) -> Self {
         let mut changes = Self::default();
-        let is_equal = existing.role.as_ref().map(|role| role.rules == plan.patterns);
-        changes.role = changes.summary.roles.count(is_equal).then(|| plan.patterns.clone());
+        let is_equal = existing
+            .role
+            .as_ref()
+            .map(|role| role.rules == plan.patterns);
+        changes.role = changes
+            .summary
+            .roles
+            .count(is_equal)
+            .then(|| plan.patterns.clone());
         changes.find_issuer(&plan, existing);
         changes.find_routes(&plan, existing, options, diagnostics);
         changes.find_users(plan, existing, diagnostics);
-        let role = existing.role.as_ref().map(|role| ("role", &role.description));
-        let issuer = existing.issuer.as_ref().filter(|_| changes.issuer.is_some());
+        let role = existing
+            .role
+            .as_ref()
+            .map(|role| ("role", &role.description));
+        let issuer = existing
+            .issuer
+            .as_ref()
+            .filter(|_| changes.issuer.is_some());
         let issuer = issuer.and_then(|issuer| Some(("issuer", &issuer.spec.as_ref()?.description)));
         for (kind, description) in role.into_iter().chain(issuer) {
             if description != DESCRIPTION {
-                let text = format!("its {kind} {NAME:?} is not from an import, and would be replaced; delete it first");
+                let text = format!(
+                    "its {kind} {NAME:?} is not from an import, and would be replaced; delete it first"
+                );
                 diagnostics.problem("--broker", text);
             }
         }
@@ -85,7 +118,10 @@ impl Changes {
     }
 
     fn find_issuer(&mut self, plan: &Plan, existing: &Existing) {
-        let stored = existing.issuer.as_ref().and_then(|issuer| issuer.spec.as_ref());
+        let stored = existing
+            .issuer
+            .as_ref()
+            .and_then(|issuer| issuer.spec.as_ref());
         let Some(authority) = &plan.authority else {
             self.is_issuer_obsolete = stored.is_some_and(|spec| spec.description == DESCRIPTION);
             self.summary.issuers.removed = self.is_issuer_obsolete.into();
@@ -104,7 +140,13 @@ impl Changes {
         self.crls.clone_from(&authority.crls);
     }
 
-    fn find_routes(&mut self, plan: &Plan, existing: &Existing, options: &Options, diagnostics: &mut Diagnostics) {
+    fn find_routes(
+        &mut self,
+        plan: &Plan,
+        existing: &Existing,
+        options: &Options,
+        diagnostics: &mut Diagnostics,
+    ) {
         let mut listeners: Vec<_> = options.anonymous_on.iter().map(String::as_str).collect();
         listeners.extend(options.default.then_some(""));
         listeners.sort_unstable();
@@ -112,8 +154,11 @@ impl Changes {
         for &listener in &listeners {
             let is_anonymous = !listener.is_empty();
             let mut routes = existing.routes.iter();
-            let route = routes.find(|route| route.server_name.is_empty() && route.listener == listener);
-            if let Some(Route { space_id, .. }) = route.filter(|route| route.space_id != existing.broker_id) {
+            let route =
+                routes.find(|route| route.server_name.is_empty() && route.listener == listener);
+            if let Some(Route { space_id, .. }) =
+                route.filter(|route| route.space_id != existing.broker_id)
+            {
                 let (flag, key) = if is_anonymous {
                     ("--anonymous-on", format!("--listener {listener}"))
                 } else {
@@ -124,16 +169,26 @@ impl Changes {
                      import into that broker, or run `mainstay route delete {key}` first"
                 );
                 diagnostics.problem(flag, text);
-            } else if self.summary.routes.count(route.map(|route| route.allow_anonymous || !is_anonymous)) {
+            } else if self
+                .summary
+                .routes
+                .count(route.map(|route| route.allow_anonymous || !is_anonymous))
+            {
                 self.routes.push((listener.to_owned(), is_anonymous));
             }
         }
-        let mut own = existing.routes.iter().filter(|route| route.space_id == existing.broker_id);
+        let mut own = existing
+            .routes
+            .iter()
+            .filter(|route| route.space_id == existing.broker_id);
         if listeners.is_empty() && own.clone().next().is_none() {
             let text = "no route leads to it, so user names need the prefix BROKER_ID/; add --default to keep them unchanged";
             diagnostics.warning("--broker", text);
         }
-        if plan.users.contains_key("") && options.anonymous_on.is_empty() && !own.any(|route| route.allow_anonymous) {
+        if plan.users.contains_key("")
+            && options.anonymous_on.is_empty()
+            && !own.any(|route| route.allow_anonymous)
+        {
             let text = "anonymous clients are refused unless you name their listener, as in --anonymous-on mqtt";
             diagnostics.warning("allow_anonymous", text);
         }
@@ -155,11 +210,15 @@ impl Changes {
             } else if is_imported && user.name.is_empty() {
                 self.obsolete_anonymous = Some(user.id.clone());
                 self.summary.users.removed += 1;
-                diagnostics.warning("allow_anonymous", "it is no longer true, so the anonymous user is deleted");
+                diagnostics.warning(
+                    "allow_anonymous",
+                    "it is no longer true, so the anonymous user is deleted",
+                );
             } else if is_imported {
                 let mut spec = plan.unlisted_user(&user.name);
                 keep(&mut spec, user);
-                if !user.passwords.is_empty() || !user.rules.is_empty() || user.roles != spec.roles {
+                if !user.passwords.is_empty() || !user.rules.is_empty() || user.roles != spec.roles
+                {
                     self.summary.users.removed += 1;
                     self.unlisted_users.push(spec);
                 }
@@ -167,9 +226,15 @@ impl Changes {
         }
         let unlisted: Vec<_> = self.unlisted_users.iter().map(|user| &user.name).collect();
         for (names, text) in [
-            (replaced, "existing users get the password, rules and role from the files"),
+            (
+                replaced,
+                "existing users get the password, rules and role from the files",
+            ),
             (disabled, "these users stay disabled"),
-            (unlisted, "users that are no longer in the files lose their password and rules, but are not deleted"),
+            (
+                unlisted,
+                "users that are no longer in the files lose their password and rules, but are not deleted",
+            ),
         ] {
             if !names.is_empty() {
                 diagnostics.warning(text, abridge(&names));

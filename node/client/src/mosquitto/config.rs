@@ -14,8 +14,15 @@ use super::{
 };
 
 /// Settings that open the default listener, on port 1883, although other listeners exist.
-const OPEN_DEFAULT_LISTENER: [&str; 7] =
-    ["port", "bind_address", "bind_interface", "cafile", "capath", "certfile", "require_certificate"];
+const OPEN_DEFAULT_LISTENER: [&str; 7] = [
+    "port",
+    "bind_address",
+    "bind_interface",
+    "cafile",
+    "capath",
+    "certfile",
+    "require_certificate",
+];
 
 #[derive(Clone, Debug)]
 pub(super) struct Setting<T> {
@@ -93,8 +100,16 @@ impl Parser<'_> {
 
     fn apply(&mut self, name: &str, value: &str, place: &Place) -> Result<(), String> {
         let boolean = || parse_bool(name, value);
-        let setting = |value| Some(Setting { value, place: place.clone() });
-        let file = Setting { value: self.resolve(value), place: place.clone() };
+        let setting = |value| {
+            Some(Setting {
+                value,
+                place: place.clone(),
+            })
+        };
+        let file = Setting {
+            value: self.resolve(value),
+            place: place.clone(),
+        };
         let set_file = |slot: &mut Option<Setting<PathBuf>>| match slot.replace(file) {
             _ if value.is_empty() => Err(format!("{name}: expected a path")),
             Some(first) => Err(format!("{name} is already set at {}", first.place)),
@@ -118,7 +133,9 @@ impl Parser<'_> {
             "cafile" => set_file(&mut listener.cafile)?,
             "capath" => set_file(&mut listener.capath)?,
             "crlfile" => set_file(&mut listener.crlfile)?,
-            "require_certificate" => listener.require_certificate = boolean()?.then(|| place.clone()),
+            "require_certificate" => {
+                listener.require_certificate = boolean()?.then(|| place.clone())
+            }
             "use_identity_as_username" => listener.use_identity = boolean()?.then(|| place.clone()),
             "disable_client_cert_date_checks" => listener.ignores_dates = boolean()?,
             "listener_allow_anonymous" => listener.security.allow_anonymous = setting(boolean()?),
@@ -128,7 +145,9 @@ impl Parser<'_> {
             "per_listener_settings" => {
                 self.is_per_listener = boolean()?;
                 if self.is_per_listener && self.has_security_setting {
-                    return Err(format!("{name} must precede password_file, acl_file and allow_anonymous"));
+                    return Err(format!(
+                        "{name} must precede password_file, acl_file and allow_anonymous"
+                    ));
                 }
             }
             "include_dir" => self.include(value, place)?,
@@ -148,7 +167,11 @@ impl Parser<'_> {
     /// Mosquitto resolves a relative path against its working directory, which is usually that of its configuration.
     fn resolve(&self, value: &str) -> PathBuf {
         let beside = self.main.with_file_name(value);
-        if beside.exists() && !Path::new(value).exists() { beside } else { value.into() }
+        if beside.exists() && !Path::new(value).exists() {
+            beside
+        } else {
+            value.into()
+        }
     }
 
     fn include(&mut self, value: &str, place: &Place) -> Result<(), String> {
@@ -157,17 +180,24 @@ impl Parser<'_> {
             self.diagnostics.warning(place, text);
             return Ok(());
         }
-        let failed = |path: &Path, error| format!("include_dir: cannot read {}: {error}", path.display());
+        let failed =
+            |path: &Path, error| format!("include_dir: cannot read {}: {error}", path.display());
         let directory = self.resolve(value);
         let mut files = list(&directory).map_err(|error| failed(&directory, error))?;
-        files.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
+        files.retain(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "conf")
+        });
         // Mosquitto's order: A, a, B, b.
         files.sort_by_cached_key(|path| {
             let bytes = path.as_os_str().as_encoded_bytes().iter();
-            bytes.map(|byte| (byte.to_ascii_uppercase(), *byte)).collect::<Vec<_>>()
+            bytes
+                .map(|byte| (byte.to_ascii_uppercase(), *byte))
+                .collect::<Vec<_>>()
         });
         for path in files {
-            self.read_file(&path).map_err(|error| failed(&path, error))?;
+            self.read_file(&path)
+                .map_err(|error| failed(&path, error))?;
         }
         Ok(())
     }
@@ -175,7 +205,11 @@ impl Parser<'_> {
     fn classify(&mut self, name: &str, value: &str) -> Result<(), String> {
         let reason = match handling(name) {
             Some(Handling::Report(equivalent)) => {
-                match self.reported.iter_mut().find(|(known, _)| *known == equivalent) {
+                match self
+                    .reported
+                    .iter_mut()
+                    .find(|(known, _)| *known == equivalent)
+                {
                     Some((_, names)) if names.iter().any(|known| known == name) => {}
                     Some((_, names)) => names.push(name.to_owned()),
                     None => self.reported.push((equivalent, vec![name.to_owned()])),
@@ -183,14 +217,25 @@ impl Parser<'_> {
                 return Ok(());
             }
             Some(Handling::Dependent) if self.has_stopped => return Ok(()),
-            Some(Handling::Dependent) => return Err(format!("{name} is valid only after `connection` or `plugin`")),
+            Some(Handling::Dependent) => {
+                return Err(format!(
+                    "{name} is valid only after `connection` or `plugin`"
+                ));
+            }
             Some(Handling::StopIf(stops, _)) if parse_bool(name, value)? != stops => return Ok(()),
             Some(Handling::Stop(reason) | Handling::StopIf(_, reason)) => reason,
             // Anything else could be a line of a password file.
-            None if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) => {
+            None if name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) =>
+            {
                 return Err(format!("unknown setting {name}"));
             }
-            None => return Err("expected a setting followed by a space, or # in the first column".to_owned()),
+            None => {
+                return Err(
+                    "expected a setting followed by a space, or # in the first column".to_owned(),
+                );
+            }
         };
         self.has_stopped = true;
         Err(format!("{name} has no equivalent: {reason}"))
@@ -201,8 +246,15 @@ impl Parser<'_> {
             self.diagnostics.note(names.join(", "), equivalent);
         }
         if self.listeners.len() > 1 && self.listeners[0].place.is_none() {
-            let Security { acl_file, allow_anonymous, .. } = self.listeners.remove(0).security;
-            let places = [acl_file.map(|unused| unused.place), allow_anonymous.map(|unused| unused.place)];
+            let Security {
+                acl_file,
+                allow_anonymous,
+                ..
+            } = self.listeners.remove(0).security;
+            let places = [
+                acl_file.map(|unused| unused.place),
+                allow_anonymous.map(|unused| unused.place),
+            ];
             for place in places.into_iter().flatten() {
                 let text = "with per_listener_settings this applies to no listener, so it is skipped, as in Mosquitto";
                 self.diagnostics.warning(place, text);
@@ -223,7 +275,9 @@ impl Parser<'_> {
 }
 
 pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+    fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect()
 }
 
 /// Mosquitto ignores what follows the first word.

@@ -5,8 +5,8 @@ use std::path::Path;
 use mainstay_core::state::catalog::{IGNORE_DENIED, ON_DENIED_LABEL};
 use mainstay_proto::{
     mainstay::v1::{
-        DeleteIssuerRequest, DeleteUserRequest, ImportUsersRequest, ImportUsersResponse, RevokeCertificatesRequest,
-        SetIssuerRequest, SetRoleRequest, SetRouteRequest,
+        DeleteIssuerRequest, DeleteUserRequest, ImportUsersRequest, ImportUsersResponse,
+        RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
     },
     yandex::cloud::iot::broker::v1::{Broker, DeleteBrokerRequest, UpdateBrokerRequest},
 };
@@ -32,7 +32,12 @@ use crate::{
 ///
 /// # Errors
 /// Unless it is [`Error::Incomplete`] or [`Error::Output`], the cluster is as it was.
-pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+pub async fn run(
+    common: &fleet::Import,
+    options: &Options,
+    flags: &Flags,
+    printer: &Printer,
+) -> Result<(), Error> {
     let is_mosquitto = common.dir == Path::new("mosquitto");
     let (true, Some(path), Some(name)) = (is_mosquitto, &options.file, &options.broker) else {
         return Err(Error::Usage);
@@ -42,7 +47,10 @@ pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, print
     let api = session.api();
     let mut diagnostics = Diagnostics::default();
     let plan = Plan::read(path, &options.anonymous_on, &mut diagnostics);
-    let plan = plan.map_err(|source| Error::File { path: path.clone(), source })?;
+    let plan = plan.map_err(|source| Error::File {
+        path: path.clone(),
+        source,
+    })?;
     check(&mut diagnostics)?;
 
     let broker = access::find_broker(&session, name).await?;
@@ -50,7 +58,10 @@ pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, print
     let existing = Existing::read(api, broker_id).await?;
     let mut changes = Changes::find(plan, &existing, options, &mut diagnostics);
     check(&mut diagnostics)?;
-    changes.summary.brokers.count(broker.as_ref().map(ignores_denied));
+    changes
+        .summary
+        .brokers
+        .count(broker.as_ref().map(ignores_denied));
     let mut users = ImportUsersRequest {
         space_id: broker_id.unwrap_or_default().to_owned(),
         users: std::mem::take(&mut changes.users),
@@ -59,7 +70,10 @@ pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, print
     };
     let expected = match broker {
         Some(_) => api.import_users(&users).await?,
-        None => ImportUsersResponse { created: users.users.len() as i64, ..Default::default() },
+        None => ImportUsersResponse {
+            created: users.users.len() as i64,
+            ..Default::default()
+        },
     };
     if common.dry_run {
         print_line("dry run: nothing was written");
@@ -74,7 +88,10 @@ pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, print
         Ok(response) => record(&mut changes.summary.users, &response),
         Err(error) => return Err(roll_back(api, is_new.then_some(broker.id), error).await),
     }
-    print_line(&format!("imported into the broker {} ({})", broker.name, broker.id));
+    print_line(&format!(
+        "imported into the broker {} ({})",
+        broker.name, broker.id
+    ));
     Ok(changes.summary.print(Some(&broker.id), printer)?)
 }
 
@@ -82,11 +99,18 @@ pub async fn run(common: &fleet::Import, options: &Options, flags: &Flags, print
 fn check(diagnostics: &mut Diagnostics) -> Result<(), Error> {
     let diagnostics = std::mem::take(diagnostics);
     diagnostics.print();
-    if diagnostics.problems.is_empty() { Ok(()) } else { Err(Error::Problems) }
+    if diagnostics.problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::Problems)
+    }
 }
 
 fn ignores_denied(broker: &Broker) -> bool {
-    broker.labels.get(ON_DENIED_LABEL).is_some_and(|value| value == IGNORE_DENIED)
+    broker
+        .labels
+        .get(ON_DENIED_LABEL)
+        .is_some_and(|value| value == IGNORE_DENIED)
 }
 
 fn record(tally: &mut Tally, response: &ImportUsersResponse) {
@@ -106,16 +130,26 @@ async fn write(
     if !ignores_denied(broker) {
         let mut request = UpdateBrokerRequest {
             broker_id: space_id(),
-            update_mask: Some(FieldMask { paths: vec!["labels".to_owned()] }),
+            update_mask: Some(FieldMask {
+                paths: vec!["labels".to_owned()],
+            }),
             labels: broker.labels.clone(),
             ..Default::default()
         };
-        request.labels.insert(ON_DENIED_LABEL.to_owned(), IGNORE_DENIED.to_owned());
-        api.change::<()>(Kind::Broker.service(), "Update", &request).await?;
+        request
+            .labels
+            .insert(ON_DENIED_LABEL.to_owned(), IGNORE_DENIED.to_owned());
+        api.change::<()>(Kind::Broker.service(), "Update", &request)
+            .await?;
     }
     if let Some(rules) = changes.role.clone() {
         let (name, description) = (NAME.to_owned(), DESCRIPTION.to_owned());
-        let request = SetRoleRequest { space_id: space_id(), name, description, rules };
+        let request = SetRoleRequest {
+            space_id: space_id(),
+            name,
+            description,
+            rules,
+        };
         api.change::<()>(ACCESS, "SetRole", &request).await?;
     }
     let response = api.import_users(users).await?;
@@ -126,17 +160,27 @@ async fn write(
     };
     api.import_users(&unlisted).await?;
     if let Some(user_id) = changes.obsolete_anonymous.clone() {
-        api.change::<()>(ACCESS, "DeleteUser", &DeleteUserRequest { user_id }).await?;
+        api.change::<()>(ACCESS, "DeleteUser", &DeleteUserRequest { user_id })
+            .await?;
     }
     write_issuer(api, &broker.id, changes).await?;
     for (listener, allow_anonymous) in changes.routes.iter().cloned() {
-        let request = SetRouteRequest { listener, allow_anonymous, space_id: space_id(), ..Default::default() };
+        let request = SetRouteRequest {
+            listener,
+            allow_anonymous,
+            space_id: space_id(),
+            ..Default::default()
+        };
         api.change::<()>(ACCESS, "SetRoute", &request).await?;
     }
     Ok(response)
 }
 
-async fn write_issuer(api: &ApiClient, broker_id: &str, changes: &Changes) -> Result<(), api::Error> {
+async fn write_issuer(
+    api: &ApiClient,
+    broker_id: &str,
+    changes: &Changes,
+) -> Result<(), api::Error> {
     let key = || (broker_id.to_owned(), NAME.to_owned());
     let (space_id, name) = key();
     let delete = DeleteIssuerRequest { space_id, name };
@@ -145,13 +189,25 @@ async fn write_issuer(api: &ApiClient, broker_id: &str, changes: &Changes) -> Re
     }
     if changes.issuer.is_some() {
         let (space_id, name) = key();
-        let request = SetIssuerRequest { space_id, name, spec: changes.issuer.clone() };
+        let request = SetIssuerRequest {
+            space_id,
+            name,
+            spec: changes.issuer.clone(),
+        };
         api.change::<()>(ACCESS, "SetIssuer", &request).await?;
     }
     for crl in &changes.crls {
         let (space_id, name) = key();
-        let request = RevokeCertificatesRequest { space_id, name, crl: crl.clone().into(), ..Default::default() };
-        if let Err(error) = api.change::<()>(ACCESS, "RevokeCertificates", &request).await {
+        let request = RevokeCertificatesRequest {
+            space_id,
+            name,
+            crl: crl.clone().into(),
+            ..Default::default()
+        };
+        if let Err(error) = api
+            .change::<()>(ACCESS, "RevokeCertificates", &request)
+            .await
+        {
             // Without its CRL a new issuer would accept revoked certificates.
             if changes.summary.issuers.created > 0 {
                 api.change::<()>(ACCESS, "DeleteIssuer", &delete).await?;
@@ -164,10 +220,17 @@ async fn write_issuer(api: &ApiClient, broker_id: &str, changes: &Changes) -> Re
 
 /// Only the server can check a CRL's signature or the permission to set a route, and only once the broker exists.
 async fn roll_back(api: &ApiClient, new_broker: Option<String>, error: api::Error) -> Error {
-    let is_refusal = matches!(error.code(), Some(Code::InvalidArgument | Code::FailedPrecondition | Code::PermissionDenied));
+    let is_refusal = matches!(
+        error.code(),
+        Some(Code::InvalidArgument | Code::FailedPrecondition | Code::PermissionDenied)
+    );
     if let Some(broker_id) = new_broker.filter(|_| is_refusal) {
         let request = DeleteBrokerRequest { broker_id };
-        if api.change::<()>(Kind::Broker.service(), "Delete", &request).await.is_ok() {
+        if api
+            .change::<()>(Kind::Broker.service(), "Delete", &request)
+            .await
+            .is_ok()
+        {
             return Error::RolledBack(error);
         }
     }

@@ -34,6 +34,9 @@ pub struct Options {
 impl Options {
     /// Whether the import is from Mosquitto instead of a directory.
     pub fn is_given(&self) -> bool {
-        self.file.is_some() || self.broker.is_some() || self.default || !self.anonymous_on.is_empty()
+        self.file.is_some()
+            || self.broker.is_some()
+            || self.default
+            || !self.anonymous_on.is_empty()
     }
 }

@@ -14,11 +14,17 @@ use super::{
 };
 
 /// The passwords by user name.
-pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> BTreeMap<String, NewPassword> {
+pub(super) fn parse(
+    source: &Source,
+    diagnostics: &mut Diagnostics,
+) -> BTreeMap<String, NewPassword> {
     let mut entries = BTreeMap::new();
     for (place, line) in source.lines(diagnostics) {
         if !line.contains(':') {
-            diagnostics.warning(place, "the line has no colon and is skipped, as in Mosquitto");
+            diagnostics.warning(
+                place,
+                "the line has no colon and is skipped, as in Mosquitto",
+            );
             continue;
         }
         let mut fields = line.split(':').filter(|field| !field.is_empty()).map(trim);
@@ -26,15 +32,26 @@ pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> BTreeMap<
         if name.is_empty() || password.is_empty() {
             diagnostics.problem(place, "expected NAME:HASH, but one of them is empty");
         } else if fields.next().is_some() && !resembles_hash(password) {
-            diagnostics.problem(place, "a plain text password cannot contain a colon: Mosquitto ignores what follows it");
+            diagnostics.problem(
+                place,
+                "a plain text password cannot contain a colon: Mosquitto ignores what follows it",
+            );
         } else if let Err(text) = check_name(name) {
             diagnostics.problem(place, text);
         } else if let Some((first, _)) = entries.insert(name, (place.clone(), password)) {
-            diagnostics.problem(place, format!("the user {name:?} is also in line {}; keep one of them", first.line));
+            diagnostics.problem(
+                place,
+                format!(
+                    "the user {name:?} is also in line {}; keep one of them",
+                    first.line
+                ),
+            );
         }
     }
     // Only a Mosquitto without TLS support reads plain text, and then in every line.
-    let is_plain = !entries.values().any(|(_, password)| resembles_hash(password));
+    let is_plain = !entries
+        .values()
+        .any(|(_, password)| resembles_hash(password));
     if is_plain && let Some((place, _)) = entries.values().next() {
         let text = "the passwords are plain text and will be hashed; a Mosquitto with TLS support accepts none of them";
         diagnostics.warning(place.path.display(), text);
@@ -45,7 +62,10 @@ pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> BTreeMap<
             Value::Text(password.to_owned())
         } else {
             if let Err(error) = PasswordHash::parse(password) {
-                diagnostics.problem(place, format!("the password of {name:?}: {error}; set it with mosquitto_passwd"));
+                diagnostics.problem(
+                    place,
+                    format!("the password of {name:?}: {error}; set it with mosquitto_passwd"),
+                );
             }
             Value::Hash(password.to_owned())
         };
@@ -56,7 +76,10 @@ pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> BTreeMap<
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.len() > LOGIN_NAME_BYTES {
-        return Err(format!("the user name has {} bytes; the limit is {LOGIN_NAME_BYTES}", name.len()));
+        return Err(format!(
+            "the user name has {} bytes; the limit is {LOGIN_NAME_BYTES}",
+            name.len()
+        ));
     }
     if name.contains(char::is_control) {
         return Err("the user name contains a control character".to_owned());
@@ -66,5 +89,6 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 
 /// Also a damaged hash, or one of another program, which must not become the password itself.
 fn resembles_hash(password: &str) -> bool {
-    password.starts_with("PBKDF2$") || password.starts_with('$') && password.matches('$').count() >= 2
+    password.starts_with("PBKDF2$")
+        || password.starts_with('$') && password.matches('$').count() >= 2
 }

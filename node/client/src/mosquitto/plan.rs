@@ -36,17 +36,26 @@ impl Plan {
     ///
     /// # Errors
     /// The main file cannot be read. Everything else is in `diagnostics`.
-    pub(super) fn read(path: &Path, anonymous_on: &[String], diagnostics: &mut Diagnostics) -> io::Result<Self> {
+    pub(super) fn read(
+        path: &Path,
+        anonymous_on: &[String],
+        diagnostics: &mut Diagnostics,
+    ) -> io::Result<Self> {
         let listeners = config::read(path, diagnostics)?;
         let authority = authority(&listeners, diagnostics);
         let acl_file = acl_file(&listeners, diagnostics);
         let acl = match acl_file {
-            Some(file) => open("acl_file", file, diagnostics).map(|source| Acl::parse(&source, diagnostics)),
+            Some(file) => {
+                open("acl_file", file, diagnostics).map(|source| Acl::parse(&source, diagnostics))
+            }
             None => Some(Acl::allow_all()),
         };
         let mut acl = acl.unwrap_or_default();
         // Mosquitto reads neither name nor password on a listener that takes the name from the certificate.
-        let listeners: Vec<_> = listeners.iter().filter(|listener| listener.use_identity.is_none()).collect();
+        let listeners: Vec<_> = listeners
+            .iter()
+            .filter(|listener| listener.use_identity.is_none())
+            .collect();
         let password_file = password_file(&listeners, diagnostics);
         let source = password_file.and_then(|file| open("password_file", file, diagnostics));
         let passwords = source.map(|source| password_file::parse(&source, diagnostics));
@@ -71,9 +80,14 @@ impl Plan {
             for (name, rules) in acl.users {
                 plan.add(name, rules, None);
             }
-        } else if let Some(file) = acl_file.filter(|_| password_file.is_some() && !acl.users.is_empty()) {
+        } else if let Some(file) =
+            acl_file.filter(|_| password_file.is_some() && !acl.users.is_empty())
+        {
             let names = abridge(&Vec::from_iter(acl.users.keys()));
-            diagnostics.note(file.value.display(), format!("users without a password are skipped: {names}"));
+            diagnostics.note(
+                file.value.display(),
+                format!("users without a password are skipped: {names}"),
+            );
         }
         if has_anonymous {
             plan.add(String::new(), acl.anonymous, None);
@@ -133,7 +147,10 @@ fn authority(listeners: &[Listener], diagnostics: &mut Diagnostics) -> Option<Au
     first.map(|(authority, _)| authority)
 }
 
-fn acl_file<'a>(listeners: &'a [Listener], diagnostics: &mut Diagnostics) -> Option<&'a Setting<PathBuf>> {
+fn acl_file<'a>(
+    listeners: &'a [Listener],
+    diagnostics: &mut Diagnostics,
+) -> Option<&'a Setting<PathBuf>> {
     let (first, others) = listeners.split_first()?;
     let file = first.security.acl_file.as_ref();
     for listener in others {
@@ -144,8 +161,13 @@ fn acl_file<'a>(listeners: &'a [Listener], diagnostics: &mut Diagnostics) -> Opt
     file
 }
 
-fn password_file<'a>(listeners: &[&'a Listener], diagnostics: &mut Diagnostics) -> Option<&'a Setting<PathBuf>> {
-    let first = *listeners.iter().find(|listener| listener.security.password_file.is_some())?;
+fn password_file<'a>(
+    listeners: &[&'a Listener],
+    diagnostics: &mut Diagnostics,
+) -> Option<&'a Setting<PathBuf>> {
+    let first = *listeners
+        .iter()
+        .find(|listener| listener.security.password_file.is_some())?;
     let file = first.security.password_file.as_ref();
     for listener in listeners {
         let own = listener.security.password_file.as_ref();
@@ -159,7 +181,11 @@ fn password_file<'a>(listeners: &[&'a Listener], diagnostics: &mut Diagnostics) 
 }
 
 fn canonical(file: Option<&Setting<PathBuf>>) -> Option<PathBuf> {
-    file.map(|file| file.value.canonicalize().unwrap_or_else(|_| file.value.clone()))
+    file.map(|file| {
+        file.value
+            .canonicalize()
+            .unwrap_or_else(|_| file.value.clone())
+    })
 }
 
 fn differs(setting: &str, listener: &Listener, other: &Listener, diagnostics: &mut Diagnostics) {
@@ -179,18 +205,32 @@ fn anonymous_setting(listener: &Listener) -> Option<&Place> {
     setting.value.then_some(&setting.place)
 }
 
-fn allows_anonymous(path: &Path, listeners: &[&Listener], anonymous_on: &[String], diagnostics: &mut Diagnostics) -> bool {
-    let is_explicit = listeners.iter().any(|listener| anonymous_setting(listener).is_some());
+fn allows_anonymous(
+    path: &Path,
+    listeners: &[&Listener],
+    anonymous_on: &[String],
+    diagnostics: &mut Diagnostics,
+) -> bool {
+    let is_explicit = listeners
+        .iter()
+        .any(|listener| anonymous_setting(listener).is_some());
     // The default is true in 1.x without a password file, and in 2.x without a listener. The flag decides then.
-    let may_be_default = listeners.iter().any(|Listener { security, place, .. }| {
-        security.allow_anonymous.is_none() && (security.password_file.is_none() || place.is_none())
-    });
+    let may_be_default = listeners.iter().any(
+        |Listener {
+             security, place, ..
+         }| {
+            security.allow_anonymous.is_none()
+                && (security.password_file.is_none() || place.is_none())
+        },
+    );
     let is_requested = !anonymous_on.is_empty();
     if is_requested && !is_explicit && !may_be_default {
         let text = "--anonymous-on is given, but this configuration refuses anonymous clients";
         diagnostics.problem(path.display(), text);
     }
-    let mut unchecked = listeners.iter().filter(|listener| listener.security.password_file.is_none());
+    let mut unchecked = listeners
+        .iter()
+        .filter(|listener| listener.security.password_file.is_none());
     if let Some(place) = unchecked.find_map(|listener| anonymous_setting(listener)) {
         let text = "without a password_file Mosquitto accepts any user name and password; \
                     Mainstay accepts only its users, and anonymous clients must send neither";
@@ -200,7 +240,12 @@ fn allows_anonymous(path: &Path, listeners: &[&Listener], anonymous_on: &[String
 }
 
 /// Checks a configuration that authenticates nobody.
-fn check_without_names(path: &Path, acl: &Acl, anonymous_on: &[String], diagnostics: &mut Diagnostics) {
+fn check_without_names(
+    path: &Path,
+    acl: &Acl,
+    anonymous_on: &[String],
+    diagnostics: &mut Diagnostics,
+) {
     if let Some(place) = &acl.first_name {
         let text = "rules for user names have no equivalent without a password_file: Mainstay does not accept unverified names";
         diagnostics.problem(place, text);

@@ -24,11 +24,32 @@ const SETTINGS: &[(&str, Handling)] = &[
         Stop("a bridge is not imported; create it with `mainstay iot integration create --mqtt`"),
     ),
     ("psk_file psk_hint", Stop("TLS-PSK is not supported")),
-    ("mount_point", Stop("topics cannot be prefixed; use a broker for each mount point")),
-    ("clientid_prefixes", Stop("connections cannot be restricted by client ID")),
-    ("use_username_as_clientid", StopIf(true, "the client ID cannot be replaced; use %u instead of %c")),
-    ("use_subject_as_username", StopIf(true, "a login name is one field of the subject, such as its CN")),
-    ("allow_zero_length_clientid", StopIf(false, "an empty client ID cannot be refused")),
+    (
+        "mount_point",
+        Stop("topics cannot be prefixed; use a broker for each mount point"),
+    ),
+    (
+        "clientid_prefixes",
+        Stop("connections cannot be restricted by client ID"),
+    ),
+    (
+        "use_username_as_clientid",
+        StopIf(
+            true,
+            "the client ID cannot be replaced; use %u instead of %c",
+        ),
+    ),
+    (
+        "use_subject_as_username",
+        StopIf(
+            true,
+            "a login name is one field of the subject, such as its CN",
+        ),
+    ),
+    (
+        "allow_zero_length_clientid",
+        StopIf(false, "an empty client ID cannot be refused"),
+    ),
     (
         "address addresses cleansession clientid idle_timeout keepalive_interval local_cleansession local_clientid \
          local_password local_username notification_topic notifications notifications_local_only password plugin_use \
@@ -40,29 +61,61 @@ const SETTINGS: &[(&str, Handling)] = &[
         "listener port bind_address bind_interface protocol socket_domain",
         Report("set `addresses` in the node's [listeners.mqtt], mqtts, ws or wss"),
     ),
-    ("certfile keyfile", Report("set `certificate_file` and `key_file` in [listeners.mqtts] or wss")),
-    ("enable_proxy_protocol proxy_protocol_v2_require_tls", Report("set the listener's `proxy_protocol`")),
+    (
+        "certfile keyfile",
+        Report("set `certificate_file` and `key_file` in [listeners.mqtts] or wss"),
+    ),
+    (
+        "enable_proxy_protocol proxy_protocol_v2_require_tls",
+        Report("set the listener's `proxy_protocol`"),
+    ),
     (
         "tls_version ciphers ciphers_tls1.3 dhparamfile tls_engine tls_engine_kpass_sha1 tls_keyform",
         Report("TLS 1.2 and 1.3 are supported, with fixed cipher suites and keys in PEM files"),
     ),
     (
         "persistence retained_persistence persistence_file persistence_location autosave_interval autosave_on_changes",
-        Report("the node always persists to `node.data`; sessions and retained messages are not imported"),
+        Report(
+            "the node always persists to `node.data`; sessions and retained messages are not imported",
+        ),
     ),
     (
         "log_dest log_type log_facility log_timestamp log_timestamp_format connection_messages websockets_log_level",
         Report("the node logs to standard error; set `log.level` and `log.format`"),
     ),
-    ("user pid_file memory_limit", Report("set this in the service manager or container")),
-    ("max_connections global_max_connections", Report("set `limits.max_connections`")),
+    (
+        "user pid_file memory_limit",
+        Report("set this in the service manager or container"),
+    ),
+    (
+        "max_connections global_max_connections",
+        Report("set `limits.max_connections`"),
+    ),
     ("global_max_clients", Report("set `limits.space_sessions`")),
-    ("max_inflight_messages max_inflight_bytes", Report("set `limits.send_window`")),
-    ("max_queued_messages", Report("set `limits.session_queue_messages`")),
-    ("max_queued_bytes", Report("set `limits.session_queue_bytes`")),
-    ("max_packet_size message_size_limit", Report("set `limits.max_payload_bytes`")),
-    ("max_keepalive", Report("set `limits.max_keep_alive_seconds`")),
-    ("persistent_client_expiration", Report("set `limits.session_expiry_seconds`")),
+    (
+        "max_inflight_messages max_inflight_bytes",
+        Report("set `limits.send_window`"),
+    ),
+    (
+        "max_queued_messages",
+        Report("set `limits.session_queue_messages`"),
+    ),
+    (
+        "max_queued_bytes",
+        Report("set `limits.session_queue_bytes`"),
+    ),
+    (
+        "max_packet_size message_size_limit",
+        Report("set `limits.max_payload_bytes`"),
+    ),
+    (
+        "max_keepalive",
+        Report("set `limits.max_keep_alive_seconds`"),
+    ),
+    (
+        "persistent_client_expiration",
+        Report("set `limits.session_expiry_seconds`"),
+    ),
     (
         "accept_protocol_versions allow_duplicate_messages auth_plugin_deny_special_chars auto_id_prefix \
          check_retain_source enable_control_api http_dir listener_auto_id_prefix max_qos maximum_qos max_topic_alias \
@@ -70,7 +123,10 @@ const SETTINGS: &[(&str, Handling)] = &[
          retry_interval set_tcp_nodelay store_clean_interval sys_interval upgrade_outgoing_qos websockets_headers_size",
         Report("not configurable"),
     ),
-    ("websockets_origin", Stop("WebSocket connections cannot be restricted by origin")),
+    (
+        "websockets_origin",
+        Stop("WebSocket connections cannot be restricted by origin"),
+    ),
 ];
 
 /// `None` for an unknown setting.
@@ -80,5 +136,8 @@ pub(super) fn handling(name: &str) -> Option<Handling> {
         return Some(Dependent);
     }
     let is_listed = |names: &str| names.split(' ').any(|listed| listed == name);
-    SETTINGS.iter().find(|(names, _)| is_listed(names)).map(|(_, handling)| *handling)
+    SETTINGS
+        .iter()
+        .find(|(names, _)| is_listed(names))
+        .map(|(_, handling)| *handling)
 }

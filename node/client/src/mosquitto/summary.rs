@@ -36,7 +36,8 @@ impl Summary {
     /// A dry run has no ID for a new broker.
     pub(super) fn print(&self, broker_id: Option<&str>, printer: &Printer) -> Result<(), Error> {
         let mut table = Table::new(&["KIND", "CREATED", "UPDATED", "UNCHANGED", "REMOVED"]);
-        let mut fields = Vec::from_iter(broker_id.map(|id| ("broker_id".to_owned(), Value::from(id))));
+        let mut fields =
+            Vec::from_iter(broker_id.map(|id| ("broker_id".to_owned(), Value::from(id))));
         for (kind, tally) in [
             ("brokers", self.brokers),
             ("users", self.users),
@@ -51,7 +52,11 @@ impl Summary {
                 ("removed", tally.removed),
             ];
             if counts.iter().any(|(_, count)| *count > 0) {
-                table.push([kind.to_owned()].into_iter().chain(counts.map(|(_, count)| count.to_string())));
+                table.push(
+                    [kind.to_owned()]
+                        .into_iter()
+                        .chain(counts.map(|(_, count)| count.to_string())),
+                );
             }
             let counts = counts.map(|(name, count)| (name.to_owned(), Value::from(count)));
             fields.push((kind.to_owned(), Value::Map(counts.into())));
