@@ -7,10 +7,12 @@ import socket
 import ssl
 import struct
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
+import pki
 from spaces import PASSWORD, Space, cli, unique
 from support import admin, packets
 from support.client import Client
@@ -328,3 +330,36 @@ def test_ignored_publishes_are_all_counted_and_logged_once(cluster):
         wait_for_log(broker, "disconnected: client disconnected")
         wait_for_log(broker, "publish ignored: ", 'topic: "lamp/set"', 'user: "dashboard"')
         until("all are counted", lambda: denied() == before + 20, 10)
+
+
+def test_a_trusted_certificate_comes_before_a_password_except_that_of_an_id(cluster, broker, route, tmp_path):
+    ca = pki.root(tmp_path)
+    broker.cli("issuer", "set", "factory", "--ca-cert", ca.file(), "--create", "--role", "readwrite")
+    named = broker.user("named")
+    route(broker, "--default")
+    with tenant(cluster) as other:
+        options = {"certificate": ca.issue("CN=issued").files(), "ca": cluster.ca}
+        assert tenant_of(other.client(other.own, **options)) == other.id
+    for client_id, login in ("right", named), ("wrong", Login("anything", "at all")):
+        broker.client(login, client_id, **options)
+        wait_for_log(broker, 'connected, cert issuer: "factory"', f'clientID: "{client_id}", user: "issued"')
+    broker.client(named, "invalid", certificate=ca.issue("CN=a/b").files(), ca=cluster.ca)
+    wait_for_log(broker, 'clientID: "invalid", user: "named"')
+
+
+def test_concurrent_first_logins_on_three_nodes_create_one_user(three_nodes, tmp_path):
+    ca = pki.root(tmp_path)
+    options = {"certificate": ca.issue("CN=meter").files(), "ca": three_nodes.ca}
+    with Space(three_nodes) as broker:
+        broker.cli("issuer", "set", "factory", "--ca-cert", ca.file(), "--create", "--create-limit", "1", "--role", "readwrite")
+        with ThreadPoolExecutor(12) as pool:
+            clients = list(pool.map(lambda n: broker.client(broker.login("", None), node=n % 3, **options), range(12)))
+        for client in clients:
+            assert client.subscribe("topic") == [1]
+        (user,) = three_nodes.apis[0].get(f"/mainstay/v1/spaces/{broker.id}/users")["users"]
+
+        def audit_lines():
+            return [line for line in three_nodes.output().splitlines() if "mainstay.EnrollUser" in line]
+
+        (line,) = until("the audit line", audit_lines, 10)
+        assert user["id"] in line and user["issuerId"] in line and "meter" in line
