@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -58,7 +59,7 @@ def test_concurrent_first_users_share_one_broker_and_print_only_their_passwords(
             (password,) = out.split()
             assert password not in err and accepts(cluster, name, password)
         table = cluster.local("user", "list")
-        assert all(f"| {name} | ACTIVE | readwrite |" in table for name in names), table
+        assert re.findall(r"\| (\S+) \| ACTIVE \| readwrite \|", table) == names, table
         assert "| default | broker default |" in cluster.local("route", "list")
 
 

@@ -29,7 +29,9 @@ pub(super) async fn run(session: &Session<'_>, flags: &CheckFlags) -> Result<(),
         )
     };
     let (name, action, topic) = match flags.words.as_slice() {
-        [name, action, topic] if !flags.anonymous && !name.is_empty() => (Some(name.as_str()), action, topic),
+        [name, action, topic] if !flags.anonymous && !name.is_empty() => {
+            (Some(name.as_str()), action, topic)
+        }
         [action, topic] if flags.anonymous => (None, action, topic),
         _ => return Err(usage()),
     };
@@ -45,11 +47,24 @@ pub(super) async fn run(session: &Session<'_>, flags: &CheckFlags) -> Result<(),
         topic: topic.clone(),
         client_id: flags.client_id.clone().unwrap_or_default(),
     };
-    let response: CheckAccessResponse = session.api().query(ACCESS, "CheckAccess", &request).await?;
+    let response: CheckAccessResponse =
+        session.api().query(ACCESS, "CheckAccess", &request).await?;
     let mut value = show::value(session.printer(), &response)?;
     // The JSON mapping omits `false`.
     show::set_field(&mut value, "allowed", Value::Bool(response.allowed));
-    let verdict = if response.allowed { "allowed" } else { "denied" };
-    show::result(session.printer(), &value, &format!("{verdict}: {}", response.reason))?;
-    if response.allowed { Ok(()) } else { Err(Error::Denied) }
+    let verdict = if response.allowed {
+        "allowed"
+    } else {
+        "denied"
+    };
+    show::result(
+        session.printer(),
+        &value,
+        &format!("{verdict}: {}", response.reason),
+    )?;
+    if response.allowed {
+        Ok(())
+    } else {
+        Err(Error::Denied)
+    }
 }

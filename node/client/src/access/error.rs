@@ -17,10 +17,7 @@ pub enum Error {
     #[error(transparent)]
     List(#[from] fleet::Error),
     #[error("{reason}; {next_step}")]
-    Refused {
-        reason: String,
-        next_step: String,
-    },
+    Refused { reason: String, next_step: String },
     /// The result of `user check`, which has been printed.
     #[error("access is denied")]
     Denied,

@@ -40,7 +40,9 @@ pub enum IssuerCommand {
     /// Delete an issuer and close its connections; the users and devices that it created stay.
     Delete(WhichIssuer),
     /// Revoke the certificates in a CRL and close their connections.
-    #[command(after_help = "Example:\n  mainstay issuer revoke factory --registry sensors --crl factory.crl")]
+    #[command(
+        after_help = "Example:\n  mainstay issuer revoke factory --registry sensors --crl factory.crl"
+    )]
     Revoke {
         #[command(flatten)]
         which: WhichIssuer,
@@ -116,7 +118,9 @@ pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Resul
     match command {
         IssuerCommand::Set(flags) => set(session, flags).await,
         IssuerCommand::List(space) => list(session, space).await,
-        IssuerCommand::Get(which) => get(session, &which.space.resolve(session).await?, &which.name).await,
+        IssuerCommand::Get(which) => {
+            get(session, &which.space.resolve(session).await?, &which.name).await
+        }
         IssuerCommand::Delete(which) => {
             let space = which.space.resolve(session).await?;
             let request = DeleteIssuerRequest {
@@ -125,7 +129,10 @@ pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Resul
             };
             let deleted = api.change::<()>(ACCESS, "DeleteIssuer", &request).await;
             deleted.map_err(|error| space.with_list_hint(error, "issuer"))?;
-            show::deleted(session.printer(), &format!("the issuer {} from {space}", which.name))
+            show::deleted(
+                session.printer(),
+                &format!("the issuer {} from {space}", which.name),
+            )
         }
         IssuerCommand::Revoke { which, crl } => {
             let crl = read("crl", crl)?;
@@ -136,7 +143,9 @@ pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Resul
                 crl: crl.into(),
                 ..Default::default()
             };
-            let revoked = api.change::<()>(ACCESS, "RevokeCertificates", &request).await;
+            let revoked = api
+                .change::<()>(ACCESS, "RevokeCertificates", &request)
+                .await;
             revoked.map_err(|error| space.with_list_hint(error, "issuer"))?;
             get(session, &space, &which.name).await
         }
@@ -144,7 +153,11 @@ pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Resul
 }
 
 async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
-    let default_limit = if flags.create { DEFAULT_CREATE_LIMIT } else { 0 };
+    let default_limit = if flags.create {
+        DEFAULT_CREATE_LIMIT
+    } else {
+        0
+    };
     let spec = IssuerSpec {
         description: flags.description.clone().unwrap_or_default(),
         trust: Some(trust(flags)?),
@@ -163,7 +176,9 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
     let issuer: Issuer = session.api().change(ACCESS, "SetIssuer", &request).await?;
     show::one(session.printer(), &issuer, &[])?;
     if flags.create && !flags.devices && flags.role.is_empty() {
-        note("warning: the users that it creates can connect but have no permissions; give them a role with --role");
+        note(
+            "warning: the users that it creates can connect but have no permissions; give them a role with --role",
+        );
     }
     if space.routes(session).await?.is_empty() {
         note(&format!(
@@ -184,13 +199,22 @@ async fn get(session: &Session<'_>, space: &Space, name: &str) -> Result<(), Err
     let issuer = session.api().query(ACCESS, "GetIssuer", &request).await;
     let issuer: Issuer = issuer.map_err(|error| space.with_list_hint(error, "issuer"))?;
     show::one(session.printer(), &issuer, &[])?;
-    warn_of_stale_crl(&issuer);
+    warn_of_stale_crl(space, &issuer);
     Ok(())
 }
 
 async fn list(session: &Session<'_>, space: &SpaceFlags) -> Result<(), Error> {
-    const HEADERS: [&str; 7] = ["NAME", "TYPE", "FOR", "LOGIN FIELD", "CREATED", "ROLES", "REVOKED"];
-    let issuers = session.api().issuers(&space.resolve(session).await?.id).await?;
+    const HEADERS: [&str; 7] = [
+        "NAME",
+        "TYPE",
+        "FOR",
+        "LOGIN FIELD",
+        "CREATED",
+        "ROLES",
+        "REVOKED",
+    ];
+    let space = space.resolve(session).await?;
+    let issuers = session.api().issuers(&space.id).await?;
     show::list(session.printer(), &issuers, HEADERS, |issuer| {
         let spec = issuer.spec.clone().unwrap_or_default();
         let is_ca = matches!(spec.trust, Some(Trust::Ca(_)));
@@ -204,17 +228,23 @@ async fn list(session: &Session<'_>, space: &SpaceFlags) -> Result<(), Error> {
             issuer.revoked_certificates.to_string(),
         ]
     })?;
-    issuers.iter().for_each(warn_of_stale_crl);
+    for issuer in &issuers {
+        warn_of_stale_crl(&space, issuer);
+    }
     Ok(())
 }
 
-fn warn_of_stale_crl(issuer: &Issuer) {
+fn warn_of_stale_crl(space: &Space, issuer: &Issuer) {
     let now = Timestamp::from(SystemTime::now());
-    if let Some(due) = issuer.crl_next_update.filter(|due| due.seconds < now.seconds) {
+    if let Some(due) = issuer
+        .crl_next_update
+        .filter(|due| due.seconds < now.seconds)
+    {
         note(&format!(
             "warning: the CRL was due for renewal at {due}; logins continue. Upload a current one: mainstay issuer \
-             revoke {} --crl FILE",
-            issuer.name
+             revoke {} {} --crl FILE",
+            issuer.name,
+            space.flag()
         ));
     }
 }
@@ -235,8 +265,14 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
     };
     let jwks_ca = flags.jwks_ca.as_deref().map(certificates).transpose()?;
     Ok(Trust::Jwt(JwtTrust {
-        keys: materials.map(|material| material.map(key)).collect::<Result<_, _>>()?,
-        jwks_url: flags.jwks_url.as_ref().map_or("", Secret::reveal).to_owned(),
+        keys: materials
+            .map(|material| material.map(key))
+            .collect::<Result<_, _>>()?,
+        jwks_url: flags
+            .jwks_url
+            .as_ref()
+            .map_or("", Secret::reveal)
+            .to_owned(),
         jwks_ca: jwks_ca.unwrap_or_default(),
         issuer: flags.iss.clone().unwrap_or_default(),
         audience: flags.aud.clone().unwrap_or_default(),
@@ -245,33 +281,33 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
 
 /// Only the certificates of a file, so that a private key in it is never sent.
 fn certificates(path: &Path) -> Result<String, iot::Error> {
-    let certificates = pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
-        path: path.to_owned(),
-        why: error.to_string(),
-    })?;
+    let certificates =
+        pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
+            path: path.to_owned(),
+            why: error.to_string(),
+        })?;
     Ok(pem::write_certificates(&certificates))
 }
 
 fn public_key(path: &Path) -> Result<Material, iot::Error> {
     const FLAG: &str = "jwt-key";
     let bytes = read(FLAG, path)?;
-    let text = text::decode(&bytes).map_err(|_| unusable(FLAG, "it is not text; expected PEM, a JWK or a JWK set"))?;
+    let text = text::decode(&bytes)
+        .map_err(|_| unusable(FLAG, "it is not text; expected PEM, a JWK or a JWK set"))?;
     if text.contains("PRIVATE KEY-----") {
-        let why = "it has a private key; extract the public key with `openssl pkey -in FILE -pubout`";
+        let why =
+            "it has a private key; extract the public key with `openssl pkey -in FILE -pubout`";
         return Err(unusable(FLAG, why));
     }
     Ok(Material::PublicKey(text.into_owned()))
 }
 
-/// A text without its BOM and final line break; any other file unchanged.
+/// A text without its BOM and trailing whitespace; any other file unchanged.
 fn secret(path: &Path) -> Result<Material, iot::Error> {
     const FLAG: &str = "jwt-secret-file";
     let bytes = read(FLAG, path)?;
     let secret = match text::decode(&bytes) {
-        Ok(text) => {
-            let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n'));
-            line.unwrap_or(&text).as_bytes().to_vec()
-        }
+        Ok(text) => text.trim_ascii_end().as_bytes().to_vec(),
         Err(_) => bytes.clone(),
     };
     // The API takes an empty secret to mean the stored one.

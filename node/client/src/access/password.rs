@@ -45,18 +45,24 @@ impl PasswordFlags {
         }
         if let Some(hash) = &self.password_hash {
             PasswordHash::parse(hash.reveal()).map_err(|error| {
-                Error::Usage(format!("--password-hash: {error}; in a shell it needs single quotes"))
+                Error::Usage(format!(
+                    "--password-hash: {error}; in a shell it needs single quotes"
+                ))
             })?;
             return Ok(Some(Passwords::of(Value::Hash(hash.reveal().to_owned()))));
         }
         let secret = match (&self.password_file, secrets::choose(&self.from)?) {
             (Some(path), _) => secrets::of_file("password-file", path)?,
-            (None, Some(chosen)) if chosen.made => return Ok(Some(Passwords::generated(chosen.secret))),
+            (None, Some(chosen)) if chosen.made => {
+                return Ok(Some(Passwords::generated(chosen.secret)));
+            }
             (None, Some(chosen)) => chosen.secret,
             (None, None) => return Ok(None),
         };
         if secret.reveal().is_empty() {
-            return Err(Error::Usage("--password is empty; for a user without one, use --no-password".into()));
+            return Err(Error::Usage(
+                "--password is empty; for a user without one, use --no-password".into(),
+            ));
         }
         if !is_strong_password(secret.reveal()) {
             note(

@@ -39,7 +39,11 @@ pub struct WhichRole {
 pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<(), Error> {
     let (api, printer) = (session.api(), session.printer());
     match command {
-        RoleCommand::Set { which, rule, description } => {
+        RoleCommand::Set {
+            which,
+            rule,
+            description,
+        } => {
             let request = SetRoleRequest {
                 space_id: which.space.resolve(session).await?.id,
                 name: which.name.clone(),
@@ -52,7 +56,11 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
         RoleCommand::List(space) => {
             let roles = api.roles(&space.resolve(session).await?.id).await?;
             show::list(printer, &roles, ["NAME", "RULES", "DESCRIPTION"], |role| {
-                [role.name.clone(), show::rules_cell(&role.rules), role.description.clone()]
+                [
+                    role.name.clone(),
+                    show::rules_cell(&role.rules),
+                    role.description.clone(),
+                ]
             })
         }
         RoleCommand::Get(which) => {

@@ -53,7 +53,11 @@ pub struct RouteKey {
 
 pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result<(), Error> {
     match command {
-        RouteCommand::Set { key, space, allow_anonymous } => {
+        RouteCommand::Set {
+            key,
+            space,
+            allow_anonymous,
+        } => {
             let space = space.named(session).await?.ok_or_else(|| {
                 Error::Usage("select the route's target with --broker or --registry".into())
             })?;
@@ -71,7 +75,11 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
                 server_name: key.server_name.clone().unwrap_or_default(),
                 listener: key.listener.clone().unwrap_or_default(),
             };
-            match session.api().change::<()>(ACCESS, "DeleteRoute", &request).await {
+            match session
+                .api()
+                .change::<()>(ACCESS, "DeleteRoute", &request)
+                .await
+            {
                 Err(error) if error.code() == Some(Code::NotFound) => {
                     return Err(Error::refused(error, "see `mainstay route list`"));
                 }
@@ -87,7 +95,11 @@ async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) ->
     let route: Route = session.api().change(ACCESS, "SetRoute", request).await?;
     let key = key_text(&route.server_name, &route.listener);
     let value = show::value(session.printer(), &route)?;
-    show::result(session.printer(), &value, &format!("set the route ({key}) to {space}"))?;
+    show::result(
+        session.printer(),
+        &value,
+        &format!("set the route ({key}) to {space}"),
+    )?;
     let anonymous = ListUsersRequest {
         space_id: space.id.clone(),
         anonymous: true,
@@ -111,14 +123,24 @@ async fn list(session: &Session<'_>) -> Result<(), Error> {
             labels.insert(&route.space_id, space.label());
         }
     }
-    show::list(session.printer(), &routes, ["ROUTE", "TARGET", "ID", "ANONYMOUS"], |route| {
-        [
-            key_text(&route.server_name, &route.listener),
-            labels.get(&route.space_id).cloned().unwrap_or_default(),
-            route.space_id.clone(),
-            if route.allow_anonymous { "allowed" } else { "refused" }.to_owned(),
-        ]
-    })
+    show::list(
+        session.printer(),
+        &routes,
+        ["ROUTE", "TARGET", "ID", "ANONYMOUS"],
+        |route| {
+            [
+                key_text(&route.server_name, &route.listener),
+                labels.get(&route.space_id).cloned().unwrap_or_default(),
+                route.space_id.clone(),
+                if route.allow_anonymous {
+                    "allowed"
+                } else {
+                    "refused"
+                }
+                .to_owned(),
+            ]
+        },
+    )
 }
 
 fn key_text(server_name: &str, listener: &str) -> String {

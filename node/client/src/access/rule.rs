@@ -58,7 +58,11 @@ mod tests {
 
     #[test]
     fn a_rule_is_printed_as_it_was_typed() {
-        for text in ["allow all #", "deny read living room/+", "allow publish ${username}"] {
+        for text in [
+            "allow all #",
+            "deny read living room/+",
+            "allow publish ${username}",
+        ] {
             assert_eq!(rule_text(&parse_rule(text).unwrap()), text);
         }
         assert_eq!(parse_rule(" deny  read  a/#").unwrap().filter, "a/#");

@@ -46,7 +46,9 @@ impl SpaceFlags {
         // An unset shell variable must not select a broker that has no name.
         if given.is_empty() {
             let flag = kind.word();
-            return Err(Error::Usage(format!("--{flag} is empty; expected a name or an ID")));
+            return Err(Error::Usage(format!(
+                "--{flag} is empty; expected a name or an ID"
+            )));
         }
         let reference = Reference::new(kind, ResourceArgument::Either(given.clone()));
         match Box::pin(reference.fetch(session)).await {
@@ -87,7 +89,11 @@ impl SpaceFlags {
             space_id: space.id.clone(),
             ..Default::default()
         };
-        match session.api().change::<()>(ACCESS, "SetRoute", &request).await {
+        match session
+            .api()
+            .change::<()>(ACCESS, "SetRoute", &request)
+            .await
+        {
             Ok(()) => note(&format!("set the default route to {space}")),
             Err(error) if error.code() == Some(Code::PermissionDenied) => note(&format!(
                 "note: only an admin of all folders can set the default route; add {} to other commands",
@@ -134,7 +140,11 @@ impl Space {
 
     /// Such as `broker home`.
     pub(super) fn label(&self) -> String {
-        let name = if self.name.is_empty() { &self.id } else { &self.name };
+        let name = if self.name.is_empty() {
+            &self.id
+        } else {
+            &self.name
+        };
         format!("{} {name}", self.kind.word())
     }
 
@@ -179,7 +189,10 @@ impl fmt::Display for Space {
 }
 
 /// The broker with this ID, or with this name in the folder.
-pub(crate) async fn find_broker(session: &Session<'_>, name: &str) -> Result<Option<Broker>, Error> {
+pub(crate) async fn find_broker(
+    session: &Session<'_>,
+    name: &str,
+) -> Result<Option<Broker>, Error> {
     let reference = Reference::new(Kind::Broker, ResourceArgument::Either(name.to_owned()));
     match Box::pin(reference.fetch(session)).await {
         Err(error) if is_not_found(&error) => Ok(None),

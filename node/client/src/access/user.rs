@@ -1,6 +1,8 @@
 //! `mainstay user`.
 
-use mainstay_proto::mainstay::v1::{CreateUserRequest, DeleteUserRequest, UpdateUserRequest, User, UserSpec, rule::Effect};
+use mainstay_proto::mainstay::v1::{
+    CreateUserRequest, DeleteUserRequest, UpdateUserRequest, User, UserSpec, rule::Effect,
+};
 use prost_reflect::Value as Field;
 use prost_types::FieldMask;
 use tonic::Code;
@@ -17,7 +19,7 @@ use super::{
 };
 use crate::{
     api::{self, ACCESS},
-    iot::{Limit, Session},
+    iot::{Limit, Session, text_of},
     output::{Printer, Value},
 };
 
@@ -49,7 +51,9 @@ pub enum UserCommand {
     /// Show a user.
     Get(WhichUser),
     /// Update a user; --role, --rule and --attribute each replace the whole list.
-    #[command(after_help = "Example:\n  mainstay user update dashboard --clear-roles --rule 'allow read home/#'")]
+    #[command(
+        after_help = "Example:\n  mainstay user update dashboard --clear-roles --rule 'allow read home/#'"
+    )]
     Update(UpdateFlags),
     /// Replace a user's password, by default with a generated one, and close the connections that used the old one.
     #[command(after_help = "Example:\n  mainstay user passwd homeassistant --read-password")]
@@ -66,8 +70,12 @@ pub enum UserCommand {
     /// Delete a user and its sessions, and close its connections.
     Delete(WhichUser),
     /// Show whether a user may publish to a topic or read it, and which rule decides; the exit status is 1 if not.
-    #[command(override_usage = "mainstay user check [OPTIONS] <NAME|--anonymous> <publish|read> <TOPIC>")]
-    #[command(after_help = "Example:\n  mainstay user check sensor-17 publish sensors/sensor-17/temperature")]
+    #[command(
+        override_usage = "mainstay user check [OPTIONS] <NAME|--anonymous> <publish|read> <TOPIC>"
+    )]
+    #[command(
+        after_help = "Example:\n  mainstay user check sensor-17 publish sensors/sensor-17/temperature"
+    )]
     Check(CheckFlags),
     /// Create users from a list of names and passwords, or from a Mosquitto password file.
     ///
@@ -98,7 +106,11 @@ pub struct UpdateFlags {
 
 pub(super) async fn run(session: &Session<'_>, command: &UserCommand) -> Result<(), Error> {
     match command {
-        UserCommand::Add { which, settings, password } => add(session, which, settings, password).await,
+        UserCommand::Add {
+            which,
+            settings,
+            password,
+        } => add(session, which, settings, password).await,
         UserCommand::List { space, limit } => list(session, space, *limit).await,
         UserCommand::Get(which) => {
             let (_, user) = which.fetch(session).await?;
@@ -112,7 +124,10 @@ pub(super) async fn run(session: &Session<'_>, command: &UserCommand) -> Result<
             let (space, user) = which.fetch(session).await?;
             let what = format!("{} from {space}", describe(&user));
             let request = DeleteUserRequest { user_id: user.id };
-            session.api().change::<()>(ACCESS, "DeleteUser", &request).await?;
+            session
+                .api()
+                .change::<()>(ACCESS, "DeleteUser", &request)
+                .await?;
             show::deleted(session.printer(), &what)
         }
         UserCommand::Check(flags) => check::run(session, flags).await,
@@ -146,7 +161,8 @@ async fn add(
     };
     let user: User = match session.api().change(ACCESS, "CreateUser", &request).await {
         Err(error) if error.code() == Some(Code::AlreadyExists) => {
-            let next_step = "change an existing user with `mainstay user update` or `mainstay user passwd`";
+            let next_step =
+                "change an existing user with `mainstay user update` or `mainstay user passwd`";
             return Err(Error::refused(error, next_step));
         }
         created => created?,
@@ -172,18 +188,37 @@ async fn add(
 }
 
 async fn list(session: &Session<'_>, space: &SpaceFlags, limit: Limit) -> Result<(), Error> {
-    const HEADERS: [&str; 6] = ["NAME", "STATUS", "ROLES", "RULES", "PASSWORD", "DESCRIPTION"];
+    const HEADERS: [&str; 6] = [
+        "NAME",
+        "STATUS",
+        "ROLES",
+        "RULES",
+        "PASSWORD",
+        "DESCRIPTION",
+    ];
     let request = vec![("space_id", Field::String(space.resolve(session).await?.id))];
-    let users = session.list(ACCESS, "ListUsers", request, "users", limit).await?;
+    let mut users = session
+        .list(ACCESS, "ListUsers", request, "users", limit)
+        .await?;
+    users.sort_by_cached_key(|user| text_of(user, "name"));
     Ok(session.print_rows(users, limit, &HEADERS, |user| {
         let user: User = api::typed(user)?;
-        let name = if user.name.is_empty() { "(anonymous)" } else { &user.name };
+        let name = if user.name.is_empty() {
+            "(anonymous)"
+        } else {
+            &user.name
+        };
         Ok(vec![
             name.to_owned(),
             if user.disabled { "DISABLED" } else { "ACTIVE" }.to_owned(),
             user.roles.join(", "),
             show::rules_cell(&user.rules),
-            if user.passwords.is_empty() { "no" } else { "yes" }.to_owned(),
+            if user.passwords.is_empty() {
+                "no"
+            } else {
+                "yes"
+            }
+            .to_owned(),
             user.description,
         ])
     })?)
@@ -196,10 +231,16 @@ async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error>
         ("description", flags.settings.description.is_some()),
         ("rules", flags.clear_rules || !spec.rules.is_empty()),
         ("roles", flags.clear_roles || !spec.roles.is_empty()),
-        ("attributes", flags.clear_attributes || !spec.attributes.is_empty()),
+        (
+            "attributes",
+            flags.clear_attributes || !spec.attributes.is_empty(),
+        ),
         ("passwords", passwords.is_some()),
     ];
-    let paths: Vec<&str> = changed.into_iter().filter_map(|(path, is_changed)| is_changed.then_some(path)).collect();
+    let paths: Vec<&str> = changed
+        .into_iter()
+        .filter_map(|(path, is_changed)| is_changed.then_some(path))
+        .collect();
     if paths.is_empty() {
         return Err(Error::Usage(
             "nothing to change: use --role, --rule, --attribute, --description, a --clear option or a password option".into(),
@@ -207,7 +248,8 @@ async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error>
     }
     let passwords = passwords.unwrap_or_default();
     spec.passwords.clone_from(&passwords.list);
-    let only_allows = !spec.rules.is_empty() && spec.rules.iter().all(|rule| rule.effect() == Effect::Allow);
+    let only_allows =
+        !spec.rules.is_empty() && spec.rules.iter().all(|rule| rule.effect() == Effect::Allow);
     let user = change(session, &flags.which, &paths, spec).await?;
     if only_allows && user.roles.iter().any(|role| role == DEFAULT_ROLE) {
         note(&format!(
@@ -217,22 +259,42 @@ async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error>
     if passwords.generated.is_none() {
         return show::one(session.printer(), &user, &user.rules);
     }
-    print_with_password(session.printer(), show::value(session.printer(), &user)?, &passwords)
+    print_with_password(
+        session.printer(),
+        show::value(session.printer(), &user)?,
+        &passwords,
+    )
 }
 
-async fn passwd(session: &Session<'_>, which: &WhichUser, password: &PasswordFlags) -> Result<(), Error> {
+async fn passwd(
+    session: &Session<'_>,
+    which: &WhichUser,
+    password: &PasswordFlags,
+) -> Result<(), Error> {
     let passwords = password.chosen()?.map_or_else(Passwords::generate, Ok)?;
     let spec = UserSpec {
         passwords: passwords.list.clone(),
         ..Default::default()
     };
     let user = change(session, which, &["passwords"], spec).await?;
-    let verb = if passwords.list.is_empty() { "removed" } else { "replaced" };
+    let verb = if passwords.list.is_empty() {
+        "removed"
+    } else {
+        "replaced"
+    };
     note(&format!("{verb} the password of {}", describe(&user)));
-    print_with_password(session.printer(), show::value(session.printer(), &user)?, &passwords)
+    print_with_password(
+        session.printer(),
+        show::value(session.printer(), &user)?,
+        &passwords,
+    )
 }
 
-async fn set_disabled(session: &Session<'_>, which: &WhichUser, disabled: bool) -> Result<(), Error> {
+async fn set_disabled(
+    session: &Session<'_>,
+    which: &WhichUser,
+    disabled: bool,
+) -> Result<(), Error> {
     let spec = UserSpec {
         disabled,
         ..Default::default()
@@ -240,10 +302,19 @@ async fn set_disabled(session: &Session<'_>, which: &WhichUser, disabled: bool) 
     let user = change(session, which, &["disabled"], spec).await?;
     let verb = if disabled { "disabled" } else { "enabled" };
     let value = show::value(session.printer(), &user)?;
-    show::result(session.printer(), &value, &format!("{verb} {}", describe(&user)))
+    show::result(
+        session.printer(),
+        &value,
+        &format!("{verb} {}", describe(&user)),
+    )
 }
 
-async fn change(session: &Session<'_>, which: &WhichUser, paths: &[&str], spec: UserSpec) -> Result<User, Error> {
+async fn change(
+    session: &Session<'_>,
+    which: &WhichUser,
+    paths: &[&str],
+    spec: UserSpec,
+) -> Result<User, Error> {
     let paths = paths.iter().map(|path| (*path).to_owned()).collect();
     let request = UpdateUserRequest {
         user_id: which.fetch(session).await?.1.id,
@@ -265,7 +336,11 @@ fn spec(settings: &UserFlags) -> UserSpec {
 }
 
 /// As text, only a generated password is printed, so that `$(…)` captures it.
-fn print_with_password(printer: &Printer, mut user: Value, passwords: &Passwords) -> Result<(), Error> {
+fn print_with_password(
+    printer: &Printer,
+    mut user: Value,
+    passwords: &Passwords,
+) -> Result<(), Error> {
     match &passwords.generated {
         Some(password) if printer.is_text() => {
             note("its password, which is shown only once:");

@@ -67,7 +67,11 @@ impl PermissionFlags {
 }
 
 /// The user with this name, or the anonymous user.
-pub(super) async fn find(session: &Session<'_>, space: &Space, name: Option<&str>) -> Result<User, Error> {
+pub(super) async fn find(
+    session: &Session<'_>,
+    space: &Space,
+    name: Option<&str>,
+) -> Result<User, Error> {
     let request = ListUsersRequest {
         space_id: space.id.clone(),
         name: name.unwrap_or_default().to_owned(),
@@ -100,6 +104,8 @@ pub(super) fn user_name(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn attribute(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected a name, = and a value, such as site=berlin")?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected a name, = and a value, such as site=berlin")?;
     Ok((name.to_owned(), value.to_owned()))
 }

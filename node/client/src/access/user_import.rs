@@ -21,7 +21,10 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
     let listed = fleet::read_user_list(&flags.file)?;
     if listed.is_empty() {
         let file = flags.file.display();
-        return Err(Error::refused(format!("{file} has no users"), "expected NAME,PASSWORD lines"));
+        return Err(Error::refused(
+            format!("{file} has no users"),
+            "expected NAME,PASSWORD lines",
+        ));
     }
     let space = flags.space.resolve_or_create(session).await?;
     let all = ListUsersRequest {
@@ -29,7 +32,8 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ..Default::default()
     };
     let present = session.api().users(all).await?.into_iter();
-    let mut present: BTreeMap<String, User> = present.map(|user| (user.name.clone(), user)).collect();
+    let mut present: BTreeMap<String, User> =
+        present.map(|user| (user.name.clone(), user)).collect();
     let users = listed.into_iter().map(|(name, passwords)| UserSpec {
         passwords,
         ..settings(present.remove(&name), name, &flags.permissions)
@@ -40,7 +44,10 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ..Default::default()
     };
     if request.users.len() > 1 {
-        note(&format!("importing {} users into {space}", request.users.len()));
+        note(&format!(
+            "importing {} users into {space}",
+            request.users.len()
+        ));
     }
     let response = session.api().import_users(&request).await?;
     space.login_prefix(&space.routes(session).await?, "NAME");
@@ -49,9 +56,15 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ("updated", response.updated),
         ("unchanged", response.unchanged),
     ];
-    let line = counts.map(|(what, count)| format!("{count} {what}")).join(", ");
+    let line = counts
+        .map(|(what, count)| format!("{count} {what}"))
+        .join(", ");
     let fields = counts.map(|(what, count)| (what.to_owned(), Value::Number(count.into())));
-    show::result(session.printer(), &Value::Map(fields.into()), &format!("users: {line}"))
+    show::result(
+        session.printer(),
+        &Value::Map(fields.into()),
+        &format!("users: {line}"),
+    )
 }
 
 /// `ImportUsers` replaces a user, so a password list must repeat what it does not change.

@@ -139,7 +139,10 @@ impl ApiClient {
                 .iter()
                 .map(|(field, value)| (field.name(), Value::clone(value)))
                 .collect();
-            fields.extend([("page_size", Value::I64(PAGE as i64)), ("page_token", token)]);
+            fields.extend([
+                ("page_size", Value::I64(PAGE as i64)),
+                ("page_token", token),
+            ]);
             let mut page = self.call(ACCESS, method, fields).await?;
             if let Some(Value::List(more)) = page.take_field_by_name(list) {
                 for item in &more {
@@ -184,7 +187,10 @@ mod tests {
             batch_length(&vec![user; PAGE + 1])
         };
         assert_eq!(length(new_password::Value::Hash("h".into())), PAGE);
-        assert_eq!(length(new_password::Value::Text("p".into())), BATCH_PASSWORDS);
+        assert_eq!(
+            length(new_password::Value::Text("p".into())),
+            BATCH_PASSWORDS
+        );
         let large = "h".repeat(BATCH_BYTES / 100);
         assert_eq!(length(new_password::Value::Hash(large)), 99);
     }

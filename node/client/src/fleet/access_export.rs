@@ -26,12 +26,23 @@ pub(super) struct Exported {
 }
 
 /// Returns how many items of each kind were written.
-pub(super) async fn write(api: &ApiClient, path: &Path, exported: &Exported) -> Result<BTreeMap<ItemKind, u64>, Error> {
+pub(super) async fn write(
+    api: &ApiClient,
+    path: &Path,
+    exported: &Exported,
+) -> Result<BTreeMap<ItemKind, u64>, Error> {
     let mut reader = AccessReader::new(api);
     let mut counts = BTreeMap::new();
     let routes = match reader.routes().await {
         // A server without `AccessService`, or a cluster below its feature level, has no users.
-        Err(error) if matches!(error.code(), Some(Code::Unimplemented | Code::FailedPrecondition)) => return Ok(counts),
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(Code::Unimplemented | Code::FailedPrecondition)
+            ) =>
+        {
+            return Ok(counts);
+        }
         routes => routes?,
     };
     let mut entries = Vec::new();
@@ -43,7 +54,11 @@ pub(super) async fn write(api: &ApiClient, path: &Path, exported: &Exported) -> 
     }
     entries.extend(routes);
     let sets = [&exported.registries, &exported.brokers, &exported.devices];
-    entries.retain(|entry| entry.resources().all(|id| sets.iter().any(|set| set.contains(id))));
+    entries.retain(|entry| {
+        entry
+            .resources()
+            .all(|id| sets.iter().any(|set| set.contains(id)))
+    });
     if entries.is_empty() {
         return Ok(counts);
     }
@@ -51,7 +66,10 @@ pub(super) async fn write(api: &ApiClient, path: &Path, exported: &Exported) -> 
     let mut without_hashes = 0_u64;
     for mut entry in entries {
         if let AccessItem::User(user) = &mut entry.item
-            && user.passwords.iter().any(|password| password.value.is_none())
+            && user
+                .passwords
+                .iter()
+                .any(|password| password.value.is_none())
         {
             user.passwords.clear();
             without_hashes += 1;

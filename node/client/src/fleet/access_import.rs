@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use mainstay_core::ids::ResourceId;
 use mainstay_proto::mainstay::v1::{
-    ImportUsersRequest, NewPassword, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
-    UpdateDeviceLoginRequest, UserSpec, new_password,
+    ImportUsersRequest, NewPassword, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest,
+    SetRouteRequest, UpdateDeviceLoginRequest, UserSpec, new_password,
 };
 use prost_types::FieldMask;
 use tokio::task::JoinSet;
@@ -55,7 +55,9 @@ impl AccessPlan {
     ) -> Result<Self, Error> {
         let mut plan = Self::default();
         entries.retain(|(entry, _)| {
-            let is_left_out = entry.resources().any(|id| id.parse().is_ok_and(|id| left_out.contains(&id)));
+            let is_left_out = entry
+                .resources()
+                .any(|id| id.parse().is_ok_and(|id| left_out.contains(&id)));
             if is_left_out {
                 plan.summary.of(entry.kind()).skipped += entry.count();
             }
@@ -71,7 +73,9 @@ impl AccessPlan {
             if let Some(known) = present.revoked.get(&entry.key())
                 && let AccessItem::Revoked(revoked) = &mut entry.item
             {
-                revoked.serial_hashes.retain(|serial| !known.contains(serial));
+                revoked
+                    .serial_hashes
+                    .retain(|serial| !known.contains(serial));
                 plan.summary.of(kind).unchanged += count - entry.count();
             }
             match present.compare(&entry) {
@@ -79,9 +83,13 @@ impl AccessPlan {
                 Comparison::Conflict => {
                     plan.summary.of(kind).skipped += 1;
                     plan.conflicts += 1;
-                    tell(&format!("conflict: {at}: the cluster has this with other settings"));
+                    tell(&format!(
+                        "conflict: {at}: the cluster has this with other settings"
+                    ));
                 }
-                Comparison::New if entry.lacks_secret() => report.missing(&missing_secret(&entry, at)),
+                Comparison::New if entry.lacks_secret() => {
+                    report.missing(&missing_secret(&entry, at))
+                }
                 Comparison::New if entry.count() > 0 => plan.new.push((entry, at)),
                 Comparison::New => {}
             }
@@ -99,7 +107,11 @@ impl AccessPlan {
     }
 
     /// Writes kind after kind, so that each entry finds its roles or issuer, and routes come last.
-    pub(super) async fn write(self, api: &ApiClient, report: &mut Report) -> Result<Summary, Error> {
+    pub(super) async fn write(
+        self,
+        api: &ApiClient,
+        report: &mut Report,
+    ) -> Result<Summary, Error> {
         let mut summary = self.summary;
         let is_same_call = |a: &AccessEntry, b: &AccessEntry| {
             a.kind() == ItemKind::User && a.space_id == b.space_id
@@ -146,7 +158,11 @@ impl Present {
         for entry in found {
             let key = entry.key();
             if let AccessItem::Revoked(revoked) = entry.item {
-                present.revoked.entry(key).or_default().extend(revoked.serial_hashes);
+                present
+                    .revoked
+                    .entry(key)
+                    .or_default()
+                    .extend(revoked.serial_hashes);
             } else {
                 present.entries.insert(key, entry);
             }
@@ -172,8 +188,10 @@ fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
         passwords: Vec::new(),
         ..user.clone()
     };
-    let is_hash = |password: &NewPassword| matches!(password.value, Some(new_password::Value::Hash(_)));
-    let is_other = |password: &NewPassword| is_hash(password) && !present.passwords.contains(password);
+    let is_hash =
+        |password: &NewPassword| matches!(password.value, Some(new_password::Value::Hash(_)));
+    let is_other =
+        |password: &NewPassword| is_hash(password) && !present.passwords.contains(password);
     if settings(user) != settings(present) {
         Comparison::Conflict
     } else if present.passwords.is_empty() && !user.passwords.is_empty() {
@@ -244,7 +262,10 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
             api.change(ACCESS, "SetIssuer", &request).await
         }
         AccessItem::Revoked(revoked) => {
-            let request = RevokeCertificatesRequest { space_id, ..revoked };
+            let request = RevokeCertificatesRequest {
+                space_id,
+                ..revoked
+            };
             api.change(ACCESS, "RevokeCertificates", &request).await
         }
         AccessItem::Route(route) => {
@@ -273,9 +294,13 @@ fn record(
     match result {
         Ok(()) => tally.created += count,
         Err(error) if error.code() == Some(Code::Unavailable) => return Err(error.into()),
-        Err(error) if first.kind() == ItemKind::Route && error.code() == Some(Code::PermissionDenied) => {
+        Err(error)
+            if first.kind() == ItemKind::Route && error.code() == Some(Code::PermissionDenied) =>
+        {
             tally.skipped += count;
-            tell(&format!("note: {at}: the route is skipped; only an admin of all folders can set it"));
+            tell(&format!(
+                "note: {at}: the route is skipped; only an admin of all folders can set it"
+            ));
         }
         Err(error) => {
             tally.failed += count;

@@ -2,8 +2,8 @@
 //! with them.
 
 use mainstay_proto::mainstay::v1::{
-    DeviceLogin, Issuer, ListUsersRequest, NewPassword, RevokeCertificatesRequest, Route, User, UserSpec,
-    new_password,
+    DeviceLogin, Issuer, ListUsersRequest, NewPassword, RevokeCertificatesRequest, Route, User,
+    UserSpec, new_password,
 };
 use tonic::Code;
 
@@ -85,7 +85,9 @@ impl<'a> AccessReader<'a> {
         };
         if self.may_read_hashes {
             match self.api.users(request(true)).await {
-                Err(error) if error.code() == Some(Code::PermissionDenied) => self.may_read_hashes = false,
+                Err(error) if error.code() == Some(Code::PermissionDenied) => {
+                    self.may_read_hashes = false
+                }
                 users => return users,
             }
         }

@@ -142,7 +142,9 @@ impl Batch {
             }
             if purpose == Purpose::DryRun
                 && label.is_resource
-                && !label.registry.is_some_and(|id| report.with_device_issuer.contains(&id))
+                && !label
+                    .registry
+                    .is_some_and(|id| report.with_device_issuer.contains(&id))
                 && without_credentials.iter().any(|id| id == label.id.as_str())
             {
                 report.without_credentials(label.kind, label.id, &label.at);

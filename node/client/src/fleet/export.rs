@@ -96,14 +96,23 @@ impl Counts {
             ("aliases", self.aliases),
             ("certificates", self.certificates),
         ];
-        let access = self.access.iter().map(|(kind, count)| (kind.plural(), *count));
+        let access = self
+            .access
+            .iter()
+            .map(|(kind, count)| (kind.plural(), *count));
         for (kind, count) in resources.into_iter().chain(access) {
             table.push([kind.to_owned(), count.to_string()]);
             entries.push((kind.replace(' ', "_"), Value::from(count)));
         }
         printer.list(&Value::Map(entries), &table)?;
-        let which = if self.access.contains_key(&ItemKind::User) { " of registries, devices and brokers" } else { "" };
-        tell(&format!("passwords{which} are not exported: nobody can read them back"));
+        let which = if self.access.contains_key(&ItemKind::User) {
+            " of registries, devices and brokers"
+        } else {
+            ""
+        };
+        tell(&format!(
+            "passwords{which} are not exported: nobody can read them back"
+        ));
         Ok(())
     }
 }
@@ -127,7 +136,9 @@ impl Writer {
         let mut written = BTreeMap::new();
         for registry in &registries {
             let mut own = Counts::default();
-            let is_written = self.registry(registry, &mut own, &mut certificates, exported).await;
+            let is_written = self
+                .registry(registry, &mut own, &mut certificates, exported)
+                .await;
             if is_there(is_written)? == Some(true) {
                 written.insert(registry.clone(), own);
             } else {

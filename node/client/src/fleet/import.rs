@@ -40,7 +40,9 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
         report.problem(problem);
     }
     let issuers = access.iter().filter(|(entry, _)| entry.is_device_issuer());
-    report.with_device_issuer = issuers.filter_map(|(entry, _)| entry.space_id.parse().ok()).collect();
+    report.with_device_issuer = issuers
+        .filter_map(|(entry, _)| entry.space_id.parse().ok())
+        .collect();
     report.finish();
     if report.problems > 0 {
         return Err(Error::Problems {

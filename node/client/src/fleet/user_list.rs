@@ -25,10 +25,14 @@ pub(crate) fn read_user_list(path: &Path) -> Result<Vec<(String, Vec<NewPassword
         tell(&format!("note: {note}"));
     }
     if report.problems > 0 {
-        return Err(Error::Problems { count: report.problems });
+        return Err(Error::Problems {
+            count: report.problems,
+        });
     }
     let users = list.into_entries().map(|(UserName(name), passwords)| {
-        let passwords = passwords.iter().map(|(secret, _)| password(secret.reveal()));
+        let passwords = passwords
+            .iter()
+            .map(|(secret, _)| password(secret.reveal()));
         (name, passwords.collect())
     });
     Ok(users.collect())

@@ -22,7 +22,10 @@ pub(super) async fn run(
     let device_id = which.reference()?.id(session).await?;
     let Some(change) = change else {
         let request = GetDeviceLoginRequest { device_id };
-        let login: DeviceLogin = session.api().query(ACCESS, "GetDeviceLogin", &request).await?;
+        let login: DeviceLogin = session
+            .api()
+            .query(ACCESS, "GetDeviceLogin", &request)
+            .await?;
         return session.print(&api::dynamic(&login)?);
     };
     let (path, name, disabled) = match change {
@@ -37,6 +40,9 @@ pub(super) async fn run(
         name: name.to_owned(),
         disabled,
     };
-    let login: DeviceLogin = session.api().change(ACCESS, "UpdateDeviceLogin", &request).await?;
+    let login: DeviceLogin = session
+        .api()
+        .change(ACCESS, "UpdateDeviceLogin", &request)
+        .await?;
     session.print(&api::dynamic(&login)?)
 }

@@ -330,7 +330,9 @@ pub enum Device {
         waiting: AsyncFlag,
     },
     /// Show or set the MQTT user name that a device can use instead of its ID.
-    #[command(after_help = "Example:\n  mainstay iot device login pump-1 --registry-name sensors --login-name pump-1")]
+    #[command(
+        after_help = "Example:\n  mainstay iot device login pump-1 --registry-name sensors --login-name pump-1"
+    )]
     Login {
         #[command(flatten)]
         which: WhichDevice,

@@ -77,10 +77,13 @@ fn common_commands_have_examples_and_all_examples_parse() {
                 continue;
             }
             // Every second part is in quotes.
-            let words = line.split('\'').enumerate().flat_map(|(at, part)| match at % 2 {
-                0 => part.split_whitespace().collect(),
-                _ => vec![part],
-            });
+            let words = line
+                .split('\'')
+                .enumerate()
+                .flat_map(|(at, part)| match at % 2 {
+                    0 => part.split_whitespace().collect(),
+                    _ => vec![part],
+                });
             let words = words.take_while(|word| *word != ">");
             Arguments::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
             if line.trim_start().starts_with(&name) {

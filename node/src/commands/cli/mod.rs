@@ -255,10 +255,18 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             output::seeded(&seeded, &printer)?;
             Ok(())
         }
-        Command::User { remote, command } => call_access(&access::Command::User(command), remote, &printer),
-        Command::Role { remote, command } => call_access(&access::Command::Role(command), remote, &printer),
-        Command::Issuer { remote, command } => call_access(&access::Command::Issuer(command), remote, &printer),
-        Command::Route { remote, command } => call_access(&access::Command::Route(command), remote, &printer),
+        Command::User { remote, command } => {
+            call_access(&access::Command::User(command), remote, &printer)
+        }
+        Command::Role { remote, command } => {
+            call_access(&access::Command::Role(command), remote, &printer)
+        }
+        Command::Issuer { remote, command } => {
+            call_access(&access::Command::Issuer(command), remote, &printer)
+        }
+        Command::Route { remote, command } => {
+            call_access(&access::Command::Route(command), remote, &printer)
+        }
         // A command is a large future, and runs once.
         Command::Iot { remote, command } => call_api(remote, async |remote| {
             Box::pin(iot::run(&command, remote, &printer)).await
@@ -362,8 +370,14 @@ fn make_certificates(
     Err(Failure::Names(lacking.join("\n")))
 }
 
-fn call_access(command: &access::Command, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
-    call_api(flags, async |flags| Box::pin(access::run(command, flags, printer)).await)
+fn call_access(
+    command: &access::Command,
+    flags: api::Flags,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    call_api(flags, async |flags| {
+        Box::pin(access::run(command, flags, printer)).await
+    })
 }
 
 /// Runs a command of the API client. With `--data`, it gets the directory of a running node and the cluster's folders.
@@ -471,7 +485,9 @@ impl Failure {
         match self {
             Self::Output(error)
             | Self::Iot(iot::Error::Output(error))
-            | Self::Access(access::Error::Output(error) | access::Error::Iot(iot::Error::Output(error)))
+            | Self::Access(
+                access::Error::Output(error) | access::Error::Iot(iot::Error::Output(error)),
+            )
             | Self::Mosquitto(mosquitto::Error::Output(error))
             | Self::Fleet(fleet::Error::Output(error)) => error.is_closed_pipe(),
             Self::Dev(dev::Error::Output(error)) => error.kind() == ErrorKind::BrokenPipe,

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use mainstay_core::ids::ResourceId;
 use mainstay_proto::mainstay::v1::{
-    DeviceLogin, Issuer, JwtTrust, RevokeCertificatesRequest, Role, Route, UserSpec, issuer_spec::Trust,
-    jwt_key::Material,
+    DeviceLogin, Issuer, JwtTrust, RevokeCertificatesRequest, Role, Route, UserSpec,
+    issuer_spec::Trust, jwt_key::Material,
 };
 use prost::Name;
 use prost_reflect::{DynamicMessage, ReflectMessage};
@@ -22,7 +22,8 @@ use crate::{
 
 /// A user or role may have 1,000 rules with long filters; a gRPC message cannot be larger.
 const MAX_ENTRY_BYTES: usize = 4 * 1024 * 1024;
-const EXPECTED: &str = "expected space_id and one of role, user, device_login, issuer, revoked and route";
+const EXPECTED: &str =
+    "expected space_id and one of role, user, device_login, issuer, revoked and route";
 
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::fleet) struct AccessEntry {
@@ -91,7 +92,9 @@ impl AccessEntry {
         };
         let mut materials = keys.iter().map(|key| &key.material);
         jwks_url.contains("***")
-            || materials.any(|material| matches!(material, Some(Material::Secret(secret)) if secret.is_empty()))
+            || materials.any(
+                |material| matches!(material, Some(Material::Secret(secret)) if secret.is_empty()),
+            )
     }
 
     pub(in crate::fleet) fn to_value(&self) -> Result<Value, api::Error> {
@@ -122,20 +125,28 @@ impl AccessEntry {
             Ok(array) => array.with_element_limit(MAX_ENTRY_BYTES),
             Err(error) => {
                 let why = format!("cannot be read: {error}");
-                return (entries, vec![Problem::new(Position::file(Folder::ACCESS), why)]);
+                return (
+                    entries,
+                    vec![Problem::new(Position::file(Folder::ACCESS), why)],
+                );
             }
         };
         let mut lines = BTreeMap::new();
         let mut check = |element: Element| {
             let problem = |why: String| Problem::new(element.at.clone(), why);
             let entry = Self::parse(&element.text).map_err(problem)?;
-            if let Some(id) = entry.resources().find(|id| !id.parse().is_ok_and(&is_exported)) {
-                return Err(problem(format!("the export has no registry, device or broker with the ID {id:?}")));
+            if let Some(id) = entry
+                .resources()
+                .find(|id| !id.parse().is_ok_and(&is_exported))
+            {
+                return Err(problem(format!(
+                    "the export has no registry, device or broker with the ID {id:?}"
+                )));
             }
             match lines.insert(entry.key(), element.at.line) {
-                Some(line) if entry.kind() != ItemKind::RevokedCertificate => {
-                    Err(problem(format!("the entry in line {line} has the same name")))
-                }
+                Some(line) if entry.kind() != ItemKind::RevokedCertificate => Err(problem(
+                    format!("the entry in line {line} has the same name"),
+                )),
                 _ => Ok((entry, element.at)),
             }
         };
@@ -158,10 +169,15 @@ impl AccessEntry {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).map_err(|error| invalid(&error))?;
-        let space_id = fields.remove("space_id").or_else(|| fields.remove("spaceId"));
+        let mut fields: BTreeMap<String, &RawValue> =
+            serde_json::from_str(text).map_err(|error| invalid(&error))?;
+        let space_id = fields
+            .remove("space_id")
+            .or_else(|| fields.remove("spaceId"));
         let space_id = space_id.and_then(|id| serde_json::from_str::<String>(id.get()).ok());
-        let (Some(space_id), Some((kind, json)), None) = (space_id, fields.pop_first(), fields.pop_first()) else {
+        let (Some(space_id), Some((kind, json)), None) =
+            (space_id, fields.pop_first(), fields.pop_first())
+        else {
             return Err(EXPECTED.to_owned());
         };
         let item = match kind.as_str() {
@@ -180,14 +196,17 @@ impl AccessEntry {
 fn message<T: Name + Default>(json: &RawValue) -> Result<T, String> {
     let empty = api::dynamic(&T::default()).map_err(|error| error.to_string())?;
     let mut input = serde_json::Deserializer::from_str(json.get());
-    let message = DynamicMessage::deserialize(empty.descriptor(), &mut input).map_err(|error| invalid(&error))?;
+    let message = DynamicMessage::deserialize(empty.descriptor(), &mut input)
+        .map_err(|error| invalid(&error))?;
     api::typed(&message).map_err(|error| error.to_string())
 }
 
 /// The parser's message without the value that it quotes, which may be a password.
 fn invalid(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    let text = text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text);
+    let text = text
+        .rsplit_once(" at line ")
+        .map_or(text.as_str(), |(text, _)| text);
     match text.rsplit_once(", expected ") {
         Some((_, expected)) => format!("a value has the wrong type; expected {expected}"),
         None => format!("invalid entry: {text}"),

@@ -183,7 +183,11 @@ impl Columns {
     }
 
     /// As [`Columns::find`], for a list of user names.
-    pub(super) fn of_names(text: &[u8], separator: u8, read: impl Fn(&[u8]) -> String) -> Result<Self, BadRow> {
+    pub(super) fn of_names(
+        text: &[u8],
+        separator: u8,
+        read: impl Fn(&[u8]) -> String,
+    ) -> Result<Self, BadRow> {
         let rows = Table::new(text, separator).take(SAMPLE).flatten();
         let rows: Vec<Row> = rows.filter(is_name_row).collect();
         let cells = rows.first().map_or(&[][..], |row| &row.cells);
@@ -191,15 +195,22 @@ impl Columns {
         let line = rows.first().map_or(1, |row| row.line);
         let is_exact = |name: &String| is_one_of(name, &PASSWORD_NAMES);
         // `user,password123` is a login.
-        let is_password = |name: &String| is_exact(name) || (is_worded(name) && !name.contains(char::is_numeric));
-        let user = USER_NAMES.iter().find_map(|known| names.iter().position(|name| is_one_of(name, &[*known])));
+        let is_password =
+            |name: &String| is_exact(name) || (is_worded(name) && !name.contains(char::is_numeric));
+        let user = USER_NAMES
+            .iter()
+            .find_map(|known| names.iter().position(|name| is_one_of(name, &[*known])));
         let (id, password, header) = match (user, named(&names, is_password).as_slice()) {
             (_, []) => (0, 1, None),
             (Some(user), [password]) => (user, *password, rows.first()),
             // As a login, a header would be a user with a known password.
             _ => {
                 let why = "this line may be a header; the first line must name one column `name` and one `password`";
-                return Err(BadRow { line, column: 1, why });
+                return Err(BadRow {
+                    line,
+                    column: 1,
+                    why,
+                });
             }
         };
         let width = rows.iter().map(|row| row.cells.len()).min().unwrap_or(2);
@@ -209,7 +220,9 @@ impl Columns {
             count: header.map_or(width, |row| row.cells.len()),
             named: header.map_or(2, filled),
             from: header.map_or(1, |row| row.line + 1),
-            unknown_header: header.filter(|_| !is_exact(&names[password])).map(|row| row.line),
+            unknown_header: header
+                .filter(|_| !is_exact(&names[password]))
+                .map(|row| row.line),
             header: header.cloned(),
             is_padded: padding(rows.iter(), password),
         })

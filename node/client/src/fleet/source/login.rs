@@ -14,7 +14,7 @@ const INVISIBLE: [char; 8] = [
 /// What people and programs put around a text, in any language.
 const QUOTES: &str = "\"'`´“”„‟«»‘’‚‹›";
 /// Accents that stand as characters of their own behind their letter.
-const ACCENTS: std::ops::RangeInclusive<char> = '\u{300}'..='\u{36f}';
+pub(super) const ACCENTS: std::ops::RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
 /// The text of a cell without what cannot belong to an ID: spaces, and the signs by which a spreadsheet is told to take
 /// a number for a text.
@@ -154,5 +154,8 @@ pub(crate) fn is_strong_password(password: &str) -> bool {
 /// Whether a text has the form of a hash of `mosquitto_passwd`, even a damaged one.
 pub(super) fn is_hash(text: &[u8]) -> bool {
     let prefixes: [&[u8]; 3] = [b"$6$", b"$7$", b"$argon2id$"];
-    prefixes.iter().any(|prefix| text.strip_prefix(*prefix).is_some_and(|rest| rest.contains(&b'$')))
+    prefixes.iter().any(|prefix| {
+        text.strip_prefix(*prefix)
+            .is_some_and(|rest| rest.contains(&b'$'))
+    })
 }

@@ -21,7 +21,11 @@ pub(in crate::fleet) trait Owner: Ord + Sized {
 
     fn separator(text: &[u8], declared: Option<u8>) -> Result<u8, BadRow>;
 
-    fn columns(text: &[u8], separator: u8, read: impl Fn(&[u8]) -> String) -> Result<Columns, BadRow>;
+    fn columns(
+        text: &[u8],
+        separator: u8,
+        read: impl Fn(&[u8]) -> String,
+    ) -> Result<Columns, BadRow>;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +49,11 @@ impl Owner for ResourceId {
         Ok(columns::separator(text, declared))
     }
 
-    fn columns(text: &[u8], separator: u8, read: impl Fn(&[u8]) -> String) -> Result<Columns, BadRow> {
+    fn columns(
+        text: &[u8],
+        separator: u8,
+        read: impl Fn(&[u8]) -> String,
+    ) -> Result<Columns, BadRow> {
         Columns::find(text, separator, read)
     }
 }
@@ -64,6 +72,9 @@ impl Owner for UserName {
             "the name has a control character".to_owned()
         } else if name.contains(char::REPLACEMENT_CHARACTER) {
             "the name has lost a letter; enter it again, and save the file as UTF-8".to_owned()
+        } else if name.contains(|c: char| login::ACCENTS.contains(&c)) {
+            "the name has a combining accent, which clients rarely send; enter the letter again, or use `user add`"
+                .to_owned()
         } else if login::is_number_of_spreadsheet(name) {
             "a spreadsheet has rounded the name as a number; format its column as text, and enter it again".to_owned()
         } else {
@@ -73,14 +84,20 @@ impl Owner for UserName {
     }
 
     fn check_hash(hash: &str) -> Result<(), String> {
-        PasswordHash::parse(hash).map(drop).map_err(|error| error.to_string())
+        PasswordHash::parse(hash)
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     fn separator(text: &[u8], declared: Option<u8>) -> Result<u8, BadRow> {
         declared.map_or_else(|| columns::separator_of_names(text), Ok)
     }
 
-    fn columns(text: &[u8], separator: u8, read: impl Fn(&[u8]) -> String) -> Result<Columns, BadRow> {
+    fn columns(
+        text: &[u8],
+        separator: u8,
+        read: impl Fn(&[u8]) -> String,
+    ) -> Result<Columns, BadRow> {
         Columns::of_names(text, separator, read)
     }
 }

@@ -40,7 +40,9 @@ pub(in crate::fleet) struct PasswordList<O> {
 
 impl<O> Default for PasswordList<O> {
     fn default() -> Self {
-        Self { of: BTreeMap::new() }
+        Self {
+            of: BTreeMap::new(),
+        }
     }
 }
 
@@ -161,7 +163,11 @@ impl<O: Owner> PasswordList<O> {
             match entry.iter().find(|(known, _)| known.reveal() == password) {
                 Some((_, before)) => told.problems.push(Problem::new(
                     place,
-                    format!("the same {} and password as in line {}", O::NOUN, before.line),
+                    format!(
+                        "the same {} and password as in line {}",
+                        O::NOUN,
+                        before.line
+                    ),
                 )),
                 None => entry.push((password.into(), place)),
             }
@@ -197,7 +203,9 @@ impl<O: Owner> PasswordList<O> {
         self.of.remove(&id).unwrap_or_default()
     }
 
-    pub(in crate::fleet) fn into_entries(self) -> impl Iterator<Item = (O, Vec<(Secret, Position)>)> {
+    pub(in crate::fleet) fn into_entries(
+        self,
+    ) -> impl Iterator<Item = (O, Vec<(Secret, Position)>)> {
         self.of.into_iter()
     }
 
@@ -210,7 +218,11 @@ impl<O: Owner> PasswordList<O> {
 /// Whether a line is `NAME:HASH`. An Argon2 hash contains commas, which would be taken for separators.
 fn is_mosquitto_file(text: &[u8]) -> bool {
     let mut lines = text.split(|byte| *byte == b'\n');
-    lines.any(|line| line.split(|byte| *byte == b':').nth(1).is_some_and(login::is_hash))
+    lines.any(|line| {
+        line.split(|byte| *byte == b':')
+            .nth(1)
+            .is_some_and(login::is_hash)
+    })
 }
 
 /// A place; both count from 1.
@@ -315,8 +327,11 @@ impl RowReader<'_> {
             O::check_hash(hash.trim_end()).map_err(|why| (password.column, why))?;
         }
         let owner = self.letters.read(&id.text);
-        let owner = owner.map_err(|_| format!("the {} is not UTF-8; save the file as UTF-8", O::NOUN));
-        let principal = owner.and_then(|owner| O::parse(&owner)).map_err(|why| (id.column, why))?;
+        let owner =
+            owner.map_err(|_| format!("the {} is not UTF-8; save the file as UTF-8", O::NOUN));
+        let principal = owner
+            .and_then(|owner| O::parse(&owner))
+            .map_err(|why| (id.column, why))?;
         if row.cells.len() > count || columns::filled(row) > named {
             let sign = match self.separator {
                 b',' => "comma",

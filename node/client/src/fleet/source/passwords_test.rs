@@ -311,7 +311,15 @@ fn wrong_lines_are_named_by_line_and_column() {
     let (mut passwords, told) = Passwords::parse("p.csv", text.as_bytes());
     let taken = passwords.take(ID.parse().unwrap());
     let taken: Vec<&str> = taken.iter().map(|(secret, _)| secret.reveal()).collect();
-    assert_eq!(taken, ["Passw0rd-Passw0rd", "With,comma-\"quote\"-1", "tooShort1", "onlylowercaseletters"]);
+    assert_eq!(
+        taken,
+        [
+            "Passw0rd-Passw0rd",
+            "With,comma-\"quote\"-1",
+            "tooShort1",
+            "onlylowercaseletters"
+        ]
+    );
     let expected = [
         "p.csv:5:1: the ID is not 20 characters of a-z and 0-9",
         "p.csv:8:22: a password with a comma stands in quotes",
@@ -403,7 +411,10 @@ fn lists_of_user_names_are_read() {
         ("pump:1234", "pump=1234"),
         ("# a comment, too\npump;1234;;", "pump=1234"),
         ("Users\nPassword\tName\n1234\tpump", "pump=1234"),
-        ("id,name,username,MQTT password\n1,Pump,pump,1234", "pump=1234"),
+        (
+            "id,name,username,MQTT password\n1,Pump,pump,1234",
+            "pump=1234",
+        ),
         ("name,password\naa:bb:cc,12;34", "aa:bb:cc=12;34"),
         ("user,password123", "user=password123"),
     ] {
@@ -414,25 +425,50 @@ fn lists_of_user_names_are_read() {
 #[test]
 fn ambiguous_lists_of_user_names_are_refused() {
     for (text, expected) in [
-        ("pump:12,34", "u.csv:1:1: more than one character could separate"),
-        ("Device,Password\npump,1234", "u.csv:1:1: this line may be a header"),
+        (
+            "pump:12,34",
+            "u.csv:1:1: more than one character could separate",
+        ),
+        (
+            "Device,Password\npump,1234",
+            "u.csv:1:1: this line may be a header",
+        ),
         ("pump,hall,1234", "u.csv:1:6: a password with a comma"),
+        (
+            "Ku\u{308}che,1234",
+            "u.csv:1:1: the name has a combining accent",
+        ),
+        ("a,1234\n,\"12,34\"", "u.csv:2:1: the name is missing"),
         ("a,1234\n,1234", "u.csv:2:1: the name is missing"),
-        ("8.61234E+14,1234", "u.csv:1:1: a spreadsheet has rounded the name"),
+        (
+            "8.61234E+14,1234",
+            "u.csv:1:1: a spreadsheet has rounded the name",
+        ),
         ("pump:$7$101$cut", "u.csv:1:6: malformed password hash"),
     ] {
         let problems = users(text).1;
-        assert!(problems.len() == 1 && problems[0].starts_with(expected), "{text}: {problems:?}");
+        assert!(
+            problems.len() == 1 && problems[0].starts_with(expected),
+            "{text}: {problems:?}"
+        );
     }
 }
 
 #[test]
 fn a_mosquitto_hash_is_not_taken_for_a_password() {
-    for hash in ["$6$c2FsdA==$aGFzaA==", "$7$101$c2FsdA==$aGFzaA==", "$argon2id$v=19$m=8,t=1,p=1$c2FsdA$aGFzaA"] {
+    for hash in [
+        "$6$c2FsdA==$aGFzaA==",
+        "$7$101$c2FsdA==$aGFzaA==",
+        "$argon2id$v=19$m=8,t=1,p=1$c2FsdA$aGFzaA",
+    ] {
         for name in [ID, "sensor-17"] {
-            let (passwords, told) = Passwords::parse("passwd", format!("{name}:{hash}\n").as_bytes());
+            let (passwords, told) =
+                Passwords::parse("passwd", format!("{name}:{hash}\n").as_bytes());
             let problems = texts(&told.problems);
-            assert!(problems.len() == 1 && problems[0].contains("mainstay import mosquitto"), "{problems:?}");
+            assert!(
+                problems.len() == 1 && problems[0].contains("mainstay import mosquitto"),
+                "{problems:?}"
+            );
             assert!(passwords.left().next().is_none());
         }
     }

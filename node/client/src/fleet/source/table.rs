@@ -220,7 +220,9 @@ fn line_in_one_cell(cells: &[Cell]) -> Option<Vec<Cell>> {
     let (Some(only), None) = (filled.next(), filled.next()) else {
         return None;
     };
-    if !only.is_quoted || !only.text.contains(&b',') || only.text.contains(&b'\n') {
+    // In a later column it is a password with a comma, whose name is missing.
+    let is_line = only.column == 1 && only.is_quoted;
+    if !is_line || !only.text.contains(&b',') || only.text.contains(&b'\n') {
         return None;
     }
     let mut record = ByteRecord::new();
