@@ -41,7 +41,8 @@ def token(cluster, role):
 
 def run_as(cluster, secret, *arguments):
     login = ["--endpoint", cluster.nodes[0]["api"], "--token", secret, "--ca", cluster.ca, "--folder-id", cluster.folder_id]
-    return subprocess.run([cluster.program, *map(str, arguments), *login], check=False, capture_output=True, text=True, timeout=60)
+    command = [cluster.program, *map(str, arguments), *login]
+    return subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
 
 
 def test_concurrent_first_users_share_one_broker_and_print_only_their_passwords():
