@@ -96,7 +96,8 @@ def test_a_thousand_devices_connect_without_being_added_and_a_crl_closes_one_on_
 
         with ThreadPoolExecutor(30) as pool:
             clients = list(pool.map(lambda number: without_user_name(devices[number], number % 3), range(1_000)))
-        assert [client.code for client in clients] == [0] * 1_000
+        refused = {number: client.code for number, client in enumerate(clients) if client.code != 0}
+        assert not refused, [line for line in three_nodes.output().splitlines() if "refused" in line or "WARN" in line]
         listed = three_nodes.apis[1].get("/iot-devices/v1/devices", registryId=registry.id, pageSize=1_000)["devices"]
         ids = {device["name"]: device["id"] for device in listed}
         assert set(ids) == {f"meter-{number}" for number in range(1_000)}

@@ -13,7 +13,8 @@ use mainstay_core::{
 use mainstay_files::pem;
 use mainstay_proto::{
     mainstay::v1::{
-        CertificateTrust, ListRevokedCertificatesRequest, ListRevokedCertificatesResponse, RevokeCertificatesRequest,
+        CertificateTrust, ListRevokedCertificatesRequest, ListRevokedCertificatesResponse,
+        RevokeCertificatesRequest,
     },
     yandex::cloud::operation::Operation,
 };
@@ -40,7 +41,10 @@ const SERIALS_PER_EDIT: usize = 5_000;
 const HASH_DIGITS: usize = 2 * size_of::<SerialHash>();
 
 pub(super) fn check_field(field: &str) -> Result<(), String> {
-    field.parse::<CertificateField>().map(|_| ()).map_err(|why| why.to_string())
+    field
+        .parse::<CertificateField>()
+        .map(|_| ())
+        .map_err(|why| why.to_string())
 }
 
 pub(super) fn trust(requested: &CertificateTrust) -> Result<CaTrust, Status> {
@@ -67,8 +71,17 @@ pub(super) async fn revoke(
 ) -> Result<Operation, Status> {
     caller.check_precondition()?;
     let state = context.cluster().read().await?;
-    let (space, folder, issuer) = lookup::issuer(caller, &state, Action::Change, &request.space_id, &request.name)?;
-    let Revocations { serials, next_update } = requested(issuer, request).await?;
+    let (space, folder, issuer) = lookup::issuer(
+        caller,
+        &state,
+        Action::Change,
+        &request.space_id,
+        &request.name,
+    )?;
+    let Revocations {
+        serials,
+        next_update,
+    } = requested(issuer, request).await?;
     let added = additions(&state, space, issuer, serials)?;
     let edit = |serials: &[SerialHash], next_update| {
         Edit::Access(Box::new(AccessEdit::Revoke {
@@ -88,7 +101,9 @@ pub(super) async fn revoke(
                 operation: None,
             };
             if let Outcome::Refused(refusal) = context.cluster().propose(change).await? {
-                return Err(Status::aborted(format!("the CRL was applied only in part: {refusal}; try again")));
+                return Err(Status::aborted(format!(
+                    "the CRL was applied only in part: {refusal}; try again"
+                )));
             }
         }
     }
@@ -105,7 +120,7 @@ pub(super) async fn revoke(
                 part: issuer.name.to_string(),
                 response: to_proto::empty(),
             };
-            Ok((space.id(), folder, change))
+            Ok((space.id(), folder.clone(), change))
         },
     );
     let operation = operation.await?;
@@ -125,7 +140,13 @@ pub(super) fn list_revoked(
     state: &Replica,
     request: &ListRevokedCertificatesRequest,
 ) -> Result<ListRevokedCertificatesResponse, Status> {
-    let (space, _, issuer) = lookup::issuer(caller, state, Action::Read, &request.space_id, &request.name)?;
+    let (space, _, issuer) = lookup::issuer(
+        caller,
+        state,
+        Action::Read,
+        &request.space_id,
+        &request.name,
+    )?;
     let revoked = state.catalog().revoked(&space, &issuer.id);
     let page = PageRequest {
         list: "revoked certificates",
@@ -134,10 +155,21 @@ pub(super) fn list_revoked(
         token: &request.page_token,
     };
     let (hashes, next_page_token) = page.read(
-        |place| place.try_into().map(SerialHash).map_err(|_| paging::invalid_token()),
+        |place| {
+            place
+                .try_into()
+                .map(SerialHash)
+                .map_err(|_| paging::invalid_token())
+        },
         |after: Option<SerialHash>| {
-            let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-            revoked.into_iter().flat_map(move |all| all.range::<_, SerialHash>(range)).copied()
+            let range = (
+                after.map_or(Bound::Unbounded, Bound::Excluded),
+                Bound::Unbounded,
+            );
+            revoked
+                .into_iter()
+                .flat_map(move |all| all.range::<_, SerialHash>(range))
+                .copied()
         },
         |last| last.0.to_vec(),
         |_| HASH_DIGITS,
@@ -148,18 +180,24 @@ pub(super) fn list_revoked(
     })
 }
 
-async fn requested(issuer: &Issuer, request: &RevokeCertificatesRequest) -> Result<Revocations, Status> {
+async fn requested(
+    issuer: &Issuer,
+    request: &RevokeCertificatesRequest,
+) -> Result<Revocations, Status> {
     let Trust::Ca(trust) = &issuer.settings.trust else {
         return Err(Status::failed_precondition(
             "name: this issuer verifies JWTs; only certificates can be revoked",
         ));
     };
     if request.crl.is_empty() == request.serial_hashes.is_empty() {
-        return Err(Status::invalid_argument("crl: expected either a CRL or serial_hashes"));
+        return Err(Status::invalid_argument(
+            "crl: expected either a CRL or serial_hashes",
+        ));
     }
     if request.crl.is_empty() {
         let serials = request.serial_hashes.iter().enumerate().map(|(at, text)| {
-            let expected = || format!("serial_hashes[{at}]: expected {HASH_DIGITS} hexadecimal digits");
+            let expected =
+                || format!("serial_hashes[{at}]: expected {HASH_DIGITS} hexadecimal digits");
             from_hex(text).ok_or_else(|| Status::invalid_argument(expected()))
         });
         return Ok(Revocations {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use mainstay_core::state::catalog::{CaTrust, SerialHash};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod, KeyPair,
-    RevokedCertParams, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 
@@ -19,7 +19,9 @@ fn pki() -> (CaTrust, Vec<u8>, Vec<u8>) {
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let mut params = CertificateParams::new(["device".to_owned()]).unwrap();
     params.serial_number = Some(200.into());
-    let leaf = params.signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
+    let leaf = params
+        .signed_by(&KeyPair::generate().unwrap(), &ca)
+        .unwrap();
     let crl = CertificateRevocationListParams {
         this_update: date_time_ymd(2020, 1, 1),
         next_update: date_time_ymd(2021, 1, 1),
@@ -37,7 +39,11 @@ fn pki() -> (CaTrust, Vec<u8>, Vec<u8>) {
         certificates: vec![Bytes::copy_from_slice(ca.der())],
         ignores_dates: false,
     };
-    (trust, leaf.der().to_vec(), crl.signed_by(&ca).unwrap().der().to_vec())
+    (
+        trust,
+        leaf.der().to_vec(),
+        crl.signed_by(&ca).unwrap().der().to_vec(),
+    )
 }
 
 /// Every truncation, and every change of one bit per byte.
@@ -62,7 +68,10 @@ fn a_damaged_certificate_is_refused() {
     let (trust, leaf, _) = pki();
     let none_revoked = |_: &SerialHash| false;
     let validator = ChainValidator::new(&trust, &none_revoked);
-    assert_eq!(validator.validate(&[CertificateDer::from(&leaf[..])], NOW), Ok(()));
+    assert_eq!(
+        validator.validate(&[CertificateDer::from(&leaf[..])], NOW),
+        Ok(())
+    );
     assert_eq!(validator.validate(&[], NOW), Err(CaRefusal::Untrusted));
     for der in damaged(&leaf) {
         assert!(validator.validate(&[der.into()], NOW).is_err());

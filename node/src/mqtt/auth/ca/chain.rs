@@ -48,7 +48,11 @@ impl<'a> ChainValidator<'a> {
         if leaf.is_version_1 {
             return self.validate_version_1(der, &leaf, now);
         }
-        let time = if self.ignores_dates { leaf.not_before() } else { None };
+        let time = if self.ignores_dates {
+            leaf.not_before()
+        } else {
+            None
+        };
         self.validate_path(der, sent, time.unwrap_or(now))
     }
 
@@ -59,7 +63,10 @@ impl<'a> ChainValidator<'a> {
         time: i64,
     ) -> Result<(), CaRefusal> {
         let mut roots = Vec::new();
-        let mut intermediates: Vec<_> = sent.iter().map(|one| CertificateDer::from(&one[..])).collect();
+        let mut intermediates: Vec<_> = sent
+            .iter()
+            .map(|one| CertificateDer::from(&one[..]))
+            .collect();
         for (der, fields) in &self.configured {
             let der = CertificateDer::from(*der);
             if self.parent(fields).is_none() {
@@ -116,7 +123,10 @@ impl<'a> ChainValidator<'a> {
             None => CaRefusal::Version1,
         };
         // A renewed CA has the same name and key as its predecessor.
-        for ca in self.named(leaf.issuer).filter(|ca| signed.is_signed_by(ca.key)) {
+        for ca in self
+            .named(leaf.issuer)
+            .filter(|ca| signed.is_signed_by(ca.key))
+        {
             match self.check_ancestors(leaf, ca, now) {
                 Ok(()) => return Ok(()),
                 Err(other) => refusal = other,
@@ -126,9 +136,15 @@ impl<'a> ChainValidator<'a> {
     }
 
     /// Configured certificates are trusted, so their signatures are not verified again.
-    fn check_ancestors(&self, leaf: &Fields<'a>, ca: Fields<'a>, now: i64) -> Result<(), CaRefusal> {
+    fn check_ancestors(
+        &self,
+        leaf: &Fields<'a>,
+        ca: Fields<'a>,
+        now: i64,
+    ) -> Result<(), CaRefusal> {
         // Cross-signed CAs form a cycle.
-        let ancestors = std::iter::successors(Some(ca), |one| self.parent(one)).take(self.configured.len());
+        let ancestors =
+            std::iter::successors(Some(ca), |one| self.parent(one)).take(self.configured.len());
         let mut signed = *leaf;
         for signer in ancestors {
             if signer.has_name_constraints() {
@@ -155,7 +171,9 @@ impl<'a> ChainValidator<'a> {
     }
 
     fn parent(&self, ca: &Fields<'_>) -> Option<Fields<'a>> {
-        self.named(ca.issuer).next().filter(|_| ca.issuer != ca.subject)
+        self.named(ca.issuer)
+            .next()
+            .filter(|_| ca.issuer != ca.subject)
     }
 }
 

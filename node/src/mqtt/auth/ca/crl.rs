@@ -39,7 +39,9 @@ pub enum InvalidCrl {
     NoCrl,
     #[error("malformed or truncated; expected a CRL as PEM or DER")]
     Malformed,
-    #[error("the CRL is from the CA {0}, which is not one of the issuer's certificates; add it with `mainstay issuer set`")]
+    #[error(
+        "the CRL is from the CA {0}, which is not one of the issuer's certificates; add it with `mainstay issuer set`"
+    )]
     UnknownCa(String),
     #[error("the CRL's signature was not made by the key of the issuer's CA {0}")]
     Signature(String),
@@ -108,7 +110,9 @@ impl<'a> Crl<'a> {
         let (_version, _algorithm) = (fields.optional(INTEGER), fields.body(SEQUENCE)?);
         let issuer = fields.optional(SEQUENCE)?.whole;
         let _this_update = x509::time(fields.element()?)?;
-        let next_update = fields.optional(x509::UTC_TIME).or_else(|| fields.optional(x509::GENERALIZED_TIME));
+        let next_update = fields
+            .optional(x509::UTC_TIME)
+            .or_else(|| fields.optional(x509::GENERALIZED_TIME));
         let next_update = next_update.and_then(x509::time);
         let entries = fields.optional(SEQUENCE).map(|list| list.body);
         let _extensions = fields.optional(0xa0);

@@ -30,7 +30,9 @@ pub enum CertificateField {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a field of a certificate; expected cn, o, ou, serial_number, san.dns, san.email or san.uri")]
+#[error(
+    "not a field of a certificate; expected cn, o, ou, serial_number, san.dns, san.email or san.uri"
+)]
 pub struct UnknownField;
 
 impl FromStr for CertificateField {
@@ -53,7 +55,9 @@ impl FromStr for CertificateField {
 /// The only value of the field `name`. Choosing among several would let their order decide who the client is.
 pub(super) fn value(certificate: &Fields<'_>, name: &str) -> Result<String, CaRefusal> {
     let mut values: Vec<_> = match name.parse() {
-        Ok(CertificateField::Subject(arc)) => subject_values(certificate.subject, arc).map(text).collect(),
+        Ok(CertificateField::Subject(arc)) => {
+            subject_values(certificate.subject, arc).map(text).collect()
+        }
         Ok(CertificateField::AltName(tag)) => certificate.alt_names(tag).map(text).collect(),
         Err(UnknownField) => Vec::new(),
     };
@@ -61,9 +65,13 @@ pub(super) fn value(certificate: &Fields<'_>, name: &str) -> Result<String, CaRe
     if values.len() > 1 {
         return Err(CaRefusal::AmbiguousField(name.to_owned()));
     }
-    let value = values.pop().ok_or_else(|| CaRefusal::MissingField(name.to_owned()))?;
+    let value = values
+        .pop()
+        .ok_or_else(|| CaRefusal::MissingField(name.to_owned()))?;
     value
-        .filter(|text| (1..=LOGIN_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control))
+        .filter(|text| {
+            (1..=LOGIN_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control)
+        })
         .ok_or_else(|| CaRefusal::MalformedField(name.to_owned()))
 }
 
@@ -75,18 +83,20 @@ pub(super) fn common_name(name: &[u8]) -> String {
 
 fn subject_values(name: &[u8], arc: u8) -> impl Iterator<Item = Element<'_>> {
     let sets = Reader(Reader(name).body(SEQUENCE).unwrap_or_default()).elements();
-    sets.flat_map(|set| Reader(set.body).elements()).filter_map(move |attribute| {
-        let mut parts = Reader(attribute.body);
-        parts.body(OBJECT_ID).filter(|id| *id == [0x55, 0x04, arc])?;
-        parts.element()
-    })
+    sets.flat_map(|set| Reader(set.body).elements())
+        .filter_map(move |attribute| {
+            let mut parts = Reader(attribute.body);
+            parts
+                .body(OBJECT_ID)
+                .filter(|id| *id == [0x55, 0x04, arc])?;
+            parts.element()
+        })
 }
 
 fn text(element: Element<'_>) -> Option<String> {
     match element.tag {
-        UTF8_STRING | NUMERIC_STRING | PRINTABLE_STRING | IA5_STRING | DNS_NAME | EMAIL_NAME | URI_NAME => {
-            String::from_utf8(element.body.to_vec()).ok()
-        }
+        UTF8_STRING | NUMERIC_STRING | PRINTABLE_STRING | IA5_STRING | DNS_NAME | EMAIL_NAME
+        | URI_NAME => String::from_utf8(element.body.to_vec()).ok(),
         // Latin-1, as OpenSSL reads it.
         TELETEX_STRING => Some(element.body.iter().copied().map(char::from).collect()),
         BMP_STRING => {

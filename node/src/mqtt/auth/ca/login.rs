@@ -33,7 +33,9 @@ pub fn verify(
             continue;
         };
         let is_revoked = |hash: &SerialHash| catalog.is_revoked(space, &issuer.id, hash);
-        match ChainValidator::new(trust, &is_revoked).validate(chain, now.0.div_euclid(1_000_000_000)) {
+        match ChainValidator::new(trust, &is_revoked)
+            .validate(chain, now.0.div_euclid(1_000_000_000))
+        {
             Ok(()) => accepting.push(issuer),
             Err(CaRefusal::Revoked) => return Err(CaRefusal::Revoked),
             Err(CaRefusal::Untrusted) => {}
@@ -48,7 +50,8 @@ pub fn verify(
 
 fn identify(issuer: &Arc<Issuer>, leaf: &Fields<'_>) -> Result<IssuedLogin, CaRefusal> {
     let attributes = issuer.settings.attribute_fields.iter();
-    let attributes = attributes.map(|(name, from)| Ok((name.clone(), Arc::from(field::value(leaf, from)?))));
+    let attributes =
+        attributes.map(|(name, from)| Ok((name.clone(), Arc::from(field::value(leaf, from)?))));
     Ok(IssuedLogin {
         issuer: issuer.clone(),
         login: field::value(leaf, &issuer.settings.login_field)?,

@@ -9,17 +9,25 @@ pub enum CaRefusal {
     Untrusted,
     #[error("it or an intermediate certificate is revoked")]
     Revoked,
-    #[error("it or an intermediate certificate has expired; see `mainstay issuer set --ignore-dates`")]
+    #[error(
+        "it or an intermediate certificate has expired; see `mainstay issuer set --ignore-dates`"
+    )]
     Expired,
-    #[error("it or an intermediate certificate is not yet valid; see `mainstay issuer set --ignore-dates`")]
+    #[error(
+        "it or an intermediate certificate is not yet valid; see `mainstay issuer set --ignore-dates`"
+    )]
     NotYetValid,
     #[error("it is a CA certificate (CA:TRUE); expected a client certificate")]
     IsCa,
     #[error("its extended key usage does not include clientAuth")]
     NotForClients,
-    #[error("unsupported signature algorithm; expected RSA or ECDSA with SHA-256 or SHA-384, RSA with SHA-512, or Ed25519")]
+    #[error(
+        "unsupported signature algorithm; expected RSA or ECDSA with SHA-256 or SHA-384, RSA with SHA-512, or Ed25519"
+    )]
     Algorithm,
-    #[error("it is a version 1 certificate, so the CA that signed it must be one of the issuer's and have no name constraints")]
+    #[error(
+        "it is a version 1 certificate, so the CA that signed it must be one of the issuer's and have no name constraints"
+    )]
     Version1,
     #[error("invalid certificate chain: {0}")]
     Invalid(String),

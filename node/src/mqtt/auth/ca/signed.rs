@@ -39,7 +39,9 @@ impl<'a> SignedData<'a> {
         };
         ALL_VERIFICATION_ALGS.iter().any(|one| {
             one.signature_alg_id().as_ref() == self.algorithm
-                && key.verify_signature(*one, self.content.whole, self.signature).is_ok()
+                && key
+                    .verify_signature(*one, self.content.whole, self.signature)
+                    .is_ok()
         })
     }
 }

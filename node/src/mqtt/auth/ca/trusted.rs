@@ -18,10 +18,15 @@ pub enum InvalidCa {
     #[error("the certificates have {0} bytes of DER; the limit is {MAX_BYTES}")]
     TooLong(usize),
     #[error("certificate {number}: {why}")]
-    Key { number: usize, why: UnsupportedCertificate },
+    Key {
+        number: usize,
+        why: UnsupportedCertificate,
+    },
     #[error("certificate {number}: malformed ({why})")]
     Malformed { number: usize, why: webpki::Error },
-    #[error("certificate {number} ({name}) is not a CA certificate; expected basicConstraints with CA:TRUE")]
+    #[error(
+        "certificate {number} ({name}) is not a CA certificate; expected basicConstraints with CA:TRUE"
+    )]
     NotCa { number: usize, name: String },
 }
 
@@ -43,13 +48,15 @@ pub fn read_trusted(text: &str) -> Result<Vec<Bytes>, InvalidCa> {
     for (der, number) in certificates.iter().zip(1..) {
         let unsupported = |why| InvalidCa::Key { number, why };
         tls::key_kind(der).map_err(unsupported)?;
-        let fields = Fields::of(der).ok_or_else(|| unsupported(UnsupportedCertificate::Unreadable))?;
+        let fields =
+            Fields::of(der).ok_or_else(|| unsupported(UnsupportedCertificate::Unreadable))?;
         // Old roots have no basicConstraints.
         if !fields.is_ca().unwrap_or(fields.subject == fields.issuer) {
             let name = common_name(fields.subject);
             return Err(InvalidCa::NotCa { number, name });
         }
-        webpki::anchor_from_trusted_cert(der).map_err(|why| InvalidCa::Malformed { number, why })?;
+        webpki::anchor_from_trusted_cert(der)
+            .map_err(|why| InvalidCa::Malformed { number, why })?;
         let der = Bytes::copy_from_slice(der);
         if !trusted.contains(&der) {
             trusted.push(der);
