@@ -201,7 +201,7 @@ fn audit(catalog: &Catalog, id: ResourceId, login: &IssuedLogin) {
     };
     tracing::info!(
         target: "audit",
-        event = %format_args!("yandex.cloud.audit.mainstay.Enroll{kind}"),
+        event = %format_args!("yandex.cloud.audit.iot.mainstay.Enroll{kind}"),
         subject = login.issuer.id.as_str(),
         resource = id.as_str(),
         folder = folder.as_ref().map(|folder| folder.as_str()),
