@@ -84,7 +84,7 @@ pub const SPACE_GROUPS: usize = 1_000;
 pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
 /// Integrations of one registry or broker, beside that of an export. Each message is compared with all of them. Never lower it.
 pub const SPACE_INTEGRATIONS: usize = 32;
-/// Rules of one user, and of one role. Each message that is checked may be compared with all of them.
+/// Rules of one user, with those of its roles. Each message that is checked may be compared with all of them.
 pub const MAX_RULES: usize = 1_000;
 /// Roles of one user or issuer.
 pub const USER_ROLES: usize = 16;

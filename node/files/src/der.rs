@@ -29,7 +29,7 @@ impl<'a> Reader<'a> {
     /// The next element; `None` at the end, or if what follows is none.
     pub fn element(&mut self) -> Option<Element<'a>> {
         let (&tag, rest) = self.0.split_first()?;
-        // Tags of several bytes stand nowhere in what is walked.
+        // Certificates, keys and CRLs have no multi-byte tags.
         if tag & 0x1f == 0x1f {
             return None;
         }

@@ -7,10 +7,7 @@ use std::hash::{BuildHasher, Hasher};
 
 use crate::{
     ids::SessionKey,
-    protocol::{
-        reason::{CloseReason, DropReason},
-        topic::TopicFilter,
-    },
+    protocol::{reason::DropReason, topic::TopicFilter},
     shard::{ClientActivity, Shard, connection::Flag},
     state::catalog::{Catalog, Credential, Permissions, RuleAction},
     time::Moment,
@@ -90,19 +87,19 @@ impl ClientAccessTable {
 }
 
 impl Shard {
-    /// Takes a user's rules from the present table. Returns whether they may have changed.
+    /// Takes a user's rules from the current table. Returns whether they may have changed.
     pub(super) fn load_permissions(&mut self, slot: u32) -> bool {
         let mut load = || {
             let (access, key) = (self.access.get_mut(slot)?, &self.connections.get(slot)?.key);
-            let present = self
+            let current = self
                 .cluster
                 .catalog()?
                 .permissions(&key.principal, &key.client_id)?;
             let is_same = access
                 .permissions
                 .as_ref()
-                .is_some_and(|before| before.is_same(&present));
-            access.permissions = Some(present);
+                .is_some_and(|before| before.is_same(&current));
+            access.permissions = Some(current);
             Some(!is_same)
         };
         load().unwrap_or(false)
@@ -212,10 +209,5 @@ impl Shard {
         if dropped > 0 {
             self.fill_output(now, slot);
         }
-    }
-
-    /// When a connection is closed because its token expires.
-    pub(super) fn token_deadline(&self, slot: u32) -> Option<(Moment, CloseReason)> {
-        Some((self.access.expires_at(slot)?, CloseReason::TokenExpired))
     }
 }

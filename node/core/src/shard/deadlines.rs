@@ -45,6 +45,14 @@ impl Shard {
     }
 
     fn handle_due(&mut self, now: Moment, slot: u32) {
+        // First, since a throttled client is resumed below without a look at its deadlines.
+        let token = self
+            .connections
+            .get(slot)
+            .and_then(|connection| self.token_deadline(slot, connection));
+        if let Some((_, why)) = token.filter(|(deadline, _)| *deadline <= now) {
+            return self.close(now, slot, why);
+        }
         if let Some(connection) = self.connections.get_mut(slot)
             && connection.pause != ReadPause::None
         {
@@ -117,11 +125,16 @@ impl Shard {
             .chain(slow)
             .chain(stalled)
             .chain(passed_over)
-            .chain(
-                self.token_deadline(slot)
-                    .filter(|_| connection.phase == Phase::Live),
-            )
+            .chain(self.token_deadline(slot, connection))
             .min_by_key(|(deadline, _)| *deadline)
+    }
+
+    fn token_deadline(&self, slot: u32, connection: &Connection) -> Option<(Moment, CloseReason)> {
+        let deadline = self
+            .access
+            .expires_at(slot)
+            .filter(|_| connection.phase == Phase::Live);
+        Some((deadline?, CloseReason::TokenExpired))
     }
 
     /// Lets the driver close a closing connection now: its client gets nothing more.

@@ -375,7 +375,20 @@ impl Shard {
             }
             let at = ask.at;
             if ask.group.is_some() && !self.finish_join(slot, &ask) {
-                let reason = Ungranted::TooManyGroups.reason();
+                let filters = ask
+                    .group
+                    .iter()
+                    .flat_map(|group| group.canonical.iter().chain(&group.aliased));
+                let is_permitted = self
+                    .access
+                    .permissions(slot)
+                    .is_none_or(|permissions| permissions.reads_all(filters));
+                let reason = if is_permitted {
+                    Ungranted::TooManyGroups
+                } else {
+                    Ungranted::NoRight
+                }
+                .reason();
                 (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
                 self.unsubscribe_one(slot, ask.asked.as_str(), &mut released);
                 continue;

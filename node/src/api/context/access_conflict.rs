@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
-    limits::{ISSUER_REVOCATIONS, LOGIN_ROUTES, SPACE_ISSUERS, SPACE_ROLES},
+    limits::{ISSUER_REVOCATIONS, LOGIN_ROUTES, MAX_RULES, SPACE_ISSUERS, SPACE_ROLES},
     state::catalog::{AccessEdit, Catalog, Conflict, IdentityUpdate},
 };
 use tonic::Status;
@@ -36,6 +36,23 @@ pub(crate) fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -
         (Conflict::TooMany, AccessEdit::SetRole { .. }) => limit(format!(
             "a registry or broker has at most {SPACE_ROLES} roles"
         )),
+        (Conflict::TooManyRules { by }, _) => {
+            let users = match edit {
+                AccessEdit::ImportUsers { users, .. } => &users[..],
+                _ => &[],
+            };
+            let imported = users
+                .iter()
+                .find(|user| user.id == by)
+                .map(|user| &user.settings);
+            let user = imported.or(catalog.identity(&by).map(|user| &user.settings));
+            let name = user.map_or_else(String::new, |user| {
+                format!("; {} would have more", describe_user(&user.login))
+            });
+            limit(format!(
+                "a user has at most {MAX_RULES} rules, counting those of its roles{name}"
+            ))
+        }
         (Conflict::TooMany, AccessEdit::SetIssuer { .. }) => limit(format!(
             "a registry or broker has at most {SPACE_ISSUERS} issuers"
         )),

@@ -279,7 +279,9 @@ impl Editor {
                 Ok(())
             }
             AccessEdit::SetRoute { key, route } => {
-                self.remove_route(key);
+                if self.remove_route(key).is_none() {
+                    self.revoke_shadowed(key, *route);
+                }
                 within(self.catalog.access.routes.len() + 1, LOGIN_ROUTES)?;
                 self.change.is_changed = true;
                 self.catalog.insert_route(key.clone(), *route)
@@ -330,21 +332,59 @@ impl Editor {
         } = settings;
         match principal.actor {
             Actor::User(_) => {
-                within(rules.len(), MAX_RULES)?;
                 within(attributes.len(), USER_ATTRIBUTES)?;
-                self.check_roles(&principal.space, roles)
+                self.check_roles(
+                    &principal.space,
+                    principal.resource_id(),
+                    rules.len(),
+                    roles,
+                )
             }
             Actor::Device(_) => within(rules.len() + roles.len() + attributes.len(), 0),
             Actor::Registry | Actor::Broker => Err(Conflict::NotFound),
         }
     }
 
-    fn check_roles(&self, space: &SpaceId, roles: &[Arc<str>]) -> Result<(), Conflict> {
+    /// `by` is a user with so many rules of its own, or an issuer.
+    fn check_roles(
+        &self,
+        space: &SpaceId,
+        by: ResourceId,
+        own_rules: usize,
+        roles: &[Arc<str>],
+    ) -> Result<(), Conflict> {
         within(roles.len(), USER_ROLES)?;
-        let are_known = roles
+        let rules = roles
             .iter()
-            .all(|name| self.catalog.role(space, name).is_some());
-        are_known.then_some(()).ok_or(Conflict::UnknownRole)
+            .map(|name| Some(self.catalog.role(space, name)?.rules.len()));
+        let rules = rules.sum::<Option<usize>>().ok_or(Conflict::UnknownRole)?;
+        within(own_rules + rules, MAX_RULES).map_err(|_| Conflict::TooManyRules { by })
+    }
+
+    /// The issuers and users that have a role, each with the number of its own rules and with all its roles.
+    fn holders<'a>(
+        &'a self,
+        space: &SpaceId,
+        role: &'a Arc<str>,
+    ) -> impl Iterator<Item = (ResourceId, usize, &'a [Arc<str>])> {
+        let issuers = self
+            .catalog
+            .issuers(space)
+            .map(|issuer| (issuer.id, 0, &*issuer.settings.roles));
+        let logins = self
+            .catalog
+            .access
+            .spaces
+            .get(space)
+            .into_iter()
+            .flat_map(|own| own.logins.values());
+        let users = logins.filter_map(|id| {
+            let settings = &self.catalog.identity(id)?.settings;
+            Some((*id, settings.rules.len(), &*settings.roles))
+        });
+        issuers
+            .chain(users)
+            .filter(|(.., roles)| roles.contains(role))
     }
 
     fn update(
@@ -471,6 +511,15 @@ impl Editor {
             .roles
             .insert(Arc::clone(&role.name), Arc::new(role.clone()));
         within(own.roles.len(), SPACE_ROLES)?;
+        if before
+            .as_ref()
+            .is_some_and(|before| before.rules.len() < role.rules.len())
+        {
+            self.holders(&space, &role.name)
+                .try_for_each(|(by, own_rules, roles)| {
+                    self.check_roles(&space, by, own_rules, roles)
+                })?;
+        }
         self.change.is_changed = before.as_deref() != Some(role);
         if before.is_some_and(|before| before.rules != role.rules) {
             self.revoke(RevokedAccess::Recheck(space, None));
@@ -483,21 +532,8 @@ impl Editor {
         check_custom(&space, name)?;
         let own = self.catalog.space_access(space)?;
         own.roles.remove(name).ok_or(Conflict::NotFound)?;
-        let (own, catalog) = (own.clone(), &self.catalog);
-        let has_role = |id: &&ResourceId| {
-            catalog
-                .identity(id)
-                .is_some_and(|user| user.settings.roles.contains(name))
-        };
-        let issuer = own
-            .issuers
-            .values()
-            .find(|issuer| issuer.settings.roles.contains(name));
-        if let Some(by) = issuer
-            .map(|issuer| &issuer.id)
-            .or_else(|| own.logins.values().find(has_role))
-        {
-            return Err(Conflict::RoleInUse { by: *by });
+        if let Some((by, ..)) = self.holders(&space, name).next() {
+            return Err(Conflict::RoleInUse { by });
         }
         self.change.is_changed = true;
         Ok(())
@@ -527,7 +563,6 @@ impl Editor {
         expected: Option<LogPosition>,
         settings: &IssuerSettings,
     ) -> Result<(), Conflict> {
-        self.check_roles(&space, &settings.roles)?;
         let before = self
             .catalog
             .issuers(&space)
@@ -565,6 +600,7 @@ impl Editor {
                 }
             }
         }
+        self.check_roles(&space, issuer.id, 0, &settings.roles)?;
         self.store_issuer(space, issuer)
     }
 
@@ -593,24 +629,42 @@ impl Editor {
         Ok(())
     }
 
-    /// A connection does not remember its route, so all anonymous clients of the space have to connect again.
     fn remove_route(&mut self, key: &RouteKey) -> Option<()> {
         let LoginRoute {
             space,
             allows_anonymous,
         } = self.catalog.access.routes.remove(key)?;
         self.change.is_changed = true;
-        if allows_anonymous && let Some(own) = self.catalog.access.spaces.get_mut(&space) {
-            own.anonymous_routes -= 1;
-            if let Some(id) = own.logins.get("").copied() {
-                let principal = Principal {
-                    space,
-                    actor: Actor::User(id),
-                };
-                self.revoke(RevokedAccess::Credential(principal, Credential::Anonymous));
-            }
+        if allows_anonymous {
+            self.catalog.access.spaces.get_mut(&space)?.anonymous_routes -= 1;
+            self.revoke_anonymous(space);
         }
         Some(())
+    }
+
+    /// A new route takes connections from the less specific ones, which may have admitted them anonymously.
+    fn revoke_shadowed(&mut self, key: &RouteKey, new: LoginRoute) {
+        let shadowed = self.catalog.routes().filter(|(other, route)| {
+            let is_less_specific = matches!(
+                (key, other),
+                (_, RouteKey::Default) | (RouteKey::ServerName(_), RouteKey::Listener(_))
+            );
+            is_less_specific && route.allows_anonymous && *route != new
+        });
+        for space in shadowed.map(|(_, route)| route.space).collect::<Vec<_>>() {
+            self.revoke_anonymous(space);
+        }
+    }
+
+    /// A connection does not remember its route, so all anonymous clients of the space have to connect again.
+    fn revoke_anonymous(&mut self, space: SpaceId) {
+        if let Some(id) = self.catalog.login_named(&space, "") {
+            let principal = Principal {
+                space,
+                actor: Actor::User(id),
+            };
+            self.revoke(RevokedAccess::Credential(principal, Credential::Anonymous));
+        }
     }
 }
 

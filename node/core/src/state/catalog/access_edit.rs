@@ -90,9 +90,9 @@ pub enum AccessEdit {
 pub struct IdentityUpdate {
     pub id: ResourceId,
     pub settings: IdentitySettings,
-    /// `None` keeps the present one, here and below.
+    /// `None` keeps the current one, here and below.
     pub description: Option<Arc<str>>,
-    /// A password with the hash of a present one keeps that one's ID, and its connections.
+    /// A password with the hash of an existing one keeps that one's ID, and its connections.
     pub passwords: Option<Vec<Password>>,
 }
 

@@ -75,6 +75,12 @@ impl Catalog {
             .is_some_and(|revoked| revoked.contains(serial))
     }
 
+    /// Whether any issuer of the space has revoked it: several may trust one CA, and a connection names only one of them.
+    pub fn is_revoked_in(&self, space: &SpaceId, serial: &SerialHash) -> bool {
+        let own = self.access.spaces.get(space);
+        own.is_some_and(|own| own.revoked.values().any(|revoked| revoked.contains(serial)))
+    }
+
     /// How many of the users and devices that an issuer has created exist.
     pub fn created_by(&self, issuer: &ResourceId) -> u32 {
         self.access.created.get(issuer).copied().unwrap_or(0)

@@ -113,7 +113,7 @@ pub enum RevokedAccess {
     Principal(Principal),
     /// Those of this space.
     Space(SpaceId),
-    /// Those of this space, or of one actor there, whose issued credential is no longer valid. The others get their present rules.
+    /// Those of this space, or of one actor there, whose issued credential is no longer valid. The others get their current rules.
     Recheck(SpaceId, Option<Actor>),
 }
 

@@ -48,6 +48,9 @@ pub enum Conflict {
     /// A user or an issuer has the role.
     #[error("the role is in use by {by}")]
     RoleInUse { by: ResourceId },
+    /// A user, or the users that an issuer creates.
+    #[error("{by} would have too many rules, counting those of its roles")]
+    TooManyRules { by: ResourceId },
     #[error("a built-in role cannot be changed")]
     BuiltInRole,
     #[error("the issuer has reached its limit of created users or devices")]

@@ -70,11 +70,7 @@ impl Catalog {
             Credential::Certificate(fingerprint) => {
                 self.certificate_owner(&fingerprint).as_ref() == Some(principal)
             }
-            Credential::Issued(issuance, serial)
-                if self.is_revoked(&principal.space, &issuance.issuer, &serial) =>
-            {
-                false
-            }
+            Credential::Issued(_, serial) if self.is_revoked_in(&principal.space, &serial) => false,
             Credential::Issued(issuance, _) | Credential::Token(issuance) => {
                 login().is_some() && self.is_current(principal, issuance)
             }

@@ -218,6 +218,30 @@ fn users_and_devices_share_login_names_and_deleting_frees_one_at_once() {
 }
 
 #[test]
+fn the_rules_of_a_user_and_its_roles_are_limited_together() {
+    let mut cluster = Cluster::new();
+    let rules = |count| vec![UserRole::built_in(&space())[0].rules[0].clone(); count];
+    let role = |count| AccessEdit::SetRole {
+        space: space(),
+        role: UserRole {
+            name: "r".into(),
+            description: "".into(),
+            rules: rules(count),
+        },
+    };
+    let with_own = |count| {
+        let mut user = user("a", "a", &["r"]);
+        user.settings.rules = rules(count);
+        vec![user]
+    };
+    let too_many = Err(Conflict::TooManyRules { by: id("a") });
+    cluster.edit(role(600)).unwrap();
+    assert_eq!(cluster.import(with_own(401)), too_many);
+    cluster.import(with_own(400)).unwrap();
+    assert_eq!(cluster.edit(role(601)), too_many);
+}
+
+#[test]
 fn a_role_in_use_and_a_built_in_one_stay() {
     let mut cluster = Cluster::new();
     let delete = |name: &str| AccessEdit::DeleteRole {
@@ -291,6 +315,11 @@ fn anonymous_clients_need_a_route_that_allows_them() {
             && !cluster.admits("a", Credential::Anonymous)
     );
     let revoked = RevokedAccess::Credential(principal("anon"), Credential::Anonymous);
+    let listener =
+        |name: &str, allows_anonymous| set_route(RouteKey::Listener(name.into()), allows_anonymous);
+    assert_eq!(cluster.edit(listener("mqtt", false)), Ok(vec![revoked]));
+    assert_eq!(cluster.edit(listener("ws", true)), Ok(vec![]));
+    assert_eq!(cluster.edit(listener("ws", false)), Ok(vec![revoked]));
     assert_eq!(
         cluster.edit(set_route(RouteKey::Default, false)),
         Ok(vec![revoked])
