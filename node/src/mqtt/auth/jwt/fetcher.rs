@@ -31,7 +31,7 @@ use crate::{
     runtime::tasks::{Kind, Tasks, clock},
 };
 
-/// Between two looks for issuers that are new, changed or due.
+/// The interval of the check for issuers that are new, changed or due.
 const TICK: Duration = Duration::from_secs(1);
 /// Scheduled fetches wait while this many fetches run, so that a start with many issuers opens few sockets.
 const CONCURRENT_FETCHES: usize = 16;
@@ -79,14 +79,21 @@ impl KeyFetcher {
             keys.retain(|key| !known.fetched_keys.contains(key));
             keys
         };
-        // The login's catalog may be older than this node's state, which then needs no fetch.
-        if added().is_empty()
-            && let Some(issuer) = current()
-            && let Some(done) = self.start(space, &issuer, Trigger::Login)
-        {
-            // After the timeout, the fetch continues for the next login.
-            let _timed_out = timeout(wait, done.cancelled()).await;
-        }
+        let fetch = async {
+            // A running fetch may have started before the key was published, so another one may follow it.
+            let running = self.schedules().get(&known.id).and_then(Schedule::running);
+            if let Some(running) = running {
+                running.cancelled().await;
+            }
+            if added().is_empty()
+                && let Some(issuer) = current()
+                && let Some(done) = self.start(space, &issuer, Trigger::Login)
+            {
+                done.cancelled().await;
+            }
+        };
+        // After the timeout, the fetch continues for the next login.
+        let _timed_out = timeout(wait, fetch).await;
         added()
     }
 
@@ -131,7 +138,7 @@ impl KeyFetcher {
         let mut schedules = self.schedules();
         let schedule = schedules.entry(issuer.id).or_default();
         if let Some(running) = schedule.running() {
-            return (trigger == Trigger::Login).then(|| running.clone());
+            return (trigger == Trigger::Login).then_some(running);
         }
         let done = schedule.start(issuer.version, trigger, clock::now())?;
         drop(schedules);

@@ -27,8 +27,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn running(&self) -> Option<&CancellationToken> {
-        self.done.as_ref().filter(|done| !done.is_cancelled())
+    pub(super) fn running(&self) -> Option<CancellationToken> {
+        self.done.clone().filter(|done| !done.is_cancelled())
     }
 
     /// If a fetch may start now, the token to cancel at its end. A fetch that was due anyway does not count against logins.
