@@ -451,3 +451,20 @@ def test_a_crl_of_another_ca_leaves_no_broker_behind(site):
     code, _, err = site.attempt("--default")
     assert code == 1 and "crl" in err.lower(), err
     assert not site.exists()
+
+
+@pytest.mark.parametrize("signer", ["CN=Unrelated", "CN=Added"])
+def test_a_rejected_crl_leaves_an_added_ca_untrusted(site, secure, signer):
+    """The name of a CRL's CA is checked before anything is written, its signature afterwards."""
+    ca, (_, mainstay) = secure()
+    trusted, added = ca.root, pki.root(site.directory, "CN=Added")
+    revoked = added.issue("CN=device")
+    Path(trusted.file()).write_bytes(trusted.pem() + added.pem())
+    ca.crl_file.write_bytes(pki.root(site.directory, signer).crl() + added.crl(revoked))
+    if signer == "CN=Unrelated":
+        code, _, err = site.attempt("--dry-run")
+        assert code == 1 and "crl.pem:1: expected a CRL of a CA in cafile" in err, err
+    code, _, err = site.attempt()
+    assert code == 1 and "CRL" in err, err
+    assert mainstay.code(None, certificate_context(site.cluster.ca, revoked.files())) != 0
+    assert mainstay.code(None, ca.context("device")) == 0

@@ -111,6 +111,7 @@ def test_an_existing_broker_keeps_its_labels_and_a_replaced_user_is_named(site):
     summary = site.load()
     assert summary["brokers"]["updated"] == summary["users"]["updated"] == 1
     assert 'from the files: "alice"' in summary["stderr"] and "add --default" in summary["stderr"]
+    assert "gets the label mainstay-on-denied=ignore" in summary["stderr"]
     assert site.cluster.iot("broker", "get", summary["broker_id"])["labels"] == {"site": "1", "mainstay-on-denied": "ignore"}
 
 
@@ -118,7 +119,7 @@ def test_a_route_to_another_broker_stops_the_import(site, broker):
     cli(site.cluster, "route", "set", "--default", *broker.flags)
     site.configure(entry("alice"))
     code, _, err = site.attempt("--default")
-    assert code == 1 and broker.id in err and "route delete --default" in err
+    assert code == 1 and broker.id in err and "route delete --default" in err and f"`--broker {broker.name}`" in err
     assert not site.exists()
 
 
@@ -127,7 +128,8 @@ def test_debians_files_are_read_through_the_local_socket(site, connect):
     site.write("conf.d/README", "Any files placed in this directory that have a .conf ending will be loaded")
     site.write("conf.d/old.conf.bak", "password_file missing\n")
     site.write("conf.d/a.conf", "listener 1883\nallow_anonymous true\npassword_file pass words\ninclude_dir missing\n")
-    site.write("conf.d/B.conf", "allow_anonymous false # Mosquitto reads this file last\nmax_queued_messages 5\n")
+    site.write("conf.d/B.conf", "allow_anonymous false # Mosquitto reads this file after a.conf\nmax_queued_messages 5\n")
+    site.write("conf.d/defaults.conf", "retain_available true\nmax_qos 2\naccept_protocol_versions 3, 4,5\n")
     site.write("pass words", entry("alice"))
     arguments = ["import", "mosquitto", site.config, "--broker", site.broker, "--default", "--format", "json"]
     assert json.loads(site.cluster.local(*arguments))["users"] == {**NOTHING, "created": 1}
@@ -173,14 +175,14 @@ def test_files_saved_on_windows_are_read(site, connect, encoding):
     assert connect("Иван").code == 0 and filters(users(site)["Иван"]) == ["allow all ${$}{x}/%u"]
 
 
-def test_a_plain_text_password_file_is_hashed(site, connect):
-    site.configure("alice:hunter2\nbob: $ecret \n")
-    summary = site.load("--default")
-    assert "plain text" in summary["stderr"] and "hunter2" not in json.dumps([summary, users(site)])
-    client = connect("bob", "$ecret")
-    assert (connect("alice", "hunter2").code, client.code) == (0, 0)
-    assert site.load()["users"] == {**NOTHING, "unchanged": 2}
-    client.ping()
+def test_an_existing_anonymous_route_does_not_get_mosquittos_rules_unasked(site):
+    site.cluster.apis[0].broker(site.cluster.folder_id, site.broker)
+    site.cli("user", "add", "--anonymous", "--rule", "allow read public/#")
+    site.cli("route", "set", "--listener", "mqtt", "--allow-anonymous")
+    site.configure(entry("alice"), None, "allow_anonymous true")
+    before, (code, _, err) = users(site), site.attempt()
+    assert code == 1 and "the route --listener mqtt accepts anonymous clients" in err and users(site) == before
+    assert "from the files: the anonymous user" in site.load("--anonymous-on", "mqtt")["stderr"]
 
 
 def test_a_long_line_adds_no_user(site, connect):
@@ -199,7 +201,7 @@ REFUSED = [
         "plugin dynamic.so\nplugin_opt_config_file x", "auth_plugin go-auth.so\nauth_opt_pg_password hunter2", "psk_file psk",
         "mount_point a/", "connection cloud\naddress 127.0.0.1\nremote_password hunter2\ntopic # out", "clientid_prefixes a",
         "use_username_as_clientid true", "use_subject_as_username true", "allow_zero_length_clientid false",
-        "require_certificate true",
+        "require_certificate true", "retain_available false", "max_qos 1", "accept_protocol_versions 4,5",
     ]),
     ("mosquitto.conf", f"{GOOD}alow_anonymous true\n", ":3: unknown setting alow_anonymous"),
     ("mosquitto.conf", f"{GOOD}alice:hunter2\n", ":3: expected a setting"),
@@ -215,15 +217,15 @@ REFUSED = [
     ("passwords", "b:$2y$10$hunter2\n", ':1: the password of "b": not a supported password hash'),
     ("passwords", entry("a")[:-10], ':1: the password of "a"'),
     ("passwords", entry("a") + entry("a"), ':2: the user "a" is also in line 1'),
-    ("passwords", "a:hunter2:x\n", ":1: a plain text password cannot contain a colon"),
+    *(("passwords", f"b:{text}\n", ':1: the password of "b": not a supported') for text in ["hunter2", "!", "{SHA}hunter2"]),
     ("passwords", entry("a") + "b:\n", ":2: expected NAME:HASH"),
-    ("passwords", entry("a" * 257), ":1: the user name has 257 bytes"),
+    ("passwords", entry("a" * 257), ":1: invalid user name: expected 1 to 256 bytes"),
     ("passwords", "a:hunter2\rb:hunter2\r", ":1: the line contains a CR"),
     ("acl", "user\n", ":1: expected a name"),
     ("acl", "topic\ta\n", ":1: expected `user`, `topic` or `pattern`"),
     ("acl", "\ntopic reed a\n", ':2: invalid access type "reed"'),
     ("acl", "pattern a/#/%u\n", ':1: invalid topic "a/#/%u"'),
-    ("acl", "user alice\n" + "topic a\n" * 1_005, ":1002: the limit is 1000 topics"),
+    ("acl", "user alice\n" + "topic a\n" * 600 + "pattern b\n" * 405, ":1002: the limit is 1000 topics"),
 ]
 
 
@@ -246,11 +248,14 @@ def test_without_a_file_mosquitto_is_a_directory(site):
     site.cluster.apis[0].broker(site.cluster.folder_id, site.broker)
     site.cluster.local("export", site.directory / "exported", *site.folder())
     (site.directory / "exported").rename(site.directory / "mosquitto")
+    site.write("a.conf", "")
+    code, err = run("a.conf")
+    assert code == 1 and "import mosquitto FILE --broker NAME" in err, err
     code, err = run("mosquitto", "--dry-run")
     assert code == 0 and "dry run" in err, err
     for arguments, message in [
         (["mosquitto", "--broker", "a"], "<FILE>"),
-        (["mosquitto", "a.conf"], "--broker"),
+        (["mosquitto", "a.conf"], "import mosquitto FILE --broker NAME"),
         (["mosquitto", "a.conf", "--broker", "a", "--strict"], "--strict"),
         (["emqx", "a.conf", "--broker", "a"], "import mosquitto FILE"),
     ]:

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use mainstay_core::{
     limits::{MAX_RULES, TOPIC_BYTES},
-    state::catalog::RuleFilter,
+    protocol::topic::TopicFilter,
 };
 use mainstay_proto::mainstay::v1::{
     Rule,
@@ -33,6 +33,7 @@ impl Acl {
     pub(super) fn parse(source: &Source, diagnostics: &mut Diagnostics) -> Self {
         let mut acl = Self::default();
         let mut user = None;
+        let (mut most_topics, mut is_over_limit) = (0, false);
         for (place, line) in source.lines(diagnostics) {
             let (keyword, rest) = split_word(line);
             if keyword == "user" || keyword == "pattern" && rest.contains("%u") {
@@ -45,11 +46,24 @@ impl Acl {
                     check_name(rest)
                 }
                 "topic" | "pattern" => match parse_rule(keyword, rest) {
-                    Ok(Some(rule)) if keyword == "pattern" => insert(&mut acl.patterns, rule),
-                    Ok(Some(rule)) => match user {
-                        Some(name) => insert(acl.users.entry(name.to_owned()).or_default(), rule),
-                        None => insert(&mut acl.anonymous, rule),
-                    },
+                    Ok(Some(rule)) => {
+                        let rules = match user {
+                            _ if keyword == "pattern" => &mut acl.patterns,
+                            Some(name) => acl.users.entry(name.to_owned()).or_default(),
+                            None => &mut acl.anonymous,
+                        };
+                        insert(rules, rule);
+                        if keyword == "topic" {
+                            most_topics = most_topics.max(rules.len());
+                        }
+                        // Only the first line over the limit is reported.
+                        if most_topics + acl.patterns.len() > MAX_RULES && !is_over_limit {
+                            is_over_limit = true;
+                            let text = format!("the limit is {MAX_RULES} topics of one user and patterns together");
+                            diagnostics.problem(&place, text);
+                        }
+                        Ok(())
+                    }
                     Ok(None) => {
                         diagnostics.warning(&place, "the rule has no effect in Mosquitto and is skipped");
                         Ok(())
@@ -115,7 +129,7 @@ fn parse_rule(keyword: &str, text: &str) -> Result<Option<Rule>, String> {
             filter.len()
         ));
     }
-    RuleFilter::new(&filter).map_err(|error| format!("invalid topic {topic:?}: {error}"))?;
+    TopicFilter::new(&filter).map_err(|error| format!("invalid topic {topic:?}: {error}"))?;
     Ok(Some(rule(effect, action, filter)))
 }
 
@@ -127,17 +141,10 @@ fn rule(effect: Effect, action: Action, filter: String) -> Rule {
     }
 }
 
-fn insert(rules: &mut Vec<Rule>, rule: Rule) -> Result<(), String> {
+fn insert(rules: &mut Vec<Rule>, rule: Rule) {
     let position = match rule.effect() {
         Effect::Deny => rules.partition_point(|rule| rule.effect() == Effect::Deny),
         _ => rules.len(),
     };
     rules.insert(position, rule);
-    // Only the first line over the limit is reported.
-    if rules.len() == MAX_RULES + 1 {
-        return Err(format!(
-            "the limit is {MAX_RULES} topics per user, and as many patterns"
-        ));
-    }
-    Ok(())
 }

@@ -2,8 +2,13 @@
 
 use std::{fs, path::PathBuf};
 
-use mainstay_files::pem;
+use mainstay_files::{
+    der::{INTEGER, Reader, SEQUENCE},
+    pem,
+    x509::Fields,
+};
 use mainstay_proto::mainstay::v1::CertificateTrust;
+use rustls::pki_types::CertificateDer;
 
 use super::config::{Listener, Setting, list};
 
@@ -53,7 +58,7 @@ impl Authority {
         let crls = listener
             .crlfile
             .as_ref()
-            .map(read_crls)
+            .map(|file| read_crls(file, &certificates))
             .transpose()?
             .unwrap_or_default();
         Ok(Some(Self { trust, crls }))
@@ -85,14 +90,39 @@ fn ca_files(listener: &Listener) -> Result<Vec<Setting<PathBuf>>, String> {
     Ok(files)
 }
 
-fn read_crls(Setting { value, place }: &Setting<PathBuf>) -> Result<Vec<Vec<u8>>, String> {
+fn read_crls(
+    Setting { value, place }: &Setting<PathBuf>,
+    cas: &[CertificateDer<'_>],
+) -> Result<Vec<Vec<u8>>, String> {
     let failed = |reason: String| format!("{place}: cannot read {}: {reason}", value.display());
     let bytes = fs::read(value).map_err(|error| failed(error.to_string()))?;
     let blocks = pem::blocks(&bytes).map_err(|error| failed(error.to_string()))?;
     let crls = blocks.into_iter().filter(|block| block.label == "X509 CRL");
-    let crls: Vec<_> = crls.map(|block| block.der).collect();
+    let subjects: Vec<_> = cas
+        .iter()
+        .filter_map(|der| Some(Fields::of(der)?.subject))
+        .collect();
+    // The server verifies the signature.
+    let check = |block: pem::Block| {
+        if crl_issuer(&block.der).is_some_and(|issuer| subjects.contains(&issuer)) {
+            return Ok(block.der);
+        }
+        Err(format!(
+            "{}:{}: expected a CRL of a CA in cafile or capath",
+            value.display(),
+            block.line
+        ))
+    };
+    let crls = crls.map(check).collect::<Result<Vec<_>, _>>()?;
     if crls.is_empty() {
         return Err(failed("expected a CRL in PEM format".to_owned()));
     }
     Ok(crls)
+}
+
+/// The name in its `issuer` field (RFC 5280, section 5.1).
+fn crl_issuer(der: &[u8]) -> Option<&[u8]> {
+    let mut fields = Reader(Reader(Reader(der).body(SEQUENCE)?).body(SEQUENCE)?);
+    let (_version, _algorithm) = (fields.optional(INTEGER), fields.body(SEQUENCE)?);
+    Some(fields.optional(SEQUENCE)?.whole)
 }

@@ -1,19 +1,21 @@
 //! Compares a plan with the cluster, and finds what must be written. It only reads.
 
+use std::collections::BTreeMap;
+
 use mainstay_proto::mainstay::v1::{
     Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserSpec, issuer_spec::Trust,
 };
 
 use super::{
-    Options,
+    Error, Options,
     diagnostics::{Diagnostics, abridge},
     plan::{DESCRIPTION, NAME, Plan},
     summary::Summary,
 };
-use crate::api::{self, ApiClient};
-
-/// Mosquitto accepts every certificate of its CA. This is the default of `issuer set --create`.
-const CREATE_LIMIT: i64 = 100_000;
+use crate::{
+    access::{DEFAULT_CREATE_LIMIT, Space},
+    iot::Session,
+};
 
 /// What the cluster has before the import.
 #[derive(Debug, Default)]
@@ -25,14 +27,26 @@ pub(super) struct Existing {
     issuer: Option<Issuer>,
     /// Of all registries and brokers.
     routes: Vec<Route>,
+    /// The targets of the default route and the listeners' routes, by ID.
+    targets: BTreeMap<String, Space>,
 }
 
 impl Existing {
-    pub(super) async fn read(api: &ApiClient, broker_id: Option<&str>) -> Result<Self, api::Error> {
+    pub(super) async fn read(
+        session: &Session<'_>,
+        broker_id: Option<&str>,
+    ) -> Result<Self, Error> {
+        let api = session.api();
         let routes = api.routes().await?;
+        let mut targets = BTreeMap::new();
+        for route in routes.iter().filter(|route| route.server_name.is_empty()) {
+            let space = Box::pin(Space::with_id(session, &route.space_id)).await?;
+            targets.insert(route.space_id.clone(), space);
+        }
         let Some(id) = broker_id else {
             return Ok(Self {
                 routes,
+                targets,
                 ..Self::default()
             });
         };
@@ -54,6 +68,7 @@ impl Existing {
                 .into_iter()
                 .find(|issuer| issuer.name == NAME),
             routes,
+            targets,
         })
     }
 }
@@ -63,6 +78,8 @@ pub(super) struct Changes {
     /// The rules of the role, if they differ.
     pub(super) role: Option<Vec<Rule>>,
     pub(super) issuer: Option<IssuerSpec>,
+    /// What the issuer is restored to if a CRL is rejected.
+    pub(super) previous_issuer: Option<IssuerSpec>,
     pub(super) is_issuer_obsolete: bool,
     pub(super) crls: Vec<Vec<u8>>,
     /// All users of the files: only the server can compare passwords.
@@ -96,6 +113,7 @@ impl Changes {
             .then(|| plan.patterns.clone());
         changes.find_issuer(&plan, existing);
         changes.find_routes(&plan, existing, options, diagnostics);
+        check_anonymous_routes(&plan, existing, options, diagnostics);
         changes.find_users(plan, existing, diagnostics);
         let role = existing
             .role
@@ -131,12 +149,13 @@ impl Changes {
             description: DESCRIPTION.to_owned(),
             trust: Some(Trust::Ca(authority.trust.clone())),
             login_field: "cn".to_owned(),
-            create_limit: stored.map_or(CREATE_LIMIT, |spec| spec.create_limit),
+            create_limit: stored.map_or(DEFAULT_CREATE_LIMIT, |spec| spec.create_limit),
             roles: vec![NAME.to_owned()],
             ..IssuerSpec::default()
         };
         let is_equal = stored.map(|stored| *stored == spec);
         self.issuer = self.summary.issuers.count(is_equal).then_some(spec);
+        self.previous_issuer = stored.cloned();
         self.crls.clone_from(&authority.crls);
     }
 
@@ -156,17 +175,23 @@ impl Changes {
             let mut routes = existing.routes.iter();
             let route =
                 routes.find(|route| route.server_name.is_empty() && route.listener == listener);
-            if let Some(Route { space_id, .. }) =
-                route.filter(|route| route.space_id != existing.broker_id)
+            let other = route.filter(|route| route.space_id != existing.broker_id);
+            if let Some((id, space)) =
+                other.and_then(|route| existing.targets.get_key_value(&route.space_id))
             {
+                let alternative = if space.is_broker() {
+                    format!("import into it with `{}`, or ", space.flag())
+                } else {
+                    String::new()
+                };
                 let (flag, key) = if is_anonymous {
                     ("--anonymous-on", format!("--listener {listener}"))
                 } else {
                     ("--default", "--default".to_owned())
                 };
                 let text = format!(
-                    "this route leads to {space_id}, whose users would be locked out; \
-                     import into that broker, or run `mainstay route delete {key}` first"
+                    "this route leads to {space} ({id}), whose users would be locked out; \
+                     {alternative}run `mainstay route delete {key}` first"
                 );
                 diagnostics.problem(flag, text);
             } else if self
@@ -241,5 +266,36 @@ impl Changes {
             }
         }
         self.users = plan.users.into_values().collect();
+    }
+}
+
+/// A route from before the import must not give Mosquitto's anonymous rules to clients that the flag does not name.
+fn check_anonymous_routes(
+    plan: &Plan,
+    existing: &Existing,
+    options: &Options,
+    diagnostics: &mut Diagnostics,
+) {
+    let mut users = existing.users.iter();
+    if !plan.users.contains_key("")
+        || users.any(|user| user.name.is_empty() && user.description == DESCRIPTION)
+    {
+        return;
+    }
+    for route in &existing.routes {
+        let is_open = route.space_id == existing.broker_id && route.allow_anonymous;
+        if !is_open || options.anonymous_on.contains(&route.listener) {
+            continue;
+        }
+        let key = match (route.server_name.as_str(), route.listener.as_str()) {
+            ("", "") => "--default".to_owned(),
+            ("", listener) => format!("--listener {listener}"),
+            (name, _) => format!("--server-name {name}"),
+        };
+        let text = format!(
+            "the route {key} accepts anonymous clients, which would get Mosquitto's rules; \
+             name its listener with --anonymous-on, or set the route without --allow-anonymous first"
+        );
+        diagnostics.problem("allow_anonymous", text);
     }
 }

@@ -203,6 +203,7 @@ impl Parser<'_> {
     }
 
     fn classify(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let is_listed = |item: &&str| value.split([',', ' ', '\t']).any(|listed| listed == *item);
         let reason = match handling(name) {
             Some(Handling::Report(equivalent)) => {
                 match self
@@ -223,7 +224,12 @@ impl Parser<'_> {
                 ));
             }
             Some(Handling::StopIf(stops, _)) if parse_bool(name, value)? != stops => return Ok(()),
-            Some(Handling::Stop(reason) | Handling::StopIf(_, reason)) => reason,
+            Some(Handling::StopWithout(needed, _)) if needed.iter().all(is_listed) => return Ok(()),
+            Some(
+                Handling::Stop(reason)
+                | Handling::StopIf(_, reason)
+                | Handling::StopWithout(_, reason),
+            ) => reason,
             // Anything else could be a line of a password file.
             None if name
                 .bytes()

@@ -59,7 +59,12 @@ pub(super) fn print_line(line: &str) {
 /// `"a", "b" and 3 more`.
 pub(super) fn abridge(names: &[impl AsRef<str>]) -> String {
     let shown = names.iter().take(MAX_NAMES);
-    let shown: Vec<_> = shown.map(|name| format!("{:?}", name.as_ref())).collect();
+    let shown: Vec<_> = shown
+        .map(|name| match name.as_ref() {
+            "" => "the anonymous user".to_owned(),
+            name => format!("{name:?}"),
+        })
+        .collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),

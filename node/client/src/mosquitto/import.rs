@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use mainstay_core::state::catalog::{IGNORE_DENIED, ON_DENIED_LABEL};
 use mainstay_proto::{
     mainstay::v1::{
         DeleteIssuerRequest, DeleteUserRequest, ImportUsersRequest, ImportUsersResponse,
-        RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
+        IssuerSpec, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
     },
     yandex::cloud::iot::broker::v1::{Broker, DeleteBrokerRequest, UpdateBrokerRequest},
 };
@@ -27,6 +26,10 @@ use crate::{
     iot::{Kind, Session},
     output::Printer,
 };
+
+/// The label with which a broker handles denied publishes and subscriptions as Mosquitto does.
+const ON_DENIED_LABEL: &str = "mainstay-on-denied";
+const IGNORE_DENIED: &str = "ignore";
 
 /// Imports `options.file`, and prints a summary. `common` has the other arguments of `import`.
 ///
@@ -55,18 +58,19 @@ pub async fn run(
 
     let broker = access::find_broker(&session, name).await?;
     let broker_id = broker.as_ref().map(|broker| broker.id.as_str());
-    let existing = Existing::read(api, broker_id).await?;
+    let existing = Existing::read(&session, broker_id).await?;
     let mut changes = Changes::find(plan, &existing, options, &mut diagnostics);
+    let has_label = broker.as_ref().map(ignores_denied);
+    changes.summary.brokers.count(has_label);
+    if has_label == Some(false) {
+        let text = "it gets the label mainstay-on-denied=ignore: denied publishes of all its users are acknowledged and dropped";
+        diagnostics.warning("--broker", text);
+    }
     check(&mut diagnostics)?;
-    changes
-        .summary
-        .brokers
-        .count(broker.as_ref().map(ignores_denied));
     let mut users = ImportUsersRequest {
         space_id: broker_id.unwrap_or_default().to_owned(),
         users: std::mem::take(&mut changes.users),
         dry_run: true,
-        ..ImportUsersRequest::default()
     };
     let expected = match broker {
         Some(_) => api.import_users(&users).await?,
@@ -181,41 +185,45 @@ async fn write_issuer(
     broker_id: &str,
     changes: &Changes,
 ) -> Result<(), api::Error> {
-    let key = || (broker_id.to_owned(), NAME.to_owned());
-    let (space_id, name) = key();
-    let delete = DeleteIssuerRequest { space_id, name };
-    if changes.is_issuer_obsolete {
-        return api.change(ACCESS, "DeleteIssuer", &delete).await;
-    }
-    if changes.issuer.is_some() {
-        let (space_id, name) = key();
-        let request = SetIssuerRequest {
-            space_id,
-            name,
-            spec: changes.issuer.clone(),
-        };
-        api.change::<()>(ACCESS, "SetIssuer", &request).await?;
+    if changes.is_issuer_obsolete || changes.issuer.is_some() {
+        set_issuer(api, broker_id, changes.issuer.clone()).await?;
     }
     for crl in &changes.crls {
-        let (space_id, name) = key();
         let request = RevokeCertificatesRequest {
-            space_id,
-            name,
+            space_id: broker_id.to_owned(),
+            name: NAME.to_owned(),
             crl: crl.clone().into(),
             ..Default::default()
         };
-        if let Err(error) = api
+        let revoked = api
             .change::<()>(ACCESS, "RevokeCertificates", &request)
-            .await
-        {
-            // Without its CRL a new issuer would accept revoked certificates.
-            if changes.summary.issuers.created > 0 {
-                api.change::<()>(ACCESS, "DeleteIssuer", &delete).await?;
-            }
-            return Err(error);
+            .await;
+        // Without its CRL a newly trusted CA would admit revoked certificates.
+        if revoked.is_err() && changes.issuer.is_some() {
+            set_issuer(api, broker_id, changes.previous_issuer.clone()).await?;
         }
+        revoked?;
     }
     Ok(())
+}
+
+/// `None` deletes it.
+async fn set_issuer(
+    api: &ApiClient,
+    broker_id: &str,
+    spec: Option<IssuerSpec>,
+) -> Result<(), api::Error> {
+    let (space_id, name) = (broker_id.to_owned(), NAME.to_owned());
+    if spec.is_none() {
+        let request = DeleteIssuerRequest { space_id, name };
+        return api.change(ACCESS, "DeleteIssuer", &request).await;
+    }
+    let request = SetIssuerRequest {
+        space_id,
+        name,
+        spec,
+    };
+    api.change(ACCESS, "SetIssuer", &request).await
 }
 
 /// Only the server can check a CRL's signature or the permission to set a route, and only once the broker exists.

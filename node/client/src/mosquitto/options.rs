@@ -4,8 +4,6 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 
-const HEADING: &str = "Options of `import mosquitto FILE`";
-
 /// How Mosquitto's users and permissions are imported.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
@@ -14,20 +12,19 @@ pub struct Options {
     #[arg(
         id = "mosquitto_file",
         value_name = "FILE",
-        requires = "broker",
         conflicts_with_all = ["passwords", "skip_conflicts", "strict", "missing_file"]
     )]
     pub file: Option<PathBuf>,
-    /// Name or ID of the broker; it is created if no broker has this name.
-    #[arg(long, value_name = "NAME|ID", requires = "mosquitto_file", help_heading = HEADING)]
+    /// With FILE: the broker to import into; it is created if it does not exist.
+    #[arg(long, value_name = "NAME|ID", requires = "mosquitto_file")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub broker: Option<String>,
-    /// Point the default route to the broker, so that user names need no prefix.
-    #[arg(long, requires = "mosquitto_file", help_heading = HEADING)]
+    /// With FILE: point the default route to the broker, so that user names need no prefix.
+    #[arg(long, requires = "mosquitto_file")]
     pub default: bool,
-    /// Route this listener to the broker and accept anonymous clients on it; can be repeated.
+    /// With FILE: route this listener to the broker and accept anonymous clients; can be repeated.
     #[arg(long, value_name = "LISTENER", value_delimiter = ',', value_parser = ["mqtt", "mqtts", "ws", "wss"])]
-    #[arg(requires = "mosquitto_file", help_heading = HEADING)]
+    #[arg(requires = "mosquitto_file")]
     pub anonymous_on: Vec<String>,
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use mainstay_core::limits::LOGIN_NAME_BYTES;
+use mainstay_core::protocol::login_text::check_login_name;
 use mainstay_files::password_hash::PasswordHash;
 use mainstay_proto::mainstay::v1::{NewPassword, new_password::Value};
 
@@ -31,13 +31,16 @@ pub(super) fn parse(
         let (name, password) = (fields.next().unwrap_or(""), fields.next().unwrap_or(""));
         if name.is_empty() || password.is_empty() {
             diagnostics.problem(place, "expected NAME:HASH, but one of them is empty");
-        } else if fields.next().is_some() && !resembles_hash(password) {
-            diagnostics.problem(
-                place,
-                "a plain text password cannot contain a colon: Mosquitto ignores what follows it",
-            );
         } else if let Err(text) = check_name(name) {
             diagnostics.problem(place, text);
+        } else if let Err(error) = PasswordHash::parse(password) {
+            // Only a Mosquitto without TLS support reads plain text. In any other, `old:!` locks a user out.
+            let advice =
+                "set it with mosquitto_passwd, or import plain text with `mainstay user import`";
+            diagnostics.problem(
+                place,
+                format!("the password of {name:?}: {error}; {advice}"),
+            );
         } else if let Some((first, _)) = entries.insert(name, (place.clone(), password)) {
             diagnostics.problem(
                 place,
@@ -48,47 +51,15 @@ pub(super) fn parse(
             );
         }
     }
-    // Only a Mosquitto without TLS support reads plain text, and then in every line.
-    let is_plain = !entries
-        .values()
-        .any(|(_, password)| resembles_hash(password));
-    if is_plain && let Some((place, _)) = entries.values().next() {
-        let text = "the passwords are plain text and will be hashed; a Mosquitto with TLS support accepts none of them";
-        diagnostics.warning(place.path.display(), text);
-    }
-    let mut passwords = BTreeMap::new();
-    for (name, (place, password)) in entries {
-        let value = if is_plain {
-            Value::Text(password.to_owned())
-        } else {
-            if let Err(error) = PasswordHash::parse(password) {
-                diagnostics.problem(
-                    place,
-                    format!("the password of {name:?}: {error}; set it with mosquitto_passwd"),
-                );
-            }
-            Value::Hash(password.to_owned())
-        };
-        passwords.insert(name.to_owned(), NewPassword { value: Some(value) });
-    }
-    passwords
+    let password = |hash: &str| NewPassword {
+        value: Some(Value::Hash(hash.to_owned())),
+    };
+    let entries = entries.into_iter();
+    entries
+        .map(|(name, (_, hash))| (name.to_owned(), password(hash)))
+        .collect()
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
-    if name.len() > LOGIN_NAME_BYTES {
-        return Err(format!(
-            "the user name has {} bytes; the limit is {LOGIN_NAME_BYTES}",
-            name.len()
-        ));
-    }
-    if name.contains(char::is_control) {
-        return Err("the user name contains a control character".to_owned());
-    }
-    Ok(())
-}
-
-/// Also a damaged hash, or one of another program, which must not become the password itself.
-fn resembles_hash(password: &str) -> bool {
-    password.starts_with("PBKDF2$")
-        || password.starts_with('$') && password.matches('$').count() >= 2
+    check_login_name(name).map_err(|reason| format!("invalid user name: {reason}"))
 }

@@ -8,11 +8,13 @@ pub(super) enum Handling {
     Stop(&'static str),
     /// As `Stop`, if it has this value.
     StopIf(bool, &'static str),
+    /// As `Stop`, unless its value lists all of these.
+    StopWithout(&'static [&'static str], &'static str),
     /// It belongs to a bridge or plugin, which has stopped the import already.
     Dependent,
 }
 
-use Handling::{Dependent, Report, Stop, StopIf};
+use Handling::{Dependent, Report, Stop, StopIf, StopWithout};
 
 const SETTINGS: &[(&str, Handling)] = &[
     (
@@ -117,11 +119,26 @@ const SETTINGS: &[(&str, Handling)] = &[
         Report("set `limits.session_expiry_seconds`"),
     ),
     (
-        "accept_protocol_versions allow_duplicate_messages auth_plugin_deny_special_chars auto_id_prefix \
-         check_retain_source enable_control_api http_dir listener_auto_id_prefix max_qos maximum_qos max_topic_alias \
-         max_topic_alias_broker packet_buffer_size queue_qos0_messages retain_available retain_expiry_interval \
+        "allow_duplicate_messages auth_plugin_deny_special_chars auto_id_prefix \
+         check_retain_source enable_control_api http_dir listener_auto_id_prefix max_topic_alias \
+         max_topic_alias_broker packet_buffer_size queue_qos0_messages retain_expiry_interval \
          retry_interval set_tcp_nodelay store_clean_interval sys_interval upgrade_outgoing_qos websockets_headers_size",
         Report("not configurable"),
+    ),
+    (
+        "retain_available",
+        StopIf(false, "retained messages cannot be turned off"),
+    ),
+    (
+        "max_qos maximum_qos",
+        StopWithout(&["2"], "the QoS cannot be limited"),
+    ),
+    (
+        "accept_protocol_versions",
+        StopWithout(
+            &["3", "4", "5"],
+            "MQTT versions cannot be restricted by listener",
+        ),
     ),
     (
         "websockets_origin",

@@ -55,6 +55,7 @@ pub(crate) fn status(
         | Conflict::UnknownRole
         | Conflict::RoleInUse { .. }
         | Conflict::BuiltInRole
+        | Conflict::TooManyRules { .. }
         | Conflict::CreateLimit => Status::failed_precondition(conflict.to_string()),
     }
 }
