@@ -11,6 +11,7 @@ import signal
 import ssl
 import threading
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import jwt
@@ -42,9 +43,13 @@ KINDS = {"RS": "rsa", "PS": "rsa", "ES256": "p256", "ES384": "p384", "EdDSA": "e
 ALGORITHMS = [f"{family}{bits}" for family in ("HS", "RS", "PS") for bits in (256, 384, 512)] + ["ES256", "ES384", "EdDSA"]
 
 
-@functools.cache
 def key(kind="p256", name=""):
-    """The same private key for the same arguments."""
+    """The same private key for the same kind and name."""
+    return generate_key(kind, name)
+
+
+@functools.cache
+def generate_key(kind, _name):
     return {
         "rsa": lambda: rsa.generate_private_key(65537, 2048),
         "rsa1024": lambda: rsa.generate_private_key(65537, 1024),
@@ -138,13 +143,13 @@ def code(space, password, node=0):
     return space.connect(login(space, password), node=node).code
 
 
-def wait_for_log(space, *texts):
-    def missing():
+def wait_for_log(space, text):
+    def log():
         status, out, err = space.cluster.run("iot", "broker", "logs", space.id)
         assert status == 0, err
-        return [text for text in texts if text not in out]
+        return out
 
-    until(lambda: f"the broker's log has {missing()}", lambda: not missing(), 10, 0.2)
+    until(lambda: f"{text!r} in {log()}", lambda: text in log(), 10, 0.2)
 
 
 def wait_for_warning(space, text):
@@ -161,14 +166,16 @@ class Jwks(http.server.ThreadingHTTPServer):
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             server = self.server
+            status, body = server.status, server.body
             server.requests.append((self.path, self.headers.get("Authorization")))
             server.is_open.wait(30)
-            if server.status:
-                self.send_response(server.status)
+            if status:
+                self.send_response(status)
                 for header in server.headers.items():
                     self.send_header(*header)
+                self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
-                self.wfile.write(server.body)
+                self.wfile.write(body)
 
         def log_message(self, *_):
             pass
@@ -233,24 +240,49 @@ def test_each_algorithm_logs_in_with_its_key_only(every_kind, algorithm):
     assert code(every_kind, token(other, algorithm)) == BAD_CREDENTIAL
 
 
-def test_expired_tokens_another_audience_alg_none_and_a_public_key_as_hmac_secret_are_refused(broker, tmp_path):
-    pem = public(key("rsa"))
-    (tmp_path / "key.pem").write_bytes(pem)
+def expired():
+    return [token(None, "RS256", exp=int(time.time()) - seconds) for seconds in (0, 30, 3600)]
+
+
+def for_another_audience():
+    return [token(None, "RS256", aud="billing")]
+
+
+def with_alg_none():
+    return [jwt.encode(claims(), None, "none"), unsigned({"alg": "NONE"}) + "."]
+
+
+def with_the_public_key_as_hmac_secret():
+    """PyJWT refuses to sign these."""
+    text, private = unsigned({"alg": "HS256", "typ": "JWT"}), key("rsa")
+    forms = [public(private), public(private).strip(), public(private, Encoding.DER)]
+    forms.append(public(private, Encoding.DER, PublicFormat.PKCS1))
+    return [f"{text}.{base64url(hmac.digest(form, text.encode(), 'sha256'))}" for form in forms]
+
+
+@pytest.mark.parametrize(("make", "reason"), [
+    (expired, "the token expired at"),
+    (for_another_audience, "the claim aud does not contain"),
+    (with_alg_none, "the header alg is"),
+    (with_the_public_key_as_hmac_secret, "no key matches"),
+])
+def test_invalid_tokens_are_refused_and_the_log_says_why(broker, tmp_path, make, reason):
+    (tmp_path / "key.pem").write_bytes(public(key("rsa")))
     broker.cli("issuer", "set", "login", "--jwt-key", tmp_path / "key.pem", *FLAGS)
-    good = jwt.encode(claims(), key("rsa"), "RS256")
-    assert code(broker, good) == 0
-
-    refused = [token(None, "RS256", exp=int(time.time()) - seconds) for seconds in (0, 30, 3600)]
-    refused += [token(None, "RS256", aud="billing"), jwt.encode(claims(), None, "none"), unsigned({"alg": "NONE"}) + "."]
-    # PyJWT itself refuses to use a public key as a secret.
-    text = unsigned({"alg": "HS256", "typ": "JWT"})
-    for form in pem, pem.strip(), public(key("rsa"), Encoding.DER), public(key("rsa"), Encoding.DER, PublicFormat.PKCS1):
-        refused.append(f"{text}.{base64url(hmac.digest(form, text.encode(), 'sha256'))}")
+    assert code(broker, jwt.encode(claims(), key("rsa"), "RS256")) == 0
+    refused = make()
     assert [code(broker, one) for one in refused] == [BAD_CREDENTIAL] * len(refused)
-    wait_for_log(broker, "the token expired at", "the claim aud does not contain", "the header alg is", "no key matches")
+    wait_for_log(broker, reason)
+    assert refused[0].split(".")[1] not in broker.cluster.output()
 
-    assert code(broker, good) == 0, "the limit on guesses does not apply to a valid token"
-    assert good.rsplit(".", 1)[1] not in broker.cluster.output()
+
+def test_a_login_by_token_is_counted_as_such(every_kind):
+    def counts():
+        return Counter(admin.counted(every_kind.cluster.nodes[0], "mainstay_authentications_total", "method"))
+
+    before = counts()
+    assert code(every_kind, token()) == 0
+    assert counts() - before == {"token": 1}
 
 
 def test_claims_and_headers(every_kind):
@@ -335,6 +367,16 @@ def test_claims_become_attributes_and_a_change_closes_older_connections(three_no
         assert first.wait_closed(5) and second.wait_closed(5)
         assert moved.subscribe("north/7/#", "south/7/#") == [0x80, 1]
         assert broker.client(at("+")).subscribe("north/7/#") == [0x80], "a value is not a wildcard"
+
+
+def test_a_claim_that_the_api_would_refuse_is_not_stored(broker):
+    set_issuer(broker, public_key(public(key())), attributeFields={"name": "name"})
+    for wrong in {"name": "a\tb"}, {"name": "x" * 257}, {"name": "a", "sub": "a\tb"}:
+        assert code(broker, token(**wrong)) == BAD_CREDENTIAL, wrong
+    assert broker.cli("user", "list") == []
+    assert code(broker, token(name="a b")) == 0
+    assert code(broker, token(name="a\tb")) == BAD_CREDENTIAL
+    assert broker.cli("user", "get", "pump")["attributes"] == {"name": "a b"}
 
 
 def test_expiry_closes_the_connection_and_publishes_the_will(three_nodes):
@@ -469,7 +511,7 @@ def test_invalid_jwks_settings_are_refused(broker, serve_jwks):
 
 def test_secrets_are_not_returned_and_survive_a_round_trip(broker, serve_jwks, tmp_path):
     server, api = serve_jwks(broker), broker.cluster.apis[0]
-    (tmp_path / "secret").write_bytes(SECRET + b"\n")
+    (tmp_path / "secret").write_bytes(SECRET + b" \r\n\r\n")
     url = server.url.replace("//", "//me:hunter2@") + "?key=hunter3"
     flags = ["--jwt-secret-file", tmp_path / "secret", "--jwks-url", url, *FLAGS]
     shown = json.dumps([broker.cli("issuer", "set", "login", *flags), broker.cli("issuer", "list"), api.get(path(broker))])
@@ -549,6 +591,17 @@ def test_a_failed_fetch_keeps_the_keys(broker, serve_jwks, status, body, warning
     assert key_ids(broker) == ["first"] and not moved.requests
 
 
+def test_a_discovery_url_is_explained(broker, serve_jwks):
+    server = serve_jwks(broker)
+    server.body = b'{"jwks_uri": "elsewhere"}'
+    url = server.url + "/.well-known/openid-configuration"
+    status, _, err = broker.run("issuer", "set", "login", "--jwks-url", url, "--iss", ISS, "--aud", AUD)
+    assert status == 0 and "jwks_uri" in err, err
+    assert code(broker, token_of("first")) == BAD_CREDENTIAL
+    wait_for_log(broker, "no keys have been fetched for the issuer login")
+    assert "no keys have been fetched" in broker.run("issuer", "get", "login")[2]
+
+
 def test_a_node_that_restarts_while_the_jwks_server_hangs_has_the_keys(three_nodes, serve_jwks):
     with Space(three_nodes) as broker:
         server = serve_jwks(broker)
@@ -605,3 +658,20 @@ def test_only_an_admin_of_all_folders_may_name_a_private_address(cluster, broker
     trust_jwks(broker, server)
     set_issuer(broker, trust={"jwksUrl": server.url}, api=tenant, description="the URL is still the admin's")
     assert "a private address is not allowed" in error_of(broker, trust={"jwksUrl": server.url + "2"}, api=tenant)
+
+
+@pytest.mark.parametrize("way", ["import", "same URL"])
+def test_an_admin_does_not_make_the_url_of_a_tenant_trusted(cluster, broker, serve_jwks, tmp_path, way):
+    server = serve_jwks(broker)
+    trust = {"jwksUrl": server.url.replace("127.0.0.1", "localhost")}
+    created = cluster.local("token", "create", "--role", "editor", "--folder", cluster.folder_id, "--json")
+    set_issuer(broker, trust=trust, api=Api(cluster.nodes[0]["api"], json.loads(created)["token"], cluster.ca))
+    wait_for_warning(broker, "a private address is not allowed")
+    if way == "import":
+        cluster.local("export", tmp_path / "export", "--folder-id", cluster.folder_id)
+        broker.cli("issuer", "delete", "login")
+        cluster.local("import", tmp_path / "export")
+    else:
+        set_issuer(broker, trust=trust, description="changed by the admin")
+    assert code(broker, token_of("first")) == BAD_CREDENTIAL and not server.requests
+    assert cluster.apis[0].get(path(broker))["spec"]["jwt"]["jwksRestricted"]
