@@ -233,15 +233,23 @@ def test_an_import_writes_all_users_or_none_and_can_be_repeated(api, broker):
     clients = [broker.client(broker.login("plain", "short")), broker.client(broker.login("hashed", "pw"))]
     assert write(api, "POST", url, {"users": users}) == {"unchanged": "3"}
     assert write(api, "POST", url, {"users": [spec("hashed", "pw")]}) == {"unchanged": "1"}
-    assert write(api, "POST", url, {"users": [{"name": "plain"}], "keepPasswords": True}) == {"unchanged": "1"}
     assert write(api, "POST", url, {"users": [{"name": "plain"}], "dryRun": True}) == {"updated": "1"}
     assert api.get(path(broker, "users"))["users"] == stored
 
-    changed = [{"name": "plain", "roles": ["readonly"]}, spec("hashed", "other"), spec("new")]
-    assert write(api, "POST", url, {"users": changed, "keepPasswords": True}) == {"created": "1", "updated": "2"}
+    changed = [spec("plain", "short") | {"roles": ["readonly"]}, spec("hashed", "other"), spec("new")]
+    assert write(api, "POST", url, {"users": changed}) == {"created": "1", "updated": "2"}
     clients[0].ping()
     assert clients[1].wait_closed(WAIT)
     assert {user["id"] for user in stored} < {user["id"] for user in api.get(path(broker, "users"))["users"]}
+
+
+def test_an_import_disables_a_user_but_never_enables_one(api, broker):
+    url, ann = path(broker, "users:import"), spec("ann", "first")
+    write(api, "POST", url, {"users": [ann]})
+    assert write(api, "POST", url, {"users": [ann | {"disabled": True}]}) == {"updated": "1"}
+    assert write(api, "POST", url, {"users": [ann]}) == {"unchanged": "1"}
+    assert write(api, "POST", url, {"users": [spec("ann", "second")]}) == {"updated": "1"}
+    assert broker.connect(broker.login("ann", "second")).code == 5
 
 
 def test_roles_are_listed_in_pages_and_decide_access(api, broker):

@@ -64,6 +64,40 @@ def test_concurrent_first_users_share_one_broker_and_print_only_their_passwords(
         assert "| default | broker default |" in cluster.local("route", "list")
 
 
+def test_a_route_does_not_select_a_broker_of_another_folder(cluster, broker, tmp_path):
+    (tmp_path / "users.csv").write_text("bob,1234\n")
+    commands = [
+        ["user", "add", "bob"],
+        ["user", "import", tmp_path / "users.csv"],
+        ["role", "set", "site", "--rule", "allow all #"],
+        ["issuer", "set", "factory", "--ca-cert", pki.root(tmp_path).file()],
+    ]
+    for route in (["--default"], ["--listener", "mqtt"]):
+        broker.cli("route", "set", *route)
+        try:
+            for command in commands:
+                code, _, err = cluster.run(*command, "--folder-id", "tenantb")
+                assert code == 2 and "tenantb" in err and cluster.folder_id in err and "--broker" in err, err
+            assert cli(cluster, "user", "list", "--folder-id", cluster.folder_id) == []
+        finally:
+            cli(cluster, "route", "delete", *route)
+
+
+def test_without_a_default_route_the_other_routes_select_the_broker():
+    with Cluster(1) as cluster:
+        broker, other = Space(cluster), Space(cluster)
+        brokers = cluster.local("iot", "broker", "list", "--json")
+        for listener in ("mqtt", "ws"):
+            broker.cli("route", "set", "--listener", listener)
+        done = local(cluster, "user", "add", "carol")
+        assert done.returncode == 0 and accepts(cluster, "carol", done.stdout.strip())
+        assert f"{broker.id}/carol" in done.stderr
+        other.cli("route", "set", "--listener", "mqtts")
+        done = local(cluster, "user", "add", "dave")
+        assert done.returncode == 2 and "--broker" in done.stderr
+        assert cluster.local("iot", "broker", "list", "--json") == brokers and len(cli(cluster, "route", "list")) == 3
+
+
 def test_without_a_route_the_note_gives_the_prefix(broker):
     code, out, err = broker.run("user", "add", "alice", "--json")
     user = json.loads(out)
@@ -175,6 +209,72 @@ def test_import_takes_any_password_and_keeps_existing_permissions(broker, tmp_pa
     file.write_text("good,Secret-1\nbad\n")
     code, _, err = broker.run("user", "import", file)
     assert code == 1 and "users.csv:2:1" in err and "Secret" not in err and len(broker.cli("user", "list")) == 3
+
+
+def test_import_replaces_only_the_list_that_is_given(broker, tmp_path):
+    def permissions():
+        user = broker.cli("user", "get", "old")
+        return user["roles"], [rule["filter"] for rule in user["rules"]]
+
+    broker.user("old", "--role", "readonly", "--rule", "deny read secret/#")
+    file = tmp_path / "users.csv"
+    file.write_text("old,1234\n")
+    broker.cli("user", "import", file, "--role", "readwrite")
+    assert permissions() == (["readwrite"], ["secret/#"])
+    code, _, err = broker.run("user", "import", file, "--rule", "allow read a")
+    assert code == 0 and "keep the role readwrite" in err and permissions() == (["readwrite"], ["a"])
+
+
+@pytest.mark.parametrize(
+    ("rules", "warning"),
+    [
+        (["allow all #", "deny read a"], "'deny read a' never applies"),
+        (["allow read a/#", "deny read a/b"], "never applies"),
+        (["allow read a/%u"], "${username}"),
+        (["allow read sensors//#"], "single quotes"),
+        (["allow read #", "deny all a", "deny read $SYS/#"], None),
+        (["deny read a", "allow all b/#", "deny read c/${username}", "allow all #"], None),
+    ],
+)
+def test_a_rule_that_is_probably_a_mistake_is_a_warning(broker, rules, warning):
+    flags = [word for rule in rules for word in ("--rule", rule)]
+    for command in (["role", "set", "site"], ["user", "add", "bob", "--no-password"], ["user", "update", "bob"]):
+        code, _, err = broker.run(*command, *flags)
+        assert code == 0 and (warning in err if warning else "warning" not in err), err
+
+
+def test_a_route_that_displaces_users_is_a_warning(cluster, broker, registry):
+    broker.user("alice")
+    try:
+        assert "warning" not in broker.run("route", "set", "--default")[2]
+        code, _, err = registry.run("route", "set", "--listener", "mqtt")
+        assert code == 0 and f"led to the broker {broker.name}" in err and f"{broker.id}/NAME" in err, err
+        assert "warning" not in broker.run("route", "set", "--listener", "mqtt")[2]
+    finally:
+        cluster.run("route", "delete", "--default")
+        cluster.run("route", "delete", "--listener", "mqtt")
+    code, _, err = broker.run("route", "set", "--listener", "plain")
+    assert code != 0 and "is called mqtt here" in err, err
+
+
+def test_misplaced_and_short_secrets_are_explained_and_not_shown(broker, tmp_path):
+    for command in ("add", "passwd", "update"):
+        code, _, err = broker.run("user", command, "bob", "secretpw123")
+        assert code == 2 and "--read-password" in err and "secretpw123" not in err, err
+    file = tmp_path / "secret"
+    file.write_text(f"bob:{mosquitto_hash('1234')}\n")
+    code, _, err = broker.run("user", "add", "bob", "--password-file", file)
+    assert code == 2 and "user import" in err and "$7$" not in err and broker.cli("user", "list") == []
+    for length in (31, 32):
+        file.write_text("s" * length)
+        code, _, err = broker.run("issuer", "set", "sso", "--jwt-secret-file", file)
+        assert code == 0 and ("shorter than 32 bytes" in err) == (length < 32), err
+    broker.cli("issuer", "delete", "sso")
+
+
+def test_a_data_directory_that_does_not_exist_is_named(cluster, tmp_path):
+    done = subprocess.run([cluster.program, "user", "list", "--data", "data"], cwd=tmp_path, check=False, capture_output=True, text=True)
+    assert done.returncode == 1 and 'directory "data" does not exist' in done.stderr, done.stderr
 
 
 def test_import_reads_a_mosquitto_password_file_of_several_batches(broker, tmp_path):
@@ -289,6 +389,17 @@ def test_the_same_logins_work_after_export_and_import(tmp_path):
         code, _, err = new.run("import", export)
         assert code == 1 and "conflict: access.json" in err
         assert summary(new, *flags)["users"] == {"unchanged": 2, "skipped": 1} and not accepts(new, "alice", "1234")
+
+
+def test_an_old_export_does_not_restore_a_removed_password(cluster, broker, tmp_path):
+    login, export = broker.user("alice"), tmp_path / "export"
+    cli(cluster, "export", export, "--folder-id", cluster.folder_id)
+    broker.cli("user", "passwd", "alice", "--no-password")
+    code, _, err = cluster.run("import", export)
+    assert code == 1 and "conflict: access.json" in err and f'the user "alice" of {broker.id}' in err, err
+    assert "dry run" not in err
+    assert summary(cluster, export, "--skip-conflicts")["users"]["skipped"] == 1
+    assert broker.connect(login).code in REFUSED
 
 
 @pytest.mark.parametrize(("entry", "text"), [

@@ -9,6 +9,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import pki
 import pytest
 
 from spaces import cli, unique
@@ -161,6 +162,43 @@ def test_issuers_accept_certificates_and_tokens(cluster, tmp_path):
     assert created(seed(cluster, text)) == set()
 
 
+def test_a_crl_revokes_certificates_and_a_later_one_adds_to_them(cluster, tmp_path):
+    ca = pki.root(tmp_path)
+    first, second = ca.issue("CN=first"), ca.issue("CN=second")
+
+    def text(crl):
+        issuer = f"name = 'ca'\ncreate_limit = 9\nca.certificates = '''{ca.pem().decode()}'''\ncrl = '''{crl.decode()}'''"
+        return f"[[broker]]\nname = 'revoking'\n[[broker.issuer]]\n{issuer}"
+
+    def accepted():
+        return [code(cluster, f"{broker}/", certificate=one.files(), ca=cluster.ca) == 0 for one in (first, second)]
+
+    foreign = attempt(cluster, text(pki.root(tmp_path, "CN=Other").crl()))
+    assert foreign.returncode == 1 and "broker 1, issuer 1: crl: " in foreign.stderr, foreign.stderr
+    large = text(ca.crl(first, serials=range(1, 6000)))
+    rows = seed(cluster, large)
+    broker = rows["broker", "revoking"]["id"]
+    assert created(rows) == set(rows) and accepted() == [False, True]
+    assert created(seed(cluster, large)) == set()
+    assert created(seed(cluster, text(ca.crl(second)))) == {("crl", "ca")} and accepted() == [False, False]
+
+
+def test_a_device_is_disabled(cluster):
+    text = '[[registry]]\nname = "off"\n[[registry.device]]\nname = "d"\npassword = "p"\nlogin_name = "pump"\ndisabled = true'
+    rows = seed(cluster, text)
+    assert code(cluster, rows["device", "d"]["id"], "p") == code(cluster, rows["registry", "off"]["id"] + "/pump", "p") == 5
+    assert created(seed(cluster, text)) == set()
+
+
+def test_a_label_makes_a_new_broker_ignore_denied_requests(cluster):
+    text = '[[broker]]\nname = "quiet"\nuser = [{ name = "u", password = "p", roles = [] }]\n'
+    broker = seed(cluster, text + 'labels = { mainstay-on-denied = "ignore" }')["broker", "quiet"]["id"]
+    assert created(seed(cluster, text + 'labels = { site = "north" }')) == set()
+    client = Mqtt(cluster.nodes[0], "client", f"{broker}/u", "p")
+    assert client.subscribe("denied") == [1]
+    client.drop()
+
+
 USER = '[[broker.user]]\nname = "u"\n'
 
 
@@ -179,6 +217,9 @@ USER = '[[broker.user]]\nname = "u"\n'
         ('[[broker.role]]\nname = "a b"\nrules = []', "broker 1, role 1: name"),
         ('[[broker.issuer]]\nname = "i"\nca.certificates = "hidden"', "broker 1, issuer 1: ca.certificates"),
         ('[[broker.issuer]]\nname = "i"\njwks = "hidden"', "jwks"),
+        ('[[broker.issuer]]\nname = "i"\ncrl = 1', "broker 1, issuer 1: crl: expected"),
+        ('labels = { "A b" = "c" }', "broker 1: labels"),
+        ('labels = { mainstay-group-order = "any" }', "broker 1: labels"),
         ('[[broker.route]]\nlistener = "tcp"', "broker 1, route 1: listener"),
         ('[[broker.route]]\n[[broker]]\nname = "second"\n[[broker.route]]', "broker 2, route 1: an earlier table"),
         ('[[registry]]\nname = "r"\n[[registry.device]]\nname = "d"\nlogin_name = ""', "line 7, column 14"),
@@ -203,3 +244,21 @@ def test_a_malformed_file_is_named_and_creates_nothing(cluster, tables, said):
 def test_a_conflict_is_named(cluster, tables, said):
     done = attempt(cluster, f'[[registry]]\nname = "{unique("conflict")}"\n{tables}')
     assert done.returncode == 1 and re.search(said, done.stderr), done.stderr
+
+
+def test_a_route_that_leads_elsewhere_is_a_warning(cluster, broker):
+    text = f'[[broker]]\nname = "{unique("late")}"\n[[broker.route]]\nserver_name = "taken.example.org"\n'
+    broker.cli("route", "set", "--server-name", "taken.example.org")
+    try:
+        done = attempt(cluster, text)
+        assert done.returncode == 0 and f"already leads to {broker.id}" in done.stderr, done.stderr
+        cli(cluster, *done.stderr.split("route: mainstay ")[1].split())
+        assert attempt(cluster, text).stderr == ""
+    finally:
+        cli(cluster, "route", "delete", "--server-name", "taken.example.org")
+
+
+@pytest.mark.parametrize("value", ["hidden", "123456", "12hidden"])
+def test_an_unquoted_password_is_explained(cluster, value):
+    done = attempt(cluster, f'[[broker]]\nname = "b"\npassword = {value}\n')
+    assert done.returncode == 1 and "put the value in quotes" in done.stderr and value not in done.stderr, done.stderr

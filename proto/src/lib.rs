@@ -9,6 +9,9 @@ mod secret;
 
 pub use public::{google, mainstay, yandex};
 
+/// Replaces a secret in responses.
+pub const MASK: &str = "***";
+
 /// The file name of a node's Unix socket in its data directory.
 pub const LOCAL_SOCKET: &str = "local.sock";
 

@@ -24,7 +24,9 @@ use crate::{
     iot::{self, Session},
 };
 
-const DEFAULT_CREATE_LIMIT: i64 = 100_000;
+pub(crate) const DEFAULT_CREATE_LIMIT: i64 = 100_000;
+/// The minimum of RFC 7518 for HS256.
+const STRONG_SECRET_BYTES: usize = 32;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IssuerCommand {
@@ -175,6 +177,12 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
     };
     let issuer: Issuer = session.api().change(ACCESS, "SetIssuer", &request).await?;
     show::one(session.printer(), &issuer, &[])?;
+    let url = flags.jwks_url.as_ref().map_or("", Secret::reveal);
+    if url.trim_end_matches('/').ends_with("openid-configuration") {
+        note(
+            "warning: --jwks-url looks like a discovery document; use the URL in its field jwks_uri",
+        );
+    }
     if flags.create && !flags.devices && flags.role.is_empty() {
         note(
             "warning: the users that it creates can connect but have no permissions; give them a role with --role",
@@ -200,6 +208,14 @@ async fn get(session: &Session<'_>, space: &Space, name: &str) -> Result<(), Err
     let issuer: Issuer = issuer.map_err(|error| space.with_list_hint(error, "issuer"))?;
     show::one(session.printer(), &issuer, &[])?;
     warn_of_stale_crl(space, &issuer);
+    let trust = issuer.spec.as_ref().and_then(|spec| spec.trust.as_ref());
+    if matches!(trust, Some(Trust::Jwt(jwt)) if !jwt.jwks_url.is_empty())
+        && issuer.jwks_key_ids.is_empty()
+    {
+        note(
+            "warning: no keys have been fetched from the JWKS URL; look for `cannot fetch the JWK set` in the node's log",
+        );
+    }
     Ok(())
 }
 
@@ -276,6 +292,7 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
         jwks_ca: jwks_ca.unwrap_or_default(),
         issuer: flags.iss.clone().unwrap_or_default(),
         audience: flags.aud.clone().unwrap_or_default(),
+        jwks_restricted: false,
     }))
 }
 
@@ -313,6 +330,11 @@ fn secret(path: &Path) -> Result<Material, iot::Error> {
     // The API takes an empty secret to mean the stored one.
     if secret.is_empty() {
         return Err(unusable(FLAG, "it is empty"));
+    }
+    if secret.len() < STRONG_SECRET_BYTES {
+        note(&format!(
+            "warning: --{FLAG}: the secret is shorter than {STRONG_SECRET_BYTES} bytes, so one token may be enough to guess it"
+        ));
     }
     Ok(Material::Secret(secret.into()))
 }

@@ -17,12 +17,13 @@ mod user_flags;
 mod user_import;
 
 pub use error::Error;
+pub(crate) use issuer::DEFAULT_CREATE_LIMIT;
 pub use issuer::IssuerCommand;
 pub use role::RoleCommand;
 pub use route::RouteCommand;
 pub use rule::{parse_rule, rule_text};
 pub(crate) use show::note;
-pub(crate) use space::{find_broker, find_or_create_broker};
+pub(crate) use space::{Space, find_broker, find_or_create_broker};
 pub use user::UserCommand;
 
 use crate::{

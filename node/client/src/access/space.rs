@@ -1,4 +1,4 @@
-//! The registry or broker that a command applies to: the one in its flags, or that of the default route.
+//! The registry or broker that a command applies to: the one in its flags, or the one that the routes select.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -20,7 +20,7 @@ const DEFAULT_BROKER: &str = "default";
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct SpaceFlags {
-    /// Broker to use (default: the registry or broker of the default route).
+    /// Broker to use (default: the target of the default route, or of all routes).
     #[arg(long, value_name = "NAME|ID")]
     broker: Option<String>,
     /// Registry to use instead of a broker.
@@ -29,9 +29,10 @@ pub struct SpaceFlags {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Space {
+pub(crate) struct Space {
     pub(super) id: String,
     name: String,
+    folder: String,
     kind: Kind,
 }
 
@@ -63,14 +64,14 @@ impl SpaceFlags {
     pub(super) async fn resolve(&self, session: &Session<'_>) -> Result<Space, Error> {
         self.named_or_default(session).await?.ok_or_else(|| {
             Error::Usage(
-                "no default route was found: select a broker or registry with --broker or --registry, or create the \
+                "no route was found: select a broker or registry with --broker or --registry, or create the \
                  broker `default` and its route with the first `mainstay user add NAME`"
                     .into(),
             )
         })
     }
 
-    /// As [`Self::resolve`], but creates the broker `default` and the default route if there is none.
+    /// As [`Self::resolve`], but creates the broker `default` and the default route if there is no route.
     pub(super) async fn resolve_or_create(&self, session: &Session<'_>) -> Result<Space, Error> {
         if let Some(space) = self.named_or_default(session).await? {
             return Ok(space);
@@ -80,6 +81,7 @@ impl SpaceFlags {
         let space = Space {
             id: broker.id,
             name: broker.name,
+            folder: broker.folder_id,
             kind: Kind::Broker,
         };
         if is_new {
@@ -109,10 +111,32 @@ impl SpaceFlags {
             return Ok(Some(space));
         }
         let routes = session.api().routes().await?;
-        let is_default = |route: &&Route| route.server_name.is_empty() && route.listener.is_empty();
-        match routes.iter().find(is_default) {
-            Some(route) => Ok(Some(Space::with_id(session, &route.space_id).await?)),
-            None => Ok(None),
+        let route = match (
+            routes.iter().find(|route| is_default(route)),
+            routes.first(),
+        ) {
+            (Some(default), _) => default,
+            (None, None) => return Ok(None),
+            (None, Some(first)) if routes.iter().all(|route| route.space_id == first.space_id) => {
+                first
+            }
+            (None, Some(_)) => {
+                return Err(Error::Usage(
+                    "the routes lead to several brokers or registries, and none is the default: select one with --broker \
+                     or --registry; see `mainstay route list`"
+                        .into(),
+                ));
+            }
+        };
+        let space = Space::with_id(session, &route.space_id).await?;
+        match session.settings().folder_if_any() {
+            // Routes belong to the cluster, so they may lead to another tenant.
+            Some(folder) if folder != space.folder => Err(Error::Usage(format!(
+                "the route leads to {space} in the folder {}, not in {folder}: select a broker or registry with --broker \
+                 or --registry",
+                space.folder
+            ))),
+            _ => Ok(Some(space)),
         }
     }
 }
@@ -122,11 +146,12 @@ impl Space {
         Self {
             id: text_of(resource, "id"),
             name: text_of(resource, "name"),
+            folder: text_of(resource, "folder_id"),
             kind,
         }
     }
 
-    pub(super) async fn with_id(session: &Session<'_>, id: &str) -> Result<Self, Error> {
+    pub(crate) async fn with_id(session: &Session<'_>, id: &str) -> Result<Self, Error> {
         let fetch = async |kind| {
             let reference = Reference::new(kind, ResourceArgument::Id(id.to_owned()));
             let found = Box::pin(reference.fetch(session)).await;
@@ -136,6 +161,10 @@ impl Space {
             Err(error) if is_not_found(&error) => Ok(fetch(Kind::Registry).await?),
             found => Ok(found?),
         }
+    }
+
+    pub(crate) fn is_broker(&self) -> bool {
+        matches!(self.kind, Kind::Broker)
     }
 
     /// Such as `broker home`.
@@ -149,7 +178,7 @@ impl Space {
     }
 
     /// Such as `--broker home`.
-    pub(super) fn flag(&self) -> String {
+    pub(crate) fn flag(&self) -> String {
         format!("--{}", self.label())
     }
 
@@ -159,9 +188,16 @@ impl Space {
         Ok(routes)
     }
 
-    /// What clients must put before a user name: nothing if a route leads here. Otherwise a note explains it.
+    /// What clients must put before a user name: nothing if a route leads here. A note says where it is needed.
     pub(super) fn login_prefix(&self, routes: &[Route], name: &str) -> String {
         if !routes.is_empty() {
+            if !routes.iter().any(is_default) {
+                note(&format!(
+                    "note: {self} does not have the default route; on listeners and server names without a route to it, the \
+                     MQTT user name is {}/{name}",
+                    self.id
+                ));
+            }
             return String::new();
         }
         note(&format!(
@@ -223,6 +259,10 @@ pub(crate) async fn find_or_create_broker(
         }
         Err(error) => Err(error.into()),
     }
+}
+
+fn is_default(route: &Route) -> bool {
+    route.server_name.is_empty() && route.listener.is_empty()
 }
 
 fn is_not_found(error: &iot::Error) -> bool {

@@ -12,6 +12,7 @@ use super::{
     check::{self, CheckFlags},
     note,
     password::{PasswordFlags, Passwords},
+    rule::warn_of_mistakes,
     show,
     space::SpaceFlags,
     user_flags::{DEFAULT_ROLE, UserFlags, WhichUser, describe},
@@ -27,7 +28,7 @@ use crate::{
 pub enum UserCommand {
     /// Create a user and print its generated password.
     ///
-    /// Without --role and --rule, the user gets the role readwrite. Without --broker, --registry and a default route, the
+    /// Without --role and --rule, the user gets the role readwrite. Without --broker, --registry and any route, the
     /// command first creates the broker `default` and the default route. Standard output is only the password.
     #[command(after_help = "Examples:
   mainstay user add homeassistant --data /var/lib/mainstay
@@ -79,8 +80,8 @@ pub enum UserCommand {
     Check(CheckFlags),
     /// Create users from a list of names and passwords, or from a Mosquitto password file.
     ///
-    /// New users get the role readwrite by default. Existing users get the new password, and keep their permissions
-    /// without --role and --rule.
+    /// New users get the role readwrite by default. Existing users get the new password; --role replaces their
+    /// roles, and --rule their rules.
     #[command(after_help = "Example:\n  mainstay user import users.csv --role sensor")]
     Import(ImportFlags),
 }
@@ -146,6 +147,7 @@ async fn add(
         None if which.anonymous => Passwords::default(),
         None => Passwords::generate()?,
     };
+    warn_of_mistakes(&settings.permissions.rule);
     let space = which.space.resolve_or_create(session).await?;
     // Before the change, so that no call can fail between it and printing the password.
     let routes = space.routes(session).await?;
@@ -227,6 +229,7 @@ async fn list(session: &Session<'_>, space: &SpaceFlags, limit: Limit) -> Result
 async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error> {
     let passwords = flags.password.chosen()?;
     let mut spec = spec(&flags.settings);
+    warn_of_mistakes(&spec.rules);
     let changed = [
         ("description", flags.settings.description.is_some()),
         ("rules", flags.clear_rules || !spec.rules.is_empty()),

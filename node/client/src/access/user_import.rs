@@ -4,7 +4,13 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use mainstay_proto::mainstay::v1::{ImportUsersRequest, ListUsersRequest, User, UserSpec};
 
-use super::{Error, note, show, space::SpaceFlags, user_flags::PermissionFlags};
+use super::{
+    Error, note,
+    rule::warn_of_mistakes,
+    show,
+    space::SpaceFlags,
+    user_flags::{DEFAULT_ROLE, PermissionFlags},
+};
 use crate::{fleet, iot::Session, output::Value};
 
 #[derive(Debug, clap::Args)]
@@ -18,6 +24,7 @@ pub struct ImportFlags {
 }
 
 pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<(), Error> {
+    warn_of_mistakes(&flags.permissions.rule);
     let listed = fleet::read_user_list(&flags.file)?;
     if listed.is_empty() {
         let file = flags.file.display();
@@ -50,6 +57,15 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ));
     }
     let response = session.api().import_users(&request).await?;
+    let has_default_role = |user: &UserSpec| user.roles.iter().any(|role| role == DEFAULT_ROLE);
+    if !flags.permissions.rule.is_empty()
+        && flags.permissions.role.is_empty()
+        && request.users.iter().any(has_default_role)
+    {
+        note(&format!(
+            "note: existing users keep the role {DEFAULT_ROLE}, which allows all other topics; replace it with --role"
+        ));
+    }
     space.login_prefix(&space.routes(session).await?, "NAME");
     let counts = [
         ("created", response.created),
@@ -67,11 +83,15 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
     )
 }
 
-/// `ImportUsers` replaces a user, so a password list must repeat what it does not change.
+/// `ImportUsers` replaces a user, so a password list must repeat what it does not change. It keeps a user disabled.
 fn settings(present: Option<User>, name: String, permissions: &PermissionFlags) -> UserSpec {
-    let (roles, rules) = match &present {
-        Some(user) if permissions.is_empty() => (user.roles.clone(), user.rules.clone()),
-        _ => (permissions.roles_of_new_user(), permissions.rule.clone()),
+    let roles = match &present {
+        Some(user) if permissions.role.is_empty() => user.roles.clone(),
+        _ => permissions.roles_of_new_user(),
+    };
+    let rules = match &present {
+        Some(user) if permissions.rule.is_empty() => user.rules.clone(),
+        _ => permissions.rule.clone(),
     };
     let present = present.unwrap_or_default();
     UserSpec {
@@ -80,7 +100,6 @@ fn settings(present: Option<User>, name: String, permissions: &PermissionFlags) 
         rules,
         roles,
         attributes: present.attributes,
-        disabled: present.disabled,
         ..Default::default()
     }
 }

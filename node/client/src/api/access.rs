@@ -101,7 +101,6 @@ impl ApiClient {
             let batch = ImportUsersRequest {
                 space_id: request.space_id.clone(),
                 users: users.to_vec(),
-                keep_passwords: request.keep_passwords,
                 dry_run: request.dry_run,
             };
             let response: ImportUsersResponse = self.query(ACCESS, "ImportUsers", &batch).await?;

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use mainstay_core::ids::ResourceId;
 use mainstay_proto::mainstay::v1::{
-    ImportUsersRequest, NewPassword, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest,
-    SetRouteRequest, UpdateDeviceLoginRequest, UserSpec, new_password,
+    ImportUsersRequest, Issuer, NewPassword, RevokeCertificatesRequest, SetIssuerRequest,
+    SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UserSpec, issuer_spec::Trust,
+    new_password,
 };
 use prost_types::FieldMask;
 use tokio::task::JoinSet;
@@ -84,7 +85,8 @@ impl AccessPlan {
                     plan.summary.of(kind).skipped += 1;
                     plan.conflicts += 1;
                     tell(&format!(
-                        "conflict: {at}: the cluster has this with other settings"
+                        "conflict: {at}: the cluster has {} with other settings",
+                        describe(&entry)
                     ));
                 }
                 Comparison::New if entry.lacks_secret() => {
@@ -176,13 +178,27 @@ impl Present {
         };
         match (&entry.item, &present.item) {
             (AccessItem::User(user), AccessItem::User(present)) => compare_users(user, present),
+            (AccessItem::Issuer(issuer), AccessItem::Issuer(present))
+                if restricted(issuer) == **present =>
+            {
+                Comparison::Unchanged
+            }
             _ if entry == present => Comparison::Unchanged,
             _ => Comparison::Conflict,
         }
     }
 }
 
-/// Passwords count only where both sides have hashes. A user without any may still get them.
+/// The issuer as the server stores it for a caller who is not an admin of all folders.
+fn restricted(issuer: &Issuer) -> Issuer {
+    let mut issuer = issuer.clone();
+    if let Some(Trust::Jwt(jwt)) = issuer.spec.as_mut().and_then(|spec| spec.trust.as_mut()) {
+        jwt.jwks_restricted = !jwt.jwks_url.is_empty();
+    }
+    issuer
+}
+
+/// Passwords can be compared only as hashes. A user who has none now may have lost them on purpose.
 fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
     let settings = |user: &UserSpec| UserSpec {
         passwords: Vec::new(),
@@ -192,15 +208,33 @@ fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
         |password: &NewPassword| matches!(password.value, Some(new_password::Value::Hash(_)));
     let is_other =
         |password: &NewPassword| is_hash(password) && !present.passwords.contains(password);
-    if settings(user) != settings(present) {
-        Comparison::Conflict
-    } else if present.passwords.is_empty() && !user.passwords.is_empty() {
-        Comparison::New
-    } else if present.passwords.iter().any(is_hash) && user.passwords.iter().any(is_other) {
+    let adds_password = match present.passwords.as_slice() {
+        [] => !user.passwords.is_empty(),
+        passwords => passwords.iter().any(is_hash) && user.passwords.iter().any(is_other),
+    };
+    if adds_password || settings(user) != settings(present) {
         Comparison::Conflict
     } else {
         Comparison::Unchanged
     }
+}
+
+fn describe(entry: &AccessEntry) -> String {
+    let what = match &entry.item {
+        AccessItem::Role(role) => format!("the role {:?}", role.name),
+        AccessItem::User(user) if user.anonymous => "the anonymous user".to_owned(),
+        AccessItem::User(user) => format!("the user {:?}", user.name),
+        AccessItem::DeviceLogin(login) => format!("the login of the device {}", login.device_id),
+        AccessItem::Issuer(issuer) => format!("the issuer {:?}", issuer.name),
+        AccessItem::Revoked(revoked) => format!("the revocations of the issuer {:?}", revoked.name),
+        AccessItem::Route(route) => {
+            return match (route.server_name.as_str(), route.listener.as_str()) {
+                ("", "") => "the default route".to_owned(),
+                ("", name) | (name, _) => format!("the route of {name:?}"),
+            };
+        }
+    };
+    format!("{what} of {}", entry.space_id)
 }
 
 fn missing_secret(entry: &AccessEntry, at: Position) -> MissingItem {

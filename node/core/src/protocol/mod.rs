@@ -7,3 +7,5 @@ pub mod topic;
 pub mod codec;
 
 pub mod body;
+
+pub mod login_text;

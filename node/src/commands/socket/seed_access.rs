@@ -1,5 +1,6 @@
-//! The roles, users, issuers, routes and device login names of a seed file. They have the rules of the API's requests, and
-//! are created as by an admin of all folders. Those that exist are left as they are.
+//! The roles, users, issuers, routes and device logins of a seed file. They have the rules of the API's requests, and are
+//! created as by an admin of all folders. Those that exist are left as they are, but `crl` and a device's `disabled` always
+//! apply, so that repeating an interrupted run leaves no revoked access.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +10,7 @@ use mainstay_core::{
     state::{
         catalog::{
             AccessEdit, Change, Edit, IdentitySettings, IdentityUpdate, IssuerSettings, LoginRoute,
-            RouteKey, UserRole,
+            RouteKey, SerialHash, Trust, UserRole,
         },
         replica::{Outcome, Refusal, Replica},
     },
@@ -33,6 +34,7 @@ use crate::{
         transport::request_reader::RequestReader,
     },
     commands::socket::seed_file::{AccessTables, RequestTable, Role, Route, SeedFile, User, at},
+    mqtt::auth::ca::Revocations,
 };
 
 /// Checked before anything of the file is created. Registries and brokers are in the file's order.
@@ -45,9 +47,14 @@ pub(super) struct SeedAccess {
 pub(super) struct SpaceAccess {
     roles: Vec<(String, UserRole)>,
     users: Vec<(String, NewUser)>,
-    issuers: Vec<(String, IssuerSettings)>,
+    issuers: Vec<(String, NewIssuer)>,
     /// With `allow_anonymous`.
     routes: Vec<(RouteKey, bool)>,
+}
+
+struct NewIssuer {
+    settings: IssuerSettings,
+    crl: Option<Revocations>,
 }
 
 impl SeedAccess {
@@ -99,8 +106,8 @@ impl SpaceSeeder<'_> {
             let created = self.user(&name, user, &hasher).await;
             created.map_err(|status| failed("user", number, status))?;
         }
-        for (number, (name, settings)) in (1..).zip(access.issuers) {
-            let created = self.issuer(&name, settings).await;
+        for (number, (name, issuer)) in (1..).zip(access.issuers) {
+            let created = self.issuer(&name, issuer).await;
             created.map_err(|status| failed("issuer", number, status))?;
         }
         for (number, (key, allows_anonymous)) in (1..).zip(access.routes) {
@@ -120,20 +127,50 @@ impl SpaceSeeder<'_> {
         device: ResourceId,
         name: &str,
     ) -> Result<(), Status> {
+        access::check_no_prefix(self.space, name).map_err(|status| at(self.place, &status))?;
+        let mut login: Arc<str> = name.into();
+        let is_new = self
+            .update_device(device, |settings| {
+                if settings.login.is_empty() {
+                    settings.login = Arc::clone(&login);
+                } else {
+                    login = Arc::clone(&settings.login);
+                }
+            })
+            .await?;
+        self.row("login_name", &login, Some(device), is_new);
+        Ok(())
+    }
+
+    pub(super) async fn disable(&mut self, device: ResourceId, name: &str) -> Result<(), Status> {
+        let is_new = self
+            .update_device(device, |settings| settings.is_disabled = true)
+            .await?;
+        self.row("disabled", name, Some(device), is_new);
+        Ok(())
+    }
+
+    /// Returns whether anything changed.
+    async fn update_device(
+        &self,
+        device: ResourceId,
+        change: impl FnOnce(&mut IdentitySettings),
+    ) -> Result<bool, Status> {
         let state = self.cluster.newest();
-        let identity = state.catalog().identity(&device);
-        let settings = identity.map(|one| one.settings.clone()).unwrap_or_default();
-        if !settings.login.is_empty() {
-            self.row("login_name", &settings.login, Some(device), false);
-            return Ok(());
+        let stored = state
+            .catalog()
+            .identity(&device)
+            .cloned()
+            .unwrap_or_default();
+        let mut settings = stored.settings.clone();
+        change(&mut settings);
+        if settings == stored.settings {
+            return Ok(false);
         }
         let edit = AccessEdit::UpdateIdentity {
             update: IdentityUpdate {
                 id: device,
-                settings: IdentitySettings {
-                    login: name.into(),
-                    ..settings
-                },
+                settings,
                 description: None,
                 passwords: None,
             },
@@ -142,8 +179,7 @@ impl SpaceSeeder<'_> {
         self.propose(edit)
             .await
             .map_err(|status| at(self.place, &status))?;
-        self.row("login_name", name, Some(device), true);
-        Ok(())
+        Ok(true)
     }
 
     async fn role(&mut self, name: &str, role: UserRole) -> Result<(), Status> {
@@ -170,6 +206,7 @@ impl SpaceSeeder<'_> {
     }
 
     async fn user(&mut self, name: &str, user: NewUser, hasher: &Hasher) -> Result<(), Status> {
+        access::check_no_prefix(self.space, name)?;
         let state = self.cluster.newest();
         let known = state.catalog().login_named(&self.space, name);
         // A device with this login name is a conflict, which apply reports.
@@ -189,7 +226,8 @@ impl SpaceSeeder<'_> {
         Ok(())
     }
 
-    async fn issuer(&mut self, name: &str, settings: IssuerSettings) -> Result<(), Status> {
+    async fn issuer(&mut self, name: &str, issuer: NewIssuer) -> Result<(), Status> {
+        let NewIssuer { settings, crl } = issuer;
         let state = self.cluster.newest();
         let known = state
             .catalog()
@@ -208,6 +246,36 @@ impl SpaceSeeder<'_> {
             self.propose(edit).await?;
         }
         self.row("issuer", name, Some(id), known.is_none());
+        match crl {
+            Some(crl) => self.revoke(id, crl).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn revoke(&mut self, id: ResourceId, crl: Revocations) -> Result<(), Status> {
+        let (state, space) = (self.cluster.newest(), self.space);
+        let issuer = state.catalog().issuer(&space, &id);
+        let issuer = issuer.filter(|issuer| matches!(issuer.settings.trust, Trust::Ca(_)));
+        let issuer = issuer.ok_or_else(|| {
+            Status::failed_precondition("crl: the cluster's issuer of this name is not a CA")
+        })?;
+        let added = access::new_revocations(&state, space, issuer, crl.serials)?;
+        let is_new = !added.is_empty() || crl.next_update > issuer.crl_next_update;
+        if is_new {
+            let (leading, last) =
+                added.split_at(added.len().saturating_sub(access::SERIALS_PER_EDIT));
+            let edit = |serials: &[SerialHash], next_update| AccessEdit::Revoke {
+                space,
+                issuer: id,
+                serials: serials.to_vec(),
+                next_update,
+            };
+            for serials in leading.chunks(access::SERIALS_PER_EDIT) {
+                self.propose(edit(serials, None)).await?;
+            }
+            self.propose(edit(last, crl.next_update)).await?;
+        }
+        self.row("crl", &issuer.name, Some(id), is_new);
         Ok(())
     }
 
@@ -330,12 +398,12 @@ impl Checker {
         Ok((user.name.clone(), checked))
     }
 
-    fn issuer(
-        &self,
-        space: SpaceId,
-        table: &RequestTable,
-    ) -> Result<(String, IssuerSettings), Status> {
+    fn issuer(&self, space: SpaceId, table: &RequestTable) -> Result<(String, NewIssuer), Status> {
         let (mut spec, mut request) = (table.clone(), RequestTable::new());
+        let crl = spec.remove("crl");
+        if crl.as_ref().is_some_and(|crl| !crl.is_string()) {
+            return Err(Status::invalid_argument("crl: expected a string with PEM"));
+        }
         request.extend(spec.remove_entry("name"));
         request.insert("space_id".into(), self.id.as_str().into());
         request.insert("spec".into(), spec.into());
@@ -343,7 +411,19 @@ impl Checker {
         let spec = request.spec.unwrap_or_default();
         let settings =
             access::issuer_settings(space, &spec, None, true, &|_| AddressPolicy::admin())?;
-        Ok((request.name, settings))
+        let crl = match (crl.as_ref().and_then(|crl| crl.as_str()), &settings.trust) {
+            (None, _) => None,
+            (Some(crl), Trust::Ca(trust)) => Some(
+                Revocations::read(crl.as_bytes(), trust)
+                    .map_err(|why| Status::invalid_argument(format!("crl: {why}")))?,
+            ),
+            (Some(_), Trust::Jwt(_)) => {
+                return Err(Status::invalid_argument(
+                    "crl: only an issuer with ca has a CRL",
+                ));
+            }
+        };
+        Ok((request.name, NewIssuer { settings, crl }))
     }
 }
 

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use mainstay_core::ids::{BadResourceId, FolderId, ResourceId};
+use mainstay_core::{
+    ids::{BadResourceId, FolderId, ResourceId},
+    protocol::login_text::check_login_name,
+};
 use mainstay_files::{password_hash::PasswordHash, text};
 use mainstay_proto::internal::v1::{SeedResponse, Seeded};
 use serde::Deserialize;
@@ -11,7 +14,7 @@ use toml::de::DeTable;
 use tonic::Status;
 
 use crate::{
-    api::{identity::passwords::check_existing_password, services::access::check_login_name},
+    api::identity::passwords::check_existing_password,
     mqtt::auth::new_certificate::{self, Certificate, InvalidCertificate},
 };
 
@@ -47,6 +50,8 @@ pub struct Registry {
     pub password_hash: Option<String>,
     /// A certificate of its own, PEM.
     pub certificate: Option<String>,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
     /// `[[registry.device]]`
     #[serde(default)]
     pub device: Vec<Account>,
@@ -73,6 +78,8 @@ pub struct Broker {
     pub password: Option<String>,
     pub password_hash: Option<String>,
     pub certificate: Option<String>,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
     /// `[[broker.integration]]`
     #[serde(default)]
     pub integration: Vec<RequestTable>,
@@ -97,6 +104,8 @@ pub struct Account {
     pub password_hash: Option<String>,
     pub certificate: Option<String>,
     pub login_name: Option<String>,
+    #[serde(default)]
+    pub disabled: bool,
 }
 
 /// `[[registry.role]]` and `[[broker.role]]`
@@ -149,8 +158,7 @@ impl SeedFile {
     /// # Errors
     /// Names line and column, and what is wrong there.
     pub fn parse(text: &str) -> Result<Self, SeedError> {
-        let seed: Self =
-            toml::from_str(text).map_err(|error| SeedError(text::toml_problem(text, &error)))?;
+        let seed: Self = toml::from_str(text).map_err(|error| toml_error(text, &error))?;
         let wrong = |way: Way<'_>, key: &str, why: String| {
             SeedError(match offset(text, way, key) {
                 Some(offset) => format!("{}: {why}", text::place(text, offset)),
@@ -182,7 +190,8 @@ impl SeedFile {
                 let way = [("registry", at), ("device", below)];
                 check(&way, device.fields())?;
                 if let Some(name) = &device.login_name {
-                    check_login_name(name).map_err(|why| wrong(&way, "login_name", why))?;
+                    check_login_name(name)
+                        .map_err(|why| wrong(&way, "login_name", format!("login_name: {why}")))?;
                 }
             }
         }
@@ -200,7 +209,8 @@ impl SeedFile {
             registries.chain(self.broker.iter().map(|one| (one.fields(), one.access())));
         let mut devices = self.registry.iter().flat_map(|one| &one.device);
         spaces.any(|(fields, access)| fields.password_hash.is_some() || !access.is_empty())
-            || devices.any(|one| one.password_hash.is_some() || one.login_name.is_some())
+            || devices
+                .any(|one| one.password_hash.is_some() || one.login_name.is_some() || one.disabled)
     }
 }
 
@@ -312,6 +322,23 @@ pub(super) fn at(place: &str, status: &Status) -> Status {
     )
 }
 
+fn toml_error(text: &str, error: &toml::de::Error) -> SeedError {
+    let before = error.span().and_then(|span| text.get(..span.start));
+    let line = before.and_then(|before| text.lines().nth(before.matches('\n').count()));
+    let is_unquoted = line
+        .and_then(|line| line.split_once('='))
+        .is_some_and(|(key, value)| {
+            matches!(key.trim(), "password" | "password_hash")
+                && !value.trim_start().starts_with(['"', '\''])
+        });
+    let hint = if is_unquoted {
+        "; put the value in quotes"
+    } else {
+        ""
+    };
+    SeedError(text::toml_problem(text, error) + hint)
+}
+
 /// Where a value stands in the text.
 fn offset(text: &str, way: Way<'_>, key: &str) -> Option<usize> {
     let document = DeTable::parse(text).ok()?;
@@ -350,6 +377,32 @@ pub fn name_warnings(response: &SeedResponse) -> Vec<String> {
         )
     };
     unusual.map(warn).collect()
+}
+
+/// A warning for each route of the file that already leads elsewhere. A route's row follows that of its registry or broker.
+pub fn route_warnings(response: &SeedResponse) -> Vec<String> {
+    let (mut owner, mut warnings) = (None::<&Seeded>, Vec::new());
+    for row in &response.seeded {
+        match (row.kind.as_str(), owner) {
+            ("registry" | "broker", _) => owner = Some(row),
+            ("route", Some(Seeded { kind, name, id, .. })) if *id != row.id => {
+                let key = match row.name.as_str() {
+                    "default" => "--default".to_owned(),
+                    listener @ ("mqtt" | "mqtts" | "ws" | "wss") => {
+                        format!("--listener {listener}")
+                    }
+                    host => format!("--server-name {host}"),
+                };
+                warnings.push(format!(
+                    "the route {} already leads to {}, so the users of the {kind} {name} must log in as {id}/NAME. To \
+                     replace the route: mainstay route set {key} --{kind} {id}",
+                    row.name, row.id
+                ));
+            }
+            _ => {}
+        }
+    }
+    warnings
 }
 
 /// The ID if one is given.

@@ -1,6 +1,6 @@
 //! Creates what a seed file names, in the file's order. What exists is left as it is.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::{BadFolderId, FolderId, ResourceId, SpaceId},
@@ -9,11 +9,14 @@ use mainstay_core::{
         replica::{FeatureLevel, Outcome, Refusal},
     },
 };
-use mainstay_proto::internal::v1::Seeded;
+use mainstay_proto::{internal::v1::Seeded, yandex::cloud::iot::broker::v1::CreateBrokerRequest};
 use tonic::Status;
 
 use crate::{
-    api::{ClusterState, context::api_context::new_id},
+    api::{
+        ClusterState, context::api_context::new_id, services::resources::RequestedSettings,
+        transport::request_reader::RequestReader,
+    },
     cluster::control,
     commands::socket::{
         seed_access::{SeedAccess, SpaceSeeder},
@@ -33,6 +36,7 @@ pub(super) async fn create(
     let state = control.linearizable_state().await?;
     let integrations = SeedIntegrations::check(seed, &state, spool_bytes)?;
     let access = SeedAccess::check(seed, &state)?;
+    check_labels(seed)?;
     let mut seeder = Seeder {
         cluster: control,
         auth,
@@ -45,7 +49,13 @@ pub(super) async fn create(
         let place = format!("registry {}", index + 1);
         let parent = ResourceParent::Registry(folder.clone());
         let id = seeder
-            .resource("registry", parent, registry.fields(), &place)
+            .resource(
+                "registry",
+                parent,
+                registry.fields(),
+                &registry.labels,
+                &place,
+            )
             .await?;
         let (space, own) = (SpaceId::Registry(id), integrations.of_registries.get(index));
         seed_integrations::create(control, (space, &place), own, &mut seeder.seeded).await?;
@@ -55,8 +65,14 @@ pub(super) async fn create(
                 ResourceParent::Device(id),
             );
             let id = seeder
-                .resource("device", parent, device.fields(), &place)
+                .resource("device", parent, device.fields(), &BTreeMap::new(), &place)
                 .await?;
+            if device.disabled {
+                seeder
+                    .space(space, &place)
+                    .disable(id, &device.name)
+                    .await?;
+            }
             if let Some(name) = &device.login_name {
                 seeder.space(space, &place).login_name(id, name).await?;
             }
@@ -67,7 +83,7 @@ pub(super) async fn create(
         let place = format!("broker {}", index + 1);
         let parent = ResourceParent::Broker(folder.clone());
         let id = seeder
-            .resource("broker", parent, broker.fields(), &place)
+            .resource("broker", parent, broker.fields(), &broker.labels, &place)
             .await?;
         let (space, own) = (SpaceId::Broker(id), integrations.of_brokers.get(index));
         seed_integrations::create(control, (space, &place), own, &mut seeder.seeded).await?;
@@ -77,6 +93,32 @@ pub(super) async fn create(
         .create_connections(control, &folder, &mut seeder.seeded)
         .await?;
     Ok(seeder.seeded)
+}
+
+/// By the API's rules, which are the same for registries and brokers.
+fn check_labels(seed: &SeedFile) -> Result<(), Status> {
+    let reader = RequestReader::new().map_err(|error| Status::internal(error.to_string()))?;
+    let id = new_id()?;
+    let registries = (1..)
+        .zip(&seed.registry)
+        .map(|(number, one)| ("registry", number, &one.labels));
+    let brokers = (1..)
+        .zip(&seed.broker)
+        .map(|(number, one)| ("broker", number, &one.labels));
+    for (kind, number, labels) in registries.chain(brokers) {
+        let failed = |status: Status| at(&format!("{kind} {number}"), &status);
+        let request = CreateBrokerRequest {
+            folder_id: id.to_string(),
+            name: id.to_string(),
+            labels: labels.clone(),
+            ..Default::default()
+        };
+        reader.check(&request).map_err(failed)?;
+        RequestedSettings::new("", "", labels)
+            .check(id, 0)
+            .map_err(failed)?;
+    }
+    Ok(())
 }
 
 struct Seeder<'a> {
@@ -120,15 +162,16 @@ impl Seeder<'_> {
         kind: &str,
         parent: ResourceParent,
         fields: Fields<'_>,
+        labels: &BTreeMap<String, String>,
         place: &str,
     ) -> Result<ResourceId, Status> {
         let given =
             parse_id(fields.id).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let known = given.or_else(|| self.catalog.named(&parent, fields.name));
         let id = known.map_or_else(new_id, Ok)?;
-        let change = self
-            .change(Resource::new(id, parent, fields.name), fields)
-            .await?;
+        let mut resource = Resource::new(id, parent, fields.name);
+        resource.settings = RequestedSettings::new(fields.name, "", labels).check(id, 0)?;
+        let change = self.change(resource, fields).await?;
         let created = match self.cluster.propose(change).await? {
             Outcome::Done(_) => true,
             Outcome::Unchanged => false,

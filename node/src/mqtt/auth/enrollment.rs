@@ -4,7 +4,7 @@
 
 use mainstay_core::{
     ids::{Actor, Principal, ResourceId, SpaceId},
-    limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES},
+    protocol::login_text::{InvalidText, check_attribute_value, check_login_name},
     state::{
         catalog::{AccessEdit, Catalog, Change, Credential, Edit},
         replica::{Outcome, Refusal},
@@ -27,12 +27,12 @@ pub enum EnrollmentRefusal {
     Unknown,
     #[error("the issuer has reached its limit of {0} created users or devices")]
     CreateLimit(u32),
-    #[error("the login name must have 1 to {LOGIN_NAME_BYTES} bytes and no control characters")]
-    InvalidName,
+    #[error("the login name is invalid: {0}")]
+    InvalidName(InvalidText),
     #[error("the login name of a new user or device must not contain /, + or #")]
     TopicCharacters,
-    #[error("an attribute exceeds {ATTRIBUTE_BYTES} bytes")]
-    LongAttribute,
+    #[error("the attribute {0} is invalid: {1}")]
+    InvalidAttribute(String, InvalidText),
     #[error("the login name belongs to a user, but the issuer is for devices")]
     NotDevice,
     #[error("the login name belongs to a device, but the issuer is for users")]
@@ -88,15 +88,11 @@ pub(super) async fn identify(
 }
 
 fn check_texts(login: &IssuedLogin) -> Result<(), EnrollmentRefusal> {
-    let name = &login.login;
-    if !(1..=LOGIN_NAME_BYTES).contains(&name.len()) || name.contains(char::is_control) {
-        return Err(EnrollmentRefusal::InvalidName);
-    }
-    let mut values = login.attributes.values();
-    if values.any(|value| value.len() > ATTRIBUTE_BYTES) {
-        return Err(EnrollmentRefusal::LongAttribute);
-    }
-    Ok(())
+    check_login_name(&login.login).map_err(EnrollmentRefusal::InvalidName)?;
+    login.attributes.iter().try_for_each(|(name, value)| {
+        check_attribute_value(value)
+            .map_err(|why| EnrollmentRefusal::InvalidAttribute(name.to_string(), why))
+    })
 }
 
 /// By login name; an issuer for devices may also name a device by its ID.

@@ -1,11 +1,9 @@
 //! The one list of the secret fields of a target.
 
+pub use mainstay_proto::MASK;
 use mainstay_proto::mainstay::v1::{Target, TargetTls, target::Kind};
 
 use crate::url::{TargetUrl, UrlParts};
-
-/// Replaces a secret in responses.
-pub const MASK: &str = "***";
 
 /// What is secret in a field.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -91,7 +91,7 @@ impl AccessEntry {
             return false;
         };
         let mut materials = keys.iter().map(|key| &key.material);
-        jwks_url.contains("***")
+        jwks_url.contains(mainstay_proto::MASK)
             || materials.any(
                 |material| matches!(material, Some(Material::Secret(secret)) if secret.is_empty()),
             )

@@ -213,7 +213,14 @@ impl Editor {
                         Some(by) if self.catalog.device_registry(&by).is_some() => {
                             Err(Conflict::LoginTaken { by })
                         }
-                        Some(id) => self.update(id, user, None),
+                        Some(id) => {
+                            let stored = self.catalog.identity(&id).cloned().unwrap_or_default();
+                            let user = IdentityUpdate {
+                                settings: user.settings.imported_over(&stored.settings),
+                                ..user.clone()
+                            };
+                            self.update(id, &user, None)
+                        }
                         None => self.create_user(*space, user),
                     }
                 })

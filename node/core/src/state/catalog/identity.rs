@@ -33,6 +33,17 @@ pub struct IdentitySettings {
     pub attributes: BTreeMap<Arc<str>, Arc<str>>,
 }
 
+impl IdentitySettings {
+    /// An import never enables a user, since its list may be older than the command that disabled the user.
+    #[must_use]
+    pub fn imported_over(&self, stored: &Self) -> Self {
+        Self {
+            is_disabled: self.is_disabled || stored.is_disabled,
+            ..self.clone()
+        }
+    }
+}
+
 /// Rules that several users of one space share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserRole {

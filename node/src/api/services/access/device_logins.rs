@@ -31,10 +31,7 @@ use crate::api::{
         to_proto,
     },
     identity::rights::Action,
-    services::access::{
-        fields::{self, invalid},
-        lookup, messages,
-    },
+    services::access::{fields, lookup, messages},
 };
 
 pub(super) fn get(
@@ -111,7 +108,7 @@ pub(super) async fn update(
         let mut identity = identity(state.catalog(), device.id);
         if sets_name {
             if !name.is_empty() {
-                fields::check_login_name(name).map_err(|problem| invalid("name", problem))?;
+                fields::check_login_name(name)?;
                 fields::check_no_prefix(device.principal().space, name)?;
             }
             identity.settings.login = name.into();

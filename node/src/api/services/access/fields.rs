@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use mainstay_core::{
     ids::SpaceId,
-    limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES},
+    protocol::login_text,
     state::catalog::{Rule, RuleAction, RuleFilter, is_attribute_name},
 };
 use mainstay_proto::mainstay::v1::{
@@ -27,19 +27,13 @@ pub(super) fn within(parent: impl Display, status: &Status) -> Status {
     Status::new(status.code(), format!("{parent}.{}", status.message()))
 }
 
-pub(crate) fn check_login_name(name: &str) -> Result<(), String> {
-    if name.is_empty() || name.len() > LOGIN_NAME_BYTES {
-        let found = name.len();
-        return Err(format!(
-            "expected 1 to {LOGIN_NAME_BYTES} bytes, found {found}"
-        ));
-    }
-    check_printable(name)
+pub(super) fn check_login_name(name: &str) -> Result<(), Status> {
+    login_text::check_login_name(name).map_err(|problem| invalid("name", problem))
 }
 
 /// A login removes this prefix, so it would never find the name. The IDs of other spaces have the same effect, but
 /// refusing those would tell a tenant which IDs exist.
-pub(super) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
+pub(crate) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
     let id = space.id();
     match name.split_once('/') {
         Some((prefix, _)) if prefix == id.as_str() => Err(invalid(
@@ -82,11 +76,17 @@ pub(super) fn names(requested: &[String]) -> Vec<Arc<str>> {
     requested.iter().map(|name| name.as_str().into()).collect()
 }
 
+pub(super) fn attributes(
+    requested: &BTreeMap<String, String>,
+) -> Result<BTreeMap<Arc<str>, Arc<str>>, Status> {
+    attribute_map("attributes", requested, login_text::check_attribute_value)
+}
+
 /// A map from the names of attributes to values that `check` accepts.
-pub(super) fn attribute_map(
+pub(super) fn attribute_map<E: Display>(
     field: &str,
     requested: &BTreeMap<String, String>,
-    check: impl Fn(&str) -> Result<(), String>,
+    check: impl Fn(&str) -> Result<(), E>,
 ) -> Result<BTreeMap<Arc<str>, Arc<str>>, Status> {
     let mut map = BTreeMap::new();
     for (name, value) in requested {
@@ -99,23 +99,6 @@ pub(super) fn attribute_map(
         map.insert(name.as_str().into(), value.as_str().into());
     }
     Ok(map)
-}
-
-pub(super) fn check_attribute_value(value: &str) -> Result<(), String> {
-    if value.len() > ATTRIBUTE_BYTES {
-        let found = value.len();
-        return Err(format!(
-            "expected at most {ATTRIBUTE_BYTES} bytes, found {found}"
-        ));
-    }
-    check_printable(value)
-}
-
-fn check_printable(text: &str) -> Result<(), String> {
-    if text.contains(char::is_control) {
-        return Err(format!("{} contains a control character", quoted(text)));
-    }
-    Ok(())
 }
 
 /// The fields that an update replaces: those of the mask, or without one those that the request sets. `fields` has the

@@ -70,12 +70,7 @@ async fn import(
     let mut pending = Vec::new();
     for (new, present) in users {
         if present.is_some() || !request.dry_run {
-            let keeps_passwords = request.keep_passwords && new.passwords.is_empty();
-            let user = ImportedUser {
-                new,
-                present,
-                keeps_passwords,
-            };
+            let user = ImportedUser { new, present };
             pending.push(user.into_change(context.hasher(), catalog, now));
         }
     }
@@ -128,7 +123,6 @@ fn check<'a>(
 struct ImportedUser<'a> {
     new: NewUser,
     present: Option<&'a Resource>,
-    keeps_passwords: bool,
 }
 
 impl ImportedUser<'_> {
@@ -139,18 +133,16 @@ impl ImportedUser<'_> {
         catalog: &Catalog,
         now: WallTime,
     ) -> Result<Option<IdentityUpdate>, Status> {
-        let mut update = self.new.into_update(hasher, self.present, now).await?;
-        if self.keeps_passwords {
-            update.passwords = None;
-        }
+        let update = self.new.into_update(hasher, self.present, now).await?;
         let is_unchanged = self.present.is_some_and(|user| {
             let has_same = |new: &Vec<Password>| {
                 new.len() == user.passwords.len()
                     && new.iter().all(|one| user.passwords.contains(one))
             };
             let identity = catalog.identity(&user.id);
-            identity.is_some_and(|identity| identity.settings == update.settings)
-                && update.description.as_ref() == Some(&user.settings.description)
+            identity.is_some_and(|identity| {
+                identity.settings == update.settings.imported_over(&identity.settings)
+            }) && update.description.as_ref() == Some(&user.settings.description)
                 && update.passwords.as_ref().is_none_or(has_same)
         });
         Ok((!is_unchanged).then_some(update))

@@ -87,6 +87,7 @@ pub(super) fn message(stored: &JwtTrust) -> proto::JwtTrust {
         jwks_ca: jwks.map(|jwks| jwks.ca.to_string()).unwrap_or_default(),
         issuer: stored.issuer.to_string(),
         audience: stored.audience.to_string(),
+        jwks_restricted: jwks.is_some_and(|jwks| !jwks.is_trusted),
     }
 }
 
@@ -152,21 +153,23 @@ fn jwks_source(
     let url = requested.jwks_url.trim();
     // With another CA, another server could receive the stored secrets.
     let stored = stored.filter(|stored| stored.ca == ca);
-    if url.contains(MASK) {
-        let kept = stored
-            .filter(|stored| redact_url(&stored.url) == url)
-            .cloned();
+    let mut source = if url.contains(MASK) {
+        let kept = stored.filter(|stored| redact_url(&stored.url) == url);
         let why = format!(
             "it contains {MASK}, and the URL or its CA differs from the stored one; give the complete URL"
         );
-        return kept.ok_or_else(|| invalid("jwks_url", why));
-    }
-    Ok(JwksSource {
-        url: url.into(),
-        ca,
-        is_trusted: is_admin
-            || stored.is_some_and(|stored| stored.is_trusted && *stored.url == *url),
-    })
+        kept.cloned().ok_or_else(|| invalid("jwks_url", why))?
+    } else {
+        // An admin who only repeats a tenant's URL has not chosen it.
+        let kept = stored.filter(|stored| *stored.url == *url);
+        JwksSource {
+            url: url.into(),
+            ca,
+            is_trusted: kept.map_or(is_admin, |kept| kept.is_trusted),
+        }
+    };
+    source.is_trusted &= !requested.jwks_restricted;
+    Ok(source)
 }
 
 fn invalid(field: &str, problem: impl Display) -> Status {

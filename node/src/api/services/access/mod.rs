@@ -28,8 +28,13 @@ use prost::Name;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::{
-    fields::check_login_name, issuers::issuer_settings, lookup::check_level, new_user::NewUser,
-    roles::role, routes::route_key,
+    ca::{SERIALS_PER_EDIT, additions as new_revocations},
+    fields::check_no_prefix,
+    issuers::issuer_settings,
+    lookup::check_level,
+    new_user::NewUser,
+    roles::role,
+    routes::route_key,
 };
 pub(crate) use crate::api::context::access_conflict::status as conflict_status;
 use crate::api::context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest};

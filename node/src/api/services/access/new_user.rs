@@ -38,17 +38,16 @@ impl NewUser {
             }
             (true, true) => {}
             (false, false) => {
-                fields::check_login_name(&spec.name).map_err(|problem| invalid("name", problem))?;
+                fields::check_login_name(&spec.name)?;
             }
         }
-        let check_value = fields::check_attribute_value;
         Ok(Self {
             settings: IdentitySettings {
                 login: spec.name.as_str().into(),
                 is_disabled: spec.disabled,
                 rules: fields::rules(&spec.rules)?,
                 roles: fields::names(&spec.roles),
-                attributes: fields::attribute_map("attributes", &spec.attributes, check_value)?,
+                attributes: fields::attributes(&spec.attributes)?,
             },
             description: spec.description.as_str().into(),
             passwords: NewPasswords::check(&spec.passwords)?,

@@ -37,10 +37,6 @@ impl NewPasswords {
         Ok(Self(secrets))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// One that is among `present` stays as it is stored, so that its connections stay open.
     pub(super) async fn hash(
         &self,

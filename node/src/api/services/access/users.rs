@@ -331,7 +331,7 @@ fn apply(
                 return Err(invalid("name", "the anonymous user has no name"));
             }
             "name" => {
-                fields::check_login_name(&spec.name).map_err(|problem| invalid("name", problem))?;
+                fields::check_login_name(&spec.name)?;
                 fields::check_no_prefix(user.principal().space, &spec.name)?;
                 settings.login = spec.name.as_str().into();
             }
@@ -339,8 +339,7 @@ fn apply(
             "rules" => settings.rules = fields::rules(&spec.rules)?,
             "roles" => settings.roles = fields::names(&spec.roles),
             "attributes" => {
-                let check = fields::check_attribute_value;
-                settings.attributes = fields::attribute_map("attributes", &spec.attributes, check)?;
+                settings.attributes = fields::attributes(&spec.attributes)?;
             }
             "disabled" => settings.is_disabled = spec.disabled,
             "passwords" if is_anonymous && !spec.passwords.is_empty() => {

@@ -2,7 +2,10 @@
 
 use std::str::FromStr;
 
-use mainstay_core::limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES};
+use mainstay_core::{
+    limits::{ATTRIBUTE_BYTES, LOGIN_NAME_BYTES},
+    protocol::login_text::check_login_name,
+};
 use mainstay_files::{
     der::{Element, OBJECT_ID, Reader, SEQUENCE},
     x509::{DNS_NAME, Fields},
@@ -69,9 +72,7 @@ pub(super) fn value(certificate: &Fields<'_>, name: &str) -> Result<String, CaRe
         .pop()
         .ok_or_else(|| CaRefusal::MissingField(name.to_owned()))?;
     value
-        .filter(|text| {
-            (1..=LOGIN_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control)
-        })
+        .filter(|text| check_login_name(text).is_ok())
         .ok_or_else(|| CaRefusal::MalformedField(name.to_owned()))
 }
 

@@ -23,6 +23,10 @@ pub enum JwtRefusal {
     Issuer(String),
     #[error("no key matches the header's alg {alg:?} and kid {kid:?}")]
     UnknownKey { alg: String, kid: String },
+    #[error(
+        "no keys have been fetched for the issuer {0}; look for `cannot fetch the JWK set` in the node's log"
+    )]
+    NotFetched(Arc<str>),
     #[error("the signature is invalid")]
     Signature,
     #[error("too many keys could have signed the token; give them IDs and set the header kid")]
@@ -46,7 +50,7 @@ impl JwtRefusal {
         let stage = |refusal: &Self| match refusal {
             Self::Malformed | Self::Algorithm(_) | Self::Critical | Self::Issuer(_) => 0,
             Self::UnknownKey { .. } => 1,
-            Self::Signature => 2,
+            Self::NotFetched(_) | Self::Signature => 2,
             Self::TooManyKeys => 3,
             Self::Audience(_) => 4,
             Self::Expired(_) | Self::NotYetValid | Self::Claim { .. } => 5,

@@ -86,6 +86,10 @@ impl JwtVerifier {
         for (login, keys) in lacking_keys.into_iter().zip(fetched) {
             match token.check_signature(keys.iter()) {
                 Ok(()) => return Ok(login),
+                Err(_) if keys.is_empty() && login.issuer.fetched_keys.is_empty() => {
+                    let name = Arc::clone(&login.issuer.name);
+                    refusal = refusal.most_specific(JwtRefusal::NotFetched(name));
+                }
                 Err(refused) => refusal = refusal.most_specific(refused),
             }
         }
