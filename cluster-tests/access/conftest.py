@@ -6,6 +6,7 @@ pytest.register_assert_rewrite("support.client", "support.client5", "spaces")
 
 from spaces import Space  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
+from support.failure_logs import pytest_runtest_makereport  # noqa: E402, F401
 
 
 @pytest.fixture(scope="module")
@@ -33,14 +34,3 @@ def broker(cluster):
 def registry(cluster):
     with Space(cluster, "registry") as registry:
         yield registry
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item):
-    """Adds the end of the nodes' log to a failure."""
-    report = yield
-    if report.failed:
-        for name, value in getattr(item, "funcargs", {}).items():
-            if isinstance(value, Cluster):
-                report.sections.append((f"log of {name}", value.tail()))
-    return report

@@ -8,7 +8,7 @@ TOPICS = 13
 
 
 def statistics(client):
-    """Subscribes again, which sends the present values."""
+    """Subscribes again, which sends the current values."""
     assert client.subscribe("$SYS/#", qos=0) == [0]
     values = {}
     while len(values) < TOPICS:

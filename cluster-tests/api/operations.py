@@ -107,7 +107,7 @@ def test_only_the_named_node_drains_and_leaves():
         cluster.wait_ready(2)
         api.good("POST", f"{V1}/nodes/n2:leave", {})
         until("n2 exits", lambda: has_ended(cluster.nodes[2]["pid"]), 2 * READY_SECONDS)
-        until("n2 is no member", lambda: len(cluster.status()["members"]) == 2, READY_SECONDS)
+        until("n2 has left", lambda: len(cluster.status()["members"]) == 2, READY_SECONDS)
 
 
 @pytest.fixture(scope="module")

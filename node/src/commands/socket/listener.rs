@@ -74,7 +74,7 @@ async fn accept(
                 async move { api.answer(request, Origin::LocalSocket).await }
             };
             let serve = http_server::serve(&builder, stream, IDLE_LIMITS, &stop, Some(&slot), call);
-            // A command that went away needs no answer.
+            // A command that has exited needs no response.
             let _ = slot.hold(serve).await;
             Ok::<(), Infallible>(())
         });

@@ -1,7 +1,7 @@
 //! For the command line on the same machine: a Unix socket in the data folder, mode 0600.
 //!
 //! [`status()`], [`seed()`] and [`call`] are its client side, used by `cli` and `dev`; [`serve`] is its server side, started by
-//! `commands::serve`, with the public API and [`Service`]. Whoever can open the socket may do anything, so there is no token.
+//! `commands::serve`, with the public API and [`Service`]. Access to the socket grants every permission, so there is no token.
 
 mod client;
 mod diverged_state;
@@ -19,5 +19,5 @@ pub use client::{
     status_any, usage, verify,
 };
 pub use listener::serve;
-pub use seed_file::{SeedError, SeedFile, name_warnings};
+pub use seed_file::{SeedError, SeedFile, name_warnings, route_warnings};
 pub use service::Service;

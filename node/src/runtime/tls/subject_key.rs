@@ -245,10 +245,7 @@ fn rsa(key: &[u8]) -> Option<Result<KeyKind, UnsupportedCertificate>> {
     })
 }
 
-fn curve(
-    parameters: Element<'_>,
-    point: &[u8],
-) -> Result<KeyKind, UnsupportedCertificate> {
+fn curve(parameters: Element<'_>, point: &[u8]) -> Result<KeyKind, UnsupportedCertificate> {
     let (kind, length) = match (parameters.tag, parameters.body) {
         (OBJECT_ID, CURVE_P256) => (KeyKind::P256, 65),
         (OBJECT_ID, CURVE_P384) => (KeyKind::P384, 97),
