@@ -273,7 +273,8 @@ def test_misplaced_and_short_secrets_are_explained_and_not_shown(broker, tmp_pat
 
 
 def test_a_data_directory_that_does_not_exist_is_named(cluster, tmp_path):
-    done = subprocess.run([cluster.program, "user", "list", "--data", "data"], cwd=tmp_path, check=False, capture_output=True, text=True)
+    command = [cluster.program, "user", "list", "--data", "data"]
+    done = subprocess.run(command, cwd=tmp_path, check=False, capture_output=True, text=True, timeout=60)
     assert done.returncode == 1 and 'directory "data" does not exist' in done.stderr, done.stderr
 
 

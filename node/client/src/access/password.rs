@@ -1,6 +1,6 @@
 //! The password flags of `user add`, `update` and `passwd`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mainstay_files::password_hash::PasswordHash;
 use mainstay_proto::mainstay::v1::{NewPassword, new_password::Value};
@@ -52,7 +52,7 @@ impl PasswordFlags {
             return Ok(Some(Passwords::of(Value::Hash(hash.reveal().to_owned()))));
         }
         let secret = match (&self.password_file, secrets::choose(&self.from)?) {
-            (Some(path), _) => secrets::of_file("password-file", path)?,
+            (Some(path), _) => from_file(path)?,
             (None, Some(chosen)) if chosen.made => {
                 return Ok(Some(Passwords::generated(chosen.secret)));
             }
@@ -72,6 +72,17 @@ impl PasswordFlags {
         }
         Ok(Some(Passwords::of(Value::Text(secret.reveal().to_owned()))))
     }
+}
+
+fn from_file(path: &Path) -> Result<Secret, Error> {
+    let secret = secrets::of_file("password-file", path)?;
+    let entry = secret.reveal().split_once(':');
+    if entry.is_some_and(|(_, hash)| PasswordHash::parse(hash).is_ok()) {
+        return Err(Error::Usage(
+            "--password-file: this is a Mosquitto password file; import it with `mainstay user import FILE`".into(),
+        ));
+    }
+    Ok(secret)
 }
 
 impl Passwords {

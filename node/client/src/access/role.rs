@@ -2,7 +2,7 @@
 
 use mainstay_proto::mainstay::v1::{DeleteRoleRequest, GetRoleRequest, Role, Rule, SetRoleRequest};
 
-use super::{Error, parse_rule, show, space::SpaceFlags};
+use super::{Error, parse_rule, rule::warn_of_mistakes, show, space::SpaceFlags};
 use crate::{api::ACCESS, iot::Session};
 
 #[derive(Debug, clap::Subcommand)]
@@ -44,6 +44,7 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
             rule,
             description,
         } => {
+            warn_of_mistakes(rule);
             let request = SetRoleRequest {
                 space_id: which.space.resolve(session).await?.id,
                 name: which.name.clone(),

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::builder::NonEmptyStringValueParser;
-use mainstay_proto::mainstay::v1::{DeleteRouteRequest, ListUsersRequest, Route, SetRouteRequest};
+use mainstay_proto::mainstay::v1::{
+    DeleteRouteRequest, ListUsersRequest, ListUsersResponse, Route, SetRouteRequest,
+};
 use tonic::Code;
 
 use super::{
@@ -92,6 +94,7 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
 }
 
 async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) -> Result<(), Error> {
+    let before = session.api().routes().await?;
     let route: Route = session.api().change(ACCESS, "SetRoute", request).await?;
     let key = key_text(&route.server_name, &route.listener);
     let value = show::value(session.printer(), &route)?;
@@ -100,6 +103,9 @@ async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) ->
         &value,
         &format!("set the route ({key}) to {space}"),
     )?;
+    if let Some(old) = displaced(&before, &route) {
+        warn_of_lockout(session, &old.space_id).await?;
+    }
     let anonymous = ListUsersRequest {
         space_id: space.id.clone(),
         anonymous: true,
@@ -109,6 +115,40 @@ async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) ->
         note(&format!(
             "note: anonymous clients are refused until their user exists: mainstay user add --anonymous {} --role readonly",
             space.flag()
+        ));
+    }
+    Ok(())
+}
+
+/// The route to another space that the connections of `new` have used so far.
+fn displaced<'a>(before: &'a [Route], new: &Route) -> Option<&'a Route> {
+    let find = |server_name: &str, listener: &str| {
+        before
+            .iter()
+            .find(|route| route.server_name == server_name && route.listener == listener)
+    };
+    let listener = if new.server_name.is_empty() {
+        ""
+    } else {
+        "mqtts"
+    };
+    find(&new.server_name, &new.listener)
+        .or_else(|| find("", listener))
+        .or_else(|| find("", ""))
+        .filter(|old| old.space_id != new.space_id)
+}
+
+async fn warn_of_lockout(session: &Session<'_>, space_id: &str) -> Result<(), Error> {
+    let request = ListUsersRequest {
+        space_id: space_id.to_owned(),
+        page_size: 1,
+        ..Default::default()
+    };
+    let page: ListUsersResponse = session.api().query(ACCESS, "ListUsers", &request).await?;
+    if !page.users.is_empty() {
+        let space = Box::pin(Space::with_id(session, space_id)).await?;
+        note(&format!(
+            "warning: these connections led to {space}; its users are now refused there unless they log in as {space_id}/NAME"
         ));
     }
     Ok(())

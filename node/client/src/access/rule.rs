@@ -5,6 +5,8 @@ use mainstay_proto::mainstay::v1::{
     rule::{Action, Effect},
 };
 
+use super::show::note;
+
 const EXPECTED: &str =
     "expected 'allow|deny publish|read|all FILTER' in single quotes, such as 'allow read home/#'";
 
@@ -44,6 +46,47 @@ pub fn parse_rule(text: &str) -> Result<Rule, String> {
 pub fn rule_text(rule: &Rule) -> String {
     let words = [rule.effect().as_str_name(), rule.action().as_str_name()];
     format!("{} {}", words.join(" ").to_ascii_lowercase(), rule.filter)
+}
+
+/// Warns of valid rules that probably do not mean what was intended.
+pub(super) fn warn_of_mistakes(rules: &[Rule]) {
+    for (at, rule) in rules.iter().enumerate() {
+        let warn = |problem: &str| {
+            note(&format!(
+                "warning: the rule '{}' {problem}",
+                rule_text(rule)
+            ))
+        };
+        if let Some(allow) = rules
+            .iter()
+            .take(at)
+            .find(|earlier| overrides(earlier, rule))
+        {
+            warn(&format!(
+                "never applies, because '{}' matches first; put the deny before it",
+                rule_text(allow)
+            ));
+        }
+        if rule.filter.contains("%u") || rule.filter.contains("%c") {
+            warn("matches %u and %c literally; the placeholders are ${username} and ${clientid}");
+        }
+        if rule.filter.split('/').any(str::is_empty) {
+            warn(
+                "has an empty level; if the shell removed a placeholder, put the rule in single quotes",
+            );
+        }
+    }
+}
+
+/// Whether an allow rule that ends in `#` covers all of a deny rule.
+fn overrides(allow: &Rule, deny: &Rule) -> bool {
+    // `#` alone does not match topics that begin with `$`.
+    let is_reserved = deny.filter.starts_with('$') && !deny.filter.starts_with("${");
+    let covers =
+        |prefix: &str| deny.filter.starts_with(prefix) && !(prefix.is_empty() && is_reserved);
+    (allow.effect(), deny.effect()) == (Effect::Allow, Effect::Deny)
+        && [Action::All, deny.action()].contains(&allow.action())
+        && allow.filter.strip_suffix('#').is_some_and(covers)
 }
 
 fn first_word(text: &str) -> (&str, &str) {

@@ -23,6 +23,9 @@ use crate::{
 /// # Errors
 /// [`Error`]; unless it is `Failed` or `Interrupted`, nothing was written.
 pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+    if options.dir.is_file() {
+        return Err(Error::NotDirectory(options.dir.clone()));
+    }
     let settings = Settings::load(flags)?;
     // A missing address or token is told before minutes of reading.
     let api = ApiClient::connect(&settings)?;
@@ -41,6 +44,12 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     }
     let issuers = access.iter().filter(|(entry, _)| entry.is_device_issuer());
     report.with_device_issuer = issuers
+        .filter_map(|(entry, _)| entry.space_id.parse().ok())
+        .collect();
+    let users = access
+        .iter()
+        .filter(|(entry, _)| entry.kind() == super::source::ItemKind::User);
+    report.with_users = users
         .filter_map(|(entry, _)| entry.space_id.parse().ok())
         .collect();
     report.finish();

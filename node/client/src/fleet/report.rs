@@ -24,6 +24,8 @@ pub(super) struct Report {
     pub(super) missing: Vec<MissingItem>,
     /// Registries whose devices can log in through an issuer, and so need no credentials of their own.
     pub(super) with_device_issuer: BTreeSet<ResourceId>,
+    /// Registries and brokers that have users, and so need no login of their own.
+    pub(super) with_users: BTreeSet<ResourceId>,
     /// Files of certificates that are not there, by their owner.
     without_certificates: BTreeMap<ResourceId, MissingItem>,
     /// Registries and brokers that have neither a password nor a certificate: the first, and how many there are.
@@ -59,7 +61,9 @@ impl Report {
     /// Takes that nobody can log in as a resource. A registry or broker may do without: its back end can use the API.
     pub(super) fn without_credentials(&mut self, kind: ItemKind, id: ResourceId, at: &Position) {
         if kind != ItemKind::Device {
-            self.closed_spaces.get_or_insert((id, 0)).1 += 1;
+            if !self.with_users.contains(&id) {
+                self.closed_spaces.get_or_insert((id, 0)).1 += 1;
+            }
             return;
         }
         if let Some(file) = self.without_certificates.remove(&id) {

@@ -51,7 +51,7 @@ impl SendPass<'_> {
         };
         let mut progress = Progress::begin(
             match self.purpose {
-                Purpose::DryRun => "dry run",
+                Purpose::DryRun => "validation",
                 Purpose::Write => "import",
             },
             self.total,

@@ -73,6 +73,15 @@ impl Arguments {
                     ContextValue::String("***".into()),
                 );
             }
+            if is_stray_password(&error) {
+                error.insert(ContextKind::InvalidArg, ContextValue::String("***".into()));
+                let tip =
+                    "to enter a password, use --read-password; quote a value that contains spaces";
+                error.insert(
+                    ContextKind::Suggested,
+                    ContextValue::StyledStrs(vec![tip.into()]),
+                );
+            }
             error.exit()
         })
     }
@@ -83,8 +92,18 @@ impl Arguments {
     }
 }
 
+/// As in `user add NAME PASSWORD`.
+fn is_stray_password(error: &clap::Error) -> bool {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let usage = context(ContextKind::Usage);
+    error.kind() == ErrorKind::UnknownArgument
+        && !context(ContextKind::InvalidArg).starts_with('-')
+        && [" user add ", " user update ", " user passwd "]
+            .iter()
+            .any(|command| usage.contains(command))
+}
+
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "parsed once per process")]
 pub(super) enum Command {
     /// Run a local development cluster with generated certificates and credentials.
     #[command(after_help = "Examples:
@@ -507,8 +526,6 @@ const SEED_HELP: &str = r##"Example:
 
 A seed file lists any number of registries, devices and brokers:
 
-folder = "plant"
-
 [[registry]]
 name = "sensors"
 password = "Registry-pass-01"
@@ -620,7 +637,7 @@ mod tests {
 
     #[test]
     fn the_seed_file_in_the_help_is_one_and_that_of_the_manual() {
-        let start = SEED_HELP.find("folder = ").unwrap();
+        let start = SEED_HELP.find("[[registry]]").unwrap();
         let end = SEED_HELP.find("\n\nfolder  ").unwrap();
         let example = &SEED_HELP[start..end];
         assert_eq!(SeedFile::parse(example).unwrap().broker.len(), 1);

@@ -249,7 +249,11 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
                 source,
             })?;
             let seeded = block_on(socket::seed_any(&data, &toml))??;
-            for warning in socket::name_warnings(&seeded) {
+            let warnings = [
+                socket::name_warnings(&seeded),
+                socket::route_warnings(&seeded),
+            ];
+            for warning in warnings.concat() {
                 logging::plain_line(&format!("warning: {warning}"));
             }
             output::seeded(&seeded, &printer)?;

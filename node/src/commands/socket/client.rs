@@ -53,7 +53,7 @@ pub enum Error {
         path.display()
     )]
     NoNode { path: PathBuf },
-    #[error("there is no folder {}; --data is what node.data says in the configuration of a node", path.display())]
+    #[error("directory \"{}\" does not exist; start the node or check --data", path.display())]
     NoFolder { path: PathBuf },
     /// The folder and its socket belong to the user of the node.
     #[error("{} belongs to another user; run this command as root or as the user of the node", path.display())]
@@ -62,7 +62,7 @@ pub enum Error {
     #[error("{}: the path of a Unix socket must be shorter than 108 bytes; use a shorter data directory", path.display())]
     PathTooLong { path: PathBuf },
     /// Nobody listens at the socket: its node was killed.
-    #[error("the node of {} does not run; start it", path.display())]
+    #[error("no node is running in \"{}\"", path.display())]
     NotRunning { path: PathBuf },
     #[error("connecting to {}", path.display())]
     Connect {
@@ -289,7 +289,7 @@ pub async fn running_node(folder: &Path) -> Result<PathBuf, Error> {
     Err(failed)
 }
 
-/// Makes any call to the node of a data folder; it has 20 s to answer.
+/// Calls the node of a data directory, with a timeout of 20 s.
 ///
 /// Only calls that need more than this have a function of their own here: another time limit, another node if the first does
 /// not answer, or an answer that has to be decoded.

@@ -199,7 +199,10 @@ impl<O: Owner> PasswordList<O> {
     }
 
     /// Those of a principal; they are gone from here then.
-    pub(super) fn take(&mut self, id: O) -> Vec<(Secret, Position)> {
+    pub(super) fn take(&mut self, id: O) -> Vec<(Secret, Position)>
+    where
+        O: Copy,
+    {
         self.of.remove(&id).unwrap_or_default()
     }
 

@@ -34,6 +34,10 @@ pub(crate) fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, S
     match (server_name, listener) {
         ("", "") => Ok(RouteKey::Default),
         ("", _) if listeners.contains(&listener) => Ok(RouteKey::Listener(listener.into())),
+        ("", "plain") => Err(invalid(
+            "listener",
+            "the listener that the log calls plain is called mqtt here",
+        )),
         ("", _) => {
             let (expected, found) = (listeners.join(", "), quoted(listener));
             let problem = format!("expected one of {expected}; found {found}");
