@@ -186,7 +186,9 @@ def test_a_revocation_in_one_issuer_is_not_bypassed_by_another_with_the_same_ca(
     device = ca.issue("CN=device")
     for name in ("a", "b"):
         trust(broker, ca.file(), *USERS, name=name)
+    client = accepted(broker, device.files())
     revoke(broker, ca.crl(device), "b")
+    assert client.wait_closed(5)
     assert_refused(broker, device.files(), "revoked")
 
 
@@ -222,6 +224,16 @@ def test_intermediates_are_sent_by_the_client_or_configured(broker, ca):
     trust(broker, line.file(), *USERS)
     accepted(broker, device.files())
     assert_refused(broker, region.issue("CN=device").files(region, ca), "unknown client certificate")
+
+
+def test_sent_intermediates_that_repeat_a_name_are_ignored(broker, ca):
+    """Trying them in every order would let an unauthenticated client occupy the node."""
+    trust(broker, ca.file(), *USERS)
+    namesake = ca.intermediate("CN=Factory")
+    assert_refused(broker, namesake.issue("CN=device").files(namesake), "unknown client certificate")
+    first, second = ca.intermediate("CN=Line"), ca.intermediate("CN=Line")
+    assert_refused(broker, second.issue("CN=device").files(first, second), "unknown client certificate")
+    accepted(broker, first.issue("CN=device").files(first, second))
 
 
 @pytest.mark.parametrize("is_configured", [False, True])

@@ -15,7 +15,7 @@ use super::{
     signed::{SignedData, serial_hash},
 };
 
-/// Further certificates from a client are ignored: path building tries every order of them, before any login.
+/// Further certificates from a client are ignored: each costs an unauthenticated signature check.
 const SENT_INTERMEDIATES: usize = 4;
 
 pub(super) struct ChainValidator<'a> {
@@ -63,10 +63,7 @@ impl<'a> ChainValidator<'a> {
         time: i64,
     ) -> Result<(), CaRefusal> {
         let mut roots = Vec::new();
-        let mut intermediates: Vec<_> = sent
-            .iter()
-            .map(|one| CertificateDer::from(&one[..]))
-            .collect();
+        let mut intermediates = self.usable(sent);
         for (der, fields) in &self.configured {
             let der = CertificateDer::from(*der);
             if self.parent(fields).is_none() {
@@ -110,6 +107,23 @@ impl<'a> ChainValidator<'a> {
             }
         }
         Ok(result?)
+    }
+
+    /// One certificate per subject, and none with the name of a trust anchor. Otherwise a client could make webpki verify a
+    /// signature for every order of them.
+    fn usable<'c>(&self, sent: &'c [CertificateDer<'_>]) -> Vec<CertificateDer<'c>> {
+        let (mut subjects, mut usable) = (Vec::new(), Vec::new());
+        for der in sent {
+            let Some(Fields { subject, .. }) = Fields::of(der) else {
+                continue;
+            };
+            let is_anchor = self.named(subject).any(|ca| self.parent(&ca).is_none());
+            if !is_anchor && !subjects.contains(&subject) {
+                subjects.push(subject);
+                usable.push(CertificateDer::from(&der[..]));
+            }
+        }
+        usable
     }
 
     /// webpki rejects version 1, which `openssl x509 -req` makes up to OpenSSL 3.1. It has no extensions to check.

@@ -15,7 +15,7 @@ use crate::mqtt::auth::issued::{IssuedLogin, Proof};
 
 /// `chain` begins with the client's certificate, whose key the handshake must have proven.
 ///
-/// If several issuers accept the chain, the first by name decides; a revocation in any of them refuses it.
+/// If several issuers accept the chain, the first by name decides; the revocations of all issuers of the space apply.
 ///
 /// # Errors
 ///
@@ -26,13 +26,13 @@ pub fn verify(
     chain: &[CertificateDer<'_>],
     now: WallTime,
 ) -> Result<IssuedLogin, CaRefusal> {
+    let is_revoked = |hash: &SerialHash| catalog.is_revoked_in(space, hash);
     let mut accepting = Vec::new();
     let mut refusal = CaRefusal::Untrusted;
     for issuer in catalog.issuers(space) {
         let Trust::Ca(trust) = &issuer.settings.trust else {
             continue;
         };
-        let is_revoked = |hash: &SerialHash| catalog.is_revoked(space, &issuer.id, hash);
         match ChainValidator::new(trust, &is_revoked)
             .validate(chain, now.0.div_euclid(1_000_000_000))
         {
