@@ -28,7 +28,7 @@ def set_rules(space, name, *texts):
 
 
 def delivered(publisher, subscriber, *topics, last="end"):
-    """Publishes to each topic and then to `last`, which the subscriber must be able to read; the topics that arrived before it."""
+    """Publishes to each topic and then to `last`, which must be readable; returns the topics that arrived before it."""
     marker = unique("marker")
     for topic in topics:
         publisher.publish(topic, b"x")

@@ -1,7 +1,5 @@
 //! How users, roles, issuers and routes are printed. JSON has the API's fields; text has rules as they are typed.
 
-use std::io::{self, Write};
-
 use mainstay_proto::mainstay::v1::Rule;
 use prost::Name;
 
@@ -13,11 +11,6 @@ use crate::{
 
 /// A table lists this many rules of a row, and counts the rest.
 const RULES_IN_CELL: usize = 3;
-
-/// Writes a line to standard error, which may be closed.
-pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escape::text(line));
-}
 
 pub(super) fn value(printer: &Printer, message: &impl Name) -> Result<Value, Error> {
     Ok(of_message(&api::dynamic(message)?, printer.names()))
