@@ -410,7 +410,13 @@ def test_every_change_is_audited_without_secrets(cluster, api, registry):
         write(api, "DELETE", path(registry, url))
     write(api, "POST", f"{V1}/routes:set", {"listener": "wss", "spaceId": registry.id})
     write(api, "POST", f"{V1}/routes:delete", {"listener": "wss"})
-    api.call("DELETE", path(registry, "roles/readonly"))
+
+    # Lines of refused calls are rate-limited, and earlier tests may have used up this second's.
+    def is_refusal_logged():
+        api.call("DELETE", path(registry, "roles/readonly"))
+        return any(registry.id in line and '"readonly"' in line for line in cluster.output().splitlines())
+
+    until("a refused DeleteRole is logged", is_refusal_logged, WAIT, 0.2)
     for event, *words in [
         *((event, user, '"ann"', "Ok") for event in ("CreateUser", "UpdateUser", "DeleteUser")),
         ("ImportUsers", user, "Ok"), ("ListUsers", registry.id), ("UpdateDeviceLogin", device),

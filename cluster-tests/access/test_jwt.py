@@ -7,6 +7,7 @@ import hmac
 import http.server
 import ipaddress
 import json
+import os
 import signal
 import ssl
 import threading
@@ -31,6 +32,7 @@ from spaces import Space, unique
 from support import admin
 from support.api import Api
 from support.client import Closed
+from support.cluster import Cluster
 from support.packets import Login, Will
 from support.polling import until
 
@@ -396,6 +398,18 @@ def test_expiry_closes_the_connection_and_publishes_the_will(three_nodes):
         assert broker.connect(short).code == BAD_CREDENTIAL
         lasting.ping()
         assert admin.counted(three_nodes.nodes[0], "mainstay_connections_closed_total", "reason")["token_expired"] >= 1
+
+
+def test_a_throttled_client_does_not_outlive_its_token():
+    limited = {**os.environ, "MAINSTAY_LIMITS_SPACE_MESSAGES_PER_SECOND": "20"}
+    with Cluster(1, environment=limited) as cluster, Space(cluster) as broker:
+        set_issuer(broker, public_key(public(key())))
+        expires = time.time() + 3
+        client = broker.client(login(broker, token(exp=expires)))
+        for _ in range(400):
+            client.publish("up", b"x", qos=0)
+        assert client.wait_closed(10) and time.time() < expires + 2
+        assert sum(admin.counted(cluster.nodes[0], "mainstay_rate_limited_total", "scope").values()) > 0
 
 
 def test_no_message_is_lost_when_a_token_expires(three_nodes):

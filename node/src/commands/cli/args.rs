@@ -120,6 +120,7 @@ Examples:
   mainstay serve --config /etc/mainstay/mainstay.toml"
     )]
     #[command(group = ArgGroup::new("source").args(["config", "data"]).required(true).multiple(true))]
+    #[command(override_usage = "mainstay serve [--config <CONFIG>] [--data <DIR>] [OPTIONS]")]
     Serve {
         /// Configuration file (TOML).
         #[arg(long)]
