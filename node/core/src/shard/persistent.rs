@@ -263,6 +263,7 @@ impl Shard {
     }
 
     /// Moves messages from a client's queue into its write buffer. What is in `connection.outbound` goes first.
+    #[inline(never)]
     pub(super) fn fill_output_from_queue(&mut self, now: Moment, slot: u32) {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;

@@ -10,6 +10,7 @@ use crate::{
     protocol::topic::TopicFilter,
     state::catalog::{
         Catalog, EVENTS, Identity, PlaceholderValues, Rule, RuleAction, STATE, UserRole,
+        rule::LevelBits,
     },
 };
 
@@ -73,7 +74,8 @@ impl Permissions {
     #[inline]
     pub fn decide(&self, action: RuleAction, topic: &str) -> Option<Decision<'_>> {
         let values = self.values();
-        self.first(action, |rule| rule.matches(topic, &values))
+        let levels = LevelBits::of_topic(topic);
+        self.first(action, |rule| rule.matches(topic, levels, &values))
     }
 
     /// As [`Self::allows`] for reading, given the name under which the client gets a message.

@@ -29,8 +29,36 @@ pub struct Rule {
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct RuleFilter {
     text: Arc<str>,
-    /// The last byte of the literal prefix, and its offset. It rules out most topics without reading `text`.
-    probe: Option<(u16, u8)>,
+    /// The [`LevelBits`] that every matching topic has.
+    required: LevelBits,
+}
+
+/// A Bloom filter of levels and their positions. It rules out most rules for a topic without reading their text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LevelBits(u64);
+
+impl LevelBits {
+    #[inline]
+    pub(super) fn of_topic(topic: &str) -> Self {
+        Self::of(topic.as_bytes().split(|byte| *byte == b'/').enumerate())
+    }
+
+    /// A value may contain `/`, so the positions after a placeholder are unknown.
+    fn of_filter(filter: &TopicFilter) -> Self {
+        let known = filter.levels().take_while(|level| !level.contains("${"));
+        let known = known.map(str::as_bytes).enumerate();
+        Self::of(known.filter(|(_, level)| !matches!(level, [b'+' | b'#'])))
+    }
+
+    #[inline]
+    fn of<'a>(levels: impl Iterator<Item = (usize, &'a [u8])>) -> Self {
+        Self(levels.fold(0, |bits, (position, level)| {
+            let hash = level.iter().fold(position as u64, |hash, byte| {
+                hash.rotate_left(7) ^ u64::from(*byte)
+            });
+            bits | 1 << (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58)
+        }))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,17 +122,8 @@ impl TryFrom<Arc<str>> for RuleFilter {
                 return Err(RuleFilterError::Placeholder(at));
             }
         }
-        let literal = filter.literal_prefix();
-        let literal = literal
-            .split("${")
-            .next()
-            .unwrap_or(literal)
-            .trim_end_matches('/');
-        let probe = literal
-            .bytes()
-            .last()
-            .map(|byte| (literal.len() as u16 - 1, byte));
-        Ok(Self { text, probe })
+        let required = LevelBits::of_filter(&filter);
+        Ok(Self { text, required })
     }
 }
 
@@ -120,11 +139,15 @@ impl Rule {
         self.action == action || self.action == RuleAction::All
     }
 
-    /// Whether its filter matches a topic name.
+    /// Whether its filter matches a topic name, whose bits are `levels`.
     #[inline]
-    pub fn matches(&self, topic: &str, values: &PlaceholderValues<'_>) -> bool {
-        let is_possible = |(at, byte)| topic.as_bytes().get(usize::from(at)) == Some(&byte);
-        self.filter.probe.is_none_or(is_possible) && self.walk(topic.as_bytes(), values)
+    pub(super) fn matches(
+        &self,
+        topic: &str,
+        levels: LevelBits,
+        values: &PlaceholderValues<'_>,
+    ) -> bool {
+        self.filter.required.0 & !levels.0 == 0 && self.walk(topic.as_bytes(), values)
     }
 
     fn walk(&self, mut topic: &[u8], values: &PlaceholderValues<'_>) -> bool {
