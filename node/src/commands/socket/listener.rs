@@ -30,7 +30,7 @@ const IDLE_LIMITS: IdleLimits = IdleLimits {
 /// Between two tries when accepting fails, as when the system has no file left: it would only fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Binds the socket of a data folder, mode 0600, and returns a future that serves it.
+/// Binds the socket of a data directory, mode 0600, and returns a future that serves it.
 ///
 /// # Errors
 /// If the socket cannot be bound.
@@ -44,7 +44,7 @@ pub fn serve(
     if path.as_os_str().len() >= 108 {
         return Err(io::Error::other(ClientError::PathTooLong { path }));
     }
-    // The data folder is locked by this process, so a socket that lies there is nobody's.
+    // This process has locked the data directory, so an existing socket is stale.
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
