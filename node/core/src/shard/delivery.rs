@@ -165,7 +165,7 @@ impl Shard {
     ///
     /// Whether the publisher has to wait for this session: it got a copy at QoS 1 or 2, its queue is above the soft
     /// bound, and its client is not one that nobody waits for ([`super::publisher_waits`]).
-    #[inline]
+    #[inline(always)]
     pub(super) fn deliver_to_session(
         &mut self,
         now: Moment,

@@ -74,7 +74,8 @@ impl<'a> IncomingPublish<'a> {
 /// The last message, so that rights and receivers of a burst on one topic are looked up once.
 #[derive(Debug, Default)]
 pub(super) struct LastPublish {
-    permit: LastPermit,
+    /// Boxed, since it is taken and put back for each message.
+    permit: Option<Box<LastPermit>>,
     /// None once the topic is another.
     route: Option<LastRoute>,
     /// Memory for properties of which some were removed.
@@ -91,7 +92,9 @@ struct LastRoute {
 impl LastPublish {
     /// Called when the next message may be another client's, or the rights may have changed.
     pub(super) fn forget(&mut self) {
-        self.permit.forget();
+        if let Some(permit) = &mut self.permit {
+            permit.forget();
+        }
     }
 
     /// As [`crate::access::publish`], for a message that is not part of a burst.
@@ -102,7 +105,8 @@ impl LastPublish {
         catalog: &Catalog,
     ) -> Option<Permit<'t>> {
         self.forget();
-        let (permit, _) = self.permit.publish(principal, topic, catalog)?;
+        let last = self.permit.get_or_insert_default();
+        let (permit, _) = last.publish(principal, topic, catalog)?;
         Some(permit)
     }
 }
@@ -187,7 +191,7 @@ impl Shard {
             return PacketOutcome::Close(CloseReason::Fence);
         };
         let is_persistent = connection.persistent.is_some();
-        let mut last = std::mem::take(&mut self.last_publish.permit);
+        let mut last = self.last_publish.permit.take().unwrap_or_default();
         let outcome = match last.publish(&connection.key.principal, publish.topic, catalog) {
             None => self.deny_publish(now, slot, publish),
             Some((permit, false))
@@ -211,7 +215,7 @@ impl Shard {
                 }
             }
         };
-        self.last_publish.permit = last;
+        self.last_publish.permit = Some(last);
         if outcome == PacketOutcome::Done {
             self.note_publish(now, slot, publish.body.bytes());
         }
@@ -397,7 +401,7 @@ impl Shard {
         true
     }
 
-    #[inline]
+    #[inline(always)]
     fn note_publish(&mut self, now: Moment, slot: u32, bytes: usize) {
         let Some(connection) = self.connections.get(slot) else {
             return;
@@ -424,6 +428,7 @@ impl Shard {
         let (space, space_number) = (connection.space_id(), connection.space);
         let publisher = Publisher::Session(connection.epoch);
         let number = connection.unanswered.next_number();
+        let has_paths = connection.paths.is_some();
         let (topic, last) = (permit.topic(), self.last_publish.route);
         let wanted = match last {
             Some(last) => last.receivers,
@@ -439,7 +444,9 @@ impl Shard {
             return outcome;
         }
         if permit.retention() == Retention::IfRetain {
-            if let Err(outcome) = self.await_path_change(now, slot, topic, PublishPath::Links) {
+            if has_paths
+                && let Err(outcome) = self.await_path_change(now, slot, topic, PublishPath::Links)
+            {
                 return outcome;
             }
             self.note_links(slot, topic, receivers);

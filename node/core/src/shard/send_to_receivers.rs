@@ -52,7 +52,7 @@ impl Shard {
     ///
     /// # Errors
     /// The log does not accept this topic; nothing was sent. A [`crate::access::Permit`] has no such topic.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_to_receivers(
         &mut self,
         now: Moment,

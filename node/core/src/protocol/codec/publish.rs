@@ -187,7 +187,8 @@ pub fn encode_publish_head(
     first_byte |= if head.retain { RETAIN } else { 0 };
     write::header(out, first_byte, remaining);
     write::prefix(out, topic_len);
-    for part in head.topic {
+    // An empty part would still cost a call of `memcpy`.
+    for part in head.topic.iter().filter(|part| !part.is_empty()) {
         out.extend_from_slice(part.as_bytes());
     }
     let packet_id_at = identified.then(|| out.len() - start);
