@@ -67,12 +67,13 @@ pub(super) fn decode_entry(index: Index, bytes: &Bytes) -> io::Result<LogEntry> 
     })
 }
 
-/// Encodes a vote or a log ID.
+/// Encodes a vote, a log ID or a request. The buffer is sized first: growing it would copy an append's entries repeatedly.
 ///
 /// # Errors
 /// When it cannot be encoded.
 pub(super) fn encode(value: &impl Serialize) -> io::Result<Bytes> {
-    postcard::to_stdvec(value)
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default())
+        .and_then(|size| postcard::to_io(value, Vec::with_capacity(size)))
         .map(Bytes::from)
         .map_err(io::Error::other)
 }
