@@ -70,13 +70,8 @@ impl IamTokenService for IamTokens {
         let cluster = self.context.cluster();
         let uses = &self.context.options().token_uses;
         let metadata = request.metadata();
-        let caller = TokenIdentity::of_call(
-            cluster,
-            uses,
-            Origin::is_local(&request),
-            request.metadata(),
-        )
-        .await?;
+        let is_local = Origin::is_local(&request);
+        let caller = TokenIdentity::of_call(cluster, uses, is_local, metadata).await?;
         let id = &request.get_ref().service_account_id;
         let made = self.for_account(&caller, id).await;
         let code = made.as_ref().map_or_else(Status::code, |_| Code::Ok);
@@ -93,13 +88,8 @@ impl IamTokenService for IamTokens {
         let cluster = self.context.cluster();
         let uses = &self.context.options().token_uses;
         let metadata = request.metadata();
-        let caller = TokenIdentity::of_call(
-            cluster,
-            uses,
-            Origin::is_local(&request),
-            request.metadata(),
-        )
-        .await?;
+        let is_local = Origin::is_local(&request);
+        let caller = TokenIdentity::of_call(cluster, uses, is_local, metadata).await?;
         let hash = tokens::hash(&request.get_ref().iam_token);
         let state = cluster.read().await?;
         let unknown = || Status::not_found("iam_token: the token is unknown, ended or expired");
