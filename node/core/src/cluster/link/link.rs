@@ -16,7 +16,8 @@ use crate::{
 ///
 /// - Frames with content are numbered from 1 and kept until the peer acknowledges them. The peer handles each once, in
 ///   order.
-/// - At most [`LINK_WINDOW_FRAMES`] frames with [`LINK_WINDOW_BYTES`], or one larger frame, are unacknowledged.
+/// - At most [`LINK_WINDOW_FRAMES`] frames with [`LINK_WINDOW_BYTES`] are unacknowledged, or one frame of any size behind one of up to
+///   [`FRAME_BYTES`]. The peer may delay the acknowledgement of such a single frame, so the sender never waits for it.
 /// - The acknowledgement of a frame says only that it was received. That a shard's sessions have taken a message is
 ///   content of the other direction, and is repeated like all content.
 #[derive(Debug)]
@@ -282,6 +283,7 @@ impl Link {
         }
         self.received += 1;
         self.unacked_frames += 1;
+        self.must_send |= frame.batch.as_bytes().len() > FRAME_BYTES;
         Ok(ReceivedFrame::New(
             Arc::unwrap_or_clone(frame.batch),
             frame.taken.to_vec(),
@@ -314,7 +316,8 @@ impl Link {
         }
         let full = self.window.len() >= LINK_WINDOW_FRAMES
             || self.window_bytes + first.bytes() > LINK_WINDOW_BYTES;
-        !full || self.window.is_empty()
+        let may_be_delayed = self.window.len() < ACK_FRAMES && self.window_bytes <= FRAME_BYTES;
+        !full || may_be_delayed
     }
 
     /// Moves the content of the next frame into the window, if there is room. It joins as much as a frame may have.

@@ -180,6 +180,23 @@ fn an_ack_rides_on_content_or_goes_alone_after_two_frames_or_a_while() {
 }
 
 #[test]
+fn no_frame_waits_for_a_delayed_ack() {
+    let sizes = [8, FRAME_BYTES / 2, FRAME_BYTES * 2, LINK_WINDOW_BYTES];
+    for (first, second) in sizes.iter().flat_map(|a| sizes.map(|b| (*a, b))) {
+        let (mut a, mut b) = (Link::new(A, B), Link::new(B, A));
+        for size in [first, second, first] {
+            a.push(batch(0, size), &[]);
+            let frame = a.poll_frame();
+            assert!(frame.is_some(), "{first} and {second} bytes");
+            b.handle_frame(frame.unwrap()).unwrap();
+            if let Some(ack) = b.poll_frame() {
+                a.handle_frame(ack).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
 fn small_content_behind_four_unacknowledged_frames_is_joined_until_an_ack() {
     let (mut a, mut b) = (Link::new(A, B), Link::new(B, A));
     let mut frames = Vec::new();

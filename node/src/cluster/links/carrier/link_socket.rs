@@ -1,6 +1,6 @@
 //! A standing stream of a link, on its shard's epoll.
 
-use std::{io, io::Read, time::Duration};
+use std::{io, io::Read};
 
 use mainstay_core::{cluster::link::Link, time::Moment};
 use mio::{Interest, Registry, Token, event::Event, net::TcpStream};
@@ -9,8 +9,6 @@ use tokio::sync::oneshot;
 use super::shard_interface::{EndedStream, StreamEnd};
 use crate::cluster::transport::{Frames, StreamError};
 
-/// An ack waits at most so long for content to ride on; the peer keeps what it acknowledges meanwhile.
-const ACK_PAUSE: Duration = Duration::from_millis(5);
 /// The peer's sign of life may be missed so often before the stream is given up: with the pause between them below a
 /// fence of 3 s.
 const SIGNS_MISSED: u32 = 4;
@@ -33,8 +31,6 @@ pub(super) struct LinkSocket {
     /// Something came since the last look for a sign of life.
     heard: bool,
     missed: u32,
-    /// When an ack that found no content goes alone.
-    ack_due: Option<Moment>,
 }
 
 impl LinkSocket {
@@ -59,7 +55,6 @@ impl LinkSocket {
             guarded: false,
             heard: true,
             missed: 0,
-            ack_due: None,
         })
     }
 
@@ -91,12 +86,8 @@ impl LinkSocket {
     pub(super) fn send(
         &mut self,
         link: &mut Link,
-        now: Moment,
         may_send: &impl Fn() -> bool,
     ) -> Result<(), StreamError> {
-        if self.ack_due.is_some_and(|due| due <= now) {
-            link.force_ack();
-        }
         while !self.blocked {
             if !self.frames.is_sending() {
                 self.guarded = false;
@@ -121,8 +112,6 @@ impl LinkSocket {
                 Err(error) => return Err(StreamError::Socket(error)),
             }
         }
-        let due = self.ack_due.unwrap_or(now + ACK_PAUSE);
-        self.ack_due = link.needs_ack().then_some(due);
         Ok(())
     }
 
@@ -146,13 +135,7 @@ impl LinkSocket {
     /// When to send again, unless an event comes before: only a lease can hold what the socket would take, and it wakes
     /// nobody.
     pub(super) fn next_deadline(&self, link: &Link, retry: Moment) -> Option<Moment> {
-        if self.blocked {
-            None
-        } else if self.frames.is_sending() || link.has_frame() {
-            Some(retry)
-        } else {
-            self.ack_due
-        }
+        (!self.blocked && (self.frames.is_sending() || link.has_frame())).then_some(retry)
     }
 
     /// Gives the stream up.
@@ -175,8 +158,6 @@ mod tests {
     use super::*;
     use crate::cluster::transport::testing::linked;
 
-    const NOW: Moment = Moment(1);
-
     #[tokio::test]
     async fn what_is_encrypted_stays_while_there_is_no_lease() {
         let (ours, theirs) = linked().await;
@@ -191,14 +172,14 @@ mod tests {
         // The lease ends between the encryption and the call to the socket.
         let looks = Cell::new(0);
         let once = || looks.replace(looks.get() + 1) == 0;
-        wire.send(&mut link, NOW, &once).unwrap();
+        wire.send(&mut link, &once).unwrap();
         assert!(wire.frames.is_sending() && looks.get() == 2);
-        wire.send(&mut link, NOW, &|| false).unwrap();
+        wire.send(&mut link, &|| false).unwrap();
         let mut buffer = [0; 4096];
         let early = peer.read(&mut buffer).unwrap_err();
         assert_eq!(early.kind(), io::ErrorKind::WouldBlock, "it left");
 
-        wire.send(&mut link, NOW, &|| true).unwrap();
+        wire.send(&mut link, &|| true).unwrap();
         peer.set_nonblocking(false).unwrap();
         let bytes = peer.read(&mut buffer).unwrap();
         heard.receive(&buffer[..bytes]).unwrap();

@@ -238,11 +238,13 @@ impl Links {
                 continue;
             };
             let signed = if signs {
+                // A timer of its own would wake both nodes once more after each burst.
+                carried.link.force_ack();
                 wire.exchange_signs(self.was_read)
             } else {
                 Ok(())
             };
-            let sent = signed.and_then(|()| Ok(wire.send(&mut carried.link, now, &may_send)?));
+            let sent = signed.and_then(|()| Ok(wire.send(&mut carried.link, &may_send)?));
             if let Err(why) = sent {
                 carried.end(why);
             }
