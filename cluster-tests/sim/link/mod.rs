@@ -169,7 +169,7 @@ impl Simulation {
             if is_held {
                 return self.wake(n, Part::Links(of.shard), self.now + HELD_PAUSE);
             }
-            // The real driver delays an ack without content until its next heartbeat.
+            // The real driver delays an ack without content until its next heartbeat; here it leaves at once.
             let frame = end.link.poll_frame().or_else(|| {
                 end.link.force_ack();
                 end.link.poll_frame()

@@ -16,8 +16,8 @@ use crate::{
 ///
 /// - Frames with content are numbered from 1 and kept until the peer acknowledges them. The peer handles each once, in
 ///   order.
-/// - At most [`LINK_WINDOW_FRAMES`] frames with [`LINK_WINDOW_BYTES`] are unacknowledged, or one frame of any size behind one of up to
-///   [`FRAME_BYTES`]. The peer may delay the acknowledgement of such a single frame, so the sender never waits for it.
+/// - At most [`LINK_WINDOW_FRAMES`] frames with [`LINK_WINDOW_BYTES`] are unacknowledged, or one frame of any size, alone or behind one
+///   of up to [`FRAME_BYTES`]. The peer may delay its acknowledgement of that small frame, so the sender never waits for it.
 /// - The acknowledgement of a frame says only that it was received. That a shard's sessions have taken a message is
 ///   content of the other direction, and is repeated like all content.
 #[derive(Debug)]
@@ -283,6 +283,7 @@ impl Link {
         }
         self.received += 1;
         self.unacked_frames += 1;
+        // The sender may be waiting for this one; see `has_room`.
         self.must_send |= frame.batch.as_bytes().len() > FRAME_BYTES;
         Ok(ReceivedFrame::New(
             Arc::unwrap_or_clone(frame.batch),
