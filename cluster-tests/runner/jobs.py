@@ -50,7 +50,10 @@ CARGO_TEST = (
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
 # Clippy turns off MIR optimizations, which can make stack frames larger.
-UNIT_TESTS = f'RUST_MIN_STACK=4194304 {RUN_TESTS} "$TARGET/unit-tests.json" --quiet'
+UNIT_TESTS, CORE_TESTS = (
+    f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep {option} node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
+    for option in ("-vF", "-F")
+)
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
@@ -163,6 +166,8 @@ def suites() -> list[Job]:
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     return [
         Job("test", "test", f"{UNIT_TESTS} --skip {RAFT_SIMULATION}", HEAVY, ("test-build",), after=("packages",)),
+        # The core has no clock, so its tests have no time limits.
+        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT, "cargo-deny"),
         suite("api-server", "api", server, LIGHT, "packages"),

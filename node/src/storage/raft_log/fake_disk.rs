@@ -304,7 +304,8 @@ impl FakeFiles {
                 let start = *offset as usize;
                 let end = start + bytes.len();
                 if content.len() < end {
-                    content.resize(end, 0);
+                    // Unoptimized, `resize` would take half of the time of the power cut tests.
+                    content.append(&mut vec![0; end - content.len()]);
                 }
                 content[start..end].copy_from_slice(bytes);
             }
