@@ -7,19 +7,20 @@ from pathlib import Path
 from runner.schedule import Job, Load
 
 QUICK = "quick"
-BACKGROUND, LIGHT, TIMED, HEAVY, EXCLUSIVE = Load
+BACKGROUND, LIGHT, TIMED, BUSY, HEAVY, EXCLUSIVE = Load
 PYTEST = '"$PYTHON" -m pytest -q -rs -p no:cacheprovider'
 
 # The modules of cluster-tests/tests that are not LIGHT.
 PROCESS_LOADS = {
     **dict.fromkeys(["fence", "slow_links", "kills", "dev", "balancer", "slow_readers", "process"], TIMED),
-    **dict.fromkeys(["disk", "consistency", "upgrade", "restart_at_once", "linearizable", "open_files", "memory"], HEAVY),
+    **dict.fromkeys(["disk", "consistency", "upgrade", "open_files", "memory"], BUSY),
+    **dict.fromkeys(["restart_at_once", "linearizable"], HEAVY),
     "everything": EXCLUSIVE,
 }
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
-INTEGRATION_LOADS = dict.fromkeys(["faults", "kafka", "bad_targets"], HEAVY)
+INTEGRATION_LOADS = {"faults": BUSY, "bad_targets": BUSY, "kafka": HEAVY}
 
 # jemalloc takes minutes to compile, so the debug build links this copy too. The variables skip a second library that nothing
 # links, and debug information that Cargo strips.
@@ -104,7 +105,7 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
     jobs = [*builds(is_long), *process_tests(), *suites(), *integration_tests(), *static_checks(), *long_checks(), *quick()]
-    return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, LIGHT, EXCLUSIVE].index(job.load))
+    return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE].index(job.load))
 
 
 def builds(is_long: bool) -> list[Job]:
@@ -175,16 +176,16 @@ def suites() -> list[Job]:
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
-        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY, "packages"),
-        suite("operations", "operations", f"{PYTEST} cluster-tests/operations", HEAVY, "packages", "released-binary"),
+        suite("access", "access", f"{PYTEST} cluster-tests/access", BUSY, "packages"),
+        suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages", "released-binary"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")
           for name in ("rules", "queries")),
         suite("monitoring-faults", "monitoring", f"MAINSTAY_LONG=0 {ALERT_FAULTS}", TIMED, "packages"),
         suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build", "packages"),
-        suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', HEAVY, "packages"),
+        suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', BUSY, "packages"),
         suite("groups-backlog", "groups", f'MQLOAD="$TARGET/mqload/debug/mqload" {GROUP_BACKLOG}', HEAVY, "mqload-build"),
-        suite("soak", "soak", f'{PYTEST} cluster-tests/soak && "$PYTHON" cluster-tests/soak/soak.py', HEAVY),
+        suite("soak", "soak", f'{PYTEST} cluster-tests/soak && "$PYTHON" cluster-tests/soak/soak.py', BUSY),
         *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
         suite("released-interface", "released", interface, LIGHT),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),

@@ -24,15 +24,17 @@ class Load(Enum):
     BACKGROUND = auto()
     # Mostly waits for timers.
     LIGHT = auto()
-    # Mostly waits, but asserts a tight time limit, so it never runs beside a heavy job.
+    # Mostly waits, but asserts a tight time limit, so it never runs beside a busy or heavy job.
     TIMED = auto()
+    # Keeps about half a core busy. Two run at once, but none beside a heavy job.
+    BUSY = auto()
     # Keeps at least one core busy.
     HEAVY = auto()
     # Saturates the machine and asserts a time limit, so no other job runs, not even in the background.
     EXCLUSIVE = auto()
 
 
-WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 1, Load.HEAVY: 3, Load.EXCLUSIVE: CAPACITY}
+WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 1, Load.BUSY: 2, Load.HEAVY: 3, Load.EXCLUSIVE: CAPACITY}
 
 
 class Outcome(Enum):
@@ -99,9 +101,9 @@ class Scheduler:
         running = [one.job for one in self.running.values()]
         unfinished = self.waiting.keys() | {job.name for job in running}
         ready = [job for job in self.waiting.values() if unfinished.isdisjoint(job.needs + job.after)]
-        # Heavy jobs run in sequence, which sets the length of a run, so light ones leave them their share.
+        # Busy and heavy jobs set the length of a run, so light ones leave them their share.
         light = sum(WEIGHTS[job.load] for job in running if job.load is Load.LIGHT)
-        if light + WEIGHTS[Load.HEAVY] >= CAPACITY and any(job.load is Load.HEAVY for job in ready):
+        if light + WEIGHTS[Load.HEAVY] >= CAPACITY and any(job.load in (Load.BUSY, Load.HEAVY) for job in ready):
             ready = [job for job in ready if job.load is not Load.LIGHT]
         return next((job for job in ready if can_overlap([*running, job])), None)
 
@@ -154,7 +156,7 @@ def can_overlap(jobs: list[Job]) -> bool:
     loads = [job.load for job in jobs]
     return len(jobs) == 1 or (
         Load.EXCLUSIVE not in loads
-        and not (Load.TIMED in loads and Load.HEAVY in loads)
+        and len({Load.TIMED, Load.BUSY, Load.HEAVY}.intersection(loads)) <= 1
         and sum(WEIGHTS[load] for load in loads) <= CAPACITY
         and sum(job.uses_cargo for job in jobs) <= 1
     )

@@ -50,7 +50,12 @@ def test_light_jobs_do_not_delay_a_heavy_one(tmp_path):
 def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
     pairs = itertools.combinations_with_replacement(Load, 2)
     apart = {(a, b) for a, b in pairs if not can_overlap([job("a", load=a), job("b", load=b)])}
-    assert apart == {(Load.TIMED, Load.HEAVY), (Load.HEAVY, Load.HEAVY), *((load, Load.EXCLUSIVE) for load in Load)}
+    assert apart == {
+        (Load.TIMED, Load.BUSY),
+        *((load, Load.HEAVY) for load in (Load.TIMED, Load.BUSY, Load.HEAVY)),
+        *((load, Load.EXCLUSIVE) for load in Load),
+    }
+    assert not can_overlap([job(name, load=Load.BUSY) for name in "abc"])
     assert not can_overlap([job("a", uses_cargo=True), job("b", uses_cargo=True)])
 
 
