@@ -26,6 +26,8 @@ OUTCOME = pytest.StashKey()
 if os.environ.get("MAINSTAY_LONG") == "1":
     # As short as it may be, for the sessions that expire in `test_4_1_session_model.py`; nodes inherit it.
     os.environ["MAINSTAY_LIMITS_SESSION_EXPIRY_SECONDS"] = "60"
+# A copy, because pytest changes the environment while the threads start clusters.
+ENVIRONMENT = dict(os.environ)
 
 
 def pytest_addoption(parser):
@@ -63,7 +65,7 @@ def run(clusters, item):
 def run_on_own_cluster(item):
     nodes = WAYS[item.callspec.params["case"]][0]
     settings = {f"MAINSTAY_{key.upper()}": str(value) for key, value in item.get_closest_marker("own_cluster").kwargs.items()}
-    with Cluster(nodes, environment=os.environ | settings) as cluster:
+    with Cluster(nodes, environment=ENVIRONMENT | settings) as cluster:
         run({nodes: cluster}, item)
         assert not cluster.panics()
 

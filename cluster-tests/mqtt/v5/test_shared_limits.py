@@ -199,8 +199,10 @@ def test_members_backlog_and_progress_survive_a_crash_of_all_nodes(case):
     """The backlog has several sealed chunks and an open one."""
     group, publisher = Group(case), case.client()
     old = group.disconnect(group.join(PERSISTENT_3))
-    new = group.join(PERSISTENT_5, subscription_id=7, receive_maximum=10)
+    # Offline meanwhile: on a busy machine, publishing takes longer than a member may leave a message unacknowledged.
+    new = group.disconnect(group.join(PERSISTENT_5, subscription_id=7))
     group.publish(publisher, LARGE, **PROPERTIES)
+    new = group.resume(new, receive_maximum=10)
     group.receive(20)
     wait_for_gauges(case, {BACKLOG: len(LARGE) - 20})
     case.cluster.kill_and_start()
