@@ -1,4 +1,4 @@
-//! A process with its output in a file, ended with all its children when it is dropped.
+//! A process with its output in a file, killed with all its children when it is dropped or the test is killed.
 
 use std::{
     fs::File,
@@ -10,10 +10,16 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
+/// Kills its process group when its input closes. The kernel sends SIGHUP to an orphaned group that has a stopped
+/// member; the watchdog must survive that.
+const WATCHDOG: &str = "trap '' HUP; read -r _; kill -s KILL 0";
+
 /// A running child in a process group of its own, whose children are in it too.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
+    /// The group's leader. It reads a pipe from the test, because an interrupted test runs no destructors.
+    watchdog: Child,
     log: PathBuf,
     ended: Option<ExitStatus>,
 }
@@ -45,15 +51,22 @@ impl Process {
     /// If it cannot be started.
     pub fn start_with(command: &mut Command, log: &Path, errors: impl Into<Stdio>) -> Self {
         let out = open(log);
+        let watchdog = Command::new("sh")
+            .args(["-c", WATCHDOG])
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .expect("sh starts");
         let child = command
             .stdin(Stdio::null())
             .stdout(out)
             .stderr(errors)
-            .process_group(0)
+            .process_group(watchdog.id().cast_signed())
             .spawn()
             .unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
         Self {
             child,
+            watchdog,
             log: log.to_owned(),
             ended: None,
         }
@@ -119,10 +132,11 @@ fn open(log: &Path) -> File {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The group may outlive its leader: children of a killed `dev` end by themselves, but not at once.
-        if let Some(group) = Pid::from_raw(self.child.id().cast_signed()) {
+        // The group may outlive the child: children of a killed `dev` end by themselves, but not at once.
+        if let Some(group) = Pid::from_raw(self.watchdog.id().cast_signed()) {
             let _gone_already = kill_process_group(group, Signal::KILL);
         }
+        let _already_waited_for = self.watchdog.wait();
         if self.ended.is_none() {
             let _already_waited_for = self.child.wait();
         }
@@ -173,4 +187,20 @@ pub(super) fn is_alive(pid: u32) -> bool {
     };
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     !state(&stat).starts_with('Z') || threads > 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_does_not_outlive_a_killed_test() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
+        let mut process = Process::start(Command::new("sleep").arg("60"), &log);
+        // What the kernel does when the test exits.
+        drop(process.watchdog.stdin.take());
+        let ended = process.ended(Duration::from_secs(20)).await;
+        assert_eq!(ended.signal, Some(Signal::KILL.as_raw()));
+    }
 }
