@@ -309,3 +309,62 @@ impl CarriedLink {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Read, sync::Arc};
+
+    use mainstay_core::ids::{LogPosition, NodeId};
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::cluster::transport::testing::linked;
+
+    #[tokio::test]
+    async fn the_heartbeat_sends_a_pending_acknowledgement() {
+        let (ours, theirs) = linked().await;
+        let (socket, frames) = ours.into_parts().unwrap();
+        let (mut remote, mut received) = theirs.into_parts().unwrap();
+        let [me, you] = [1, 2].map(|position| Incarnation(LogPosition(position)));
+        let peer = Peer {
+            node: NodeId(2),
+            slot: NodeSlot(1),
+            incarnation: you,
+        };
+        let poll = mio::Poll::new().unwrap();
+        let mut links = Links::new(ShardId(0), mpsc::channel(1).0);
+        links.set_links(Some((me, Arc::new([peer]))));
+        let stream = OpenStream {
+            from: me,
+            to: peer,
+            number: ShardId(0),
+            socket,
+            frames,
+            peer_expects: 1,
+            carried: oneshot::channel().0,
+            ended: oneshot::channel().0,
+        };
+        links.plug(Moment(0), poll.registry(), stream);
+        links.send(Moment(0), || true);
+
+        let mut sender = Link::new(you, me);
+        sender.push(Batch::default(), &[ConfirmationToken(7)]);
+        let frame = sender.poll_frame().unwrap();
+        links.links[0].link.handle_frame(frame).unwrap();
+        links.send(Moment(0) + SIGN_PAUSE / 2, || true);
+        assert!(links.links[0].link.needs_ack(), "it did not wait");
+        links.send(Moment(0) + SIGN_PAUSE, || true);
+
+        // Closes the socket, which ends the read.
+        drop(links);
+        let mut bytes = Vec::new();
+        remote.set_nonblocking(false).unwrap();
+        remote.read_to_end(&mut bytes).unwrap();
+        received.receive(&bytes).unwrap();
+        let mut acks = Vec::new();
+        while let Some(frame) = received.next_frame().unwrap() {
+            acks.push(LinkFrame::decode(frame).unwrap().ack);
+        }
+        assert_eq!(acks, [0, 1]);
+    }
+}
