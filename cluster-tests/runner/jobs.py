@@ -22,11 +22,9 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
 INTEGRATION_LOADS = {"faults": BUSY, "bad_targets": BUSY, "kafka": HEAVY}
 
-# jemalloc takes minutes to compile, so the debug build links this copy too. The variables skip a second library that nothing
-# links, and debug information that Cargo strips.
+# jemalloc takes minutes to compile, so the debug build links this copy too.
 BUILD_JEMALLOC = """
-out=$(MAKEFLAGS=STATIC_LIBS=lib/libjemalloc_pic.a EXTRA_CFLAGS=-g0 \\
-  cargo build $LOCKED --quiet --release -p tikv-jemalloc-sys --message-format json-render-diagnostics |
+out=$(cargo build $LOCKED --quiet --release -p tikv-jemalloc-sys --message-format json-render-diagnostics |
   grep -o '"out_dir":"[^"]*/tikv-jemalloc-sys-[^"]*"' | cut -d '"' -f 4)
 install -D -m 644 "$out/lib/libjemalloc_pic.a" "$TARGET/jemalloc/libjemalloc_pic.a"
 """

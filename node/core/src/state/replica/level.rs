@@ -32,8 +32,10 @@ impl FeatureLevel {
     /// windows and broker payloads, spools, shared subscriptions, integrations, presence and
     /// [`super::Command::EndSession`].
     pub const MQTT5: Self = Self(7);
+    /// Everything that release 0.4.0 adds to the log, to snapshots and to the results of apply.
+    pub const RELEASE_0_4: Self = Self(8);
     /// The newest that this build knows.
-    pub const NEWEST: Self = Self::MQTT5;
+    pub const NEWEST: Self = Self::RELEASE_0_4;
 
     /// Whether this build can go on at this level.
     ///
@@ -55,6 +57,7 @@ impl FeatureLevel {
             0 | 1 => Some("0.1.0"),
             2..=6 => Some("0.2.0"),
             7 => Some("0.3.0"),
+            8 => Some("0.4.0"),
             _ => None,
         }
     }
