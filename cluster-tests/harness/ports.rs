@@ -17,7 +17,7 @@ use std::{
 /// Below the ephemeral ports of Linux (32,768 and up), so that no outgoing connection takes one while a node is down.
 const PORTS: Range<u16> = 12_000..32_000;
 /// The nodes in `released/data` can only run on these.
-const PINNED: Range<u16> = 21_600..22_000;
+const PINNED: Range<u16> = 21_600..22_300;
 /// Node I of a `dev` cluster listens from P + 10 x I.
 const BLOCK: u16 = 10;
 

@@ -110,7 +110,8 @@ def builds(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *needs: str) -> Job:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
-    releases = "\n".join(RELEASED_BINARY.format(version) for version in (["0.2.0", "0.1.0"] if is_long else ["0.2.0"]))
+    # The fork test of `consistency` needs 0.2.0 in the short form too.
+    releases = "\n".join(map(RELEASED_BINARY.format, ["0.3.0", "0.2.0", *(["0.1.0"] if is_long else [])]))
     tools = ["packages", "python", "npm", "actionlint"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
     return [

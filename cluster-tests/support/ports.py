@@ -13,7 +13,7 @@ BLOCK = 10
 # Below the ephemeral range of Linux, so that no outgoing connection takes a port while its server is down.
 BLOCKS = range(12_000, 32_000, BLOCK)
 # The addresses of the nodes in released/data are part of that data.
-RELEASED = range(21_600, 22_000)
+RELEASED = range(21_600, 22_300)
 
 _lock = threading.RLock()
 _reservations: list[socket.socket] = []
