@@ -115,7 +115,7 @@ def receives(subscriber, message):
 def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
     (_, serve), (add,), (publish, subscribe), _ = commands("README.md", "Quick start")
     node, status = machine.serve(serve)
-    assert "feature level 7" in status
+    assert "feature level 8" in status
     assert machine.ports() == {1883, 9464}
     for login in ["", "-u homeassistant", "-u homeassistant -P guess"]:
         refused = machine.attempt(f"mosquitto_pub {login} -t a -m b")
