@@ -5,6 +5,7 @@ import os
 import re
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from ledger import INTERRUPTED
 from release import ROOT, Release, blocks, replaced
@@ -15,14 +16,14 @@ README = ROOT / "helm/mainstay/README.md"
 OPERATION, UPGRADE, BACKUP, RECOVERY = (
     ROOT / f"node/docs/kubernetes{name}.md" for name in ["", "-upgrade", "-backup", "-recovery"]
 )
-RELEASED, RELEASED_COMMIT = "0.2.0", "33f51d88db6f6696e0c8a4df8e4492b457a28d01"
+RELEASES = {"0.3.0": "9439034065729dd696370be97611e74b23122424", "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01"}
 # Small requests let the pods of all scenarios fit one machine.
 REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
 HELM_UPGRADE = "helm upgrade mainstay ./helm/mainstay --reuse-values"
 
 
-def install_chart(release: Release, replicas: int = 3) -> None:
-    (commands,) = blocks(README, "Install")
+def install_chart(release: Release, replicas: int = 3, readme: Path = README) -> None:
+    (commands,) = blocks(readme, "Install")
     assert len(commands.replace("\\\n", "").splitlines()) == 3
     count = "" if replicas == 3 else f",replicaCount={replicas}"
     with release.step(f"install {replicas} in three commands, up to the first message"):
@@ -152,6 +153,32 @@ def scale(release: Release) -> None:
 
 
 def upgrade(release: Release) -> None:
+    check_out_release(release, "0.3.0")
+    install_chart(release, readme=release.directory / "helm/mainstay/README.md")
+    before = certificates(release)
+    upgrade_and_roll_back(release, "0.3.0")
+    assert certificates(release) == before
+
+
+def upgrade_0_2(release: Release) -> None:
+    check_out_release(release, "0.2.0")
+    with release.step("install 0.2.0 by its README, with own Secrets"):
+        _, secrets, commands = blocks(release.directory / "helm/mainstay/README.md", "Install")
+        release.run(replaced(secrets, "NAMESPACE", release.namespace) + replaced(commands, "=REGISTRY", REGISTRY))
+    release.start_ledger(release.run("cat certs/server/ca.crt"))
+    upgrade_and_roll_back(release, "0.2.0")
+    with release.step("tls.generate leaves own Secrets alone"):
+        before = certificates(release)
+        release.run(f"{HELM_UPGRADE} --set tls.generate=true")
+        assert certificates(release) == before
+
+
+def check_out_release(release: Release, version: str) -> None:
+    release.run(f"mkdir released; git -C '{ROOT}' archive {RELEASES[version]} helm | tar -x -C released")
+    release.check_out(release.directory / "released")
+
+
+def upgrade_and_roll_back(release: Release, old: str) -> None:
     def expect_versions(*versions: str) -> None:
         """No waiting: the manual's commands must have done that."""
         found = release.get("pods -l app.kubernetes.io/name=mainstay")["items"]
@@ -160,29 +187,23 @@ def upgrade(release: Release) -> None:
         wait_for_members(release, len(versions))
 
     ((new, newest_level),) = re.findall(r"mainstay (\S+)\nfeature levels 1 to (\d+)", release.run("mainstay --version"))
-    release.run(f"mkdir released; git -C '{ROOT}' archive {RELEASED_COMMIT} helm | tar -x -C released")
-    release.check_out(release.directory / "released")
-    with release.step(f"install {RELEASED} by its README, with own Secrets"):
-        _, secrets, commands = blocks(release.directory / "helm/mainstay/README.md", "Install")
-        release.run(replaced(secrets, "NAMESPACE", release.namespace) + replaced(commands, "=REGISTRY", REGISTRY))
-    release.start_ledger(release.run("cat certs/server/ca.crt"))
     level = release.status()["feature_level"]
     if level == int(newest_level):
         print(f"SKIPPED: {release.title}: finalization raises nothing, since both releases have feature level {level}")
     release.check_out(ROOT)
     scale_to(release, 4, "kubectl")
-    with release.step(f"upgrade from {RELEASED}, with manual finalization"):
+    with release.step(f"upgrade from {old}, with manual finalization"):
         release.run(*blocks(UPGRADE, "Upgrade"))
         expect_versions(new, new, new)
     scale_to(release, 4, "kubectl")
-    with release.step(f"roll back to {RELEASED}"):
+    with release.step(f"roll back to {old}"):
         assert release.status()["feature_level"] == level
         release.run(*blocks(UPGRADE, "Roll back"))
-        expect_versions(RELEASED, RELEASED, RELEASED)
+        expect_versions(old, old, old)
     hold, finish = blocks(UPGRADE, "Keep one pod on the old release")
     with release.step("upgrade all pods but the first"):
         release.run(hold)
-        expect_versions(RELEASED, new, new)
+        expect_versions(old, new, new)
     with release.step("upgrade the first pod, finalize and verify"):
         release.run(finish)
         expect_versions(new, new, new)
@@ -190,10 +211,6 @@ def upgrade(release: Release) -> None:
         release.run(*blocks(UPGRADE, "Finalize"))
         release.wait("the feature level rises", lambda: release.status()["feature_level"] == int(newest_level))
         release.run("kubectl exec mainstay-0 -- /mainstay cluster verify --data /var/lib/mainstay")
-    with release.step("tls.generate leaves own Secrets alone"):
-        before = certificates(release)
-        release.run(f"{HELM_UPGRADE} --set tls.generate=true")
-        assert certificates(release) == before
 
 
 def backup(release: Release) -> None:
@@ -351,4 +368,4 @@ def memory(release: Release) -> None:
 
 
 # The longest first.
-SCENARIOS = {scenario.__name__: scenario for scenario in [upgrade, scale, recovery, backup, memory, install]}
+SCENARIOS = {scenario.__name__: scenario for scenario in [upgrade, upgrade_0_2, scale, recovery, backup, memory, install]}
