@@ -58,29 +58,14 @@ pub fn mainstay() -> PathBuf {
     })
 }
 
-/// The binary of the latest release, 0.2.0, which `released/program` finds or builds.
+/// The binary of a release such as `0.3.0`, which `released/program` finds or builds.
 ///
 /// # Errors
 /// Why there cannot be one in this checkout.
 ///
 /// # Panics
 /// If it cannot be built.
-pub fn released_mainstay() -> Result<PathBuf, String> {
-    released("0.2.0")
-}
-
-/// The binary of the first release, 0.1.0. It usually has to be built, so only long forms use it.
-///
-/// # Errors
-/// Why there cannot be one in this checkout.
-///
-/// # Panics
-/// If it cannot be built.
-pub fn first_released_mainstay() -> Result<PathBuf, String> {
-    released("0.1.0")
-}
-
-fn released(version: &str) -> Result<PathBuf, String> {
+pub fn released_mainstay(version: &str) -> Result<PathBuf, String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/program");
     let output = Command::new(&script)
         .arg(version)

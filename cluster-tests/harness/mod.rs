@@ -46,7 +46,7 @@ mod wanderers;
 mod wills;
 
 pub use balanced::{BalancedAccount, BalancedClients};
-pub use binary::{first_released_mainstay, mainstay, released_mainstay, shiftable_mainstay};
+pub use binary::{mainstay, released_mainstay, shiftable_mainstay};
 pub use client::{Client, Received};
 pub use cluster::{DevCluster, Member, Status};
 pub use connect::{ConnectError, Connecting, Login};

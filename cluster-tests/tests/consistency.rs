@@ -216,7 +216,7 @@ fn without_a_majority_nodes_serve_raise_the_alarm_and_are_repaired_by_recovery()
 
 #[test]
 fn a_fork_in_released_data_is_found_by_the_upgrade() {
-    let released = match released_mainstay() {
+    let released = match released_mainstay("0.2.0") {
         Ok(program) => program,
         Err(why) => return println!("SKIPPED: consistency: {why}"),
     };

@@ -1,8 +1,8 @@
 //! A cluster of an earlier release is upgraded node by node under load, rolled back, upgraded again and finalized, and loses
 //! nothing that was acknowledged. After that, the manual's commands lead back to the earlier release.
 //!
-//! Short: from 0.2.0; long (`MAINSTAY_LONG=1`): from 0.1.0 too. Until `mainstay cluster finalize` the cluster writes only what the
-//! earlier release reads. If that knows the newest feature level, there is nothing to finalize.
+//! Short: from 0.3.0; long (`MAINSTAY_LONG=1`): from 0.2.0 and 0.1.0 too. Until `mainstay cluster finalize` the cluster writes
+//! only what the earlier release reads. If that knows the newest feature level, there is nothing to finalize.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,8 +12,8 @@ use std::{
 
 use cluster_tests::harness::{
     BalancedClients, Client5, Connecting, Login, ManualCommands, Member, Message5, Process,
-    ServedCluster, SingleNode, Temporary, Traffic, first_released_mainstay, long, mainstay, metric,
-    released_mainstay, run_test, until,
+    ServedCluster, SingleNode, Temporary, Traffic, long, mainstay, metric, released_mainstay,
+    run_test, until,
 };
 use mainstay_core::{
     protocol::codec::{PropertyId, Value, encode_properties},
@@ -57,27 +57,24 @@ impl Release {
         }
     }
 
-    fn latest() -> Option<Self> {
-        Self::earlier(released_mainstay(), FeatureLevel::MEMBERS, "version 0.2.0")
-    }
-
-    /// 0.1.0, in the long form only.
-    fn first() -> Option<Self> {
-        let program = long().then(first_released_mainstay)?;
-        Self::earlier(program, FeatureLevel::FIRST, "a version before 0.2.0")
-    }
-
-    fn earlier(
-        program: Result<PathBuf, String>,
-        level: FeatureLevel,
-        name: &'static str,
-    ) -> Option<Self> {
-        let program = program.inspect_err(|why| println!("SKIPPED: upgrade: {why}"));
-        Some(Self {
-            program: program.ok()?,
-            flags: &[],
-            level,
-            name,
+    /// The latest release, and in the long form those before it.
+    fn earlier() -> impl Iterator<Item = Self> {
+        let releases = [
+            ("0.3.0", FeatureLevel::MQTT5, "version 0.3.0"),
+            ("0.2.0", FeatureLevel::MEMBERS, "version 0.2.0"),
+            ("0.1.0", FeatureLevel::FIRST, "a version before 0.2.0"),
+        ];
+        let count = if long() { releases.len() } else { 1 };
+        let releases = releases.into_iter().take(count);
+        releases.filter_map(|(version, level, name)| {
+            let program = released_mainstay(version);
+            let program = program.inspect_err(|why| println!("SKIPPED: upgrade: {why}"));
+            Some(Self {
+                program: program.ok()?,
+                flags: &[],
+                level,
+                name,
+            })
         })
     }
 
@@ -89,7 +86,7 @@ impl Release {
 
 /// Runs a test for each earlier release.
 fn from_each_release(most: Duration, test: &impl AsyncFn(&Release, &Release)) {
-    for old in [Release::latest(), Release::first()].into_iter().flatten() {
+    for old in Release::earlier() {
         println!("from {}", old.name);
         run_test(most, test(&old, &Release::tested()));
     }
@@ -207,7 +204,16 @@ async fn old_node_asks_to_join(cluster: &mut ServedCluster, node: usize, old: &R
 /// The client ID of a persistent session that MQTT 3.1.1 creates and MQTT 5 resumes, and its topic.
 const RESUMED: &str = "resumed";
 
-/// Queues one message for that session through each node, each of which refuses what needs the newest feature level.
+/// Queues a message for that session through each node, with all that the level of the earlier release allows.
+async fn queue(cluster: &ServedCluster, old: &Release, queued: &mut Vec<Message5>) {
+    if old.level < FeatureLevel::MQTT5 {
+        queue_without_mqtt5(cluster, queued).await;
+    } else {
+        queue_with_mqtt5(cluster, queued).await;
+    }
+}
+
+/// Each node refuses what needs feature level 7.
 async fn queue_without_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>) {
     for node in 0..3 {
         let (address, login) = (cluster.mqtt(node), cluster.broker());
@@ -230,7 +236,7 @@ async fn queue_without_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>
     }
 }
 
-/// Adds a message that the earlier release cannot hold to the queue, through each node.
+/// Queues a message that needs feature level 7 through each node.
 async fn queue_with_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>) {
     for node in 0..3 {
         let client = Client5::connect(&cluster.mqtt(node), &cluster.broker(), "queues").await;
@@ -257,7 +263,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         session.subscribe_all(&[RESUMED]).await;
         session.disconnect().await;
         let mut queued = Vec::new();
-        queue_without_mqtt5(&cluster, &mut queued).await;
+        queue(&cluster, old, &mut queued).await;
 
         let leader = cluster.leader(0).await;
         let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -272,7 +278,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
         let leading = cluster.leader(first).await;
         assert_ne!(leading, last, "a new node leads");
         println!("the new n{leading} leads beside the old n{last}");
-        queue_without_mqtt5(&cluster, &mut queued).await;
+        queue(&cluster, old, &mut queued).await;
         until_snapshot(&cluster, first).await;
         let (is_done, said) = finalize(&cluster.data(first)).await;
         if old.lacks_a_level() {
@@ -303,7 +309,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
                 println!("n{node} is {step}; ready after {took:.2?}");
                 traffic.check().await;
             }
-            queue_without_mqtt5(&cluster, &mut queued).await;
+            queue(&cluster, old, &mut queued).await;
         }
         let (is_done, said) = finalize(&cluster.data(last)).await;
         println!("{}", said.trim());
@@ -507,9 +513,12 @@ fn a_copy_of_the_data_directory_rolls_back_a_single_node() {
 /// 0.1.0 has no backups.
 #[test]
 fn a_backup_of_the_earlier_release_rolls_back_a_finalized_cluster() {
-    let Some(old) = Release::latest() else {
-        return;
-    };
+    for old in Release::earlier().filter(|old| old.level > FeatureLevel::FIRST) {
+        roll_back_with_a_backup(&old);
+    }
+}
+
+fn roll_back_with_a_backup(old: &Release) {
     let directory = Temporary::new("backups");
     let backups = directory.path().to_string_lossy();
     let commands =
@@ -519,13 +528,13 @@ fn a_backup_of_the_earlier_release_rolls_back_a_finalized_cluster() {
     run_test(Duration::from_secs(300), async {
         let mut cluster = ServedCluster::start_program(&old.program, "restore", 3, "").await;
         set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
-        follow(&save, &old, &cluster.data(0));
+        follow(&save, old, &cluster.data(0));
 
         upgrade_and_stop(&mut cluster, &Release::tested()).await;
 
         (0..3).for_each(|node| cluster.wipe_node(node));
-        follow(&restore, &old, &cluster.data(0));
-        start_all(&mut cluster, &old).await;
+        follow(&restore, old, &cluster.data(0));
+        start_all(&mut cluster, old).await;
         is_rolled_back(&cluster).await;
 
         // Restored for the tested release, the cluster finalizes by itself, and no client falls back meanwhile.
