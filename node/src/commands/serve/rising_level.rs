@@ -1,7 +1,8 @@
 //! Holds MQTT 5 clients back while a starting node's cluster is about to reach their feature level.
 //!
 //! A new or restored cluster serves for a moment before its level rises. The refusal that is right during an upgrade would
-//! make clients fall back to MQTT 3.1.1 here. A single node also stays unready until then, since users need the same level.
+//! make clients fall back to MQTT 3.1.1 here. A single node stays unready until it has the newest level, so that its
+//! first API call can use every feature.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -25,13 +26,19 @@ pub(super) async fn watch(
     shards: Shards,
     raft: RaftHandle,
 ) -> Result<(), Infallible> {
-    let level = serves_at(&shards, FeatureLevel::FIRST).await;
-    if level < FeatureLevel::MQTT5 && rises_by_itself(&raft.member_details().await) {
-        let _ = timeout(RISES_WITHIN, serves_at(&shards, FeatureLevel::MQTT5)).await;
-    }
+    await_rise(&shards, &raft, FeatureLevel::MQTT5).await;
     gate.set_level_rising(false);
+    await_rise(&shards, &raft, FeatureLevel::NEWEST).await;
     probes.set_level_rising(false);
     Ok(())
+}
+
+/// Waits for `wanted`, unless the cluster needs an operator to reach it.
+async fn await_rise(shards: &Shards, raft: &RaftHandle, wanted: FeatureLevel) {
+    let level = serves_at(shards, FeatureLevel::FIRST).await;
+    if level < wanted && rises_by_itself(&raft.member_details().await, wanted) {
+        let _ = timeout(RISES_WITHIN, serves_at(shards, wanted)).await;
+    }
 }
 
 /// Waits until the node serves at `least` or above, and returns the level.
@@ -45,8 +52,7 @@ async fn serves_at(shards: &Shards, least: FeatureLevel) -> FeatureLevel {
 }
 
 /// A new cluster needs no operator, and its members may be slow to respond.
-fn rises_by_itself(members: &[MemberDetails]) -> bool {
-    let level = FeatureLevel::MQTT5;
+fn rises_by_itself(members: &[MemberDetails], level: FeatureLevel) -> bool {
     let mut first_levels = members.iter().filter_map(|member| member.first_level);
     let is_new = first_levels.all(|first| first >= level);
     let agrees = |member: &MemberDetails| !member.holds_level && member.objection(level).is_none();
