@@ -5,7 +5,6 @@ import pytest
 pytest.register_assert_rewrite("support.client", "support.client5", "support.spaces")
 
 from support.cluster import Cluster  # noqa: E402
-from support.failure_logs import pytest_runtest_makereport  # noqa: E402, F401
 from support.spaces import Space  # noqa: E402
 
 

@@ -21,6 +21,7 @@ import urllib.error
 import urllib.request
 
 from support.polling import until
+from support.kept_logs import keep
 from support.ports import free_port
 
 READY_SECONDS = 60
@@ -109,6 +110,7 @@ class Containers:
             process.kill()
         for process in self._processes:
             process.wait()
+        keep(*self.folder.glob("*.log"))
         shutil.rmtree(self.folder, ignore_errors=True)
 
 

@@ -6,7 +6,6 @@ pytest.register_assert_rewrite("support.client", "integration", "source")
 
 from source import Broker, Registry  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
-from support.failure_logs import pytest_runtest_makereport  # noqa: E402, F401
 
 
 @pytest.fixture(scope="session")

@@ -4,8 +4,6 @@ import shutil
 
 import pytest
 
-from support.failure_logs import pytest_runtest_makereport  # noqa: F401
-
 
 @pytest.fixture(scope="session", autouse=True)
 def tools():

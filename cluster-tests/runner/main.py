@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from runner import jobs
-from runner.schedule import Job, Outcome, Result, Scheduler
+from runner.schedule import Job, Outcome, Result, Scheduler, node_logs
 
 # Of a failed job's log, so that several failures fit the output that CI keeps.
 FAILURE_LINES = 120
@@ -96,6 +96,8 @@ def summarize(results: list[Result], seconds: float, is_ci: bool) -> int:
     for result in failed:
         print(f"\n=== {result.job.name} failed; the end of {result.log}:")
         print("\n".join(lines(result)[-FAILURE_LINES:]))
+        if node_logs(result.log).exists():
+            print(f"The logs of its nodes are in {node_logs(result.log)}")
     for result in results:
         sys.stdout.writelines(f"{line}\n" for line in skips(result))
 

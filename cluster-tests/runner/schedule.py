@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -115,12 +116,14 @@ class Scheduler:
                 log.write_text(f"it needs '{need.job.name}', which did not pass\n")
                 self.finish(Result(job, Outcome.SKIPPED, log))
                 return
+        shutil.rmtree(node_logs(log), ignore_errors=True)
         with log.open("wb") as output:
             process = subprocess.Popen(
                 ["bash", "-euo", "pipefail", "-c", job.command],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
+                env={**os.environ, "TEST_LOGS": str(node_logs(log))},
                 start_new_session=True,
                 preexec_fn=yield_cpu if job.load is Load.BACKGROUND else None,
             )
@@ -134,6 +137,8 @@ class Scheduler:
             return
         done.process.returncode = os.waitstatus_to_exitcode(status)
         outcome = {0: Outcome.PASSED, UNAVAILABLE: Outcome.SKIPPED}.get(done.process.returncode, Outcome.FAILED)
+        if outcome is not Outcome.FAILED:
+            shutil.rmtree(node_logs(done.log), ignore_errors=True)
         wall = time.monotonic() - done.started
         self.finish(Result(done.job, outcome, done.log, wall, usage.ru_utime + usage.ru_stime))
 
@@ -150,6 +155,11 @@ class Scheduler:
                 running.process.wait(STOP_SECONDS)
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(pid, signal.SIGKILL)
+
+
+def node_logs(log: Path) -> Path:
+    """Where the tests of a job copy the logs of their nodes. It is kept only if the job fails."""
+    return log.with_suffix("")
 
 
 def can_overlap(jobs: list[Job]) -> bool:

@@ -2,6 +2,9 @@
 
 import itertools
 import json
+import shlex
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -31,6 +34,28 @@ def test_a_missing_tool_is_reported_and_fails_only_in_ci(tmp_path, capsys, is_ci
     results = run(tmp_path, job("tool", f"echo no such tool; exit {UNAVAILABLE}"))
     assert summarize(results, 1, is_ci) == is_ci
     assert "SKIPPED: tool: no such tool" in capsys.readouterr().out
+
+
+def test_only_a_failed_job_keeps_the_logs_of_its_nodes(tmp_path, capsys):
+    (tmp_path / "test_node.py").write_text("""
+import os
+from support.processes import ProcessGroup
+
+def test_node(tmp_path):
+    (tmp_path / "n0.log").write_text("of a plain process")
+    with ProcessGroup(tmp_path / "output") as group:
+        group.spawn(["printf", "of a group"]).wait()
+    (tmp_path / "output").unlink()
+    assert os.environ["OUTCOME"] == "passes"
+""")
+    settings = Path(__file__).parents[1] / "pytest.ini"
+    command = shlex.join([sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-c", str(settings), str(tmp_path)])
+    results = run(tmp_path, *(job(name, f"OUTCOME={name} {command}") for name in ("passes", "fails")))
+    assert {result.job.name for result in results if result.outcome is Outcome.PASSED} == {"passes"}
+    assert not (tmp_path / "passes").exists()
+    assert {log.read_text() for log in tmp_path.glob("fails/test_node-*/*")} == {"of a plain process", "of a group"}
+    summarize(results, 1, is_ci=False)
+    assert f"nodes are in {tmp_path / 'fails'}" in capsys.readouterr().out
 
 
 def test_light_jobs_run_concurrently(tmp_path):

@@ -1,10 +1,19 @@
-"""A pytest hook that adds the end of the nodes' log to a failure. A conftest.py enables it by importing it."""
+"""A pytest plugin that adds the end of the nodes' log to a failure, and keeps the logs in temporary directories."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 
 import pytest
 
 from .cluster import Cluster
+from .kept_logs import keep_below
+
+
+@pytest.fixture(scope="session", autouse=True)
+def logs_in_temporary_directories(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """For nodes that run outside a `ProcessGroup`."""
+    yield
+    if request.session.testsfailed:
+        keep_below(tmp_path_factory.getbasetemp())
 
 
 @pytest.hookimpl(wrapper=True)

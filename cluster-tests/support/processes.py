@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from .kept_logs import keep
+
 Argument = str | os.PathLike[str]
 
 # A node drains within 10 s, and `dev` waits 12 s for it.
@@ -78,7 +80,7 @@ class ProcessGroup:
                 child.wait()
 
     def close(self) -> None:
-        """Stops the children and kills whatever they left."""
+        """Stops the children and kills whatever they left, and keeps the log."""
         if self._watchdog.returncode is not None:
             return
         try:
@@ -87,6 +89,7 @@ class ProcessGroup:
             # The watchdog is not reaped yet, so its ID cannot have been reused.
             os.killpg(self._watchdog.pid, signal.SIGKILL)
             self._watchdog.communicate()
+            keep(self.log)
 
     def __enter__(self) -> Self:
         return self
