@@ -4,20 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
-    ids::{Actor, Principal, SpaceId},
     protocol::codec::QoS,
-    shard::{ApiPublishError, Bridged, Submission},
+    shard::{ApiPublishError, Bridged, InboundAction, Submission},
     state::integrations::Integration,
 };
 use mainstay_targets::{InboundMessage, LocalNode, Unpublishable};
 use tokio::sync::watch;
 
-use crate::{
-    cluster::control,
-    integrations::metrics,
-    mqtt::shards::{PublishError, Publisher},
-    runtime::logging,
-};
+use crate::{cluster::control, integrations::metrics, mqtt::shards::Publisher, runtime::logging};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -52,12 +46,13 @@ impl LocalNode for Inbound {
 impl Inbound {
     /// Fails only if a retry cannot help.
     async fn submit(&self, message: &InboundMessage) -> Result<(), ApiPublishError> {
-        let principal = publisher_of(self.integration.space, &message.topic);
+        let principal = Submission::publisher_of(self.integration.space, &message.topic);
         let bridged = Bridged {
             spool: self.integration.spool,
             retain: message.retain,
             properties: message.properties.clone(),
             expiry: message.expiry,
+            is_spooled: false,
         };
         let mut submission = Submission {
             principal,
@@ -67,47 +62,14 @@ impl Inbound {
             quota: None,
             bridged: Some(Box::new(bridged)),
         };
-        loop {
-            let error = match self.publisher.submit(submission.clone()).await {
-                Ok(()) => return Ok(()),
-                Err(PublishError::TimedOut) => continue,
-                Err(PublishError::Unpublished(error)) => error,
-            };
-            // The remote broker forgets what is acknowledged, so subscribers get the message even if it cannot be retained.
-            if error == ApiPublishError::RetainedFull
-                && principal.actor == Actor::Broker
-                && let Some(bridged) = &mut submission.bridged
-                && std::mem::take(&mut bridged.retain)
-            {
-                continue;
+        while let Err(error) = self.publisher.submit(submission.clone()).await {
+            let action = submission.handle_refusal(error, self.control.state().catalog());
+            match action {
+                InboundAction::Drop => return Err(error),
+                InboundAction::Resubmit => {}
+                InboundAction::Wait(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
-            let is_temporary = match error {
-                ApiPublishError::Denied => self.control.state().catalog().is_disabled(&principal),
-                ApiPublishError::BadTopic
-                | ApiPublishError::TooLarge
-                | ApiPublishError::RetainedFull => false,
-                ApiPublishError::Unavailable
-                | ApiPublishError::OverQuota
-                | ApiPublishError::Overloaded
-                | ApiPublishError::DiskFull => true,
-            };
-            if !is_temporary {
-                return Err(error);
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
+        Ok(())
     }
-}
-
-/// The only principal that may publish to a topic, if any may.
-fn publisher_of(space: SpaceId, topic: &str) -> Principal {
-    let mut levels = topic.split('/');
-    let actor = match (space, levels.next(), levels.next(), levels.next()) {
-        (SpaceId::Broker(_), ..) => Actor::Broker,
-        (_, Some("$devices"), Some(id), Some("events" | "state")) => {
-            id.parse().map_or(Actor::Registry, Actor::Device)
-        }
-        _ => Actor::Registry,
-    };
-    Principal { space, actor }
 }

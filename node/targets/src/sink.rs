@@ -40,6 +40,9 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Why there is no connection, for the integration's status; `None` when there is one again.
     fn set_connection_error(&self, error: Option<String>);
 
+    /// The protocol of the last login, for the integration's status.
+    fn set_protocol(&self, _protocol: &'static str) {}
+
     /// Publishes in the integration's registry or broker. Returns when a PUBACK would be sent, and waits for as long as the
     /// node cannot take the message. Calls for one topic must not overlap, or their order is lost.
     ///

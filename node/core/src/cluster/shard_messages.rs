@@ -89,6 +89,20 @@ pub enum ControlRequest {
         id: RequestId,
         message: LoggedPublish,
     },
+    /// Asks whether a message without a connection can be stored now, before any receiver gets it. Answered by
+    /// `PublishResult`, with `Unchanged` if it can.
+    Admit {
+        id: RequestId,
+        message: LoggedPublish,
+        has_spools: bool,
+        /// A bridge delivers a message even if it cannot be retained.
+        must_retain: bool,
+    },
+    /// As `Publish`, after `Admit`. Other receivers have the message by now, so a queue that has filled up still takes it.
+    PublishAdmitted {
+        id: RequestId,
+        message: LoggedPublish,
+    },
     /// A connection changes its persistent session. Answered by `SessionUpdateResult` if it has an ID. If the queue
     /// changes, `Backlog` comes in any case.
     UpdateSession {

@@ -20,4 +20,6 @@ pub enum SessionBug {
     DepartedMemberLoses,
     /// A group's progress covers all offsets up to the last acknowledged one.
     ProgressPastUnacked,
+    /// A message of the API or a bridge goes to some receivers before a queue or spool refuses it.
+    RefusedAfterDelivery,
 }

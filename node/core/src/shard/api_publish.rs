@@ -2,16 +2,20 @@
 //!
 //! Rights and paths are those of a client's PUBLISH, and the answer is due when a PUBACK would be. But a message that would
 //! have to wait for room, in a full link, a full queue or spool, or on the disks, is refused.
+//!
+//! Its publisher repeats a refused message, so no receiver may have it by then. Only control knows whether queues and disks
+//! have capacity: a message that is stored in one of several steps is first admitted there, and then sent.
 
 use bytes::Bytes;
 
 use crate::{
-    cluster::link::Message,
+    cluster::{link::Message, shard_messages::ControlRequest},
     ids::Principal,
     limits::{PROPERTY_BYTES, TOPIC_BYTES},
     protocol::{body::BodyRef, codec::QoS, topic::TopicName},
+    session::SessionBug,
     shard::{
-        Quota, Shard, confirmations::Requester, groups::PublishSource,
+        Quota, Shard, cluster_view::GroupMatch, confirmations::Requester, groups::PublishSource,
         pending_requests::PendingRequest, send_to_receivers::LinkPublish,
     },
     state::{
@@ -43,6 +47,8 @@ pub struct Bridged {
     /// As in [`BodyRef`].
     pub properties: Bytes,
     pub expiry: Option<u32>,
+    /// Groups and integrations have it from an earlier attempt. Set by [`Submission::handle_refusal`].
+    pub is_spooled: bool,
 }
 
 impl Submission {
@@ -57,6 +63,12 @@ impl Submission {
 
     fn bridge(&self) -> Option<SpoolId> {
         self.bridged.as_ref().map(|bridged| bridged.spool)
+    }
+
+    fn is_spooled(&self) -> bool {
+        self.bridged
+            .as_ref()
+            .is_some_and(|bridged| bridged.is_spooled)
     }
 }
 
@@ -75,7 +87,7 @@ pub enum ApiPublishError {
     #[error("the limit of messages or bytes per second is reached")]
     OverQuota,
     /// A queue on the message's way is full.
-    #[error("too much is under way on this node")]
+    #[error("too many publishes in progress")]
     Overloaded,
     /// The message would be stored, and the disks of the cluster have no room.
     #[error("{}", Refusal::DiskFull)]
@@ -84,19 +96,42 @@ pub enum ApiPublishError {
     RetainedFull,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    New,
+    Admitted,
+}
+
 impl Shard {
     /// Publishes a message; `number` names it in the answer, which comes in the outbox in any case.
     pub fn handle_submission(&mut self, now: Moment, number: u64, submission: &Submission) {
-        if let Err(why) = self.submit(now, number, submission) {
+        if let Err(why) = self.submit(now, (number, Stage::New), submission) {
             self.outbox.published.push((number, Err(why)));
         }
         self.close_slow_consumers(now);
     }
 
+    /// Handles control's answer to [`ControlRequest::Admit`]. Everything else is checked again, by the newest table.
+    pub(super) fn handle_admission(&mut self, now: Moment, number: u64, outcome: Outcome) {
+        let Some(submission) = self.requests.take_submission(number) else {
+            return;
+        };
+        let sent = result_of(outcome)
+            .and_then(|()| self.submit(now, (number, Stage::Admitted), &submission));
+        if let Err(why) = sent {
+            self.outbox.published.push((number, Err(why)));
+        }
+    }
+
+    pub(super) fn asks_admission(&self) -> bool {
+        let bug = self.settings.injected_bug;
+        !bug.has(SessionBug::RefusedAfterDelivery)
+    }
+
     fn submit(
         &mut self,
         now: Moment,
-        number: u64,
+        attempt: (u64, Stage),
         submission: &Submission,
     ) -> Result<(), ApiPublishError> {
         let table = match &self.cluster.table {
@@ -123,7 +158,6 @@ impl Shard {
                 self.counters.denied_publish += 1;
                 Err(ApiPublishError::Denied)
             }
-            Some(_) if !self.charge_submission(now, submission) => Err(ApiPublishError::OverQuota),
             Some(permit)
                 if permit.is_retained(
                     submission
@@ -132,53 +166,51 @@ impl Shard {
                         .is_some_and(|bridged| bridged.retain),
                 ) =>
             {
-                self.submit_by_log(now, number, submission, permit.topic())
+                self.submit_by_log(now, attempt, submission, permit.topic())
             }
-            Some(permit) => self.submit_by_links(now, number, submission, permit.topic()),
+            Some(permit) => self.submit_by_links(now, attempt, submission, permit.topic()),
         };
         self.last_publish = last;
         result
     }
 
-    /// Whether a message is within the quota of its principal. It counts from then on.
-    fn charge_submission(&mut self, now: Moment, submission: &Submission) -> bool {
+    /// Counts a message in the quota of its principal. It comes last, so that a refused message costs nothing.
+    fn charge_submission(
+        &mut self,
+        now: Moment,
+        submission: &Submission,
+    ) -> Result<(), ApiPublishError> {
         let Some(quota) = &submission.quota else {
-            return true;
+            return Ok(());
         };
         let bytes = submission.body().bytes();
         if let Err((_, scope)) = quota.check(now, bytes) {
             self.counters.rate_limited[scope as usize] += 1;
-            return false;
+            return Err(ApiPublishError::OverQuota);
         }
         quota.charge(now, bytes);
-        true
+        Ok(())
     }
 
     fn submit_by_log(
         &mut self,
         now: Moment,
-        number: u64,
+        (number, stage): (u64, Stage),
         submission: &Submission,
         topic: &str,
     ) -> Result<(), ApiPublishError> {
-        let qos = qos(submission);
         let groups = self
             .cluster
             .groups(&submission.principal.space, topic, submission.bridge());
-        if groups.holds(qos) {
+        if groups.holds(qos(submission)) {
             return Err(ApiPublishError::Overloaded);
         }
-        let message = LoggedPublish {
-            space: submission.principal.space,
-            publisher: Publisher::Api(submission.principal),
-            topic: TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?,
-            body: submission
-                .body()
-                .to_body(self.cluster.clock.read(now), Some(&submission.payload)),
-            qos,
-            path: DeliveryPath::Retain,
-            packet_id: None,
-        };
+        let message = self.logged_publish(now, submission, topic, DeliveryPath::Retain)?;
+        if groups != GroupMatch::None && stage == Stage::New && self.asks_admission() {
+            self.ask_admission(number, submission, message, groups);
+            return Ok(());
+        }
+        self.charge_submission(now, submission)?;
         let id = self.requests.add(PendingRequest::ApiPublish(number));
         let source = PublishSource::Api(submission.principal.actor, submission.bridge());
         self.send_by_log(now, id, (source, groups), message);
@@ -188,13 +220,15 @@ impl Shard {
     fn submit_by_links(
         &mut self,
         now: Moment,
-        number: u64,
+        (number, stage): (u64, Stage),
         submission: &Submission,
         topic: &str,
     ) -> Result<(), ApiPublishError> {
         let space = submission.principal.space;
         let mut receivers = self.cluster.receivers(&space, topic);
-        if let Some(bridge) = submission.bridge() {
+        if submission.is_spooled() {
+            receivers.groups = GroupMatch::None;
+        } else if let Some(bridge) = submission.bridge() {
             receivers.groups = self.cluster.groups(&space, topic, Some(bridge));
         }
         let receivers = self.cluster.exclude_congested(receivers);
@@ -203,6 +237,14 @@ impl Shard {
         {
             return Err(ApiPublishError::Overloaded);
         }
+        let is_stored = receivers.is_queued || receivers.groups != GroupMatch::None;
+        if is_stored && submission.confirmed && stage == Stage::New && self.asks_admission() {
+            let path = DeliveryPath::Links(self.cluster.as_of());
+            let message = self.logged_publish(now, submission, topic, path)?;
+            self.ask_admission(number, submission, message, receivers.groups);
+            return Ok(());
+        }
+        self.charge_submission(now, submission)?;
         let publish = LinkPublish {
             message: Message {
                 space,
@@ -227,16 +269,45 @@ impl Shard {
         Ok(())
     }
 
+    fn logged_publish(
+        &self,
+        now: Moment,
+        submission: &Submission,
+        topic: &str,
+        path: DeliveryPath,
+    ) -> Result<LoggedPublish, ApiPublishError> {
+        Ok(LoggedPublish {
+            space: submission.principal.space,
+            publisher: Publisher::Api(submission.principal),
+            topic: TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?,
+            body: submission
+                .body()
+                .to_body(self.cluster.clock.read(now), Some(&submission.payload)),
+            qos: qos(submission),
+            path,
+            packet_id: None,
+        })
+    }
+
+    fn ask_admission(
+        &mut self,
+        number: u64,
+        submission: &Submission,
+        message: LoggedPublish,
+        groups: GroupMatch,
+    ) {
+        let id = self.requests.add_admission(number, submission.clone());
+        self.request(ControlRequest::Admit {
+            id,
+            has_spools: groups != GroupMatch::None,
+            must_retain: message.path == DeliveryPath::Retain && !submission.is_retain_optional(),
+            message,
+        });
+    }
+
     /// Handles the log's answer to a message.
     pub(super) fn answer_api_publish(&mut self, number: u64, outcome: Outcome) {
-        let result = match outcome {
-            Outcome::Done(_) | Outcome::Unchanged => Ok(()),
-            Outcome::Refused(Refusal::Overloaded) => Err(ApiPublishError::Overloaded),
-            Outcome::Refused(Refusal::DiskFull) => Err(ApiPublishError::DiskFull),
-            Outcome::Refused(Refusal::RetainedFull) => Err(ApiPublishError::RetainedFull),
-            Outcome::Refused(_) => Err(ApiPublishError::Denied),
-        };
-        self.outbox.published.push((number, result));
+        self.outbox.published.push((number, result_of(outcome)));
     }
 
     /// Answers all messages that are under way at the end of an incarnation: nobody knows what became of them.
@@ -245,6 +316,16 @@ impl Shard {
         let waiting = by_links.chain(self.requests.clear());
         let failed = waiting.map(|number| (number, Err(ApiPublishError::Unavailable)));
         self.outbox.published.extend(failed);
+    }
+}
+
+fn result_of(outcome: Outcome) -> Result<(), ApiPublishError> {
+    match outcome {
+        Outcome::Done(_) | Outcome::Unchanged => Ok(()),
+        Outcome::Refused(Refusal::Overloaded) => Err(ApiPublishError::Overloaded),
+        Outcome::Refused(Refusal::DiskFull) => Err(ApiPublishError::DiskFull),
+        Outcome::Refused(Refusal::RetainedFull) => Err(ApiPublishError::RetainedFull),
+        Outcome::Refused(_) => Err(ApiPublishError::Denied),
     }
 }
 

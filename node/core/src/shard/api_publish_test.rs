@@ -181,3 +181,78 @@ fn a_fence_answers_all_that_wait_for_it_knows_nothing() {
     let failed = |number| (number, Err(ApiPublishError::Unavailable));
     assert_eq!(published(&mut rig), [failed(1), failed(2)]);
 }
+
+/// A connected subscriber and a persistent session of the device's commands.
+fn with_queue() -> (Rig, crate::ids::ConnId) {
+    let mut routes = Routes::default();
+    routes.set_queued(registry().space, &filter(&commands()), true);
+    let mut rig = Rig::new(1, Limits::default(), table(1, Vec::new(), routes));
+    let live = rig.subscriber(device(), &commands(), Q1);
+    (rig, live)
+}
+
+fn answer_admission(rig: &mut Rig, outcome: Outcome) {
+    let [ControlRequest::Admit { id, .. }] = rig.requests()[..] else {
+        panic!("expected only an admission");
+    };
+    rig.event(ShardEvent::PublishResult { id, outcome });
+}
+
+#[test]
+fn a_message_that_a_queue_refuses_reaches_nobody_and_costs_no_quota() {
+    let (mut rig, live) = with_queue();
+    let rates = Rates {
+        messages: 1,
+        bytes: 0,
+    };
+    let mut command = submission(registry(), &commands(), true);
+    command.quota = Some(Quota {
+        device: Some(Arc::new(Buckets::new(rates))),
+        space: None,
+    });
+    for (refusal, error) in [
+        (Refusal::Overloaded, ApiPublishError::Overloaded),
+        (Refusal::DiskFull, ApiPublishError::DiskFull),
+    ] {
+        submit(&mut rig, 1, &command);
+        answer_admission(&mut rig, Outcome::Refused(refusal));
+        assert_eq!(published(&mut rig), [(1, Err(error))]);
+        assert_eq!(rig.read(live), []);
+    }
+    submit(&mut rig, 2, &command);
+    answer_admission(&mut rig, Outcome::Unchanged);
+    assert_eq!(
+        rig.read(live),
+        [received(&commands(), "x", Q1, false, Some(1))]
+    );
+    let [ControlRequest::PublishAdmitted { id, .. }] = rig.requests()[..] else {
+        panic!("expected the message");
+    };
+    assert_eq!(published(&mut rig), []);
+    let outcome = Outcome::Done(LogPosition(9));
+    rig.event(ShardEvent::PublishResult { id, outcome });
+    assert_eq!(published(&mut rig), [(2, Ok(()))]);
+}
+
+#[test]
+fn a_fence_answers_a_message_that_awaits_its_admission() {
+    let (mut rig, _) = with_queue();
+    submit(&mut rig, 1, &submission(registry(), &commands(), true));
+    rig.event(ShardEvent::Fence);
+    assert_eq!(
+        published(&mut rig),
+        [(1, Err(ApiPublishError::Unavailable))]
+    );
+}
+
+#[test]
+fn a_bridge_drops_a_denied_message_only_if_the_newest_catalog_denies_it() {
+    let action = |topic: &str| {
+        let principal = Submission::publisher_of(registry().space, topic);
+        submission(principal, topic, true).handle_refusal(ApiPublishError::Denied, &catalog())
+    };
+    let events = |name| format!("$devices/{}/events", id(name));
+    assert!(matches!(action(&events("dev")), InboundAction::Wait(_)));
+    assert_eq!(action(&events("nobody")), InboundAction::Drop);
+    assert_eq!(action(&events("alien")), InboundAction::Drop);
+}

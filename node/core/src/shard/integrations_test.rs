@@ -97,6 +97,7 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         retain: false,
         properties: Default::default(),
         expiry: None,
+        is_spooled: false,
     };
     let submission = Submission {
         principal: device(),

@@ -2,13 +2,13 @@
 //!
 //! An answer finds its request once. It finds nothing if the connection gave the request up meanwhile.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::{
     cluster::shard_messages::RequestId,
     ids::{ConnId, SessionKey},
     protocol::{codec::PacketId, reason::CloseReason, topic::HashKey},
-    shard::{connection::ConnectionRef, slab::Slab},
+    shard::{Submission, connection::ConnectionRef, slab::Slab},
 };
 
 /// What a request was for.
@@ -31,6 +31,8 @@ pub(super) enum PendingRequest {
     Barrier(ConnectionRef),
     /// The number of a message that the API publishes.
     ApiPublish(u64),
+    /// The number of such a message that nobody has got yet; see [`PendingRequests::take_submission`].
+    Admission(u64),
 }
 
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(super) struct PendingRequests {
     /// Claims of connections that ended before the answer, whether the will is published, and why they ended. Control's queue bounds
     /// them.
     abandoned_claims: HashMap<ConnId, (SessionKey, bool, CloseReason), HashKey>,
+    /// Those that wait for their admission, by number.
+    submissions: BTreeMap<u64, Submission>,
 }
 
 impl PendingRequests {
@@ -46,6 +50,7 @@ impl PendingRequests {
         Self {
             requests: Slab::default(),
             abandoned_claims: HashMap::with_hasher(hash),
+            submissions: BTreeMap::new(),
         }
     }
 
@@ -56,6 +61,15 @@ impl PendingRequests {
 
     pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         self.requests.remove(id.0)
+    }
+
+    pub(super) fn add_admission(&mut self, number: u64, submission: Submission) -> RequestId {
+        self.submissions.insert(number, submission);
+        self.add(PendingRequest::Admission(number))
+    }
+
+    pub(super) fn take_submission(&mut self, number: u64) -> Option<Submission> {
+        self.submissions.remove(&number)
     }
 
     pub(super) fn abandon_claim(
@@ -79,11 +93,14 @@ impl PendingRequests {
     /// Forgets all requests; the numbers of those that the API made.
     pub(super) fn clear(&mut self) -> Vec<u64> {
         self.abandoned_claims.clear();
+        self.submissions.clear();
         let api = self
             .requests
             .iter_mut()
             .filter_map(|(_, request)| match request {
-                PendingRequest::ApiPublish(number) => Some(*number),
+                PendingRequest::ApiPublish(number) | PendingRequest::Admission(number) => {
+                    Some(*number)
+                }
                 _ => None,
             });
         let api = api.collect();

@@ -566,6 +566,9 @@ impl Shard {
             Some(PendingRequest::ApiPublish(number)) => {
                 return self.answer_api_publish(number, outcome);
             }
+            Some(PendingRequest::Admission(number)) => {
+                return self.handle_admission(now, number, outcome);
+            }
             Some(PendingRequest::Enqueue(key)) => {
                 return self.handle_enqueue_result(now, key, outcome);
             }

@@ -173,7 +173,10 @@ impl Shard {
             self.flush_appends();
         }
         self.counters.received[usize::from(message.qos.bits())] += 1;
-        self.request(ControlRequest::Publish { id, message });
+        match groups {
+            GroupMatch::None => self.request(ControlRequest::Publish { id, message }),
+            _ => self.publish_after_others(id, message),
+        }
     }
 
     /// Puts a message into the log for persistent sessions.
@@ -199,6 +202,16 @@ impl Shard {
         };
         let id = self.requests.add(PendingRequest::Enqueue(key));
         self.confirmations.expect_log(key, id);
-        self.request(ControlRequest::Publish { id, message });
+        self.publish_after_others(id, message);
+    }
+
+    /// Sends a message to the log that other receivers have already. One without a connection was admitted before.
+    #[inline]
+    fn publish_after_others(&mut self, id: RequestId, message: LoggedPublish) {
+        let is_admitted = matches!(message.publisher, Publisher::Api(_)) && self.asks_admission();
+        self.request(match is_admitted {
+            true => ControlRequest::PublishAdmitted { id, message },
+            false => ControlRequest::Publish { id, message },
+        });
     }
 }

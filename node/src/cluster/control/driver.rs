@@ -530,6 +530,7 @@ fn only_proposes(request: &ControlRequest) -> bool {
         ControlRequest::Claim { .. }
             | ControlRequest::Release { .. }
             | ControlRequest::Publish { .. }
+            | ControlRequest::PublishAdmitted { .. }
             | ControlRequest::UpdateSession { .. }
             | ControlRequest::Append { .. }
             | ControlRequest::Progress { .. }

@@ -13,7 +13,7 @@ use std::{
 
 use mainstay_core::{
     cluster::shard_messages::ControlRequest,
-    ids::{NodeSet, ResourceId, ShardId},
+    ids::{NodeSet, ResourceId, ShardId, SpaceId},
     protocol::reason::CloseReason,
     shard::{ConnectOptions, Shard, Submission, connect_refusal},
     time::Moment,
@@ -113,10 +113,10 @@ pub(super) struct Driver {
     pub(super) refused_publishes: Throttle<(ResourceId, u8)>,
     pub(super) activities: ActivityTable,
     quotas: Arc<Quotas>,
-    traffic: TrafficTable,
+    pub(super) traffic: TrafficTable,
     pub(super) statistics: Arc<StatisticsRequests>,
-    /// Who waits for what became of a message of the API, by its number; as many as are under way.
-    pub(super) replies: HashMap<u64, Reply>,
+    /// For each message of the API or a bridge in progress, by its number: who waits, its space and its payload bytes.
+    pub(super) replies: HashMap<u64, (Reply, SpaceId, usize)>,
     next_reply: u64,
     pub(super) ready: VecDeque<u32>,
     pub(super) dirty: Vec<u32>,
@@ -334,14 +334,9 @@ impl Driver {
         submission.quota = self.quotas.of(&submission.principal);
         let number = self.next_reply;
         self.next_reply += 1;
-        self.replies.insert(number, reply);
-        let messages = self.core.received_messages();
+        let (space, bytes) = (submission.principal.space, submission.payload.len());
+        self.replies.insert(number, (reply, space, bytes));
         self.core.handle_submission(self.now, number, &submission);
-        let messages = self.core.received_messages() - messages;
-        let space = submission.principal.space;
-        self.traffic
-            .of_shard(usize::from(self.id.0), space)
-            .add_received(messages, submission.payload.len());
     }
 
     /// Takes a connection over. One that core refuses is answered CONNACK 3 and dropped.

@@ -69,7 +69,11 @@ impl Driver {
             } else {
                 Err(ApiPublishError::Unavailable)
             };
-            if let Some(reply) = self.replies.remove(&number) {
+            if let Some((reply, space, bytes)) = self.replies.remove(&number) {
+                if result.is_ok() {
+                    let traffic = self.traffic.of_shard(usize::from(self.id.0), space);
+                    traffic.add_received(1, bytes);
+                }
                 // Who does not wait any more does not need to know.
                 let _ = reply.send(result);
             }

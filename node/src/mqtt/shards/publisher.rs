@@ -74,38 +74,34 @@ impl Publisher {
             confirmed,
             quota: None,
         };
-        self.submit(submission).await
-    }
-
-    /// As [`Self::publish`].
-    ///
-    /// # Errors
-    /// As [`Self::publish`].
-    pub async fn submit(&self, submission: Submission) -> Result<(), PublishError> {
-        let principal = submission.principal;
-        let units = (submission.payload.len() / UNIT + LEAST).min(UNITS);
-        let units = u32::try_from(units).map_err(|_| ApiPublishError::TooLarge)?;
-        let published = async {
-            let room = self.units.clone().acquire_many_owned(units).await;
-            let _room = room.map_err(|_| ApiPublishError::Unavailable)?;
-            let (reply, answer) = oneshot::channel();
-            self.shards.submit(submission, reply);
-            // A shard that is gone answers nothing: the node stops.
-            answer.await.unwrap_or(Err(ApiPublishError::Unavailable))
-        };
-        let result = timeout(PUBLISH_TIMEOUT, published).await;
-        let limit = match result {
-            Ok(Err(ApiPublishError::OverQuota)) => Some(PublishLimit::Rate),
-            Ok(Err(ApiPublishError::RetainedFull)) => Some(PublishLimit::Retained),
-            _ => None,
-        };
-        if let Some(limit) = limit {
-            self.report_refusal(&principal, limit);
-        }
-        match result {
+        match timeout(PUBLISH_TIMEOUT, self.submit(submission)).await {
             Ok(result) => Ok(result?),
             Err(_) => Err(PublishError::TimedOut),
         }
+    }
+
+    /// As [`Self::publish`], but without a time limit: repeating a message that is in progress would duplicate it.
+    ///
+    /// # Errors
+    /// If it may not be published, or this node does not serve.
+    pub async fn submit(&self, submission: Submission) -> Result<(), ApiPublishError> {
+        let principal = submission.principal;
+        let units = (submission.payload.len() / UNIT + LEAST).min(UNITS);
+        let units = u32::try_from(units).map_err(|_| ApiPublishError::TooLarge)?;
+        let room = self.units.acquire_many(units).await;
+        let _room = room.map_err(|_| ApiPublishError::Unavailable)?;
+        let (reply, answer) = oneshot::channel();
+        self.shards.submit(submission, reply);
+        // A shard that is gone answers nothing: the node stops.
+        let result = answer.await.unwrap_or(Err(ApiPublishError::Unavailable));
+        match result {
+            Err(ApiPublishError::OverQuota) => self.report_refusal(&principal, PublishLimit::Rate),
+            Err(ApiPublishError::RetainedFull) => {
+                self.report_refusal(&principal, PublishLimit::Retained);
+            }
+            _ => {}
+        }
+        result
     }
 
     fn report_refusal(&self, principal: &Principal, limit: PublishLimit) {

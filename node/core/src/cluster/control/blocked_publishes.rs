@@ -18,7 +18,8 @@ use crate::{
     protocol::codec::QoS,
     state::{
         persistent_sessions::SessionNumber,
-        replica::{LoggedPublish, Publisher, Refusal, Replica},
+        replica::{LoggedPublish, Outcome, Publisher, Refusal, Replica},
+        retained::RetainedMessage,
     },
     time::Moment,
 };
@@ -237,6 +238,35 @@ impl BlockedPublishes {
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         (!self.connections.is_empty()).then_some(self.next_check)
+    }
+}
+
+/// Answers [`crate::cluster::shard_messages::ControlRequest::Admit`].
+pub(super) fn admit(
+    context: &Context<'_>,
+    message: &LoggedPublish,
+    has_spools: bool,
+    must_retain: bool,
+) -> Outcome {
+    let state = context.state;
+    let can_retain = || {
+        let retained = RetainedMessage {
+            body: message.body.clone(),
+            qos: message.qos,
+        };
+        let limits = state.space_limits().retained;
+        let space = state.retained(message.space);
+        space.has_room(&message.topic, retained.bytes(), &limits)
+    };
+    if context.disks_full && (has_spools || message.grows()) {
+        Outcome::Refused(Refusal::DiskFull)
+    // The other half of the proposer takes what is admitted.
+    } else if context.proposer.is_half_full() || state.full_queue(message).is_some() {
+        Outcome::Refused(Refusal::Overloaded)
+    } else if must_retain && !can_retain() {
+        Outcome::Refused(Refusal::RetainedFull)
+    } else {
+        Outcome::Unchanged
     }
 }
 

@@ -512,3 +512,48 @@ fn on_full_disks_the_catalog_takes_only_what_adds_nothing() {
     let outcome = propose(Command::Change(Box::new(change)));
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
 }
+
+#[test]
+fn a_full_queue_refuses_an_admission_but_takes_what_was_admitted() {
+    let mut scenario = Scenario::begin();
+    let principal = scenario.subscriber.key.principal;
+    let message = LoggedPublish {
+        space: principal.space,
+        publisher: Publisher::Api(principal),
+        topic: TopicName::new("x/1").unwrap(),
+        body: Bytes::from_static(b"v").into(),
+        qos: QoS::AtLeastOnce,
+        path: DeliveryPath::Links(LogPosition(u64::MAX)),
+        packet_id: None,
+    };
+    let id = RequestId(1_000);
+    let admit = |scenario: &mut Scenario| {
+        let request = ControlRequest::Admit {
+            id,
+            message: message.clone(),
+            has_spools: false,
+            must_retain: false,
+        };
+        scenario.world.request(0, 1, request);
+        let mut events = std::mem::take(&mut scenario.world.nodes[0].events).into_iter();
+        events.find_map(|(_, event)| match event {
+            ShardEvent::PublishResult { outcome, .. } => Some(outcome),
+            _ => None,
+        })
+    };
+    assert_eq!(admit(&mut scenario), Some(Outcome::Unchanged));
+    scenario.set_disks(true);
+    assert_eq!(
+        admit(&mut scenario),
+        Some(Outcome::Refused(Refusal::DiskFull))
+    );
+    scenario.set_disks(false);
+    scenario.fill();
+    assert_eq!(
+        admit(&mut scenario),
+        Some(Outcome::Refused(Refusal::Overloaded))
+    );
+    let request = ControlRequest::PublishAdmitted { id, message };
+    scenario.world.request(0, 1, request);
+    assert_eq!(scenario.answered(), [(id.0, true)]);
+}

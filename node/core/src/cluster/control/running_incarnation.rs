@@ -10,7 +10,7 @@ use crate::{
     cluster::{
         control::{
             Context, Output,
-            blocked_publishes::BlockedPublishes,
+            blocked_publishes::{self, BlockedPublishes},
             changed_queues::ChangedQueues,
             delayed_answers::DelayedAnswers,
             dropped_messages::DroppedMessages,
@@ -244,6 +244,20 @@ impl RunningIncarnation {
                 let message = (shard, id, message);
                 self.blocked_publishes
                     .propose_or_block(context, self.incarnation, message);
+                Ok(())
+            }
+            ControlRequest::Admit {
+                id,
+                message,
+                has_spools,
+                must_retain,
+            } => {
+                let outcome = blocked_publishes::admit(context, &message, has_spools, must_retain);
+                context.send_to_shard(shard, ShardEvent::PublishResult { id, outcome });
+                Ok(())
+            }
+            ControlRequest::PublishAdmitted { id, message } => {
+                context.propose_publish(shard, id, message);
                 Ok(())
             }
             ControlRequest::WaitForAllNodes { id, index } => {

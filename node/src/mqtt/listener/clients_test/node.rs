@@ -379,7 +379,11 @@ impl Control {
                 self.table.index.0 += 1;
                 self.publish();
             }
-            ControlRequest::Publish { id, .. } => {
+            ControlRequest::Admit { id, .. } => {
+                let outcome = Outcome::Unchanged;
+                answer(ShardEvent::PublishResult { id, outcome });
+            }
+            ControlRequest::Publish { id, .. } | ControlRequest::PublishAdmitted { id, .. } => {
                 let outcome = Outcome::Done(LogPosition::new(self.table.index, 0));
                 answer(ShardEvent::PublishResult { id, outcome });
             }
