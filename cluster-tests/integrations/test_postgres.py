@@ -172,6 +172,24 @@ def test_a_batch_that_was_committed_but_not_confirmed_is_stored_once(postgres, b
     assert postgres.sql(f"SELECT max(seq), (SELECT last_value FROM {table}_seq_seq) FROM {table}") == [["10", "20"]]
 
 
+@pytest.mark.parametrize("end", ["pg_cancel_backend", "pg_terminate_backend"])
+def test_rows_that_the_synchronous_standby_lacks_stay_in_the_backlog(postgres, broker, table, end):
+    user = create_user(postgres)
+    create_table(postgres, table, user)
+    postgres.sql(f"ALTER USER {user} SET synchronous_commit = on")
+    integration = broker.integration(*flags(postgres, table, user=user))
+    broker.publish("t", [b"1"])
+    waiting = f"usename = '{user}' AND wait_event = 'SyncRep'"
+    ((first,),) = until("the commit waits", lambda: backends(postgres, waiting), WAIT, 0.1)
+    postgres.sql(f"SELECT {end}({first})")
+    again = f"{waiting} AND pid <> {first}"
+    until("the retry ends or waits", lambda: integration.status().delivered or backends(postgres, again), WAIT, 0.1)
+    assert (integration.status().backlog_messages, payloads(postgres, table)) == (1, [b"1"])
+
+    postgres.sql(f"ALTER USER {user} RESET synchronous_commit; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {again}")
+    assert integration.wait_drained().delivered == 1
+
+
 def test_a_dropped_table_is_created_again_and_a_closed_connection_is_no_fault(postgres, broker, table):
     integration = broker.integration(*flags(postgres, table))
     broker.publish("t", [b"1"])

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use mainstay_outbound::ConnectError;
 use tokio::time::timeout;
 use tokio_postgres::{
-    Client,
+    AsyncMessage, Client,
     error::{DbError, Severity},
     tls::MakeTlsConnect,
 };
@@ -38,6 +38,8 @@ pub(super) struct Connection {
     client: Client,
     driver: Box<Driver>,
     budget: ReadBudget,
+    /// The server has warned that a commit did not wait for its synchronous standby.
+    is_unreplicated: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +55,12 @@ pub(super) enum Error {
     LoginTimeout,
     #[error("the connection to PostgreSQL was lost: {0}")]
     Lost(String),
-    #[error("PostgreSQL did not respond within {} s", STATEMENT_TIMEOUT.as_secs())]
+    #[error("PostgreSQL did not respond within {} s; check for locks, and that its synchronous standby is connected", STATEMENT_TIMEOUT.as_secs())]
     StatementTimeout,
+    #[error("PostgreSQL stopped waiting for its synchronous standby, which may lack the rows")]
+    Unreplicated,
+    #[error("cannot wait for the synchronous standby; grant EXECUTE on pg_logical_emit_message: {}", describe_response(.0))]
+    AwaitStandby(Box<DbError>),
     #[error("PostgreSQL refused the insert: {}", describe_response(.0))]
     Statement(Box<DbError>),
     #[error("the table is missing and cannot be created: {}", describe_response(.0))]
@@ -78,6 +84,7 @@ impl Connection {
             client,
             driver: Box::new(driver),
             budget,
+            is_unreplicated: false,
         })
     }
 
@@ -99,6 +106,9 @@ impl Connection {
             let _ = timeout(CANCEL_TIMEOUT, Box::pin(self.cancel(server))).await;
             return Err(Error::StatementTimeout);
         };
+        if result.is_ok() && std::mem::take(&mut self.is_unreplicated) {
+            return Err(Error::Unreplicated);
+        }
         result.map_err(|error| match error.as_db_error() {
             Some(response)
                 if !matches!(
@@ -120,8 +130,11 @@ impl Connection {
         let mut response = pin!(self.client.execute_typed(statement, parameters));
         let failure = async {
             loop {
-                // Notices are discarded: they may quote payloads.
+                // Notices are not shown: they may quote payloads.
                 match poll_fn(|cx| self.driver.poll_message(cx)).await {
+                    Some(Ok(AsyncMessage::Notice(notice))) => {
+                        self.is_unreplicated |= notice.routine() == Some("SyncRepWaitForLSN");
+                    }
                     Some(Ok(_)) => {}
                     Some(Err(error)) => return error,
                     // Only after the client is dropped.

@@ -34,6 +34,10 @@ pub(crate) const LIMITS: TargetLimits = TargetLimits {
     request_bytes: 1 << 20,
 };
 
+const HAS_STANDBY: &str = "SELECT WHERE current_setting('synchronous_standby_names', true) <> ''";
+/// A transaction that writes to the WAL and to no table. Every user may call the function by default.
+const AWAIT_STANDBY: &str = "SELECT pg_logical_emit_message(true, 'mainstay', ''::text)";
+
 pub(crate) struct Postgres {
     server: Server,
     table: Table,
@@ -74,7 +78,10 @@ impl Postgres {
         mut connection: Connection,
         messages: &[Message],
     ) -> Result<u64, Error> {
-        let result = self.insert(&mut connection, messages).await;
+        let mut result = self.insert(&mut connection, messages).await;
+        if matches!(result, Ok(0)) {
+            result = self.await_standby(&mut connection).await.map(|()| 0);
+        }
         // After any other error, a new connection may reach another server, such as a promoted standby.
         if result.as_ref().err().is_none_or(is_rejection) && connection.is_reusable() {
             *self.idle() = Some(connection);
@@ -108,6 +115,21 @@ impl Postgres {
         connection
             .execute(server, self.table.insert(), &parameters)
             .await
+    }
+
+    /// An earlier attempt may have committed the rows on the primary alone, and an insert that writes nothing does not
+    /// wait for the standby. A later commit does, and the standby receives commits in order.
+    async fn await_standby(&self, connection: &mut Connection) -> Result<(), Error> {
+        let waited = async {
+            if connection.execute(&self.server, HAS_STANDBY, &[]).await? > 0 {
+                connection.execute(&self.server, AWAIT_STANDBY, &[]).await?;
+            }
+            Ok(())
+        };
+        waited.await.map_err(|error| match error {
+            Error::Statement(error) => Error::AwaitStandby(error),
+            error => error,
+        })
     }
 
     fn idle(&self) -> MutexGuard<'_, Option<Connection>> {
