@@ -1,7 +1,8 @@
-"""Failing webhooks cost a node bounded memory, and delay no other integration. The benchmarks measure the latency."""
+"""Failing webhooks cost a node bounded memory and delay no other integration, and a URL that loses messages gets a warning."""
 
 import contextlib
 
+import pytest
 from servers.webhook import Webhook
 from source import Broker
 from support.cluster import Cluster
@@ -47,3 +48,11 @@ def test_memory_is_bounded_and_another_integration_delivers():
         print(f"memory grew by {growth / MB:.0f} MB")
         assert growth < MAX_GROWTH_BYTES
         assert not cluster.panics()
+
+
+@pytest.mark.parametrize(("query", "is_warned"), [("", True), ("?tag=live", True), ("?tag=live&integration=raw", False)])
+def test_a_yandex_cloud_function_without_raw_mode_gets_a_warning(cluster, query, is_warned):
+    # The command has no name, so it creates nothing that could call the URL.
+    code, _, err = cluster.run("iot", "integration", "create", "--webhook", f"https://functions.yandexcloud.net/id{query}")
+    assert code != 0 and "name the integration" in err, err
+    assert ("warning: without ?integration=raw" in err) == is_warned

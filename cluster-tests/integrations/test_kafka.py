@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 from integration import Integration
-from servers.kafka import PASSWORD, USERNAME, Kafka
+from servers.kafka import MAX_REQUEST_BYTES, PASSWORD, USERNAME, Kafka
 from source import new_api, unique
 from support.client5 import Client5
 from support.polling import until
@@ -189,6 +189,24 @@ def test_the_sample_names_its_partition_and_offset(kafka, broker):
     result = broker.integration(*kafka.flags(topic)).cli("test")
     assert result["response"] == f"stored in the Kafka topic {topic}, partition 0, offset 0"
     assert len(kafka.records(topic)) == 1
+
+
+def test_requests_keep_to_their_limit_after_encoding(kafka, cluster, broker):
+    topic = new_topic(kafka, partitions=4)
+    create = ["iot", "integration", "create", "--name", "small", *broker.flags, *kafka.flags(topic)]
+    code, _, err = cluster.run(*create, "--max-request-bytes", "1000")
+    assert code != 0 and "kafka.max_request_bytes: expected at least 16384" in err, err
+    integration = broker.integration(*kafka.flags(topic), "--max-request-bytes", str(MAX_REQUEST_BYTES))
+    integration.cli("pause")
+    # JSON has six bytes for each of these. The first fills a request, and the second exceeds it.
+    broker.publish("t", [b"\1" * 174_200, b"\1" * 174_500, b"after"])
+    # One request of the forwarder, and three times the limit.
+    for _ in range(5):
+        broker.publish("t", [b"\1" * 20_000] * 5)
+    integration.cli("resume")
+    status = integration.wait_drained()
+    assert (status.delivered, status.dead_letters, len(kafka.records(topic))) == (27, 1, 27)
+    assert "--max-request-bytes" in integration.dead_letters()[0]["error"]
 
 
 def test_a_record_that_is_too_large_fails_alone_and_can_be_replayed(kafka, broker):

@@ -31,6 +31,8 @@ START_SECONDS = 180
 WAIT = 60
 
 TOPIC = "events"
+# The broker closes the connection at a larger request, as Azure Event Hubs does.
+MAX_REQUEST_BYTES = 1_046_528
 USERNAME, PASSWORD = "mainstay", "Kafka-password-1"
 
 PROPERTIES = """\
@@ -59,6 +61,7 @@ offsets.topic.num.partitions=1
 log.cleaner.dedupe.buffer.size=4194304
 num.network.threads=1
 num.io.threads=2
+socket.request.max.bytes={max_request}
 """
 
 
@@ -215,6 +218,7 @@ class Kafka:
         self._properties.write_text(PROPERTIES.format(
             directory=self._directory, plain=self.plain, sasl=self.sasl, mutual=self.mutual, controller=self._controller,
             security="org.apache.kafka.common.security", username=USERNAME, password=PASSWORD,
+            max_request=MAX_REQUEST_BYTES,
         ))
         users = [f"--add-scram=SCRAM-SHA-{bits}=[name={USERNAME},password={PASSWORD}]" for bits in (256, 512)]
         storage = ["kafka.tools.StorageTool", "format", "--config", str(self._properties)]

@@ -33,6 +33,10 @@ impl Batch {
         self.is_closed
     }
 
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+    }
+
     /// Returns whether the record was added. One that may be too large is sent alone, so that it fails alone.
     pub(super) fn push(&mut self, size: usize) -> bool {
         let may_be_too_large = size > self.accepted;

@@ -35,6 +35,11 @@ const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 const MAX_RECORD_BYTES: usize = 32 * 1024 * 1024;
 /// What `Record::estimated_size` adds for the batch, beside the topic's name.
 const ESTIMATED_BATCH_BYTES: usize = 64;
+/// Upper bounds of the headers of a request, with its client ID and topic, and of those of each partition's batch in it.
+const REQUEST_HEADER_BYTES: usize = 512;
+const BATCH_HEADER_BYTES: usize = 128;
+/// Below the lowest request limit of a known server, that of Azure Event Hubs.
+const LARGE_REQUEST_BYTES: usize = 1_000_000;
 
 /// It must not be used again after a fault, or after [`Self::produce`] was cancelled: records may still be queued.
 pub(super) struct Producer {
@@ -120,6 +125,7 @@ impl Producer {
         let partitions = self.count_partitions().await?;
         let batches = self.batches(messages, partitions, &mut outcome);
         let largest = batches.iter().map(|batch| batch.bytes).max().unwrap_or(0);
+        let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
         let before = self.client.metrics();
         let unsplit = before.producer.batches_sent + batches.len() as u64;
 
@@ -139,7 +145,7 @@ impl Producer {
             .wait(before.connections.throttle_delay_ms, on_throttle)
             .await
         {
-            outcome.fault = Some(self.describe_silence().await);
+            outcome.fault = Some(self.describe_silence(bytes).await);
             abort(&self.client).await;
         }
 
@@ -183,7 +189,7 @@ impl Producer {
             .max(1))
     }
 
-    /// Records that no Kafka would take are rejected here.
+    /// All of them together fit into one request. Records that never would are rejected here.
     fn batches(
         &self,
         messages: &[Message],
@@ -193,6 +199,8 @@ impl Producer {
         let (topic, integration) = (self.settings.topic(), &self.settings.context().integration);
         let mut encoder = Encoder::new(topic, self.settings.format());
         let mut batches = BTreeMap::new();
+        let max_request = self.settings.max_request_bytes().unwrap_or(usize::MAX);
+        let mut request_bytes = REQUEST_HEADER_BYTES;
         for (index, message) in messages.iter().enumerate() {
             let source = message.record();
             // Java's default partitioner.
@@ -209,7 +217,21 @@ impl Producer {
                 .partition(partition);
             let size =
                 record.estimated_size() - topic.len() - ESTIMATED_BATCH_BYTES - MAX_DELTA_BYTES;
-            if size > MAX_RECORD_BYTES {
+            let added = size
+                + MAX_DELTA_BYTES
+                + if records.is_empty() {
+                    BATCH_HEADER_BYTES
+                } else {
+                    0
+                };
+            let alone = REQUEST_HEADER_BYTES + BATCH_HEADER_BYTES + size + MAX_DELTA_BYTES;
+            if alone > max_request {
+                let reason = format!(
+                    "the record needs a request of {alone} bytes, and the limit is {max_request}; \
+                     raise --max-request-bytes if the server allows"
+                );
+                outcome.rejected.push((index, reason));
+            } else if size > MAX_RECORD_BYTES {
                 let reason = format!(
                     "the record is too large: {size} bytes, and the limit is {MAX_RECORD_BYTES}"
                 );
@@ -218,7 +240,10 @@ impl Producer {
                 outcome
                     .rejected
                     .push((index, format!("not a valid Kafka record: {error}")));
+            } else if request_bytes + added > max_request {
+                batch.close();
             } else if batch.push(size) {
+                request_bytes += added;
                 records.push((index, record));
             }
         }
@@ -256,7 +281,7 @@ impl Producer {
     }
 
     /// krafka is still retrying and has reported nothing, but each retry has refreshed its metadata.
-    async fn describe_silence(&self) -> String {
+    async fn describe_silence(&self, request_bytes: usize) -> String {
         let partitions = match self.client.partitions_for(self.settings.topic()).await {
             Ok(partitions) => partitions,
             Err(error @ KrafkaError::Broker { .. }) => return self.describe(&error),
@@ -274,6 +299,11 @@ impl Producer {
             let (number, in_sync, all) = (one.partition, one.isr.len(), one.replicas.len());
             format!(
                 "partition {number} has {in_sync} of {all} replicas in sync; check its brokers and min.insync.replicas"
+            )
+        } else if request_bytes > LARGE_REQUEST_BYTES {
+            format!(
+                "the server may close the connection at a request of {request_bytes} bytes; set --max-request-bytes to \
+                 its limit, or check that its brokers are reachable at their advertised.listeners"
             )
         } else {
             "check that its brokers run, and are reachable at their advertised.listeners".into()

@@ -24,6 +24,8 @@ use crate::{
 };
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A lower limit is probably a mistake, and would turn the backlog into dead letters.
+const MIN_REQUEST_BYTES: i64 = 16 * 1024;
 
 /// A valid target.
 pub(super) struct Settings {
@@ -51,6 +53,12 @@ impl Settings {
         if Format::try_from(target.format).is_err() {
             return Err(InvalidTarget::new("kafka.format", "expected JSON or RAW"));
         }
+        if (1..MIN_REQUEST_BYTES).contains(&target.max_request_bytes) {
+            let found = target.max_request_bytes;
+            let problem =
+                format!("expected at least {MIN_REQUEST_BYTES}, or 0 for no limit, found {found}");
+            return Err(InvalidTarget::new("kafka.max_request_bytes", problem));
+        }
         check_login(target)?;
         if target.tls.is_some() {
             tls::client_config(target.tls.as_ref(), "kafka.tls")?;
@@ -71,6 +79,11 @@ impl Settings {
 
     pub(super) fn format(&self) -> Format {
         self.target.format()
+    }
+
+    pub(super) fn max_request_bytes(&self) -> Option<usize> {
+        let bytes = usize::try_from(self.target.max_request_bytes).ok();
+        bytes.filter(|bytes| *bytes > 0)
     }
 
     pub(super) fn is_idempotent(&self) -> bool {

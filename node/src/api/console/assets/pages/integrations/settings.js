@@ -29,7 +29,15 @@ const TLS = [
 /** @type {Record<import("./model.js").TargetKind, {address: Setting[], security: Setting[]}>} */
 const TARGETS = {
   webhook: {
-    address: [{ path: "url", label: "URL", example: "https://example.org/iot", required: true }],
+    address: [
+      {
+        path: "url",
+        label: "URL",
+        example: "https://example.org/iot",
+        hint: "For a Yandex Cloud function, add ?integration=raw.",
+        required: true,
+      },
+    ],
     security: [
       { path: "bearerToken", label: "Bearer token", type: "secret" },
       USERNAME,
@@ -53,6 +61,7 @@ const TARGETS = {
         ],
       },
       { path: "disableIdempotence", label: "Disable the idempotent producer", type: "flag" },
+      { path: "maxRequestBytes", label: "Request limit in bytes", type: "number", hint: "For Azure Event Hubs: 1046528." },
     ],
     security: [
       {
@@ -84,6 +93,7 @@ const TARGETS = {
       { path: "inboundTopics", label: "Inbound topic filters", type: "lines", hint: "What to fetch from the other broker." },
       { path: "localPrefix", label: "Local prefix" },
       { path: "remotePrefix", label: "Remote prefix", hint: "Replaces the local prefix of a topic on the other broker." },
+      { path: "maxMessagesPerSecond", label: "Outbound messages per second", type: "number", hint: "Default: no limit." },
     ],
     security: [{ path: "clientId", label: "Client ID" }, USERNAME, PASSWORD, ...TLS],
   },
