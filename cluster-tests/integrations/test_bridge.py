@@ -1,16 +1,19 @@
 """The MQTT bridge, against a real Mosquitto and against a second Mainstay."""
 
+import base64
 import contextlib
 import json
+import os
 import signal
 import subprocess
+import time
 
 import pytest
 from integration import WAIT
 from servers.mosquitto import Mosquitto
 from servers.mqtt_relay import MqttRelay
-from source import PASSWORD, Broker, Registry, unique
-from support import packets
+from source import PASSWORD, Broker, Registry, new_api, unique
+from support import admin, packets
 from support.client import Mqtt
 from support.client5 import Client5
 from support.cluster import Cluster
@@ -76,6 +79,10 @@ def subscribed(client, *filters):
 def wait_subscribed(mosquitto, integration, remote_filter, times=1):
     line = f"mainstay-{integration.id} 1 {remote_filter}\n"
     until(lambda: f"{line!r} in {mosquitto.log()}", lambda: mosquitto.log().count(line) >= times, WAIT)
+
+
+def refused_inbound(cluster):
+    return admin.counted(cluster.nodes[0], "mainstay_integration_inbound_messages_total", "result").get("refused", 0)
 
 
 def failure_of_test(integration):
@@ -352,7 +359,117 @@ def test_outbound_goes_on_while_inbound_waits_and_overflows(mosquitto, closing):
         full.cli("delete")
         messages = broker.client("backend", clean=False).receive_until(numbered(count)[-1] + padding)
         assert firsts(payload.rstrip() for payload in payloads(messages)) == numbered(count)
-        assert len(relay.levels) == 2 and integration.status().last_error == ""
+        error = integration.status().last_error
+        assert len(relay.levels) == 2 and (error == "" or error.startswith("inbound messages wait"))
+
+
+# --- One inbound message delays only itself
+
+
+def test_a_disabled_device_loses_its_messages_and_a_disabled_registry_none(cluster, registry, mosquitto, closing):
+    relay, disabled, other = closing(MqttRelay(mosquitto.address)), registry.device(), registry.device()
+    subscribed(registry.client("backend", clean=False), "$devices/+/events").disconnect()
+    integration = registry.integration("--mqtt", relay.url, "--inbound-topic", "$devices/+/events")
+    wait_subscribed(mosquitto, integration, "$devices/+/events")
+    remote, before = remote_client(mosquitto), refused_inbound(cluster)
+    cluster.iot("device", "disable", disabled.id)
+    remote.publish(disabled.topic, "dropped")
+    remote.publish(other.topic, "first")
+    until("both are acknowledged", lambda: relay.to_broker[PUBACK] == 2, WAIT)
+    assert refused_inbound(cluster) == before + 1
+
+    cluster.iot("registry", "disable", registry.id)
+    remote.publish(other.topic, "second")
+    until("the bridge has it", lambda: relay.from_broker[PUBLISH] == 3, WAIT)
+    cluster.iot("registry", "enable", registry.id)
+    assert payloads(registry.client("backend", clean=False).receive_until("second")) == [b"first", b"second"]
+    assert refused_inbound(cluster) == before + 1
+
+
+def test_a_full_queue_under_hold_causes_no_copies_and_shows_in_the_status(mosquitto):
+    with Cluster(1, environment=os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES": "1000"}) as cluster, Broker(cluster) as broker:
+        cluster.iot("broker", "add-labels", broker.id, "--labels", "mainstay-full-queue=hold")
+        subscribed(broker.client("offline", clean=False), "in/held").disconnect()
+        broker.publish("in/held", numbered(1_000))
+        plain, member = subscribed(broker.client(), "in/#"), subscribed(broker.client(), "$share/g/in/#")
+        integration = broker.integration(*mosquitto.flags(), "--inbound-topic", "in/#")
+        wait_subscribed(mosquitto, integration, "in/#")
+        command = {"topic": "in/held", "data": base64.b64encode(b"refused").decode()}
+        assert new_api(cluster).call("POST", f"/iot-broker/v1/brokers/{broker.id}/publish", command)[0] == 503
+        remote = remote_client(mosquitto)
+        remote.publish("in/held", "held")
+        for payload in numbered(300):
+            remote.publish("in/other", payload)
+        for subscriber in plain, member:
+            assert payloads(subscriber.receive(300)) == numbered(300)
+
+        assert "consume or delete that backlog" in integration.wait_error("holds publishers").last_error
+        assert payloads(broker.client("offline", clean=False).receive_until("held")) == [*numbered(1_000), b"held"]
+        integration.wait("it recovers", lambda status: status.state == "RUNNING")
+        remote.publish("in/held", "last")
+        for subscriber in plain, member:
+            assert payloads(subscriber.receive_until("last")) == [b"held", b"last"]
+
+
+def test_a_message_beyond_the_retained_limit_reaches_a_group_once(mosquitto):
+    with Cluster(1, environment=os.environ | {"MAINSTAY_LIMITS_SPACE_RETAINED_TOPICS": "1"}) as cluster, Broker(cluster) as broker:
+        broker.client().publish("other", "retained", retain=True)
+        subscribers = [subscribed(broker.client(), name) for name in ("in", "$share/g/in")]
+        wait_subscribed(mosquitto, broker.integration(*mosquitto.flags(), "--inbound-topic", "in"), "in")
+        remote = remote_client(mosquitto)
+        remote.publish("in", "not retained", retain=True)
+        remote.publish("in", "last")
+        for subscriber in subscribers:
+            assert payloads(subscriber.receive_until("last")) == [b"not retained", b"last"]
+
+
+@pytest.mark.parametrize(("level", "topic", "size", "properties"), [
+    (5, "in/a", 0, {"response_topic": "wildcard"}),
+    (BRIDGE_311, "in/wildcard", 0, {}),
+    (BRIDGE_311, "in/a", 17 << 20, {}),
+], ids=["property", "topic", "size"])
+def test_an_invalid_inbound_message_is_dropped_and_counted(cluster, broker, mosquitto, closing, level, topic, size, properties):
+    relay, subscriber = closing(MqttRelay(mosquitto.address, REFUSED[level])), subscribed(broker.client(), "#")
+    relay.replaces[b"wildcard"] = b"reply/#"
+    wait_subscribed(mosquitto, broker.integration("--mqtt", relay.url, "--inbound-topic", "in/#"), "in/#")
+    remote, before = client5(mosquitto.address), refused_inbound(cluster)
+    remote.publish(topic, b"x" * size, **properties)
+    remote.publish("in/a", "next")
+    assert payloads(subscriber.receive()) == [b"next"]
+    until("both are acknowledged", lambda: relay.to_broker[PUBACK] == 2, WAIT)
+    assert (refused_inbound(cluster), relay.levels) == (before + 1, [level])
+
+
+# --- Remotes with limits
+
+
+@pytest.mark.parametrize("closes", [1, 2, 5])
+def test_a_closed_login_does_not_downgrade_the_protocol(broker, mosquitto, closing, closes):
+    relay = closing(MqttRelay(mosquitto.address))
+    relay.closes = closes
+    integration = broker.integration("--mqtt", relay.url)
+    broker.publish("t", ["one"])
+    integration.wait_drained()
+    assert relay.levels[-1] == 5
+
+
+def test_a_subscribe_has_at_most_8_filters(broker, mosquitto, closing):
+    relay, filters = closing(MqttRelay(mosquitto.address)), [f"filter/{number}" for number in range(11)]
+    integration = broker.integration("--mqtt", relay.url, *(word for name in filters for word in ("--inbound-topic", name)))
+    for name in filters:
+        wait_subscribed(mosquitto, integration, name)
+    assert "granted the subscriptions" in json.dumps(integration.cli("test"))
+    assert [body.count(b"filter/") for body in relay.subscribes] == [8, 3, 8, 3]
+
+
+def test_outbound_messages_keep_to_the_maximum_rate(broker, mosquitto):
+    integration = broker.integration(*mosquitto.flags(), "--max-rate", "50")
+    started = time.monotonic()
+    broker.publish("t", numbered(101))
+    assert integration.wait_drained().last_error == ""
+    assert time.monotonic() - started >= 1.95
+    assert payloads(mosquitto.received()) == numbered(101)
+    assert "max_messages_per_second" not in integration.cli("update", "--clear", "max-rate")["target"]["mqtt"]
 
 
 # --- A fleet moves device by device
@@ -508,7 +625,7 @@ def test_changed_filters_take_effect_in_the_old_session(broker, mosquitto):
     integration.cli("update", "--inbound-topic", "kept", "--inbound-topic", "added")
     assert payloads(subscriber.receive()) == [b"added"]
     # More than the bridge's Receive Maximum, so the last arrives only if these are acknowledged.
-    for payload in numbered(300):
+    for payload in numbered(4_200):
         remote.publish("removed", payload)
     remote.publish("kept", "last")
     assert payloads(subscriber.receive_until("last")) == [b"last"]

@@ -1,4 +1,4 @@
-"""A relay in front of an MQTT broker, which makes it look like an older one, or loses its acknowledgements."""
+"""A relay in front of an MQTT broker, which makes it look like an older or faulty one."""
 
 import collections
 import contextlib
@@ -24,6 +24,11 @@ class MqttRelay:
         self._sockets: list[socket.socket] = []
         self.url = f"mqtt://127.0.0.1:{self._listener.getsockname()[1]}"
         self.drops_pubacks = False
+        # So many of the next logins are closed without a response.
+        self.closes = 0
+        # Bytes in the broker's packets, and what replaces them.
+        self.replaces: dict[bytes, bytes] = {}
+        self.subscribes: list[bytes] = []
         self.levels: list[int] = []
         self.to_broker: collections.Counter[int] = collections.Counter()
         self.from_broker: collections.Counter[int] = collections.Counter()
@@ -49,6 +54,9 @@ class MqttRelay:
             wire = Wire(client)
             if not (connect := wire.read(10)):
                 return
+            if self.closes:
+                self.closes -= 1
+                return
             if connect[1][LEVEL] in self._refused_levels:
                 client.sendall(UNACCEPTABLE_VERSION)
                 return
@@ -66,6 +74,11 @@ class MqttRelay:
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while True:
                 if found := source.read(60):
+                    if counts is self.from_broker:
+                        for old, new in self.replaces.items():
+                            found = (found[0], found[1].replace(old, new))
+                    elif found[0] == packets.SUBSCRIBE:
+                        self.subscribes.append(found[1])
                     if not (self.drops_pubacks and counts is self.from_broker and found[0] == packets.PUBACK):
                         sink.sendall(packets.packet(*found))
                     counts[found[0] & 0xF0] += 1

@@ -1,19 +1,17 @@
 //! Publishes the messages that a bridge fetches from another broker.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
     protocol::codec::QoS,
-    shard::{ApiPublishError, Bridged, InboundAction, Submission},
+    shard::{Bridged, InboundAction, Submission},
     state::integrations::Integration,
 };
-use mainstay_targets::{InboundMessage, LocalNode, Unpublishable};
+use mainstay_targets::{InboundMessage, LocalNode, Postponed};
 use tokio::sync::watch;
 
 use crate::{cluster::control, integrations::metrics, mqtt::shards::Publisher, runtime::logging};
-
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Inbound {
@@ -28,48 +26,58 @@ impl LocalNode for Inbound {
         self.errors.send_replace(error);
     }
 
-    fn publish(&self, message: InboundMessage) -> BoxFuture<'_, Result<(), Unpublishable>> {
+    fn publish<'a>(
+        &'a self,
+        message: &'a mut InboundMessage,
+    ) -> BoxFuture<'a, Result<(), Postponed>> {
         Box::pin(async move {
-            let result = self.submit(&message).await;
-            metrics::count_inbound(result.is_ok());
-            result.map_err(|error| {
-                if let Some(left_out) = logging::client_line() {
-                    let (integration, topic) = (self.integration.id, message.topic);
-                    tracing::warn!(%integration, ?topic, %error, left_out, "a message from a bridge is dropped");
+            let mut submission = self.submission(message);
+            while let Err(error) = self.publisher.submit(submission.clone()).await {
+                let action = submission.handle_refusal(error, self.control.state().catalog());
+                match action {
+                    InboundAction::Drop => {
+                        self.count_dropped(Some(&message.topic), &error);
+                        return Ok(());
+                    }
+                    InboundAction::Resubmit => {
+                        if let Some(bridged) = &submission.bridged {
+                            (message.retain, message.is_spooled) =
+                                (bridged.retain, bridged.is_spooled);
+                        }
+                    }
+                    InboundAction::Wait(why) => return Err(Postponed(why)),
                 }
-                Unpublishable
-            })
+            }
+            metrics::count_inbound(true);
+            Ok(())
         })
+    }
+
+    fn count_dropped(&self, topic: Option<&str>, error: &dyn fmt::Display) {
+        metrics::count_inbound(false);
+        if let Some(left_out) = logging::client_line() {
+            let integration = self.integration.id;
+            tracing::warn!(%integration, topic, %error, left_out, "a message from a bridge is dropped");
+        }
     }
 }
 
 impl Inbound {
-    /// Fails only if a retry cannot help.
-    async fn submit(&self, message: &InboundMessage) -> Result<(), ApiPublishError> {
-        let principal = Submission::publisher_of(self.integration.space, &message.topic);
+    fn submission(&self, message: &InboundMessage) -> Submission {
         let bridged = Bridged {
             spool: self.integration.spool,
             retain: message.retain,
             properties: message.properties.clone(),
             expiry: message.expiry,
-            is_spooled: false,
+            is_spooled: message.is_spooled,
         };
-        let mut submission = Submission {
-            principal,
+        Submission {
+            principal: Submission::publisher_of(self.integration.space, &message.topic),
             topic: message.topic.clone(),
             payload: message.payload.clone(),
             confirmed: message.qos != QoS::AtMostOnce,
             quota: None,
             bridged: Some(Box::new(bridged)),
-        };
-        while let Err(error) = self.publisher.submit(submission.clone()).await {
-            let action = submission.handle_refusal(error, self.control.state().catalog());
-            match action {
-                InboundAction::Drop => return Err(error),
-                InboundAction::Resubmit => {}
-                InboundAction::Wait(_) => tokio::time::sleep(RETRY_PAUSE).await,
-            }
         }
-        Ok(())
     }
 }

@@ -81,6 +81,17 @@ pub fn check(target: &Target, context: SinkContext) -> Result<(), InvalidTarget>
     open(target, context).map(drop)
 }
 
+/// The first field that is set and that a node of release 0.3 would ignore.
+pub fn setting_of_0_4(target: &Target) -> Option<&'static str> {
+    match &target.kind {
+        Some(Kind::Kafka(kafka)) if kafka.max_request_bytes != 0 => Some("kafka.max_request_bytes"),
+        Some(Kind::Mqtt(mqtt)) if mqtt.max_messages_per_second != 0 => {
+            Some("mqtt.max_messages_per_second")
+        }
+        _ => None,
+    }
+}
+
 /// Who gets the target's secrets, as a text to compare: its scheme, hosts and ports. The path of a webhook counts too, since
 /// the functions of different owners share a host.
 pub fn destination(target: &Target) -> String {

@@ -18,6 +18,8 @@ mod webhook;
 
 mod kinds;
 
-pub use kinds::{DeliveryDefaults, check, decode, defaults, destination, encode, limits, open};
-pub use sink::{InboundMessage, InvalidTarget, LocalNode, Sink, SinkContext, Unpublishable};
+pub use kinds::{
+    DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
+};
+pub use sink::{InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext};
 pub use webhook::{Download, InvalidDownload};

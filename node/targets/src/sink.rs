@@ -37,18 +37,24 @@ pub struct SinkContext {
 
 /// The node, as [`Sink::run`] sees it.
 pub trait LocalNode: fmt::Debug + Send + Sync {
-    /// Why there is no connection, for the integration's status; `None` when there is one again.
+    /// Why there is no connection or no progress, for the integration's status; `None` when that has ended.
     fn set_connection_error(&self, error: Option<String>);
 
     /// The protocol of the last login, for the integration's status.
     fn set_protocol(&self, _protocol: &'static str) {}
 
-    /// Publishes in the integration's registry or broker. Returns when a PUBACK would be sent, and waits for as long as the
-    /// node cannot take the message. Calls for one topic must not overlap, or their order is lost.
+    /// One attempt to publish in the integration's registry or broker. Returns when a PUBACK would be sent, or when the
+    /// message is dropped, counted and logged. Attempts for one topic must not overlap, or their order is lost.
     ///
     /// # Errors
-    /// The message can never be published here. It is counted and logged already.
-    fn publish(&self, message: InboundMessage) -> BoxFuture<'_, Result<(), Unpublishable>>;
+    /// The node cannot take the message now. The next attempt must be with the message as this one has left it.
+    fn publish<'a>(
+        &'a self,
+        message: &'a mut InboundMessage,
+    ) -> BoxFuture<'a, Result<(), Postponed>>;
+
+    /// Counts and logs an inbound message that the sink itself drops.
+    fn count_dropped(&self, topic: Option<&str>, why: &dyn fmt::Display);
 }
 
 #[derive(Clone)]
@@ -61,11 +67,13 @@ pub struct InboundMessage {
     /// Both as in [`mainstay_core::protocol::body::BodyRef`].
     pub properties: Bytes,
     pub expiry: Option<u32>,
+    /// As in [`mainstay_core::shard::Bridged`]; `false` at first.
+    pub is_spooled: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message cannot be published in this registry or broker")]
-pub struct Unpublishable;
+/// The cause, and the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Postponed(pub &'static str);
 
 /// A setting of a target that is not valid. It never quotes a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -16,8 +16,8 @@ use mainstay_core::{
     protocol::{
         body::BodyRef,
         codec::{
-            ConnackCode, Connect, Packet, PacketId, Properties, PropertyId, PublishHead,
-            PublishProperties, QoS, SubscriptionOptions, Version, encode_connect,
+            self, ConnackCode, Connect, Kind, Packet, PacketId, Properties, PropertyId,
+            PublishHead, PublishProperties, QoS, SubscriptionOptions, Version, encode_connect,
             encode_disconnect, encode_pingreq, encode_puback, encode_publish, encode_subscribe,
             encode_subscribe5, frame,
         },
@@ -53,6 +53,8 @@ pub struct Connection {
     input: Vec<u8>,
     /// Bytes of `input` that were returned as packets.
     consumed: usize,
+    /// Bytes of a skipped packet that have not arrived yet.
+    skipping: usize,
     output: Vec<u8>,
     /// Bytes of `output` that the stream has taken.
     written: usize,
@@ -84,6 +86,15 @@ pub struct OutgoingMessage<'a> {
     pub body: BodyRef<'a>,
 }
 
+/// See [`Connection::skip_publish`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkippedPublish {
+    /// With its packet ID at QoS 1, which is still to be acknowledged.
+    Done(Option<PacketId>),
+    /// Its packet ID has not arrived yet.
+    Incomplete,
+}
+
 impl Connection {
     /// Logs in on a new stream. The keep-alive must not be 0.
     ///
@@ -97,6 +108,7 @@ impl Connection {
             has_session: false,
             input: Vec::new(),
             consumed: 0,
+            skipping: 0,
             output: Vec::new(),
             written: 0,
             next_id: PacketId::MIN,
@@ -228,6 +240,32 @@ impl Connection {
         Ok(Some(packet))
     }
 
+    /// Passes over the packet that [`Self::next_packet`] has refused as malformed or too large. `None` unless it is a PUBLISH
+    /// at QoS 0, or at QoS 1 with a packet ID.
+    pub fn skip_publish(&mut self) -> Option<SkippedPublish> {
+        let input = &self.input[self.consumed..];
+        let first = input
+            .first()
+            .filter(|first| *first >> 4 == Kind::Publish as u8)?;
+        let len = match frame(input, MAX_PACKET) {
+            Ok(found) => found?.len,
+            Err(codec::Error::PacketTooLarge { len, .. }) => len,
+            Err(_) => return None,
+        };
+        let arrived = &input[..len.min(input.len())];
+        let id = match QoS::from_bits((first >> 1) & 0b11)? {
+            QoS::AtMostOnce => None,
+            QoS::AtLeastOnce => match number_after_topic(arrived) {
+                Some(id) => Some(PacketId::new(id)?),
+                None => return (arrived.len() < len).then_some(SkippedPublish::Incomplete),
+            },
+            QoS::ExactlyOnce => return None,
+        };
+        self.skipping = len - arrived.len();
+        self.consumed += arrived.len();
+        Some(SkippedPublish::Done(id))
+    }
+
     /// Writes all queued packets, for as long as that makes progress.
     ///
     /// # Errors
@@ -353,9 +391,18 @@ impl Connection {
         if ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? == 0 {
             return Poll::Ready(Err(Error::Closed));
         }
+        self.consumed = self.skipping.min(self.input.len());
+        self.skipping -= self.consumed;
         self.silent_since = Instant::now();
         Poll::Ready(Ok(()))
     }
+}
+
+/// `publish` is the beginning of a PUBLISH with a valid Remaining Length.
+fn number_after_topic(publish: &[u8]) -> Option<u16> {
+    let number = |at: usize| Some(u16::from_be_bytes(*publish.get(at..)?.first_chunk()?));
+    let header = 2 + publish[1..].iter().position(|digit| digit & 0x80 == 0)?;
+    number(header + 2 + usize::from(number(header)?))
 }
 
 impl BrokerLimits {

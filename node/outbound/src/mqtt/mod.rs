@@ -6,5 +6,5 @@ mod error;
 
 mod connection;
 
-pub use connection::{BrokerLimits, Connection, MAX_PACKET, OutgoingMessage};
+pub use connection::{BrokerLimits, Connection, MAX_PACKET, OutgoingMessage, SkippedPublish};
 pub use error::{BrokerReason, Error, RESPONSE_TIMEOUT};

@@ -1,10 +1,13 @@
 //! Inbound messages, from their arrival until the node has them and the remote may be told so.
 //!
-//! The connection is always read, so that pings and outbound acknowledgements never wait for the node. When the inbox is
-//! full, a QoS 0 message is dropped. A QoS 1 message and all later ones stay unacknowledged, and the remote sends them
-//! again on the next connection.
+//! The connection is always read, so that pings and outbound acknowledgements never wait for the node. A message that the
+//! node postpones delays only its topic, and the PUBACKs behind its own. When the inbox is full, a QoS 0 message is
+//! dropped. A QoS 1 message and all later ones stay unacknowledged, and the remote sends them again on the next connection.
 
-use std::collections::{HashMap, VecDeque, hash_map::Entry};
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -12,23 +15,40 @@ use mainstay_core::protocol::{
     body::BodyRef,
     codec::{PacketId, Publish},
 };
+use tokio::time::{Instant, sleep_until};
 
-use crate::sink::{InboundMessage, LocalNode};
+use crate::sink::{InboundMessage, LocalNode, Postponed};
 
-/// The inbox is full from here on; one more message may have been taken.
+/// For each QoS, so that neither takes the place of the other. One more message may have been taken.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Beyond that at QoS 0, for topics that have less than [`SMALL_TOPIC_BYTES`] waiting: they did not fill the inbox.
+const RESERVE_BYTES: usize = 4 * 1024 * 1024;
+const SMALL_TOPIC_BYTES: usize = 64 * 1024;
 /// What a message costs beside its content and the copies of its topic.
 const OVERHEAD_BYTES: usize = 256;
 /// Topics for which the node is publishing at a time.
 const MAX_PUBLISHING: usize = 256;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Added for each other postponed message, which limits the retries to 4,000 a second.
+const RETRY_SPACING: Duration = Duration::from_micros(250);
+/// A message that has waited for so long shows in the status.
+const STALL_AFTER: Duration = Duration::from_secs(10);
+const NOT_TAKEN: Postponed =
+    Postponed("a subscriber or another node is slow to take them; see `mainstay cluster status`");
 
 pub(super) struct Inbox<'a> {
     node: &'a dyn LocalNode,
-    /// Each topic with a message in `ready` or `publishing`, and its later messages.
-    topics: HashMap<String, VecDeque<Waiting>>,
+    /// Each topic with a message in `ready`, `publishing` or `postponed`.
+    topics: HashMap<String, LaterMessages>,
     ready: VecDeque<Waiting>,
-    publishing: FuturesUnordered<BoxFuture<'a, (String, Receipt)>>,
-    bytes: usize,
+    publishing: FuturesUnordered<BoxFuture<'a, (Waiting, Result<(), Postponed>)>>,
+    /// With the time of the next attempt.
+    postponed: VecDeque<(Instant, Waiting)>,
+    /// The messages that had a first attempt, in that order: when it was, and why they still wait.
+    started: BTreeMap<u64, (Instant, Postponed)>,
+    next_start: u64,
+    /// By QoS.
+    bytes: [usize; 2],
     /// In the order of arrival, which PUBACKs must keep [MQTT-4.6.0-2]; `true` once it may be sent.
     acks: VecDeque<(PacketId, bool)>,
     /// The number of the first in `acks`. Lower ones were sent, or belong to an earlier connection.
@@ -36,15 +56,25 @@ pub(super) struct Inbox<'a> {
     has_skipped: bool,
 }
 
-struct Waiting {
-    message: InboundMessage,
-    receipt: Receipt,
+#[derive(Default)]
+struct LaterMessages {
+    messages: VecDeque<Waiting>,
+    bytes: usize,
 }
 
-#[derive(Clone, Copy)]
-struct Receipt {
+struct Waiting {
+    message: InboundMessage,
+    /// The number of its PUBACK.
     ack: Option<u64>,
     bytes: usize,
+    /// Its key in `started`.
+    start: Option<u64>,
+}
+
+impl Waiting {
+    fn qos(&self) -> usize {
+        usize::from(self.ack.is_some())
+    }
 }
 
 impl<'a> Inbox<'a> {
@@ -54,36 +84,31 @@ impl<'a> Inbox<'a> {
             topics: HashMap::new(),
             ready: VecDeque::new(),
             publishing: FuturesUnordered::new(),
-            bytes: 0,
+            postponed: VecDeque::new(),
+            started: BTreeMap::new(),
+            next_start: 0,
+            bytes: [0; 2],
             acks: VecDeque::new(),
             first_ack: 0,
             has_skipped: false,
         }
     }
 
-    /// `topic` is its name here; without one it is only acknowledged. Returns `false` if the message is lost.
-    pub(super) fn push(&mut self, topic: Option<String>, publish: &Publish<'_>) -> bool {
-        let is_full = self.bytes >= MAX_BYTES || self.acks.len() >= usize::from(u16::MAX);
-        let mut ack = None;
-        match publish.packet_id {
-            None if is_full => return topic.is_none(),
-            None => {}
-            Some(_) if is_full || self.has_skipped => {
-                self.has_skipped = true;
-                return true;
+    /// `topic` is its name here.
+    pub(super) fn push(&mut self, topic: String, publish: &Publish<'_>) {
+        let ack = match publish.packet_id {
+            Some(id) => match self.add_ack(id, false) {
+                None => return,
+                ack => ack,
+            },
+            None if self.takes_qos_0(&topic) => None,
+            None => {
+                let why = "QoS 0 messages arrive faster than they can be published";
+                return self.node.count_dropped(Some(&topic), &why);
             }
-            Some(id) => {
-                ack = Some(self.first_ack + self.acks.len() as u64);
-                self.acks.push_back((id, topic.is_none()));
-            }
-        }
-        let Some(topic) = topic else {
-            return true;
         };
         let mut scratch = Vec::new();
         let body = BodyRef::new(publish.payload, publish.properties, &mut scratch);
-        let bytes = body.bytes() + 3 * topic.len() + OVERHEAD_BYTES;
-        self.bytes += bytes;
         let waiting = Waiting {
             message: InboundMessage {
                 topic: topic.clone(),
@@ -92,43 +117,51 @@ impl<'a> Inbox<'a> {
                 payload: Bytes::copy_from_slice(body.payload),
                 properties: Bytes::copy_from_slice(body.properties),
                 expiry: body.expiry,
+                is_spooled: false,
             },
-            receipt: Receipt { ack, bytes },
+            ack,
+            bytes: body.bytes() + 3 * topic.len() + OVERHEAD_BYTES,
+            start: None,
         };
+        self.bytes[waiting.qos()] += waiting.bytes;
         match self.topics.entry(topic) {
-            Entry::Occupied(mut later) => later.get_mut().push_back(waiting),
+            Entry::Occupied(later) => {
+                let later = later.into_mut();
+                later.bytes += waiting.bytes;
+                later.messages.push_back(waiting);
+            }
             Entry::Vacant(idle) => {
-                idle.insert(VecDeque::new());
+                idle.insert(LaterMessages::default());
                 self.ready.push_back(waiting);
             }
         }
-        true
     }
 
-    /// Returns when the node has taken one more message, and never if there is none. It can be cancelled.
+    /// Only acknowledges a message. Returns `false` if the remote will send it again.
+    pub(super) fn discard(&mut self, id: Option<PacketId>) -> bool {
+        id.is_none_or(|id| self.add_ack(id, true).is_some())
+    }
+
+    /// Returns when an attempt has ended or a retry is due, and never if there is no message. It can be cancelled.
     pub(super) async fn advance(&mut self) {
         while self.publishing.len() < MAX_PUBLISHING
-            && let Some(Waiting { message, receipt }) = self.ready.pop_front()
+            && let Some(waiting) = self.ready.pop_front()
         {
-            let (node, topic) = (self.node, message.topic.clone());
-            self.publishing.push(Box::pin(async move {
-                // One that can never be published is acknowledged too, or it would block all others.
-                let _ = node.publish(message).await;
-                (topic, receipt)
-            }));
+            self.start(waiting);
         }
-        let Some((topic, receipt)) = self.publishing.next().await else {
-            return std::future::pending().await;
-        };
-        self.bytes -= receipt.bytes;
-        if let Some(index) = receipt.ack.and_then(|ack| ack.checked_sub(self.first_ack))
-            && let Some((_, is_due)) = self.acks.get_mut(index as usize)
-        {
-            *is_due = true;
-        }
-        match self.topics.get_mut(&topic).and_then(VecDeque::pop_front) {
-            Some(next) => self.ready.push_back(next),
-            None => drop(self.topics.remove(&topic)),
+        let retry_at = self.postponed.front().map(|(at, _)| *at);
+        tokio::select! {
+            Some((waiting, result)) = self.publishing.next() => match result {
+                Ok(()) => self.finish(waiting),
+                Err(why) => self.postpone(waiting, why),
+            },
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {
+                let now = Instant::now();
+                while let Some((_, waiting)) = self.postponed.pop_front_if(|(at, _)| *at <= now) {
+                    self.ready.push_back(waiting);
+                }
+            }
+            else => std::future::pending().await,
         }
     }
 
@@ -149,21 +182,214 @@ impl<'a> Inbox<'a> {
         Some(id)
     }
 
-    /// Whether it is time for a new connection, on which the remote repeats what was skipped.
-    pub(super) fn needs_resend(&self) -> bool {
-        self.has_skipped && self.acks.is_empty() && self.bytes < MAX_BYTES / 2
+    /// From when the longest wait counts as a stall, and its cause.
+    pub(super) fn stall(&self) -> Option<(Instant, Postponed)> {
+        let (_, (since, why)) = self.started.first_key_value()?;
+        Some((*since + STALL_AFTER, *why))
     }
 
-    /// Forgets what the remote will send again. The first message of each topic stays, as it may be with the node already.
+    /// Whether it is time for a new connection, on which the remote repeats what was skipped.
+    pub(super) fn needs_resend(&self) -> bool {
+        self.has_skipped && self.acks.is_empty() && self.bytes[1] < MAX_BYTES / 2
+    }
+
+    /// Forgets what the remote will send again. The first message of each topic goes before its next attempt, as it may
+    /// be with the node now.
     pub(super) fn handle_disconnect(&mut self) {
         self.first_ack += self.acks.len() as u64;
         self.acks.clear();
         self.has_skipped = false;
         for later in self.topics.values_mut() {
-            later.retain(|Waiting { receipt, .. }| {
-                self.bytes -= receipt.ack.map_or(0, |_| receipt.bytes);
-                receipt.ack.is_none()
+            later.messages.retain(|waiting| {
+                let freed = waiting.ack.map_or(0, |_| waiting.bytes);
+                self.bytes[1] -= freed;
+                later.bytes -= freed;
+                waiting.ack.is_none()
             });
         }
+    }
+
+    /// Returns the number of the PUBACK, unless the message is skipped.
+    fn add_ack(&mut self, id: PacketId, is_due: bool) -> Option<u64> {
+        self.has_skipped |= self.bytes[1] >= MAX_BYTES || self.acks.len() >= usize::from(u16::MAX);
+        if self.has_skipped {
+            return None;
+        }
+        self.acks.push_back((id, is_due));
+        Some(self.first_ack + self.acks.len() as u64 - 1)
+    }
+
+    fn takes_qos_0(&self, topic: &str) -> bool {
+        let is_small = |later: &LaterMessages| later.bytes < SMALL_TOPIC_BYTES;
+        self.bytes[0] < MAX_BYTES
+            || self.bytes[0] < MAX_BYTES + RESERVE_BYTES
+                && self.topics.get(topic).is_none_or(is_small)
+    }
+
+    fn start(&mut self, mut waiting: Waiting) {
+        if waiting.ack.is_some_and(|ack| ack < self.first_ack) {
+            return self.finish(waiting);
+        }
+        if waiting.start.is_none() {
+            waiting.start = Some(self.next_start);
+            self.started
+                .insert(self.next_start, (Instant::now(), NOT_TAKEN));
+            self.next_start += 1;
+        }
+        let node = self.node;
+        self.publishing.push(Box::pin(async move {
+            let result = node.publish(&mut waiting.message).await;
+            (waiting, result)
+        }));
+    }
+
+    fn postpone(&mut self, waiting: Waiting, why: Postponed) {
+        if let Some((_, cause)) = waiting.start.and_then(|start| self.started.get_mut(&start)) {
+            *cause = why;
+        }
+        let pause = RETRY_PAUSE + RETRY_SPACING * self.postponed.len() as u32;
+        self.postponed.push_back((Instant::now() + pause, waiting));
+    }
+
+    fn finish(&mut self, waiting: Waiting) {
+        self.bytes[waiting.qos()] -= waiting.bytes;
+        if let Some(start) = waiting.start {
+            self.started.remove(&start);
+        }
+        if let Some(index) = waiting.ack.and_then(|ack| ack.checked_sub(self.first_ack))
+            && let Some((_, is_due)) = self.acks.get_mut(index as usize)
+        {
+            *is_due = true;
+        }
+        let Entry::Occupied(mut later) = self.topics.entry(waiting.message.topic) else {
+            return;
+        };
+        match later.get_mut().messages.pop_front() {
+            Some(next) => {
+                later.get_mut().bytes -= next.bytes;
+                self.ready.push_back(next);
+            }
+            None => drop(later.remove()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fmt, sync::Mutex};
+
+    use futures_util::FutureExt;
+    use mainstay_core::protocol::codec::{Properties, QoS};
+
+    use super::*;
+
+    /// Postpones the topics below `held/` until it is open.
+    #[derive(Debug, Default)]
+    struct Node(Mutex<Seen>);
+
+    #[derive(Debug, Default)]
+    struct Seen {
+        is_open: bool,
+        published: Vec<String>,
+        dropped: Vec<String>,
+    }
+
+    impl LocalNode for Node {
+        fn set_connection_error(&self, _: Option<String>) {}
+
+        fn publish<'a>(
+            &'a self,
+            message: &'a mut InboundMessage,
+        ) -> BoxFuture<'a, Result<(), Postponed>> {
+            Box::pin(async move {
+                let mut seen = self.0.lock().unwrap();
+                if message.topic.starts_with("held/") && !seen.is_open {
+                    return Err(Postponed("held"));
+                }
+                seen.published.push(message.topic.clone());
+                Ok(())
+            })
+        }
+
+        fn count_dropped(&self, topic: Option<&str>, _: &dyn fmt::Display) {
+            let dropped = &mut self.0.lock().unwrap().dropped;
+            dropped.extend(topic.map(str::to_owned));
+        }
+    }
+
+    /// At QoS 0 if `id` is 0.
+    fn push(inbox: &mut Inbox<'_>, topic: &str, id: u16, payload: &[u8]) {
+        let packet_id = PacketId::new(id);
+        let publish = Publish {
+            dup: false,
+            qos: packet_id.map_or(QoS::AtMostOnce, |_| QoS::AtLeastOnce),
+            retain: false,
+            topic,
+            packet_id,
+            properties: Properties::default(),
+            payload,
+        };
+        inbox.push(topic.to_owned(), &publish);
+    }
+
+    /// Until every message is published or postponed.
+    async fn attempt_all(inbox: &mut Inbox<'_>) {
+        while !(inbox.ready.is_empty() && inbox.publishing.is_empty()) {
+            if inbox.advance().now_or_never().is_none() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn postponed_topics_delay_only_the_pubacks_of_others() {
+        let node = Node::default();
+        let mut inbox = Inbox::new(&node);
+        for id in 1..=300 {
+            push(&mut inbox, &format!("held/{id}"), id, b"");
+        }
+        push(&mut inbox, "other", 301, b"");
+        attempt_all(&mut inbox).await;
+        assert_eq!(node.0.lock().unwrap().published, ["other"]);
+        assert_eq!(inbox.next_ack(), None);
+        assert_eq!(inbox.stall().unwrap().1, Postponed("held"));
+
+        node.0.lock().unwrap().is_open = true;
+        while inbox.stall().is_some() {
+            inbox.advance().await;
+        }
+        let acks = std::iter::from_fn(|| inbox.next_ack());
+        assert!(acks.eq((1..=301).filter_map(PacketId::new)));
+    }
+
+    #[tokio::test]
+    async fn a_topic_that_fills_the_inbox_at_qos_0_loses_only_its_own_messages() {
+        let node = Node::default();
+        let mut inbox = Inbox::new(&node);
+        let payload = vec![0; 1 << 20];
+        (0..18).for_each(|_| push(&mut inbox, "held/a", 0, &payload));
+        push(&mut inbox, "zero", 0, b"");
+        push(&mut inbox, "one", 1, b"");
+        attempt_all(&mut inbox).await;
+        let seen = node.0.lock().unwrap();
+        assert_eq!(seen.dropped, ["held/a"; 2]);
+        assert_eq!(seen.published, ["zero", "one"]);
+        assert_eq!(inbox.next_ack(), PacketId::new(1));
+    }
+
+    #[tokio::test]
+    async fn a_postponed_message_that_the_remote_repeats_is_published_once() {
+        let node = Node::default();
+        let mut inbox = Inbox::new(&node);
+        push(&mut inbox, "held/a", 1, b"");
+        attempt_all(&mut inbox).await;
+        inbox.handle_disconnect();
+        push(&mut inbox, "held/a", 1, b"");
+        node.0.lock().unwrap().is_open = true;
+        while inbox.next_ack().is_none() {
+            inbox.advance().await;
+        }
+        assert_eq!(node.0.lock().unwrap().published, ["held/a"]);
+        assert!(inbox.topics.is_empty() && inbox.bytes == [0; 2]);
     }
 }

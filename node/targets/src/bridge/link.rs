@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mainstay_core::protocol::codec::{Kind, Packet, Publish, QoS};
-use mainstay_outbound::mqtt::{self, Connection};
+use mainstay_core::protocol::codec::{Kind, Packet, QoS};
+use mainstay_outbound::mqtt::{self, Connection, SkippedPublish};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
@@ -16,14 +16,17 @@ use super::{
     subscriptions::Subscriptions,
     topics::Topics,
 };
-use crate::sink::LocalNode;
+use crate::sink::{LocalNode, Postponed};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A connection that lasts so long resets the backoff, as a PUBACK does. A login alone does not: the remote may close
 /// each connection at once.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Inbound QoS 1 messages that an MQTT 5 remote may send ahead. So many pass one that waits.
+const RECEIVE_MAXIMUM: u16 = 4_096;
+/// Once the inbox has overflowed, since the remote has to send again what does not fit.
+const LOW_RECEIVE_MAXIMUM: u16 = 256;
 const UNREQUESTED_QOS_2: &str = "the broker sent a QoS 2 message, which the bridge did not subscribe to; use a client ID that no other client has used";
 
 pub(super) struct Link<'a> {
@@ -35,9 +38,11 @@ pub(super) struct Link<'a> {
     outbox: Outbox,
     subscriptions: Subscriptions<'a>,
     backoff: Duration,
-    /// Inbound QoS 0 messages that were dropped, and when that may be logged.
-    dropped: u64,
-    next_warning: Instant,
+    receive_maximum: u16,
+    /// Why there is no connection, or why a subscription was refused.
+    error: Option<String>,
+    /// Why an inbound message has waited for long. The status shows it unless there is an `error`.
+    stall: Option<Postponed>,
 }
 
 impl<'a> Link<'a> {
@@ -53,11 +58,12 @@ impl<'a> Link<'a> {
             node,
             requests,
             inbox: Inbox::new(node),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(remote.max_rate),
             subscriptions: Subscriptions::new(&topics.inbound),
             backoff: FIRST_BACKOFF,
-            dropped: 0,
-            next_warning: Instant::now(),
+            receive_maximum: RECEIVE_MAXIMUM,
+            error: None,
+            stall: None,
         }
     }
 
@@ -69,10 +75,11 @@ impl<'a> Link<'a> {
         };
         let mut known = None;
         loop {
-            let connecting = Box::pin(self.remote.connect(session, known));
+            let connecting = Box::pin(self.remote.connect(session, self.receive_maximum, known));
             let ended = match self.inbox.advance_during(connecting).await {
                 Ok((connection, dialect)) => {
                     known = Some(dialect);
+                    self.node.set_protocol(dialect.name());
                     self.serve(connection).await
                 }
                 Err(error) => Err(error),
@@ -84,7 +91,7 @@ impl<'a> Link<'a> {
     }
 
     async fn back_off(&mut self, error: &str) {
-        self.node.set_connection_error(Some(error.to_owned()));
+        self.set_error(Some(error.to_owned()));
         let (end, requests) = (Instant::now() + self.backoff, &mut *self.requests);
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
         let failing = async {
@@ -100,7 +107,7 @@ impl<'a> Link<'a> {
         let connected = Instant::now();
         self.subscriptions.handle_connect(&connection);
         if self.subscriptions.is_complete() {
-            self.node.set_connection_error(None);
+            self.set_error(None);
         }
         let ended = self.exchange(&mut connection).await;
         self.inbox.handle_disconnect();
@@ -124,16 +131,19 @@ impl<'a> Link<'a> {
             self.subscriptions.send(connection)?;
             self.outbox.send(connection, self.topics);
             connection.keep_alive();
-            let puback_due = self.outbox.deadline();
+            let puback_due = self.outbox.puback_due();
             if puback_due.is_some_and(|due| due <= Instant::now()) {
                 return Err(mqtt::Error::Timeout);
             }
             if self.inbox.needs_resend() && self.outbox.is_idle() {
+                self.receive_maximum = LOW_RECEIVE_MAXIMUM;
                 return Ok(());
             }
             let deadline = puback_due
                 .into_iter()
+                .chain(self.outbox.send_due())
                 .chain(self.subscriptions.deadline())
+                .chain(self.update_stall())
                 .min();
             tokio::select! {
                 result = connection.wait() => result?,
@@ -146,50 +156,77 @@ impl<'a> Link<'a> {
 
     /// Handles the packets that have arrived.
     fn receive(&mut self, connection: &mut Connection) -> Result<(), mqtt::Error> {
-        while let Some(packet) = connection.next_packet()? {
-            match packet {
-                Packet::Publish(publish) if publish.qos == QoS::ExactlyOnce => {
-                    return Err(mqtt::Error::Socket(std::io::Error::other(
-                        UNREQUESTED_QOS_2,
-                    )));
+        loop {
+            let error = match connection.next_packet() {
+                Ok(Some(packet)) => {
+                    self.handle_packet(&packet)?;
+                    continue;
                 }
-                Packet::Publish(publish) => self.handle_publish(&publish),
-                Packet::Puback(id) => {
-                    let was_in_flight = self.outbox.handle_puback(id, None);
-                    if was_in_flight {
-                        self.backoff = FIRST_BACKOFF;
+                Ok(None) => return Ok(()),
+                Err(error) => error,
+            };
+            // Otherwise the remote would send it again on each connection.
+            match connection.skip_publish() {
+                Some(SkippedPublish::Done(id)) => {
+                    if self.inbox.discard(id) {
+                        self.node.count_dropped(None, &error);
                     }
                 }
-                Packet::NegativeAck(ack) if ack.kind == Kind::Puback => {
-                    self.outbox
-                        .handle_puback(ack.packet_id, Some(ack.reason.into()));
-                }
-                Packet::Suback(suback) => {
-                    if let Some(granted) = self.subscriptions.handle_suback(&suback) {
-                        self.node.set_connection_error(granted.err());
-                    }
-                }
-                _ => {}
+                Some(SkippedPublish::Incomplete) => return Ok(()),
+                None => return Err(error),
             }
+        }
+    }
+
+    fn handle_packet(&mut self, packet: &Packet<'_>) -> Result<(), mqtt::Error> {
+        match packet {
+            Packet::Publish(publish) if publish.qos == QoS::ExactlyOnce => {
+                let error = std::io::Error::other(UNREQUESTED_QOS_2);
+                return Err(mqtt::Error::Socket(error));
+            }
+            Packet::Publish(publish) => match self.topics.local_topic(publish.topic) {
+                Some(topic) => self.inbox.push(topic, publish),
+                None => _ = self.inbox.discard(publish.packet_id),
+            },
+            Packet::Puback(id) => {
+                let was_in_flight = self.outbox.handle_puback(*id, None);
+                if was_in_flight {
+                    self.backoff = FIRST_BACKOFF;
+                }
+            }
+            Packet::NegativeAck(ack) if ack.kind == Kind::Puback => {
+                self.outbox
+                    .handle_puback(ack.packet_id, Some(ack.reason.into()));
+            }
+            Packet::Suback(suback) => {
+                self.subscriptions.handle_suback(suback);
+                if let Some(granted) = self.subscriptions.take_result() {
+                    self.set_error(granted.err());
+                }
+            }
+            _ => {}
         }
         Ok(())
     }
 
-    fn handle_publish(&mut self, publish: &Publish<'_>) {
-        if self
-            .inbox
-            .push(self.topics.local_topic(publish.topic), publish)
-        {
-            return;
+    fn set_error(&mut self, error: Option<String>) {
+        self.error = error;
+        self.report();
+    }
+
+    /// Returns when the longest wait becomes a stall, if that is still to come.
+    fn update_stall(&mut self) -> Option<Instant> {
+        let (longest, now) = (self.inbox.stall(), Instant::now());
+        let stall = longest.filter(|(at, _)| *at <= now).map(|(_, why)| why);
+        if std::mem::replace(&mut self.stall, stall) != stall {
+            self.report();
         }
-        self.dropped += 1;
-        if Instant::now() >= self.next_warning {
-            self.next_warning = Instant::now() + WARNING_INTERVAL;
-            tracing::warn!(
-                integration = self.topics.integration.id.as_str(),
-                total = self.dropped,
-                "dropping inbound QoS 0 messages: they arrive faster than they can be published"
-            );
-        }
+        longest.map(|(at, _)| at).filter(|at| *at > now)
+    }
+
+    fn report(&self) {
+        let describe = |Postponed(why)| format!("inbound messages wait because {why}");
+        let error = self.error.clone().or_else(|| self.stall.map(describe));
+        self.node.set_connection_error(error);
     }
 }

@@ -3,7 +3,7 @@
 //! A broker may refuse a message by closing the connection, and in MQTT 3.1.1 it has no other way. The messages that were
 //! in flight are then repeated one at a time, and one that keeps ending connections is rejected.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, num::NonZeroU32, time::Duration};
 
 use mainstay_core::{
     forwarding::{Message, Response, TargetFault},
@@ -18,6 +18,8 @@ use super::topics::Topics;
 const WINDOW: usize = 256;
 /// Connections in a row that must end at one message, so that a restart of the remote is not taken for a rejection.
 const CLOSES_TO_REJECT: u32 = 3;
+/// How far a limited rate catches up after a late timer.
+const MAX_BURST: Duration = Duration::from_millis(10);
 pub(super) const NO_QOS_1: &str =
     "the broker does not support QoS 1, so it cannot confirm messages";
 
@@ -26,8 +28,11 @@ pub(super) struct Request {
     pub(super) reply: oneshot::Sender<Response>,
 }
 
-#[derive(Default)]
 pub(super) struct Outbox {
+    /// Messages per second.
+    max_rate: Option<NonZeroU32>,
+    /// When the rate allows the next message.
+    next_send: Instant,
     current: Option<Progress>,
     /// How many of the next messages are sent one at a time.
     singly: usize,
@@ -37,10 +42,14 @@ pub(super) struct Outbox {
 
 struct Progress {
     request: Request,
+    /// How many of its messages are sent. The forwarder asks again for the rest.
+    count: usize,
     /// One for each message that was started.
     outcomes: Vec<Outcome>,
     /// With their indexes.
     in_flight: VecDeque<(PacketId, usize)>,
+    /// The next message waits for the rate.
+    is_paced: bool,
     /// Nothing more is sent after one.
     fault: Option<String>,
     /// For the next PUBACK.
@@ -60,16 +69,35 @@ impl Request {
 }
 
 impl Outbox {
+    pub(super) fn new(max_rate: Option<NonZeroU32>) -> Self {
+        Self {
+            max_rate,
+            next_send: Instant::now(),
+            current: None,
+            singly: 0,
+            suspect: None,
+        }
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.current.is_none()
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn puback_due(&self) -> Option<Instant> {
         self.current.as_ref().map(|progress| progress.deadline)
     }
 
+    /// When [`Self::send`] can go on, if it waits for the rate alone.
+    pub(super) fn send_due(&self) -> Option<Instant> {
+        self.current.as_ref()?.is_paced.then_some(self.next_send)
+    }
+
     pub(super) fn start(&mut self, request: Request) {
+        // A request takes about a second at most, so that its progress is recorded and a pause does not wait.
+        let per_second = self.max_rate.map_or(usize::MAX, |rate| rate.get() as usize);
         self.current = Some(Progress {
+            count: request.messages.len().min(per_second),
+            is_paced: false,
             outcomes: Vec::with_capacity(request.messages.len()),
             request,
             in_flight: VecDeque::new(),
@@ -90,10 +118,21 @@ impl Outbox {
             0 => WINDOW.min(connection.limits().receive_maximum),
             _ => 1,
         };
+        progress.is_paced = false;
         while progress.fault.is_none()
             && progress.in_flight.len() < window
+            && progress.outcomes.len() < progress.count
             && let Some(message) = progress.request.messages.get(progress.outcomes.len())
         {
+            if let Some(rate) = self.max_rate {
+                let now = Instant::now();
+                if now < self.next_send {
+                    progress.is_paced = true;
+                    return;
+                }
+                let earliest = now.checked_sub(MAX_BURST).unwrap_or(now);
+                self.next_send = self.next_send.max(earliest) + Duration::from_secs(1) / rate.get();
+            }
             let outcome = match topics.publish(connection, message) {
                 Ok(id) => {
                     progress.in_flight.push_back((id, progress.outcomes.len()));

@@ -1,7 +1,7 @@
 //! `test`: logs in with a session of its own, subscribes to the inbound filters and publishes the sample.
 
 use mainstay_core::{forwarding::Message, protocol::codec::Packet};
-use mainstay_outbound::mqtt::{self, Connection, RESPONSE_TIMEOUT};
+use mainstay_outbound::mqtt::{self, Connection, RESPONSE_TIMEOUT, SkippedPublish};
 use tokio::time::timeout;
 
 use super::{
@@ -11,23 +11,34 @@ use super::{
     topics::Topics,
 };
 
+/// The test acknowledges no inbound message, and needs none.
+const RECEIVE_MAXIMUM: u16 = 1;
+
 pub(super) async fn run(
     remote: &Remote,
     topics: &Topics,
     sample: &Message,
 ) -> Result<String, String> {
-    let (mut connection, dialect) = remote.connect(Session::Test, None).await?;
-    let mut response = format!("connected with {dialect}");
+    let (mut connection, dialect) = remote.connect(Session::Test, RECEIVE_MAXIMUM, None).await?;
+    let mut response = format!("connected with {}", dialect.name());
     if !topics.inbound.is_empty() {
         let mut subscriptions = Subscriptions::new(&topics.inbound);
-        subscriptions
-            .send(&mut connection)
-            .map_err(|error| error.to_string())?;
-        expect(&mut connection, |packet| match packet {
-            Packet::Suback(suback) => subscriptions.handle_suback(&suback),
-            _ => None,
-        })
-        .await?;
+        loop {
+            subscriptions
+                .send(&mut connection)
+                .map_err(|error| error.to_string())?;
+            expect(&mut connection, |packet| match packet {
+                Packet::Suback(suback) => {
+                    subscriptions.handle_suback(&suback);
+                    Some(Ok(()))
+                }
+                _ => None,
+            })
+            .await?;
+            if let Some(granted) = subscriptions.take_result() {
+                break granted?;
+            }
+        }
         response.push_str("; the broker granted the subscriptions");
     }
     // A bridge that only fetches needs no permission to publish.
@@ -56,10 +67,19 @@ async fn expect(
 ) -> Result<(), String> {
     let reading = async {
         loop {
-            while let Some(packet) = connection.next_packet()? {
-                if let Some(verdict) = verdict(packet) {
-                    return Ok(verdict);
-                }
+            let error = match connection
+                .next_packet()
+                .map(|packet| packet.map(&mut verdict))
+            {
+                Ok(Some(Some(verdict))) => return Ok(verdict),
+                Ok(Some(None)) => continue,
+                Ok(None) => None,
+                Err(error) => Some(error),
+            };
+            if let Some(error) = error
+                && connection.skip_publish().ok_or(error)? != SkippedPublish::Incomplete
+            {
+                continue;
             }
             connection.read().await?;
         }

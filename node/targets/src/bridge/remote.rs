@@ -1,6 +1,6 @@
 //! The remote's address and credentials, and the choice of a protocol version.
 
-use std::{fmt, sync::Arc};
+use std::{num::NonZeroU32, sync::Arc};
 
 use mainstay_core::{
     protocol::codec::{
@@ -20,8 +20,6 @@ use crate::{sink::InvalidTarget, tls, url::TargetUrl};
 const KEEP_ALIVE_SECONDS: u16 = 30;
 /// As Mainstay's own default. The session of a deleted integration must not fill the remote forever.
 const SESSION_EXPIRY_SECONDS: u32 = 7 * 24 * 3_600;
-/// Inbound QoS 1 messages that an MQTT 5 remote may send ahead.
-const RECEIVE_MAXIMUM: u16 = 256;
 
 pub(super) struct Remote {
     address: Address,
@@ -30,6 +28,8 @@ pub(super) struct Remote {
     client_id: String,
     username: Option<String>,
     password: Option<String>,
+    /// Outbound messages per second.
+    pub(super) max_rate: Option<NonZeroU32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -121,6 +121,9 @@ impl Remote {
             client_id,
             username,
             password,
+            max_rate: u32::try_from(target.max_messages_per_second)
+                .ok()
+                .and_then(NonZeroU32::new),
         })
     }
 
@@ -128,17 +131,42 @@ impl Remote {
     pub(super) async fn connect(
         &self,
         session: Session,
+        receive_maximum: u16,
         known: Option<Dialect>,
     ) -> Result<(Connection, Dialect), String> {
-        let mut dialect = Dialect::Mqtt5;
+        let (connection, dialect, was_closed) =
+            self.negotiate(session, receive_maximum, known).await?;
+        if !was_closed || known.is_some() {
+            return Ok((connection, dialect));
+        }
+        // The remote may only just have come up. Now that it is known to run, a close says what it lacks.
+        connection.disconnect().await;
+        let (connection, dialect, _) = self.negotiate(session, receive_maximum, known).await?;
+        Ok((connection, dialect))
+    }
+
+    /// Also returns whether a better dialect was given up merely because the remote closed the connection.
+    async fn negotiate(
+        &self,
+        session: Session,
+        receive_maximum: u16,
+        known: Option<Dialect>,
+    ) -> Result<(Connection, Dialect, bool), String> {
+        let (mut dialect, mut was_closed) = (Dialect::Mqtt5, false);
         loop {
-            let error = match self.login(session, dialect).await {
-                Ok(connection) => return Ok((connection, dialect)),
+            let mut login = self.login(session, receive_maximum, dialect).await;
+            // A load balancer may lead the next connection to another server.
+            if matches!(login, Err(LoginError::Mqtt(mqtt::Error::Closed))) {
+                login = self.login(session, receive_maximum, dialect).await;
+            }
+            let error = match login {
+                Ok(connection) => return Ok((connection, dialect, was_closed)),
                 Err(LoginError::Connect(error)) => {
                     return Err(format!("cannot connect to {}: {error}", self.address));
                 }
                 Err(LoginError::Mqtt(error)) => error,
             };
+            was_closed |= matches!(error, mqtt::Error::Closed);
             let may_be_unsupported = match &error {
                 mqtt::Error::Refused(code) => *code == ConnackCode::UnacceptableProtocolVersion,
                 mqtt::Error::Refused5(reason) => reason.code == ReasonCode::UNSUPPORTED_VERSION,
@@ -165,7 +193,12 @@ impl Remote {
         }
     }
 
-    async fn login(&self, session: Session, dialect: Dialect) -> Result<Connection, LoginError> {
+    async fn login(
+        &self,
+        session: Session,
+        receive_maximum: u16,
+        dialect: Dialect,
+    ) -> Result<Connection, LoginError> {
         let Address { host, port } = &self.address;
         let socket = mainstay_outbound::connect(host, *port, &self.policy).await?;
         let stream: Box<dyn Stream> = match &self.tls {
@@ -182,7 +215,7 @@ impl Remote {
         };
         let properties = encode_properties([
             PropertyId::SessionExpiry.number(expiry),
-            PropertyId::ReceiveMaximum.number(RECEIVE_MAXIMUM),
+            PropertyId::ReceiveMaximum.number(receive_maximum),
             PropertyId::MaximumPacketSize.number(MAX_PACKET as u32),
         ]);
         let properties = properties.map_err(mqtt::Error::Encode)?;
@@ -211,13 +244,13 @@ impl Remote {
     }
 }
 
-impl fmt::Display for Dialect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl Dialect {
+    pub(super) fn name(self) -> &'static str {
+        match self {
             Self::Mqtt5 => "MQTT 5",
             Self::Bridge311 => "MQTT 3.1.1 as a bridge",
             Self::Plain311 => "MQTT 3.1.1 as an ordinary client",
-        })
+        }
     }
 }
 

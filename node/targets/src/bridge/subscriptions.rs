@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// After a refusal.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// AWS IoT Core closes the connection at a SUBSCRIBE with more.
+const FILTERS_PER_PACKET: usize = 8;
 const OPTIONS: SubscriptionOptions = SubscriptionOptions {
     no_local: true,
     retain_as_published: true,
@@ -25,7 +27,12 @@ pub(super) struct Subscriptions<'a> {
     filters: &'a [TopicFilter],
     /// Those that the remote is not known to have.
     missing: Vec<&'a TopicFilter>,
-    /// The SUBSCRIBE for them.
+    /// How many of the first of them were refused in this round, and the first refusal.
+    refused: usize,
+    error: Option<String>,
+    /// The outcome of a round that has ended.
+    result: Option<Result<(), String>>,
+    /// The SUBSCRIBE for the next of them.
     in_flight: Option<PacketId>,
     /// When to send it, or when its SUBACK is overdue.
     deadline: Instant,
@@ -36,6 +43,9 @@ impl<'a> Subscriptions<'a> {
         Self {
             filters,
             missing: filters.iter().collect(),
+            refused: 0,
+            error: None,
+            result: None,
             in_flight: None,
             deadline: Instant::now(),
         }
@@ -53,6 +63,7 @@ impl<'a> Subscriptions<'a> {
         if !connection.has_session() || connection.version() == Version::V5 {
             self.missing = self.filters.iter().collect();
         }
+        (self.refused, self.error) = (0, None);
         (self.in_flight, self.deadline) = (None, Instant::now());
     }
 
@@ -64,7 +75,7 @@ impl<'a> Subscriptions<'a> {
         if self.in_flight.is_some() {
             return Err(mqtt::Error::Timeout);
         }
-        let filters = self.missing.iter();
+        let filters = self.missing[self.refused..].iter().take(FILTERS_PER_PACKET);
         let filters: Vec<_> = filters
             .map(|filter| (filter.as_str(), QoS::AtLeastOnce))
             .collect();
@@ -73,22 +84,39 @@ impl<'a> Subscriptions<'a> {
         Ok(())
     }
 
-    /// Whether all filters were granted; `None` if no such SUBACK was expected.
-    pub(super) fn handle_suback(&mut self, suback: &Suback<'_>) -> Option<Result<(), String>> {
-        self.in_flight.take_if(|id| *id == suback.packet_id)?;
-        self.deadline = Instant::now() + RETRY_AFTER;
-        let (mut codes, mut error) = (suback.codes(), None);
-        self.missing
-            .retain(|filter| match codes.next().unwrap_or(SubackCode::Failure) {
-                SubackCode::Granted(_) => false,
+    /// Ignores one that was not expected.
+    pub(super) fn handle_suback(&mut self, suback: &Suback<'_>) {
+        if self
+            .in_flight
+            .take_if(|id| *id == suback.packet_id)
+            .is_none()
+        {
+            return;
+        }
+        let mut codes = suback.codes();
+        for _ in 0..FILTERS_PER_PACKET.min(self.missing.len() - self.refused) {
+            match codes.next().unwrap_or(SubackCode::Failure) {
+                SubackCode::Granted(_) => _ = self.missing.remove(self.refused),
                 refused => {
-                    let (filter, code) = (filter.as_str(), refused.reason_code());
-                    error.get_or_insert(format!(
+                    let (filter, code) =
+                        (self.missing[self.refused].as_str(), refused.reason_code());
+                    self.error.get_or_insert(format!(
                         "the broker refused the subscription to {filter:?}: {code}"
                     ));
-                    true
+                    self.refused += 1;
                 }
-            });
-        Some(error.map_or(Ok(()), Err))
+            }
+        }
+        self.deadline = Instant::now();
+        if self.refused == self.missing.len() {
+            self.refused = 0;
+            self.deadline += RETRY_AFTER;
+            self.result = Some(self.error.take().map_or(Ok(()), Err));
+        }
+    }
+
+    /// Whether all filters were granted, once the remote has answered for each.
+    pub(super) fn take_result(&mut self) -> Option<Result<(), String>> {
+        self.result.take()
     }
 }
