@@ -177,7 +177,7 @@ def test_a_shared_subscription_needs_its_whole_filter(broker):
 
 
 @pytest.mark.parametrize("is_connected", [True, False])
-def test_a_member_that_loses_the_permission_leaves_its_group(broker, is_connected):
+def test_a_member_that_loses_the_permission_gets_nothing_of_its_group(broker, is_connected):
     user, publisher = broker.user("u", *rules("allow read #")), broker.client(broker.own)
     losing, staying = broker.client(user, "c", node=1, clean=False), broker.client(broker.user("other"), node=2)
     assert losing.subscribe("$share/g/jobs/#", "end") == [1, 1]
@@ -185,8 +185,8 @@ def test_a_member_that_loses_the_permission_leaves_its_group(broker, is_connecte
     if not is_connected:
         losing.disconnect(10)
     set_rules(broker, "u", "deny read jobs/secret", "allow read #")
-    if not is_connected:
-        losing = broker.client(user, "c", clean=False)
+    assert not is_connected or losing.wait_closed(10)
+    losing = broker.client(user, "c", clean=False)
     topics = [f"jobs/{number}" for number in range(20)]
     assert delivered(publisher, losing, *topics) == []
     assert sorted(message.topic for message in staying.receive(20)) == sorted(topics)

@@ -99,22 +99,22 @@ def test_a_full_spool_drops_its_oldest_messages_and_counts_them(case):
 
 
 @pytest.mark.own_cluster("one", limits_space_spool_bytes=MIB, limits_cluster_spool_bytes=3 * MIB // 2, limits_spool_bytes=2 * MIB)
-def test_the_limits_of_a_tenant_and_of_the_cluster_shorten_the_spool_that_grows(case):
-    """The first broker reaches its own limit, and leaves the second one the rest of the cluster's."""
+def test_the_limits_of_a_tenant_and_of_the_cluster_shorten_the_largest_spool(case):
+    """The first broker reaches its own limit, and then shares the cluster's equally with the second one."""
     groups = [offline_group(case, login=case.space()) for _ in range(2)]
     for group, _ in groups:
         group.publish(case.client(login=group.login), LARGE)
     kept = [drain(group, member, LARGE[-1]) for group, member in groups]
     assert all(some == LARGE[-len(some):] for some in kept)
     first, second = (sum(map(len, some)) for some in kept)
-    assert 0.8 * MIB < first < 1.1 * MIB and 1.3 * MIB < first + second < 1.6 * MIB
+    assert abs(first - second) < 0.3 * MIB and 1.3 * MIB < first + second < 1.6 * MIB
     case.wait_for_drops("spool_full", 2 * len(LARGE) - sum(map(len, kept)))
 
 
 @pytest.mark.parametrize("qos", [1, 2])
 @pytest.mark.own_cluster("one", "n0", limits_spool_bytes=MIB)
 def test_a_full_spool_holds_its_publishers_if_the_label_says_so(case, qos):
-    """Publishers of other topics go on. QoS 0 messages and wills cannot wait, so they are dropped and counted."""
+    """Publishers of other topics go on. A QoS 0 message cannot wait and is dropped; a will is stored above the limit."""
     login = case.space(labels={"mainstay-full-queue": "hold"})
     group, publisher, other = Group(case, login=login), case.client(login=login), case.client(login=login)
     member = group.join(PERSISTENT_5, receive_maximum=1)
@@ -123,35 +123,97 @@ def test_a_full_spool_holds_its_publishers_if_the_label_says_so(case, qos):
     other.publish("elsewhere", b"m")
     other.publish(group.topic, b"unreliable", 0)
     case.client(login=login, will=Will(group.topic, qos=1)).reset()
-    case.wait_for_drops("spool_full", 2)
+    case.wait_for_drops("spool_full", 1)
+    wait_for_gauges(case, {BACKLOG: sent})
     assert not publisher.fill(0), "the publisher was not held"
 
-    assert [member.message().payload for _ in range(sent)] == LARGE[:sent]
+    assert [member.message().payload for _ in range(sent + 1)] == [*LARGE[:sent - 1], b"will", LARGE[sent - 1]]
     finish(publisher, qos, packet_id)
     group.expect_nothing_more(publisher)
-    assert case.drops("spool_full") == 2
+    assert case.drops("spool_full") == 1
 
 
-@pytest.mark.slow
 @pytest.mark.own_cluster("n0", limits_spool_bytes=MIB)
-def test_a_member_that_is_held_by_its_own_group_makes_progress(case):
-    """Its acknowledgements wait behind its publish. In the end they count, and it is told to reconnect and publish again."""
+def test_a_full_group_takes_the_publish_of_its_own_member(case):
+    """The member acknowledges a job only after the PUBACK for the job that follows from it."""
     login = case.space(labels={"mainstay-full-queue": "hold"})
     group, publisher = Group(case, login=login), case.client(login=login, keep_alive=0)
     member = group.join(PERSISTENT_5, receive_maximum=50)
     sent, packet_id = publish_until_held(case, group, publisher, 1)
     window = group.take(50)
-    member.publish(group.topic, b"again", wait=False)
+    member.publish(group.topic, b"again")
     for _, message in window:
         member.answer(message)
-    member.seconds = STALL_SECONDS + WAIT
-    member.expect_disconnect(Code.SERVER_BUSY)
     publisher.expect_success(packets.PUBACK, packet_id)
-    group.members.clear()
-    member = group.resume(member)
-    member.publish(group.topic, b"again")
-    assert payloads(group.receive(sent - 49)) == [*LARGE[50:sent], b"again"]
+    assert payloads(group.receive(sent - 49)) == [*LARGE[50:sent - 1], b"again", LARGE[sent - 1]]
     group.expect_nothing_more(publisher)
+
+
+@pytest.mark.slow
+@pytest.mark.own_cluster("n0", limits_spool_bytes=MIB)
+def test_a_member_that_floods_its_own_group_is_held_and_its_acknowledgements_count(case):
+    """At twice the limit, its publishes are skipped. It is told to reconnect and publish again."""
+    group = Group(case, login=case.space(labels={"mainstay-full-queue": "hold"}))
+    member = group.join(PERSISTENT_5, receive_maximum=1)
+    member.publish(group.topic, b"first")
+    (_, first), = group.take(1)
+    sent, _ = publish_until_held(case, group, member, 1)
+    assert 1.8 * MIB < sent * len(LARGE[0]) < 2.3 * MIB
+    member.answer(first)
+    assert member.take_message().payload == LARGE[0]
+    member.seconds = 10 + WAIT
+    member.expect_disconnect(Code.SERVER_BUSY)
+    group.members.clear()
+    group.resume(member)
+    assert payloads(group.receive(sent - 1)) == LARGE[:sent - 1]
+
+
+@pytest.mark.slow
+@pytest.mark.own_cluster("one")
+def test_a_member_need_not_read_its_socket_while_it_works(case):
+    """The messages behind its job fill the socket's buffers."""
+    group, publisher = Group(case), case.client(keep_alive=0)
+    member = group.disconnect(group.join(PERSISTENT_3))
+    jobs = [b"%04d" % number * 25_000 for number in range(100)]
+    group.publish(publisher, jobs)
+    group.resume(member)
+    (job,) = group.take(1)
+    case.outlast(12)
+    job.member.answer(job.message)
+    assert payloads([job, *group.receive(99)]) == jobs
+
+
+@pytest.mark.slow
+@pytest.mark.own_cluster("n0")
+@pytest.mark.parametrize(("timeout", "is_closed"), [("2s", True), ("5m", False)])
+def test_a_label_sets_the_acknowledgement_timeout(case, timeout, is_closed):
+    login = case.space(labels={"mainstay-group-ack-timeout": timeout})
+    group, publisher = Group(case, login=login), case.client(login=login, keep_alive=0)
+    member = group.join(keep_alive=0)
+    group.publish(publisher, [b"job"])
+    group.take(1)
+    if is_closed:
+        member.expect_disconnect(Code.QUOTA_EXCEEDED)
+    else:
+        case.outlast(STALL_SECONDS + 1)
+        member.expect_quiet()
+
+
+@pytest.mark.parametrize("order", ["none", "device"])
+@pytest.mark.own_cluster("n0")
+def test_a_large_message_waits_for_a_member_that_can_take_it(case, order):
+    login = case.space(labels={"mainstay-group-order": order})
+    group, publisher = Group(case, login=login), case.client(login=login)
+    large = group.disconnect(group.join(PERSISTENT_5))
+    small = [group.join(maximum_packet_size=200) for _ in range(2)]
+    jobs = [b"%03d" % number * (100 if number % 3 == 1 else 1) for number in range(60)]
+    group.publish(publisher, jobs)
+    early = group.receive(1 if order == "device" else 40)
+    assert {delivery.member for delivery in early} <= set(small)
+    group.resume(large)
+    received = payloads(early + group.receive(60 - len(early)))
+    assert (received if order == "device" else sorted(received)) == jobs
+    assert case.drops("too_large") == 0
 
 
 def publish_until_held(case, group, publisher, qos):

@@ -82,6 +82,15 @@ pub const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
 pub const SPACE_GROUPS: usize = 1_000;
 /// Devices create no group in a registry that has this many, so that one of them cannot lock its back end out.
 pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
+
+/// Whether a user may not take more of a limit of its space, of which `used` is taken. The last tenth is kept for other logins:
+/// there, a user gets one more only while it has fewer than remain free. `has(n)` tells whether it has at least `n`.
+pub fn is_user_share_used(limit: usize, used: usize, has: impl FnOnce(usize) -> bool) -> bool {
+    // Bounds the work of `has`.
+    const MAX_COUNTED: usize = 1_000;
+    let free = limit.saturating_sub(used);
+    free <= limit / 10 && has(free.min(MAX_COUNTED))
+}
 /// Integrations of one registry or broker, beside that of an export. Each message is compared with all of them. Never lower it.
 pub const SPACE_INTEGRATIONS: usize = 32;
 /// Rules of one user, with those of its roles. Each message that is checked may be compared with all of them.
@@ -118,7 +127,7 @@ pub const SLOW_READER_DELAY: Duration = Duration::from_millis(1_700);
 pub const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
 
 /// A member of a group is closed when the oldest of its group messages has been the oldest for this long, so that
-/// another member gets them.
+/// another member gets them. A label of its space can set another time.
 pub const MEMBER_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bounds that a node is given when it starts.

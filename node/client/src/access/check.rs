@@ -12,7 +12,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct CheckFlags {
     // One list, because the parser cannot leave out the first of three arguments.
-    /// User name, publish or read, and a topic; for read also a topic filter.
+    /// User name, publish or read, and a topic; for read also a topic filter. Or join and a group.
     #[arg(value_name = "ARGUMENT", required = true)]
     words: Vec<String>,
     /// Instead of NAME: the user of clients that send no credentials.
@@ -42,6 +42,7 @@ pub(super) async fn run(session: &Session<'_>, flags: &CheckFlags) -> Result<(),
     let action = match action.as_str() {
         "publish" => Action::Publish,
         "read" => Action::Read,
+        "join" => Action::Join,
         _ => return Err(usage()),
     };
     let space = flags.space.resolve(session).await?;

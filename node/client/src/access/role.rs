@@ -16,7 +16,7 @@ pub enum RoleCommand {
     Set {
         #[command(flatten)]
         which: WhichRole,
-        /// Rule as 'allow|deny publish|read|all FILTER'; can be repeated. The first match decides.
+        /// Rule as 'allow|deny publish|read|all FILTER' or 'allow|deny join GROUP'; can be repeated. The first match decides.
         #[arg(long, value_name = "RULE", value_parser = parse_rule, required = true)]
         rule: Vec<Rule>,
         /// Description.

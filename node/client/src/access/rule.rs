@@ -26,10 +26,11 @@ pub fn parse_rule(text: &str) -> Result<Rule, String> {
         "publish" => Action::Publish,
         "read" => Action::Read,
         "all" => Action::All,
+        "join" => Action::Join,
         "" => return Err(format!("the action is missing; {EXPECTED}")),
         _ => {
             return Err(format!(
-                "unknown action {action:?}; expected publish, read (subscribe and receive) or all"
+                "unknown action {action:?}; expected publish, read (subscribe and receive), all, or join (a group)"
             ));
         }
     };
@@ -85,6 +86,7 @@ fn overrides(allow: &Rule, deny: &Rule) -> bool {
     let covers =
         |prefix: &str| deny.filter.starts_with(prefix) && !(prefix.is_empty() && is_reserved);
     (allow.effect(), deny.effect()) == (Effect::Allow, Effect::Deny)
+        && deny.action() != Action::Join
         && [Action::All, deny.action()].contains(&allow.action())
         && allow.filter.strip_suffix('#').is_some_and(covers)
 }

@@ -25,7 +25,7 @@ pub(super) struct PermissionFlags {
     /// Role, such as readonly or readwrite; can be repeated.
     #[arg(long, value_name = "ROLE")]
     pub(super) role: Vec<String>,
-    /// Rule as 'allow|deny publish|read|all FILTER'; can be repeated. The first match decides, and roles come last.
+    /// Rule as 'allow|deny publish|read|all FILTER' or 'allow|deny join GROUP'; can be repeated. The first match decides, and roles come last.
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     pub(super) rule: Vec<Rule>,
 }

@@ -55,6 +55,7 @@ pub fn check(
     };
     let check = match action {
         RuleAction::Read => check_read(catalog, principal, &permissions, &TopicFilter::new(topic)?),
+        RuleAction::Join => Some(check_join(catalog, principal, &permissions, topic)),
         RuleAction::Publish | RuleAction::All => {
             let (topic, mut scratch) = (TopicName::new(topic)?, String::new());
             let permit = publish(principal, topic.as_str(), catalog, &mut scratch);
@@ -75,6 +76,25 @@ pub fn check(
     })
 }
 
+fn check_join(
+    catalog: &Catalog,
+    principal: &Principal,
+    permissions: &Permissions,
+    group: &str,
+) -> AccessCheck {
+    match permissions.decide_join(group) {
+        None if catalog.reservations().contains(principal.space, group) => AccessCheck::denied(
+            &format!("the group is reserved for users with the rule: allow join {group}"),
+        ),
+        None => AccessCheck {
+            is_allowed: true,
+            rule: None,
+            reason: "the group is not reserved".to_owned(),
+        },
+        decision => AccessCheck::of(decision),
+    }
+}
+
 /// `None` if no rule could allow it.
 fn check_read(
     catalog: &Catalog,
@@ -84,7 +104,14 @@ fn check_read(
 ) -> Option<AccessCheck> {
     let shared = TopicFilter::of_shared(asked.as_str());
     let filter = shared.as_ref().unwrap_or(asked);
-    let granted = subscribe(principal, filter, catalog).ok()?;
+    let mut granted = subscribe(principal, filter, catalog).ok()?;
+    if shared.is_some() {
+        granted.narrow_for_group(principal, filter, permissions, catalog);
+        let join = check_join(catalog, principal, permissions, asked.levels().nth(1)?);
+        if !join.is_allowed {
+            return Some(join);
+        }
+    }
     if shared.is_none()
         && !filter.has_wildcard()
         && let Some(aliased) = catalog.resolve(&principal.space.id(), filter.as_str())

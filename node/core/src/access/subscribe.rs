@@ -4,7 +4,7 @@ use crate::{
     access::{intersect::intersect, publish::BRIDGE_STATES},
     ids::{Actor, Principal, ResourceId, SpaceId},
     protocol::topic::TopicFilter,
-    state::catalog::{COMMANDS, CONFIG, Catalog, EVENTS, STATE, TopicForm},
+    state::catalog::{COMMANDS, CONFIG, Catalog, EVENTS, Permissions, STATE, TopicForm},
 };
 
 /// What a subscription may read.
@@ -22,6 +22,23 @@ pub struct GrantedFilters {
 impl GrantedFilters {
     pub fn filters(&self) -> impl Iterator<Item = &TopicFilter> {
         self.canonical.iter().chain(&self.aliased)
+    }
+
+    /// A group needs the permission to read all that it covers. So `devices/…` in a shared subscription does not cover future
+    /// aliases of any device, if its user may not read all devices.
+    pub fn narrow_for_group(
+        &mut self,
+        principal: &Principal,
+        filter: &TopicFilter,
+        permissions: &Permissions,
+        catalog: &Catalog,
+    ) {
+        if self.form == TopicForm::Plain
+            && !permissions.reads_all(self.aliased.iter())
+            && !begins_alias(principal.space.id(), filter, catalog)
+        {
+            self.aliased.clear();
+        }
     }
 }
 

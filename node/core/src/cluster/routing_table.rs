@@ -120,6 +120,8 @@ pub struct RoutingTable {
     pub groups: Groups,
     pub integrations: IntegrationRoutes,
     pub held_partitions: HeldPartitions,
+    /// Those of them that hold their own members too.
+    pub overfull_partitions: HeldPartitions,
     /// Needed for rights and aliases.
     pub catalog: Catalog,
     /// What was revoked since the last table. The shards close these connections when they adopt this one.

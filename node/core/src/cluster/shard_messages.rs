@@ -16,9 +16,7 @@ use crate::{
         groups::{Group, GroupSubscription},
         integrations::ClientPeer,
         persistent_sessions::{Backlog, PersistentSubscription},
-        replica::{
-            Claim, Delivery, GroupJoin, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate,
-        },
+        replica::{Claim, Command, Delivery, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate},
         retained::RetainedMatches,
         spools::{Block, Partition, PartitionId},
     },
@@ -61,7 +59,7 @@ pub enum ControlRequest {
         /// What a persistent session keeps of them.
         keep: Option<KeptSubscriptions>,
         /// Its shared subscriptions.
-        joins: Vec<GroupJoin>,
+        joins: Vec<Command>,
     },
     /// A shared subscription has ended while its session goes on. Not answered.
     LeaveGroup { epoch: Epoch, asked: TopicFilter },

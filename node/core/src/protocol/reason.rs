@@ -70,6 +70,8 @@ pub enum CloseReason {
     TokenExpired,
     /// The client was disconnected, or its session deleted, through the API. From feature level 7 on.
     AdminAction,
+    /// The rules no longer allow a shared subscription of a persistent session. From feature level 8 on.
+    GroupSuspended,
 }
 
 impl CloseReason {
@@ -93,6 +95,7 @@ impl CloseReason {
         Rebalance => "rebalance",
         TokenExpired => "token_expired",
         AdminAction => "admin_action",
+        GroupSuspended => "group_suspended",
     }
 
     /// Whether the will is published when the connection ends for this reason. Not asked after a takeover or a fence:
@@ -126,6 +129,8 @@ pub enum DropReason {
     SpoolFull,
     /// It waited for a user that has lost the permission to read it.
     NotAuthorized,
+    /// An operator skipped its spool file, which no node could read.
+    Damaged,
 }
 
 impl DropReason {
@@ -137,9 +142,10 @@ impl DropReason {
         SessionEnded => "session_ended",
         Quota => "quota",
         QueueFull => "queue_full",
-            Expired => "expired",
-            TooLarge => "too_large",
+        Expired => "expired",
+        TooLarge => "too_large",
         SpoolFull => "spool_full",
         NotAuthorized => "not_authorized",
+        Damaged => "damaged",
     }
 }

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, Hasher};
 use crate::{
     ids::SessionKey,
     protocol::{reason::DropReason, topic::TopicFilter},
-    shard::{ClientActivity, Shard, connection::Flag},
+    shard::{Shard, connection::Flag},
     state::catalog::{Catalog, Credential, Permissions, RuleAction},
     time::Moment,
 };
@@ -166,7 +166,7 @@ impl Shard {
             })
     }
 
-    /// Applies changed rules to a user's subscriptions, groups and waiting messages.
+    /// Applies changed rules to a user's subscriptions and waiting messages.
     pub(super) fn apply_permissions(&mut self, now: Moment, slot: u32) {
         let (true, Some(table)) = (self.load_permissions(slot), self.cluster.table.clone()) else {
             return;
@@ -183,13 +183,7 @@ impl Shard {
             .outbound
             .drop_waiting(|name| !permissions.allows_name(&space, name, &table.catalog));
         self.counters.dropped(DropReason::NotAuthorized, dropped);
-        // Apply has removed it from the groups that it may no longer read.
         let subscriptions = connection.subscriptions.iter();
-        let left = subscriptions.clone().map(|one| &one.asked).filter(|asked| {
-            asked.as_str().starts_with(TopicFilter::SHARE_PREFIX)
-                && table.groups.membership(&connection.key, asked).is_none()
-        });
-        let left: Vec<String> = left.map(ToString::to_string).collect();
         let filters: Vec<TopicFilter> = subscriptions
             .flat_map(|one| &one.routes)
             .map(|route| route.filter.clone())
@@ -197,15 +191,6 @@ impl Shard {
         connection.set(Flag::ChecksReads, false);
         self.subscriptions.outdate_match();
         self.check_reads_of(slot, filters.iter());
-        if !left.is_empty() {
-            for asked in &left {
-                self.unsubscribe_one(slot, asked, &mut Vec::new());
-            }
-            self.outbox.notes.push(ClientActivity::SubscribeRefused {
-                slot,
-                filters: left,
-            });
-        }
         if dropped > 0 {
             self.fill_output(now, slot);
         }

@@ -64,6 +64,8 @@ fn disconnect_reason(why: CloseReason) -> Option<Reason<'static>> {
         CloseReason::AdminAction => {
             ReasonCode::ADMINISTRATIVE_ACTION.because("disconnected by an administrator")
         }
+        CloseReason::GroupSuspended => ReasonCode::NOT_AUTHORIZED
+            .because("a shared subscription is suspended until the permissions allow it again"),
         CloseReason::TokenExpired => {
             ReasonCode::MAXIMUM_CONNECT_TIME.because("the token has expired")
         }

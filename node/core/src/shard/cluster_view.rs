@@ -138,6 +138,12 @@ impl ClusterView {
             .is_some_and(|table| table.level >= FeatureLevel::MQTT5)
     }
 
+    /// Whether all nodes can read what [`FeatureLevel::RELEASE_0_4`] adds.
+    pub(super) fn has_level_8(&self) -> bool {
+        let table = self.table.as_ref();
+        table.is_some_and(|table| table.level >= FeatureLevel::RELEASE_0_4)
+    }
+
     /// As [`Self::is_serving`], but also while the lease of a single node has lapsed.
     pub(super) fn takes_work(&self) -> bool {
         self.service == Service::Serving

@@ -109,7 +109,9 @@ impl Shard {
         let must_take = !connection.outbound.is_flushed()
             || (!connection.outbound.is_idle() && connection.pause == ReadPause::None);
         let slow = must_take.then(|| {
-            let deadline = connection.last_progress + self.settings.limits.no_progress_timeout;
+            let timeout = self.settings.limits.no_progress_timeout;
+            let timeout = timeout.max(self.member_read_timeout(slot).unwrap_or_default());
+            let deadline = connection.last_progress + timeout;
             (deadline, CloseReason::SlowConsumer)
         });
         let persistent = connection.persistent.as_ref();

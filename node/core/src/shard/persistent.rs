@@ -21,7 +21,6 @@ use crate::{
         pending_requests::PendingRequest,
     },
     state::{
-        groups::GroupSubscription,
         persistent_sessions::{self, Backlog},
         replica::{Outcome, SessionUpdate},
     },
@@ -67,19 +66,8 @@ impl Shard {
             ended: false,
         });
         let mut asks: Vec<_> = asks.collect();
-        for GroupSubscription { name, qos, options } in resumed.groups {
-            asks.push(PendingFilter {
-                asked: name.asked.clone(),
-                form: name.form,
-                qos,
-                options,
-                canonical: Vec::new(),
-                aliased: Vec::new(),
-                group: Some(name),
-                at: asks.len(),
-                is_new: true,
-                ended: false,
-            });
+        for subscription in resumed.groups {
+            asks.push(PendingFilter::of_group(subscription, asks.len()));
         }
         let codes = vec![SubackCode::Failure; asks.len()];
         self.request_filters(now, conn.slot, None, (codes, ""), asks);
@@ -88,11 +76,12 @@ impl Shard {
     /// The restored subscriptions are live: the client is told, and gets what waited for it.
     pub(super) fn finish_restoring(&mut self, now: Moment, slot: u32) {
         let connection = self.connections.get(slot);
-        let persistent = connection.and_then(|connection| connection.persistent.as_ref());
+        let restored = connection.filter(|connection| connection.phase == Phase::Restoring);
+        let persistent = restored.and_then(|connection| connection.persistent.as_ref());
         if let Some(session_present) = persistent.map(|persistent| persistent.session_present) {
             self.start_serving_client(now, slot, session_present);
-            self.fill_output(now, slot);
         }
+        self.fill_output(now, slot);
     }
 
     /// The subscriptions that a persistent session keeps of a SUBSCRIBE.

@@ -440,7 +440,7 @@ impl Shard {
             self.pause(now, slot, ReadPause::Link);
             return PacketOutcome::Stop;
         }
-        if let Err(outcome) = self.await_spools(now, slot, receivers.groups, publish.qos) {
+        if let Err(outcome) = self.await_spools(now, slot, (receivers.groups, topic), publish.qos) {
             return outcome;
         }
         if permit.retention() == Retention::IfRetain {
@@ -501,7 +501,7 @@ impl Shard {
         let groups = space
             .map(|space| self.cluster.groups(&space, permit.topic(), None))
             .unwrap_or_default();
-        if let Err(outcome) = self.await_spools(now, slot, groups, publish.qos) {
+        if let Err(outcome) = self.await_spools(now, slot, (groups, permit.topic()), publish.qos) {
             return outcome;
         }
         let changes_path = permit.retention() == Retention::IfRetain;

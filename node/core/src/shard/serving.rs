@@ -29,11 +29,16 @@ impl Shard {
         let has_new_peers = old.is_none_or(|old| old.peers != table.peers);
         let may_have_room = old.is_some_and(|old| {
             let is_same = old.held_partitions.ptr_eq(&table.held_partitions)
+                && old.overfull_partitions == table.overfull_partitions
                 && old.catalog.is_same(&table.catalog)
                 && old.integrations.is_same(&table.integrations);
             !is_same && !old.held_partitions.is_empty()
         });
+        let has_new_catalog = old.is_some_and(|old| !old.catalog.is_same(&table.catalog));
         let ended = self.cluster.adopt(table);
+        if has_new_catalog {
+            self.load_ack_timeouts(now);
+        }
         if has_new_peers {
             self.handle_group_nodes();
         }
@@ -94,6 +99,7 @@ impl Shard {
             if !covered {
                 if is_rechecked && !connection.is_closing() {
                     self.apply_permissions(now, slot);
+                    self.recheck_groups(now, slot);
                 }
                 continue;
             }

@@ -29,7 +29,11 @@ use crate::{
         input::PacketOutcome,
         pending_requests::PendingRequest,
     },
-    state::{catalog::TopicForm, groups::GroupName, retained::RetainedMatches},
+    state::{
+        catalog::TopicForm,
+        groups::{GroupName, JoinDenial},
+        retained::RetainedMatches,
+    },
     time::Moment,
 };
 
@@ -44,6 +48,7 @@ enum Ungranted {
     /// Before feature level 7.
     SharedUnavailable,
     MalformedShare,
+    ReservedGroup,
     TooManyGroups,
     TooLong,
     /// The client has as many subscriptions as it may.
@@ -52,6 +57,15 @@ enum Ungranted {
     NoRoom,
     /// The connection has ended, or the shard has no table.
     Gone,
+}
+
+impl From<JoinDenial> for Ungranted {
+    fn from(denial: JoinDenial) -> Self {
+        match denial {
+            JoinDenial::Unreadable => Self::NoRight,
+            JoinDenial::Reserved => Self::ReservedGroup,
+        }
+    }
 }
 
 impl Ungranted {
@@ -64,8 +78,9 @@ impl Ungranted {
                 .because("shared subscriptions need a finalized upgrade"),
             Self::MalformedShare => ReasonCode::TOPIC_FILTER_INVALID
                 .because("expected $share/GROUP/FILTER, without wildcards in GROUP"),
+            Self::ReservedGroup => ReasonCode::NOT_AUTHORIZED.because("no permission to join this group"),
             Self::TooManyGroups => ReasonCode::QUOTA_EXCEEDED
-                .because("limit of shared subscription groups reached (1000; 500 for devices)"),
+                .because("limit of shared subscription groups reached (1000; 500 for devices; a share for each user)"),
             Self::TooLong => {
                 ReasonCode::TOPIC_FILTER_INVALID.because("the filter exceeds 1024 bytes")
             }
@@ -133,9 +148,10 @@ impl Shard {
                 Err(why) => why,
             };
             match why {
-                Ungranted::NoRight | Ungranted::SharedUnavailable | Ungranted::MalformedShare => {
-                    denied.push(text.to_owned())
-                }
+                Ungranted::NoRight
+                | Ungranted::ReservedGroup
+                | Ungranted::SharedUnavailable
+                | Ungranted::MalformedShare => denied.push(text.to_owned()),
                 Ungranted::TooMany => beyond.push(text.to_owned()),
                 Ungranted::TooManyGroups
                 | Ungranted::TooLong
@@ -192,17 +208,31 @@ impl Shard {
         };
         let mut granted = access::subscribe(principal, shared.as_ref().unwrap_or(&asked), catalog)
             .map_err(|_| Ungranted::NoRight)?;
-        let is_permitted = self
-            .access
-            .permissions(slot)
-            .is_none_or(|permissions| match shared {
-                Some(_) => permissions.reads_all(granted.filters()),
-                None => {
-                    permissions.reads_any(granted.filters()) || catalog.ignores_denied(principal)
-                }
-            });
-        if !is_permitted {
-            return Err(Ungranted::NoRight);
+        let permissions = self.access.permissions(slot);
+        let group = shared.map(|filter| {
+            if let Some(permissions) = permissions {
+                granted.narrow_for_group(principal, &filter, permissions, catalog);
+            }
+            let name = GroupName {
+                asked: asked.clone(),
+                filter,
+                form: granted.form,
+                canonical: std::mem::take(&mut granted.canonical),
+                aliased: std::mem::take(&mut granted.aliased),
+            };
+            // Changed rules must not move a member to another group, which could end the first.
+            let joined = self.joined_group(&connection.key, &asked);
+            let joined = joined.filter(|joined| joined.name.canonical == name.canonical);
+            joined.map_or_else(|| Arc::new(name), |joined| Arc::clone(&joined.name))
+        });
+        match (&group, permissions) {
+            (Some(group), _) => group.admit(&connection.key, catalog)?,
+            (None, Some(rules))
+                if !rules.reads_any(granted.filters()) && !catalog.ignores_denied(principal) =>
+            {
+                return Err(Ungranted::NoRight);
+            }
+            (None, _) => {}
         }
         let limits = &self.settings.limits;
         let is_new = self
@@ -214,15 +244,6 @@ impl Shard {
         if in_packet >= max.max(live) || (is_new && new + live >= max) {
             return Err(Ungranted::TooMany);
         }
-        let group = shared.map(|filter| {
-            Arc::new(GroupName {
-                asked: asked.clone(),
-                filter,
-                form: granted.form,
-                canonical: std::mem::take(&mut granted.canonical),
-                aliased: std::mem::take(&mut granted.aliased),
-            })
-        });
         // A message at QoS 2 could not move to another member [MQTT-4.8.2-4].
         let qos = if group.is_some() {
             qos.min(QoS::AtLeastOnce)
@@ -243,7 +264,7 @@ impl Shard {
         })
     }
 
-    /// Asks control for the filters of a SUBSCRIBE, or without a packet of a session that is restored. Answers at once
+    /// Asks control for the filters of a SUBSCRIBE, or without a packet of a session that is restored or rejoins a group. Answers at once
     /// where there are none.
     pub(super) fn request_filters(
         &mut self,
@@ -308,6 +329,7 @@ impl Shard {
             return;
         };
         self.finish_subscribe(now, of.slot, subscribing, views);
+        self.suspend_or_rejoin(now, of.slot);
         self.resume(now, of.slot, ReadPause::Subscribe);
         self.finish_drain(now, of.slot);
     }
@@ -329,6 +351,7 @@ impl Shard {
         refused.codes.fill(SubackCode::Refused(reason.code));
         refused.reason_string = reason.text;
         self.finish_subscribe(now, of.slot, refused, &[]);
+        self.suspend_or_rejoin(now, of.slot);
         self.resume(now, of.slot, ReadPause::Subscribe);
         self.finish_drain(now, of.slot);
     }
@@ -379,20 +402,7 @@ impl Shard {
             }
             let at = ask.at;
             if ask.group.is_some() && !self.finish_join(slot, &ask) {
-                let filters = ask
-                    .group
-                    .iter()
-                    .flat_map(|group| group.canonical.iter().chain(&group.aliased));
-                let is_permitted = self
-                    .access
-                    .permissions(slot)
-                    .is_none_or(|permissions| permissions.reads_all(filters));
-                let reason = if is_permitted {
-                    Ungranted::TooManyGroups
-                } else {
-                    Ungranted::NoRight
-                }
-                .reason();
+                let reason = self.why_not_joined(slot, &ask).reason();
                 (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
                 self.unsubscribe_one(slot, ask.asked.as_str(), &mut released);
                 continue;
@@ -427,6 +437,14 @@ impl Shard {
             connection.outbound.send_retained(cursor);
         }
         self.fill_output(now, slot);
+    }
+
+    fn why_not_joined(&self, slot: u32, ask: &PendingFilter) -> Ungranted {
+        let denial = || {
+            let (key, catalog) = (&self.connections.get(slot)?.key, self.cluster.catalog()?);
+            ask.group.as_ref()?.admit(key, catalog).err()
+        };
+        denial().map_or(Ungranted::TooManyGroups, Ungranted::from)
     }
 
     /// Adds the retained messages of a new subscription: a cursor for each canonical filter, and one for all aliases.

@@ -110,6 +110,7 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         routes,
         groups: Default::default(),
         held_partitions: Default::default(),
+        overfull_partitions: Default::default(),
         catalog: catalog(),
         revoked: Vec::new(),
         level: crate::state::replica::FeatureLevel::NEWEST,

@@ -20,3 +20,5 @@ pub mod persistent_sessions;
 pub mod groups;
 
 pub mod replica;
+
+pub mod stalls;

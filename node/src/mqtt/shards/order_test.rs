@@ -266,6 +266,7 @@ async fn a_link_never_overtakes_the_log() {
         routes: Routes::default(),
         groups: Groups::default(),
         held_partitions: HeldPartitions::default(),
+        overfull_partitions: HeldPartitions::default(),
         catalog: Catalog::default(),
         revoked: Vec::new(),
     };

@@ -55,6 +55,7 @@ fn adopt(shards: &Shards, incarnation: u64, catalog: Catalog, revoked: Option<Re
         routes: Routes::default(),
         groups: Groups::default(),
         held_partitions: HeldPartitions::default(),
+        overfull_partitions: HeldPartitions::default(),
         catalog,
         revoked: revoked.into_iter().collect(),
     };

@@ -274,6 +274,7 @@ pub(super) fn words(why: CloseReason) -> &'static str {
         CloseReason::Rebalance => "connections are spread evenly over the nodes",
         CloseReason::TokenExpired => "token expired",
         CloseReason::AdminAction => "disconnected by an administrator",
+        CloseReason::GroupSuspended => "shared subscription suspended",
         // Reasons that are added to core show their label until they have words here.
         #[allow(unreachable_patterns)]
         other => other.label(),

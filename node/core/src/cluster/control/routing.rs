@@ -173,6 +173,7 @@ impl Routing {
                 groups: context.state.groups().clone(),
                 integrations: context.state.integrations().routes().clone(),
                 held_partitions: context.state.spools().held().clone(),
+                overfull_partitions: context.state.spools().overfull().collect(),
                 catalog: context.state.catalog().clone(),
                 revoked: std::mem::take(&mut self.revoked),
             });

@@ -32,7 +32,7 @@ use crate::{
     protocol::reason::CloseReason,
     state::{
         persistent_sessions::SessionNumber,
-        replica::{Command, Delivery, FeatureLevel, GroupJoin, Lane, Outcome, SessionUpdate},
+        replica::{Command, Delivery, FeatureLevel, Lane, Outcome, SessionUpdate},
     },
     time::{Moment, Timing},
 };
@@ -406,7 +406,7 @@ impl RunningIncarnation {
         context: &mut Context<'_>,
         asked: SubscribeRequest,
         keep: Option<KeptSubscriptions>,
-        joins: Vec<GroupJoin>,
+        joins: Vec<Command>,
     ) -> Result<(), ProposerFull> {
         let mut interest = self.local_interest.add(
             context,
@@ -440,11 +440,7 @@ impl RunningIncarnation {
         }
         for join in joins {
             let number = self.local_interest.next_number();
-            context.propose_required(
-                Lane::Work,
-                Command::JoinGroup(Box::new(join)),
-                ReplyTarget::Interest(number),
-            )?;
+            context.propose_required(Lane::Work, join, ReplyTarget::Interest(number))?;
             interest.push(InterestState::Proposed(number));
         }
         let table = self.routing.table_with_all_shards();

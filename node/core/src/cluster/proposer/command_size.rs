@@ -30,10 +30,11 @@ pub(super) fn of(command: &Command) -> usize {
             | Command::SetWallClock(_)
             | Command::LimitSessions(_)
             | Command::LimitSpools { .. }
+            | Command::SkipChunk(_)
             | Command::RemoveMember { .. }
             | Command::ForgetNode { .. } => 0,
             Command::UpdateSession { update, .. } => of_update(update),
-            Command::JoinGroup(join) => {
+            Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _) => {
                 let name = &join.subscription.name;
                 let filters = name
                     .canonical

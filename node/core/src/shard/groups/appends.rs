@@ -169,16 +169,20 @@ impl Shard {
         &mut self,
         now: Moment,
         slot: u32,
-        groups: GroupMatch,
+        (groups, topic): (GroupMatch, &str),
         qos: QoS,
     ) -> Result<(), PacketOutcome> {
         if groups == GroupMatch::None
-            || !groups.holds(qos) && self.groups.appends.round_bytes < ROUND_BYTES
+            || self.groups.appends.round_bytes < ROUND_BYTES
+                && !(groups.holds(qos) && self.holds_client(now, slot, topic))
         {
             return Ok(());
         }
         self.schedule.waiting_for_link.push(slot);
         self.pause(now, slot, ReadPause::Link);
+        if self.groups.passed_over_since(slot).is_some() {
+            self.resume(now, slot, ReadPause::Link);
+        }
         Err(PacketOutcome::Stop)
     }
 

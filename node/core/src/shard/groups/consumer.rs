@@ -5,6 +5,7 @@
 //!   log's progress, repeats at most one window of each member.
 //! - Where order is kept, the unacknowledged records of one key are all at one member, and later ones are parked until
 //!   that member has credit or has none of the key left.
+//! - A record that may exceed a member's Maximum Packet Size waits for a member with the largest size of the group.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -36,6 +37,8 @@ const MIN_SHARE: usize = 128 * 1024;
 const PARKED_SHARES: usize = 4;
 /// An envelope is larger only if it has a single record.
 const ENVELOPE_BYTES: usize = 64 * 1024;
+/// A PUBLISH is at most this much larger than its record.
+const PACKET_OVERHEAD: u32 = 16;
 
 #[derive(Debug)]
 pub(super) struct Consumer {
@@ -54,6 +57,9 @@ pub(super) struct Consumer {
     keys: HashMap<u64, Key, HashKey>,
     /// Keys with parked records and no holder.
     free_keys: VecDeque<u64>,
+    /// Like `returned` and `free_keys`, but only for members with the largest Maximum Packet Size.
+    large: VecDeque<Entry>,
+    large_keys: VecDeque<u64>,
     parked_bytes: usize,
     /// Offsets that the log has not been told of.
     done: Vec<u64>,
@@ -82,6 +88,8 @@ struct Key {
 struct Recipient {
     address: MemberAddress,
     window: usize,
+    /// `usize::MAX` if no member takes larger packets. Its shard then drops what is too large.
+    max_record: usize,
     /// The group has it as connected.
     is_listed: bool,
     /// This shard knows its node to be running.
@@ -132,6 +140,8 @@ impl Consumer {
             returned: BTreeMap::new(),
             keys: HashMap::with_hasher(hash),
             free_keys: VecDeque::new(),
+            large: VecDeque::new(),
+            large_keys: VecDeque::new(),
             parked_bytes: 0,
             done: Vec::new(),
             committing: None,
@@ -213,6 +223,7 @@ impl Consumer {
                 }
             }
         }
+        self.send_large(run);
         let mut fewest = 0;
         while let Some(place) = self.choose(run, &mut fewest) {
             let before = self.members[place].unacked.len();
@@ -230,6 +241,7 @@ impl Consumer {
             }
             self.turn = place + usize::from(self.members[place].unacked.len() > before);
         }
+        self.send_large(run);
         if self.is_settled() && !self.members.iter().any(Recipient::is_active) {
             self.forget_parked();
         }
@@ -284,6 +296,64 @@ impl Consumer {
             *place = member;
         }
         self.members.extend(new);
+        self.limit_records();
+    }
+
+    /// Offline members count too, so that a restart of the only one that takes large messages loses none.
+    fn limit_records(&mut self) {
+        let Group {
+            members,
+            max_packets,
+            ..
+        } = &*self.group;
+        let is_limited = max_packets.len() == members.len();
+        let largest = max_packets.values().max().filter(|_| is_limited);
+        let smaller = max_packets.iter().filter(|(_, max)| Some(*max) != largest);
+        let limits: BTreeMap<_, _> = smaller
+            .filter_map(|(key, max)| {
+                Some((
+                    members.get(key)?.connection?.address,
+                    max.saturating_sub(PACKET_OVERHEAD),
+                ))
+            })
+            .collect();
+        for member in &mut self.members {
+            member.max_record = limits
+                .get(&member.address)
+                .map_or(usize::MAX, |max| *max as usize);
+        }
+    }
+
+    fn send_large(&mut self, run: &mut Dispatch<'_>) {
+        while !(self.large.is_empty() && self.large_keys.is_empty()) {
+            let members = self.members.iter().enumerate();
+            let members = members
+                .filter(|(_, one)| one.max_record == usize::MAX && one.has_credit(run.share));
+            let Some((place, _)) = members.min_by_key(|(_, one)| one.unacked.len()) else {
+                return;
+            };
+            if let Some(entry) = self.large.pop_front() {
+                self.parked_bytes -= entry.bytes();
+                self.send(run, entry, place);
+            } else if let Some(key) = self.large_keys.pop_front() {
+                self.send_parked(run, key, place);
+            }
+        }
+    }
+
+    /// Parks a record that is too large for the chosen member, before all others of its key.
+    #[cold]
+    fn park_large(&mut self, entry: Entry) {
+        self.parked_bytes += entry.bytes();
+        let Some(key) = entry.key else {
+            return self.large.push_back(entry);
+        };
+        let state = self.keys.entry(key).or_default();
+        state.parked.push_front(entry);
+        // Otherwise `release_key` frees it later.
+        if state.holder.is_none() {
+            self.large_keys.push_back(key);
+        }
     }
 
     /// The member with credit that has the fewest unacknowledged records; of several, the next in turn. None has fewer
@@ -345,6 +415,9 @@ impl Consumer {
             }
             if let Some(entry) = state.parked.pop_front() {
                 self.parked_bytes -= entry.bytes();
+                if entry.record.len() > self.members[place].max_record {
+                    return self.park_large(entry);
+                }
                 self.send(run, entry, place);
             }
         }
@@ -358,6 +431,9 @@ impl Consumer {
         if let Some(reason) = self.drop_reason(run.time, &entry) {
             run.counters.dropped(reason, 1);
             return self.done.push(entry.offset);
+        }
+        if entry.record.len() > self.members[place].max_record {
+            return self.park_large(entry);
         }
         if let Some(key) = entry.key {
             let state = self.keys.entry(key).or_default();
@@ -424,6 +500,8 @@ impl Consumer {
         self.keys.clear();
         self.keys.shrink_to_fit();
         self.free_keys = VecDeque::new();
+        self.large = VecDeque::new();
+        self.large_keys = VecDeque::new();
         self.parked_bytes = 0;
         self.reader.rewind();
     }
@@ -457,6 +535,7 @@ impl Recipient {
         Self {
             address,
             window: window.into(),
+            max_record: usize::MAX,
             is_listed: true,
             is_reachable: false,
             has_left: false,

@@ -14,7 +14,11 @@ use crate::{
             membership::{Membership, Output},
         },
     },
-    state::{groups::GroupSubscription, replica::GroupJoin},
+    state::{
+        groups::GroupSubscription,
+        replica::{Command, GroupJoin},
+        spools::SpoolId,
+    },
     time::Moment,
 };
 
@@ -25,11 +29,14 @@ impl Shard {
         &mut self,
         slot: u32,
         asks: &[PendingFilter],
-    ) -> Vec<GroupJoin> {
+    ) -> Vec<Command> {
         let conn = self.connections.reference(slot).in_shard(self.settings.id);
         let Some(connection) = self.connections.get_mut(slot) else {
             return Vec::new();
         };
+        let options = connection.outbound.writer.options();
+        let max_packet = options.map(|options| options.maximum_packet_size);
+        let max_packet = max_packet.filter(|max| *max < u32::MAX && self.cluster.has_level_8());
         let join = |ask: &PendingFilter| {
             let name = ask.group.clone()?;
             connection
@@ -37,7 +44,9 @@ impl Shard {
                 .unacked()
                 .share_with_groups(connection.epoch);
             let membership = self.groups.memberships.entry(slot).or_default();
-            Some(GroupJoin {
+            let (space, catalog) = (connection.key.principal.space, self.cluster.catalog());
+            membership.ack_timeout = catalog.and_then(|catalog| catalog.group_ack_timeout(&space));
+            let join = Box::new(GroupJoin {
                 epoch: connection.epoch,
                 conn,
                 subscription: GroupSubscription {
@@ -47,6 +56,10 @@ impl Shard {
                 },
                 number: membership.subscribe(&ask.asked),
                 window: connection.outbound.unacked().window(),
+            });
+            Some(match max_packet {
+                Some(max) => Command::JoinGroupWithMaxPacket(join, max),
+                None => Command::JoinGroup(join),
             })
         };
         asks.iter().filter_map(join).collect()
@@ -85,8 +98,12 @@ impl Shard {
         let is_there = Some(member.incarnation) == self.incarnation()
             && self.connections.find(member.conn.into()).is_some();
         let membership = self.groups.memberships.get_mut(&slot).filter(|_| is_there);
-        if !membership.is_some_and(|membership| membership.push(now, channel, items)) {
+        let pushed = membership.and_then(|own| own.push(now, channel, items).then_some(own));
+        let Some(membership) = pushed else {
             return self.groups.receipts.return_records(channel, items);
+        };
+        if std::mem::take(&mut membership.awaits_own_group) {
+            self.resume(now, slot, ReadPause::Link);
         }
         if let Some(deadline) = self.member_deadline(slot) {
             self.schedule.timers.arm(now, slot, deadline);
@@ -137,6 +154,69 @@ impl Shard {
     pub(in crate::shard) fn member_deadline(&self, slot: u32) -> Option<Moment> {
         let membership = self.groups.memberships.get(&slot);
         membership.and_then(Membership::deadline)
+    }
+
+    /// How long a member may leave its socket unread: a worker may do so while it processes a message.
+    pub(in crate::shard) fn member_read_timeout(&self, slot: u32) -> Option<Duration> {
+        let membership = self.groups.memberships.get(&slot)?;
+        membership.deadline().map(|_| membership.ack_timeout())
+    }
+
+    /// The labels of spaces may have changed.
+    pub(in crate::shard) fn load_ack_timeouts(&mut self, now: Moment) {
+        let mut changed = Vec::new();
+        for (slot, membership) in &mut self.groups.memberships {
+            let known = self.connections.get(*slot).zip(self.cluster.catalog());
+            let timeout = known.and_then(|(connection, catalog)| {
+                catalog.group_ack_timeout(&connection.space_id())
+            });
+            if std::mem::replace(&mut membership.ack_timeout, timeout) != timeout {
+                changed.push(*slot);
+            }
+        }
+        for slot in changed {
+            self.arm_timer(now, slot);
+        }
+    }
+
+    /// Whether a full spool that takes this topic holds a client.
+    ///
+    /// A group waits for the acknowledgements behind its own member's publish. So it takes that publish up to twice its limit.
+    /// Beyond that the member is read without its publishes, as in `publisher_deadlock`.
+    #[cold]
+    pub(super) fn holds_client(&mut self, now: Moment, slot: u32, topic: &str) -> bool {
+        let (Some(table), Some(connection), Some(membership)) = (
+            &self.cluster.table,
+            self.connections.get(slot),
+            self.groups.memberships.get_mut(&slot),
+        ) else {
+            return true;
+        };
+        let (space, mut is_own, mut is_overfull) = (connection.space_id(), false, false);
+        let mut note =
+            |spool: SpoolId| is_overfull |= table.overfull_partitions.contains(&spool.partition());
+        table
+            .groups
+            .find(&space, topic, &table.catalog, |spool, group, _| {
+                if table.holds(&space, spool) {
+                    let member = group.members.get(&connection.key);
+                    is_own |= member.is_some_and(|member| member.connection.is_some());
+                    note(spool);
+                }
+            });
+        let integrations = table.integrations.find(&space, topic, None);
+        integrations
+            .filter(|one| table.holds_for(one))
+            .for_each(|one| note(one.spool));
+        if is_own && is_overfull {
+            match membership.deadline() {
+                Some(_) => {
+                    (membership.oldest_since, membership.passed_over_since) = (now, Some(now))
+                }
+                None => membership.awaits_own_group = true,
+            }
+        }
+        !is_own || is_overfull
     }
 
     /// The timer of a member that is not read has fired. Its acknowledgements may be among what waits in its socket.

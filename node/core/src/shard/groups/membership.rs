@@ -29,6 +29,10 @@ pub(super) struct Membership {
     pub(super) oldest_since: Moment,
     /// Since when its publishes are skipped, so that its acknowledgements behind them are read.
     pub(super) passed_over_since: Option<Moment>,
+    /// Whether it is not read because one of its own groups holds its publish.
+    pub(super) awaits_own_group: bool,
+    /// From the label of its space.
+    pub(super) ack_timeout: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -38,6 +42,7 @@ struct SharedSubscription {
     number: u32,
     /// `None` until its first SUBACK.
     granted: Option<(QoS, SubscriptionOptions)>,
+    is_suspended: bool,
 }
 
 /// Where [`Membership::pump`] writes.
@@ -52,7 +57,12 @@ pub(super) struct Output<'a> {
 impl Membership {
     /// The number of the subscription with this filter, which is added if it is new.
     pub(super) fn subscribe(&mut self, asked: &TopicFilter) -> u32 {
-        if let Some(known) = self.subscriptions.iter().find(|one| one.asked == *asked) {
+        if let Some(known) = self
+            .subscriptions
+            .iter_mut()
+            .find(|one| one.asked == *asked)
+        {
+            known.is_suspended = false;
             return known.number;
         }
         self.last_number += 1;
@@ -60,8 +70,29 @@ impl Membership {
             asked: asked.clone(),
             number: self.last_number,
             granted: None,
+            is_suspended: false,
         });
         self.last_number
+    }
+
+    /// The number of a subscription, and whether it is suspended.
+    pub(super) fn state_of(&self, asked: &TopicFilter) -> Option<(u32, bool)> {
+        let known = self.subscriptions.iter().find(|one| one.asked == *asked)?;
+        Some((known.number, known.is_suspended))
+    }
+
+    /// Returns the records that were not sent, and by a new number those that are still to come.
+    pub(super) fn suspend(&mut self, asked: &TopicFilter, receipts: &mut Receipts) {
+        if let Some(known) = self
+            .subscriptions
+            .iter_mut()
+            .find(|one| one.asked == *asked)
+        {
+            self.last_number += 1;
+            known.is_suspended = true;
+            let former = std::mem::replace(&mut known.number, self.last_number);
+            self.return_waiting(former, receipts);
+        }
     }
 
     /// Returns `false` if the subscription has ended meanwhile.
@@ -89,14 +120,18 @@ impl Membership {
         let mut subscriptions = self.subscriptions.iter();
         let at = subscriptions.position(|one| one.asked.as_str() == asked)?;
         let ended = self.subscriptions.swap_remove(at);
+        self.return_waiting(ended.number, receipts);
+        Some(ended.asked)
+    }
+
+    fn return_waiting(&mut self, number: u32, receipts: &mut Receipts) {
         self.waiting.retain(|(channel, items)| {
-            let is_kept = channel.member.subscription != ended.number;
+            let is_kept = channel.member.subscription != number;
             if !is_kept {
                 receipts.return_records(*channel, items);
             }
             is_kept
         });
-        Some(ended.asked)
     }
 
     /// The connection has ended.
@@ -131,7 +166,11 @@ impl Membership {
     /// When the client is closed, unless it acknowledges its oldest record.
     pub(super) fn deadline(&self) -> Option<Moment> {
         let has_records = !self.unacked.is_empty() || !self.waiting.is_empty();
-        has_records.then(|| self.oldest_since + MEMBER_ACK_TIMEOUT)
+        has_records.then(|| self.oldest_since + self.ack_timeout())
+    }
+
+    pub(super) fn ack_timeout(&self) -> Duration {
+        self.ack_timeout.unwrap_or(MEMBER_ACK_TIMEOUT)
     }
 
     pub(super) fn handle_suspension(&mut self, now: Moment, span: Duration) {

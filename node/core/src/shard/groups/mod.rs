@@ -10,6 +10,7 @@ mod dispatch;
 mod envelope;
 mod members;
 mod membership;
+mod suspension;
 
 #[cfg(test)]
 mod consumer_test;

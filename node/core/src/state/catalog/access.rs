@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{Identity, Issuer, LoginRoute, RouteKey, SerialHash, UserRole},
+    state::catalog::{Identity, Issuer, LoginRoute, Reservations, RouteKey, SerialHash, UserRole},
 };
 
 /// A clone is O(1). Nothing in it belongs to a resource that is being deleted, except the identities of a deleted space.
@@ -17,6 +17,7 @@ pub(super) struct Access {
     pub(super) routes: OrdMap<RouteKey, LoginRoute>,
     /// How many identities each issuer has created; an index of `identities`.
     pub(super) created: OrdMap<ResourceId, u32>,
+    pub(super) reservations: Reservations,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -98,6 +98,7 @@ impl Catalog {
                 self.identity(&id).is_none() && self.set_identity(&principal, identity).is_ok()
             }
             AccessRecord::Role(space, role) => {
+                self.access.reservations.add(space, &role.rules);
                 let own = self.space_access(space).ok()?;
                 own.roles.insert(Arc::clone(&role.name), role).is_none()
             }
@@ -129,6 +130,7 @@ impl Catalog {
             return self.remove_identity(&resource.principal());
         };
         if self.access.spaces.remove(&space).is_some() {
+            self.access.reservations.remove_space(space);
             let own = self.routes().filter(|(_, route)| route.space == space);
             for key in own.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
                 self.access.routes.remove(&key);
@@ -160,6 +162,10 @@ impl Catalog {
         if let Some(issuer) = identity.created_by {
             *self.access.created.entry(issuer).or_default() += 1;
         }
+        if self.access.spaces.contains_key(&principal.space) {
+            let rules = &identity.settings.rules;
+            self.access.reservations.add(principal.space, rules);
+        }
         self.access.identities.insert(id, identity);
         Ok(())
     }
@@ -170,6 +176,8 @@ impl Catalog {
             return;
         };
         self.access.identities.remove(&id);
+        let rules = &identity.settings.rules;
+        self.access.reservations.remove(principal.space, rules);
         if let Some(own) = self.access.spaces.get_mut(&principal.space)
             && own.logins.get(&identity.settings.login) == Some(&id)
         {
@@ -518,6 +526,9 @@ impl Editor {
             .roles
             .insert(Arc::clone(&role.name), Arc::new(role.clone()));
         within(own.roles.len(), SPACE_ROLES)?;
+        let reservations = &mut self.catalog.access.reservations;
+        reservations.add(space, &role.rules);
+        reservations.remove(space, before.as_ref().map_or(&[], |before| &before.rules));
         if before
             .as_ref()
             .is_some_and(|before| before.rules.len() < role.rules.len())
@@ -538,7 +549,8 @@ impl Editor {
     fn delete_role(&mut self, space: SpaceId, name: &Arc<str>) -> Result<(), Conflict> {
         check_custom(&space, name)?;
         let own = self.catalog.space_access(space)?;
-        own.roles.remove(name).ok_or(Conflict::NotFound)?;
+        let role = own.roles.remove(name).ok_or(Conflict::NotFound)?;
+        self.catalog.access.reservations.remove(space, &role.rules);
         if let Some((by, ..)) = self.holders(&space, name).next() {
             return Err(Conflict::RoleInUse { by });
         }

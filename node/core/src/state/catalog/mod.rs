@@ -21,12 +21,14 @@ mod conflict;
 mod credential;
 mod identity;
 mod issuer;
+mod labels;
 mod lookup;
 mod operations;
 mod permissions;
 #[cfg(test)]
 mod permissions_test;
 mod record_ends;
+mod reservations;
 mod resource;
 mod rule;
 mod tokens;
@@ -48,8 +50,10 @@ pub use identity::{Identity, IdentitySettings, LoginRoute, RouteKey, UserRole};
 pub use issuer::{
     CaTrust, Issuer, IssuerSettings, JwksSource, JwtKey, JwtKeyKind, JwtTrust, Trust,
 };
+pub use labels::check_label;
 pub use operations::{Operation, Operations};
 pub use permissions::{Decision, Permissions};
+pub use reservations::Reservations;
 pub use resource::{
     Alias, Export, LogDestination, LogOptions, Resource, ResourceParent, Settings, Status,
 };
@@ -66,6 +70,8 @@ pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
 pub const HOLD_PUBLISHERS: &str = "hold";
 /// The label of a registry or broker for [`Catalog::orders_groups`]: `device` or `none`.
 pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
+/// The label of a registry or broker that replaces [`crate::limits::MEMBER_ACK_TIMEOUT`].
+pub const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
 /// The label of a registry or broker that says what becomes of a denied publish of a user.
 pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
 /// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.

@@ -111,6 +111,11 @@ impl Permissions {
         self.decide_filter(filter, false)
     }
 
+    /// The `join` rule for a group. Without one, the user may join unless the group is reserved.
+    pub fn decide_join(&self, group: &str) -> Option<Decision<'_>> {
+        self.first(RuleAction::Join, |rule| rule.filter.as_str() == group)
+    }
+
     pub fn reads_any<'a>(&self, mut filters: impl Iterator<Item = &'a TopicFilter>) -> bool {
         filters.any(|filter| is_allowed(self.decide_any(filter)))
     }

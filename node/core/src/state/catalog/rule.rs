@@ -14,7 +14,10 @@ pub enum RuleAction {
     Publish,
     /// Subscribing and receiving.
     Read,
+    /// Publishing and reading.
     All,
+    /// Joining the group of shared subscriptions that the rule's filter names. From feature level 8 on.
+    Join,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +101,11 @@ impl RuleFilter {
         &self.text
     }
 
+    /// Whether it can be the group of a `join` rule: a literal name, as in `$share/GROUP/FILTER`.
+    pub fn is_group_name(&self) -> bool {
+        !self.text.contains(['/', '+', '#']) && !self.text.contains("${")
+    }
+
     /// Only a rule that is written with a leading `$` matches topics that have one.
     fn is_for_dollar_topics(&self) -> bool {
         self.text.starts_with('$')
@@ -136,7 +144,7 @@ impl From<RuleFilter> for Arc<str> {
 impl Rule {
     #[inline]
     pub(super) fn applies_to(&self, action: RuleAction) -> bool {
-        self.action == action || self.action == RuleAction::All
+        self.action == action || self.action == RuleAction::All && action != RuleAction::Join
     }
 
     /// Whether its filter matches a topic name, whose bits are `levels`.
@@ -219,6 +227,7 @@ impl fmt::Display for Rule {
             RuleAction::Publish => "publish",
             RuleAction::Read => "read",
             RuleAction::All => "all",
+            RuleAction::Join => "join",
         };
         write!(f, "{effect} {action} {}", self.filter.text)
     }

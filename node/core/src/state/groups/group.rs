@@ -6,12 +6,12 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{ConnId, Incarnation, NodeSlot, SessionKey, SpaceId},
+    ids::{ConnId, Incarnation, NodeSlot, Principal, SessionKey, SpaceId},
     protocol::{
         codec::{QoS, SubscriptionOptions},
         topic::TopicFilter,
     },
-    state::catalog::TopicForm,
+    state::{catalog::TopicForm, groups::LoginKind},
 };
 
 /// Names a group within its space. The granted filters are part of it: by the text alone, two devices on
@@ -40,13 +40,16 @@ pub struct GroupSubscription {
 pub struct Group {
     pub space: SpaceId,
     pub name: Arc<GroupName>,
+    pub kind: LoginKind,
     /// The running incarnation that dispatches its messages. It changes only when that incarnation ends, so there are
     /// never two.
     pub consumer: Option<Incarnation>,
-    /// Never empty.
+    /// Empty only while the group is [kept](super::Groups::keep).
     pub members: OrdMap<Arc<SessionKey>, Member>,
     /// How many members have a connection.
     pub connected: u32,
+    /// The Maximum Packet Size of the members that have one.
+    pub max_packets: OrdMap<Arc<SessionKey>, u32>,
 }
 
 impl Group {
@@ -54,13 +57,19 @@ impl Group {
         let members = self.members.values();
         members.filter_map(|member| member.connection.as_ref())
     }
+
+    pub fn has_member_of(&self, principal: &Principal) -> bool {
+        let from = SessionKey::first_of(principal.space, Some(*principal));
+        let first = self.members.range(from..).next();
+        first.is_some_and(|(key, _)| key.principal == *principal)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub qos: QoS,
     pub options: SubscriptionOptions,
-    /// `None` while a persistent session is offline. Its node may have ended.
+    /// `None` while a persistent session is offline, or the member is suspended. Its node may have ended.
     pub connection: Option<MemberConnection>,
 }
 

@@ -11,9 +11,10 @@ use crate::{
     protocol::topic::{TopicFilter, Trie},
     state::{
         catalog::{self, Catalog, DeviceTopic, TopicForm},
-        groups::{Group, GroupName, GroupSubscription, Member},
+        groups::{Group, GroupName, GroupSubscription, LoginKind, Member},
         spools::SpoolId,
     },
+    time::ClusterTime,
 };
 
 /// A clone is O(1). `spaces` and `memberships` are indexes of `groups`.
@@ -23,11 +24,14 @@ pub struct Groups {
     spaces: OrdMap<SpaceId, SpaceGroups>,
     /// By the filter as the client wrote it.
     memberships: OrdMap<Arc<SessionKey>, OrdMap<TopicFilter, SpoolId>>,
+    /// Until when groups outlast their members.
+    kept: OrdMap<SpoolId, ClusterTime>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct SpaceGroups {
-    names: OrdMap<Arc<GroupName>, SpoolId>,
+    /// By [`LoginKind`].
+    names: [OrdMap<Arc<GroupName>, SpoolId>; 3],
     routes: Trie<Vec<Route>>,
 }
 
@@ -55,6 +59,16 @@ pub enum Record {
         consumer: Option<Incarnation>,
     },
     Member(SpoolId, Arc<SessionKey>, Member),
+    /// `Group` of another kind than [`LoginKind::Backend`]. This and the following are absent before feature level 8.
+    SeparateGroup {
+        kind: LoginKind,
+        spool: SpoolId,
+        space: SpaceId,
+        name: Arc<GroupName>,
+        consumer: Option<Incarnation>,
+    },
+    Kept(SpoolId, ClusterTime),
+    MaxPacket(SpoolId, Arc<SessionKey>, u32),
 }
 
 impl Groups {
@@ -63,7 +77,7 @@ impl Groups {
     }
 
     pub fn len_of(&self, space: &SpaceId) -> usize {
-        self.spaces.get(space).map_or(0, |own| own.names.len())
+        self.spaces.get(space).map_or(0, SpaceGroups::len)
     }
 
     #[inline]
@@ -79,8 +93,23 @@ impl Groups {
         self.groups.iter().map(|(spool, group)| (*spool, &**group))
     }
 
+    /// The group of back ends with this name.
     pub fn named(&self, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
-        self.spaces.get(space)?.names.get(name).copied()
+        self.named_for(LoginKind::Backend, space, name)
+    }
+
+    pub fn named_for(&self, kind: LoginKind, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
+        let own = self.spaces.get(space)?;
+        own.names[kind as usize].get(name).copied()
+    }
+
+    /// The kept groups, and when each expires.
+    pub fn kept(&self) -> impl Iterator<Item = (SpoolId, ClusterTime)> {
+        self.kept.iter().map(|(spool, until)| (*spool, *until))
+    }
+
+    pub fn is_kept(&self, spool: SpoolId) -> bool {
+        self.kept.contains_key(&spool)
     }
 
     /// The group that a session has joined by this filter.
@@ -153,24 +182,37 @@ impl Groups {
         space: &SpaceId,
     ) -> impl Iterator<Item = (SpoolId, &'a Arc<Group>)> + use<'a> {
         let own = self.spaces.get(space).into_iter();
-        let own = own.flat_map(|own| own.names.values());
+        let own = own.flat_map(|own| own.names.iter().flat_map(OrdMap::values));
         own.filter_map(|spool| Some((*spool, self.get(*spool)?)))
     }
 
-    /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].
+    /// [`Self::create_for`] back ends.
     pub fn create(&mut self, spool: SpoolId, space: SpaceId, name: &Arc<GroupName>) -> bool {
+        self.create_for(LoginKind::Backend, spool, space, name)
+    }
+
+    /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].
+    pub fn create_for(
+        &mut self,
+        kind: LoginKind,
+        spool: SpoolId,
+        space: SpaceId,
+        name: &Arc<GroupName>,
+    ) -> bool {
         let own = self.spaces.entry(space).or_default();
-        if own.names.len() >= SPACE_GROUPS {
+        if own.len() >= SPACE_GROUPS {
             return false;
         }
-        own.names.insert(Arc::clone(name), spool);
+        own.names[kind as usize].insert(Arc::clone(name), spool);
         own.update_routes(spool, name, Vec::push);
         let group = Group {
             space,
             name: Arc::clone(name),
+            kind,
             consumer: None,
             members: OrdMap::new(),
             connected: 0,
+            max_packets: OrdMap::new(),
         };
         self.groups.insert(spool, Arc::new(group));
         true
@@ -179,6 +221,36 @@ impl Groups {
     pub fn set_consumer(&mut self, spool: SpoolId, consumer: Option<Incarnation>) {
         if let Some(group) = self.groups.get_mut(&spool) {
             Arc::make_mut(group).consumer = consumer;
+        }
+    }
+
+    /// No group of the new kind may have its name.
+    pub fn set_kind(&mut self, spool: SpoolId, kind: LoginKind) {
+        if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
+            && let Some(own) = self.spaces.get_mut(&group.space)
+        {
+            own.names[group.kind as usize].remove(&group.name);
+            own.names[kind as usize].insert(Arc::clone(&group.name), spool);
+            group.kind = kind;
+        }
+    }
+
+    /// Lets a group outlast its members, which an edit has locked out.
+    pub fn keep(&mut self, spool: SpoolId, until: ClusterTime) {
+        self.kept.insert(spool, until);
+    }
+
+    /// Undoes [`Self::keep`]. Returns whether the group has no member, which ends it.
+    pub fn stop_keeping(&mut self, spool: SpoolId) -> bool {
+        self.kept.remove(&spool).is_some() && self.remove_if_empty(spool)
+    }
+
+    pub fn set_max_packet(&mut self, spool: SpoolId, key: &Arc<SessionKey>, max: Option<u32>) {
+        if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) {
+            match max {
+                Some(max) => group.max_packets.insert(Arc::clone(key), max),
+                None => group.max_packets.remove(key),
+            };
         }
     }
 
@@ -202,28 +274,34 @@ impl Groups {
         }
     }
 
-    /// Returns whether it was the last one, which ends the group.
+    /// Returns whether the group has ended: it was the last one, and the group is not kept.
     pub fn remove_member(&mut self, spool: SpoolId, key: &SessionKey) -> bool {
         self.disconnect_member(spool, key);
         let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
             return false;
         };
         group.members.remove(key);
+        group.max_packets.remove(key);
         if let Some(own) = self.memberships.get_mut(key) {
             own.remove(&group.name.asked);
             if own.is_empty() {
                 self.memberships.remove(key);
             }
         }
-        if !group.members.is_empty() {
+        !self.is_kept(spool) && self.remove_if_empty(spool)
+    }
+
+    fn remove_if_empty(&mut self, spool: SpoolId) -> bool {
+        let group = self.groups.get(&spool);
+        let Some(group) = group.filter(|group| group.members.is_empty()) else {
             return false;
-        }
+        };
         if let Some(own) = self.spaces.get_mut(&group.space) {
-            own.names.remove(&group.name);
+            own.names[group.kind as usize].remove(&group.name);
             own.update_routes(spool, &group.name, |routes, route| {
                 routes.retain(|other| *other != route);
             });
-            if own.names.is_empty() {
+            if own.len() == 0 {
                 self.spaces.remove(&group.space);
             }
         }
@@ -232,18 +310,32 @@ impl Groups {
     }
 
     pub fn records(&self) -> impl Iterator<Item = Record> {
-        self.iter().flat_map(|(spool, group)| {
-            let head = Record::Group {
-                spool,
-                space: group.space,
-                name: Arc::clone(&group.name),
-                consumer: group.consumer,
+        let groups = self.iter().flat_map(|(spool, group)| {
+            let (space, name, consumer) = (group.space, Arc::clone(&group.name), group.consumer);
+            let head = match group.kind {
+                LoginKind::Backend => Record::Group {
+                    spool,
+                    space,
+                    name,
+                    consumer,
+                },
+                kind => Record::SeparateGroup {
+                    kind,
+                    spool,
+                    space,
+                    name,
+                    consumer,
+                },
             };
             let members = group.members.iter();
             let members =
                 members.map(move |(key, member)| Record::Member(spool, Arc::clone(key), *member));
-            std::iter::once(head).chain(members)
-        })
+            let limits = group.max_packets.iter();
+            let limits =
+                limits.map(move |(key, max)| Record::MaxPacket(spool, Arc::clone(key), *max));
+            std::iter::once(head).chain(members).chain(limits)
+        });
+        groups.chain(self.kept().map(|(spool, until)| Record::Kept(spool, until)))
     }
 
     /// # Errors
@@ -256,11 +348,38 @@ impl Groups {
                 name,
                 consumer,
             } => {
-                let is_new = self.get(spool).is_none() && self.named(&space, &name).is_none();
-                if !is_new || !self.create(spool, space, &name) {
+                let kind = LoginKind::Backend;
+                self.restore(Record::SeparateGroup {
+                    kind,
+                    spool,
+                    space,
+                    name,
+                    consumer,
+                })?;
+            }
+            Record::SeparateGroup {
+                kind,
+                spool,
+                space,
+                name,
+                consumer,
+            } => {
+                let is_new =
+                    self.get(spool).is_none() && self.named_for(kind, &space, &name).is_none();
+                if !is_new || !self.create_for(kind, spool, space, &name) {
                     return Err("a group comes once, within the limit of its space");
                 }
                 self.set_consumer(spool, consumer);
+            }
+            Record::Kept(spool, until) => {
+                self.get(spool).ok_or("a kept group exists")?;
+                self.keep(spool, until);
+            }
+            Record::MaxPacket(spool, key, max) => {
+                if !self.memberships(&key).contains(&spool) {
+                    return Err("a maximum packet size is of a member");
+                }
+                self.set_max_packet(spool, &key, Some(max));
             }
             Record::Member(spool, key, member) => {
                 let fits = self.get(spool).is_some_and(|group| {
@@ -278,6 +397,10 @@ impl Groups {
 }
 
 impl SpaceGroups {
+    fn len(&self) -> usize {
+        self.names.iter().map(OrdMap::len).sum()
+    }
+
     fn update_routes(
         &mut self,
         spool: SpoolId,

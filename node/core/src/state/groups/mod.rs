@@ -3,6 +3,7 @@
 //! Only apply changes them. Their messages are in [`super::spools`]. Shards keep a clone in their routing table, so
 //! nothing here may refer to messages.
 
+mod admission;
 mod group;
 #[expect(
     clippy::module_inception,
@@ -10,5 +11,6 @@ mod group;
 )]
 mod groups;
 
+pub use admission::{JoinDenial, LoginKind};
 pub use group::{Group, GroupName, GroupSubscription, Member, MemberAddress, MemberConnection};
 pub use groups::{GroupCounts, Groups, Record};

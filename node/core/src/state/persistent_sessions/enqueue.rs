@@ -10,8 +10,8 @@ use crate::{
     protocol::codec::QoS,
     state::persistent_sessions::{
         Match, Message, PersistentSessions, SessionNumber, block::ExtendedBlocks, entry::bytes_of,
-        held_messages::RemovedReferences, reference::Reference, session_queue::SharedQueue,
-        shared_queues::RepeatedChanges,
+        held_messages::RemovedReferences, login_share::LoginShares, reference::Reference,
+        session_queue::SharedQueue, shared_queues::RepeatedChanges,
     },
 };
 
@@ -51,6 +51,11 @@ impl PersistentSessions {
             message,
             u32::try_from(subscribers.len()).unwrap_or(u32::MAX),
         );
+        let shares = LoginShares {
+            is_enabled: self.shares_by_login,
+            numbers: &self.numbers,
+            sessions: &self.sessions,
+        };
         for subscriber in subscribers {
             self.counts.queued += 1;
             let Some(SharedQueue { queue, .. }) = self.queues.get_mut(&subscriber.session) else {
@@ -65,9 +70,11 @@ impl PersistentSessions {
                 // connection let it grow. The message is then put in up to twice the bounds. Each further one drops
                 // several, until the queue fits again.
                 if dropped == MAX_DROPS {
-                    break queue.has_room(usage, bytes, 2);
+                    break shares.has_room((subscriber.session, queue), usage, bytes, 2);
                 }
-                if holds_publishers || queue.has_room(usage, bytes, times) {
+                if holds_publishers
+                    || shares.has_room((subscriber.session, queue), usage, bytes, times)
+                {
                     break true;
                 }
                 if !queue.is_beyond_window() {
@@ -124,7 +131,10 @@ impl PersistentSessions {
         let mut sessions = subscribers.iter().map(|subscriber| subscriber.session);
         sessions.find(|session| {
             let queue = self.queue(*session);
-            !queue.is_some_and(|queue| queue.has_room(usage, bytes, 1))
+            !queue.is_some_and(|queue| {
+                self.login_shares()
+                    .has_room((*session, queue), usage, bytes, 1)
+            })
         })
     }
 }

@@ -11,6 +11,7 @@ mod enqueue;
 mod entry;
 mod expiry;
 mod held_messages;
+mod login_share;
 mod message;
 mod message_counts;
 mod persistent_session;

@@ -316,7 +316,7 @@ impl PersistentSessions {
         if let Some(until) = session.until {
             self.offline.insert((until, number));
         }
-        self.spaces.entry(space).or_default().sessions += 1;
+        self.count_session(&key.principal);
         self.numbers.insert(key, number);
         // Its entries follow, and are counted then.
         let (is_away, positions) = (session.until.is_some(), session.next - session.first);

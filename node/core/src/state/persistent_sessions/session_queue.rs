@@ -49,6 +49,8 @@ pub struct SessionQueue {
 /// The sum over all persistent sessions of a space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
+    /// Those that have a session.
+    pub logins: u32,
     pub sessions: u32,
     /// Of the messages in their queues.
     pub bytes: u64,

@@ -45,6 +45,7 @@ pub struct PersistentSessions {
     pub(super) ended: OrdMap<SessionNumber, SharedQueue>,
     pub(super) next_message: u64,
     pub(super) counts: Counts,
+    pub(super) shares_by_login: bool,
 }
 
 /// A session that a connection took over or began.
@@ -111,7 +112,7 @@ impl PersistentSessions {
         limits: SessionLimits,
         at: LogPosition,
     ) -> SessionNumber {
-        self.spaces.entry(key.principal.space).or_default().sessions += 1;
+        self.count_session(&key.principal);
         let number = SessionNumber(at);
         let session = PersistentSession {
             key: Arc::clone(key),
@@ -129,6 +130,14 @@ impl PersistentSessions {
         let queue = Arc::new(SessionQueue::new(limits, false, 0));
         self.queues.insert(number, SharedQueue { start: 0, queue });
         number
+    }
+
+    /// Before the session is in `numbers`.
+    pub(super) fn count_session(&mut self, principal: &Principal) {
+        let is_first = !self.has_sessions(principal, 1);
+        let usage = self.spaces.entry(principal.space).or_default();
+        usage.sessions += 1;
+        usage.logins += u32::from(is_first);
     }
 
     /// Sets the send window. It is at least [`WINDOW`], covers all that earlier connections may have sent, and otherwise
@@ -189,8 +198,10 @@ impl PersistentSessions {
                 .remove(session.key.principal, number, subscription, routes);
         }
         self.forget_changes(number, &session);
+        let was_last = !self.has_sessions(&session.key.principal, 1);
         if let Some(usage) = self.spaces.get_mut(&space) {
             usage.sessions -= 1;
+            usage.logins -= u32::from(was_last);
             usage.bytes -= queue.queue.bytes;
             if *usage == Usage::default() {
                 self.spaces.remove(&space);
@@ -242,7 +253,10 @@ impl PersistentSessions {
         let session = self.get(number);
         let usage = session.map(|session| self.usage(&session.key.principal.space));
         let queue = self.queue(number).zip(usage);
-        queue.is_some_and(|(queue, usage)| queue.has_room(usage, bytes, times))
+        queue.is_some_and(|(queue, usage)| {
+            self.login_shares()
+                .has_room((number, queue), usage, bytes, times)
+        })
     }
 
     /// How many more messages fit into a session's queue; any number if there is no such session.

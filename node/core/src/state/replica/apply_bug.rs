@@ -22,4 +22,8 @@ pub enum ApplyBug {
     DelayedWillTwice,
     /// The progress of an integration counts whichever node reports it.
     AnyNodeAdvances,
+    /// A member that loses its permission leaves its group, which ends with the last one.
+    DeniedMemberLeaves,
+    /// At a shared limit, only the spools of integrations are evicted.
+    EvictsOnlyIntegrations,
 }

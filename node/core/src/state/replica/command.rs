@@ -21,7 +21,7 @@ use crate::{
         integrations::{ClientPeer, ForwardingReport},
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{FeatureLevel, SpaceLimits},
-        spools::{Block, PartitionId, SpoolLimits},
+        spools::{Block, ChunkInfo, PartitionId, SpoolLimits},
     },
     time::{ClusterTime, WallTime},
 };
@@ -186,6 +186,10 @@ pub enum Command {
     SetWallClock(WallTime),
     Forwarded(Box<ForwardingReport>),
     EndSession(Box<SessionEnd>),
+    /// `JoinGroup` of a client with this Maximum Packet Size. A command of level 8.
+    JoinGroupWithMaxPacket(Box<GroupJoin>, u32),
+    /// Drops the messages of a chunk that no node can read. A command of level 8.
+    SkipChunk(ChunkInfo),
 }
 
 /// An administrator's request to disconnect a client or delete its session.

@@ -712,3 +712,80 @@ fn a_backup_with_a_damaged_chunk_is_refused() {
         "{read:?}"
     );
 }
+
+impl Scenario {
+    fn raise_to_0_4(&mut self) {
+        let level = FeatureLevel::RELEASE_0_4;
+        self.run(Command::RaiseLevel { level });
+    }
+
+    /// Goes on with what a snapshot has of the state.
+    fn reload(&mut self) {
+        let restored = Replica::read_snapshot(&self.log.replica.write_snapshot()).unwrap();
+        assert_eq!(restored.hash(), self.log.replica.hash());
+        self.log.replica = restored;
+    }
+
+    fn back_end(&mut self, name: &str) -> (Claim, Epoch, SpoolId) {
+        let mut claim = claim("back-end", 7, None);
+        claim.key.principal.actor = Actor::Registry;
+        claim.credential = Credential::Password(id("pwregistry"));
+        let (epoch, spool) = self.member(claim.clone(), name);
+        (claim, epoch, spool)
+    }
+}
+
+#[test]
+fn level_8_moves_a_device_out_of_the_group_of_its_registry() {
+    let mut scenario = Scenario::new();
+    let (epoch, shared_spool) = scenario.member(claim("device", 1, None), "g");
+    assert_eq!(scenario.back_end("g").2, shared_spool);
+    let alone = scenario.group("alone");
+    scenario.append(shared_spool, 2, 100);
+    scenario.raise_to_0_4();
+    scenario.reload();
+    assert_eq!(scenario.counts(), [2, 2, 1]);
+    scenario.run(join(epoch, "g", "t/#"));
+    assert_eq!(scenario.counts(), [3, 3, 0]);
+    assert_eq!(scenario.pending(shared_spool), [0, 1]);
+    assert_eq!(scenario.member(claim("other", 2, None), "alone").1, alone);
+}
+
+#[test]
+fn a_group_whose_clean_member_was_locked_out_is_kept_until_it_expires_or_its_space_is_deleted() {
+    for is_deleted in [false, true] {
+        let mut scenario = Scenario::new();
+        scenario.raise_to_0_4();
+        let (claim, epoch, spool) = scenario.back_end("g");
+        scenario.append(spool, 2, 100);
+        let (owner, password) = (id("registry"), id("pwregistry"));
+        scenario.edit(Edit::RemovePassword { owner, password });
+        scenario.run(Command::release(claim.key, epoch, false, 0, None, None));
+        scenario.reload();
+        assert_eq!(scenario.counts(), [1, 0, 0]);
+        scenario.run(Command::Expire { at: WallTime(0) });
+        assert_eq!(scenario.pending(spool), [0, 1]);
+        let effects = if is_deleted {
+            scenario.edit(Edit::Delete { id: owner })
+        } else {
+            scenario.log.replica.clock.time = scenario.log.replica.next_end().unwrap();
+            scenario.run(Command::Expire { at: WallTime(0) })
+        };
+        assert_eq!(dropped(&effects, DropReason::SessionEnded), 2);
+        scenario.assert_nothing_is_left();
+    }
+}
+
+#[test]
+fn a_holding_spool_stores_wills_up_to_twice_its_limit() {
+    let mut scenario = Scenario::holding();
+    scenario.raise_to_0_4();
+    let spool = scenario.group("g");
+    for (blocks, lost) in [(17, 0), (16, 1)] {
+        scenario.append(spool, blocks, CHUNK);
+        assert!(scenario.is_held(spool));
+        let effects = scenario.will("t/will", QoS::AtLeastOnce);
+        assert_eq!(dropped(&effects, DropReason::SpoolFull), lost);
+    }
+    assert_eq!(scenario.pending(spool).len(), 34);
+}

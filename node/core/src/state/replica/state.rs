@@ -89,18 +89,28 @@ impl Replica {
         self.clock.older.is_some() || self.persistent_sessions.has_sessions_without_end()
     }
 
-    /// When the next persistent session ends, delayed will is due or expired retained message is to be removed.
+    /// When the next persistent session or kept group expires, delayed will is due or expired retained message is to be removed.
     pub fn next_end(&self) -> Option<ClusterTime> {
         let is_known = !matches!(self.clock.older, Some(LegacyEnd::Session(_)));
         let session = is_known.then(|| self.persistent_sessions.next_end());
         let will = self.delayed_wills.next().map(|(due, _)| due);
+        let group = self.groups.kept().map(|(_, until)| until).min();
         // Shards skip expired messages themselves, so their removal can share a step.
         let retained = self.retained.next_expiry();
         let retained = retained.map(|at| at.round_up(Duration::from_secs(1)));
-        [session.flatten(), will, retained]
+        [session.flatten(), will, retained, group]
             .into_iter()
             .flatten()
             .min()
+    }
+
+    /// How many messages are lost with these sessions of a space, in the groups that have no other member.
+    pub fn group_backlog_of(&self, space: &SpaceId, is_among: impl Fn(&SessionKey) -> bool) -> u64 {
+        let ending = self.groups.of_space(space).filter(|(spool, group)| {
+            !self.groups.is_kept(*spool) && group.members.keys().all(|key| is_among(key))
+        });
+        let backlogs = ending.filter_map(|(spool, _)| self.spools.partition(spool.partition()));
+        backlogs.map(|backlog| backlog.pending()).sum()
     }
 
     pub fn node(&self, id: NodeId) -> Option<NodeInfo<'_>> {

@@ -5,6 +5,7 @@
 //! which the node keeps in files. Apply never reads a chunk.
 
 mod chunk;
+mod eviction;
 mod limits;
 mod offset_set;
 mod partition;
@@ -18,6 +19,7 @@ mod restore;
 mod spools;
 
 pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
+pub use eviction::{SpoolLogin, SpoolOwners};
 pub use limits::SpoolLimits;
 pub use partition::{Partition, Segment};
 pub use reader::SpoolReader;

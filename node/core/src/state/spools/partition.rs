@@ -31,6 +31,8 @@ pub struct Partition {
     pub(super) max_bytes: Option<u64>,
     /// Whether its oldest records may be dropped for a smaller partition when a shared limit is reached.
     pub(super) is_evictable: bool,
+    /// Not stored, and so different on each node: only its changes have a meaning.
+    pub(super) acknowledged: u64,
 }
 
 /// Where a record is.
@@ -77,6 +79,11 @@ impl Partition {
     /// How many records are neither acknowledged nor dropped.
     pub fn pending(&self) -> u64 {
         self.next - self.done.count()
+    }
+
+    /// Rises with acknowledgements, and not with drops.
+    pub fn acknowledged(&self) -> u64 {
+        self.acknowledged
     }
 
     /// How many of these offsets are pending.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{NodeId, SpaceId},
     limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
-    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits},
+    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits, SpoolOwners},
     time::ClusterTime,
 };
 
@@ -136,8 +136,82 @@ impl Spools {
         self.partitions.get(&id).map(|(space, _)| *space)
     }
 
+    /// Whether a partition that holds publishers takes nothing more, not even what cannot wait: it is at twice a limit.
+    pub fn is_overfull(&self, id: PartitionId) -> bool {
+        let Some((space, partition)) = self.partitions.get(&id).filter(|_| self.held.contains(&id))
+        else {
+            return false;
+        };
+        let limits = partition.limits(self.limits());
+        partition.bytes() / 2 > limits.spool_bytes
+            || self
+                .spaces
+                .get(space)
+                .is_some_and(|bytes| bytes / 2 > limits.space_bytes)
+            || (self.sealed_bytes + self.open_bytes) / 2 > limits.cluster_bytes
+    }
+
+    pub fn overfull(&self) -> impl Iterator<Item = PartitionId> {
+        self.held.iter().copied().filter(|id| self.is_overfull(*id))
+    }
+
+    /// Appends a block. At a shared limit, the largest backlog pays; see `eviction`.
+    pub fn append_evicting(
+        &mut self,
+        id: PartitionId,
+        block: &Block,
+        at_limit: AtLimit,
+        owners: &dyn SpoolOwners,
+    ) -> SpoolChanges {
+        let limits = self.limits();
+        let mut changes = self.store(id, block, limits);
+        while let Some(payer) = self.payer(id, limits, owners) {
+            if payer != id {
+                let dropped = self.update(payer, Partition::drop_oldest).unwrap_or(0);
+                changes.evicted.push((payer, dropped));
+            } else if at_limit == AtLimit::HoldPublishers {
+                self.hold(id);
+                break;
+            } else if self.has_older(id) {
+                changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
+            } else {
+                break;
+            }
+        }
+        changes
+    }
+
+    /// Appends a block as below feature level 8, where only the spools of integrations are evicted.
     pub fn append(&mut self, id: PartitionId, block: &Block, at_limit: AtLimit) -> SpoolChanges {
-        let (limits, mut changes) = (self.limits(), SpoolChanges::default());
+        let limits = self.limits();
+        let mut changes = self.store(id, block, limits);
+        while let Some(victim) = self.victim_for(id, limits) {
+            let dropped = self.update(victim, Partition::drop_oldest).unwrap_or(0);
+            changes.evicted.push((victim, dropped));
+        }
+        if at_limit == AtLimit::HoldPublishers {
+            if self.is_full(id, limits) {
+                self.hold(id);
+            }
+            return changes;
+        }
+        while self.is_full(id, limits) && self.has_older(id) {
+            changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
+        }
+        changes
+    }
+
+    /// The consumer is done with these records.
+    pub fn complete(&mut self, id: PartitionId, ranges: &[Range<u64>]) {
+        self.update(id, |partition| {
+            partition.complete(ranges);
+            partition.acknowledged += ranges.len() as u64;
+        });
+        self.release_held();
+    }
+
+    fn store(&mut self, id: PartitionId, block: &Block, limits: SpoolLimits) -> SpoolChanges {
+        let mut changes = SpoolChanges::default();
         self.update(id, |partition| {
             partition.append(block);
             if partition.open_bytes >= partition.limits(limits).chunk_bytes() {
@@ -147,41 +221,44 @@ impl Spools {
         if self.open_bytes > OPEN_SPOOL_BYTES {
             self.seal_large(&mut changes.sealed);
         }
-        while let Some(victim) = self.victim_for(id, limits) {
-            let dropped = self.update(victim, Partition::drop_oldest).unwrap_or(0);
-            changes.evicted.push((victim, dropped));
-        }
-        if at_limit == AtLimit::HoldPublishers {
-            if self.is_full(id, limits) && !self.held.contains(&id) {
-                self.held.insert(id);
-            }
-            return changes;
-        }
-        // The newest message stays, even if it alone exceeds the limit.
-        let has_older = |partition: &Arc<Partition>| partition.bytes_after_oldest() > 0;
-        while self.is_full(id, limits) && self.partition(id).is_some_and(has_older) {
-            changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
-        }
         changes
     }
 
-    /// The consumer is done with these records.
-    pub fn complete(&mut self, id: PartitionId, ranges: &[Range<u64>]) {
-        self.update(id, |partition| partition.complete(ranges));
-        self.release_held();
+    fn hold(&mut self, id: PartitionId) {
+        // Shards compare the set by its address.
+        if !self.held.contains(&id) {
+            self.held.insert(id);
+        }
     }
 
-    /// The shared limits leave each partition some room, so that the backlog of others does not stop a consumer that keeps
-    /// up: one chunk of the cluster's, and of the space's so little that all its groups together exceed it by half at most.
-    fn is_full(&self, id: PartitionId, limits: SpoolLimits) -> bool {
-        let Some((space, partition)) = self.partitions.get(&id) else {
-            return false;
-        };
-        let is_space_full = self.spaces.get(space) > Some(&limits.space_bytes);
-        let is_cluster_full = self.sealed_bytes + self.open_bytes > limits.cluster_bytes;
-        partition.bytes() > partition.limits(limits).spool_bytes
-            || is_space_full && partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
-            || is_cluster_full && partition.bytes_after_oldest() >= limits.chunk_bytes()
+    /// The newest message stays, even if it alone exceeds a limit.
+    fn has_older(&self, id: PartitionId) -> bool {
+        self.partition(id)
+            .is_some_and(|partition| partition.bytes_after_oldest() > 0)
+    }
+
+    pub(super) fn is_full(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        self.partition(id)
+            .is_some_and(|partition| partition.bytes() > partition.limits(limits).spool_bytes)
+            || self.exceeds_space_limit(id, limits)
+            || self.exceeds_cluster_limit(id, limits)
+    }
+
+    /// The backlog of others must not stop a consumer that keeps up. So a space's limit leaves each partition a little:
+    /// all its groups together exceed it by half at most.
+    pub(super) fn exceeds_space_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        self.partitions.get(&id).is_some_and(|(space, partition)| {
+            partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
+                && self.spaces.get(space) > Some(&limits.space_bytes)
+        })
+    }
+
+    /// Likewise, the cluster's limit leaves each partition one chunk.
+    pub(super) fn exceeds_cluster_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        self.sealed_bytes + self.open_bytes > limits.cluster_bytes
+            && self
+                .partition(id)
+                .is_some_and(|partition| partition.bytes_after_oldest() >= limits.chunk_bytes())
     }
 
     /// The largest evictable partition under the shared limit by which this one is full, if it is larger than this one. So the

@@ -61,10 +61,20 @@ fn rule(requested: &proto::Rule) -> Result<Rule, Status> {
         Action::Publish => RuleAction::Publish,
         Action::Read => RuleAction::Read,
         Action::All => RuleAction::All,
-        Action::Unspecified => return Err(invalid("action", "expected PUBLISH, READ or ALL")),
+        Action::Join => RuleAction::Join,
+        Action::Unspecified => {
+            return Err(invalid("action", "expected PUBLISH, READ, ALL or JOIN"));
+        }
     };
     let filter = RuleFilter::new(&requested.filter)
         .map_err(|error| invalid("filter", format!("{}: {error}", quoted(&requested.filter))))?;
+    if action == RuleAction::Join && !filter.is_group_name() {
+        let problem = "expected GROUP of $share/GROUP/FILTER, without /, wildcards or placeholders";
+        return Err(invalid(
+            "filter",
+            format!("{}: {problem}", quoted(&requested.filter)),
+        ));
+    }
     Ok(Rule {
         is_allowed,
         action,

@@ -64,6 +64,7 @@ pub(super) fn rule(rule: &Rule) -> proto::Rule {
         RuleAction::Publish => Action::Publish,
         RuleAction::Read => Action::Read,
         RuleAction::All => Action::All,
+        RuleAction::Join => Action::Join,
     };
     proto::Rule {
         effect: effect.into(),

@@ -113,8 +113,9 @@ pub(super) fn check_access(
     let action = match request.action() {
         rule::Action::Publish => RuleAction::Publish,
         rule::Action::Read => RuleAction::Read,
+        rule::Action::Join => RuleAction::Join,
         rule::Action::All | rule::Action::Unspecified => {
-            return Err(invalid("action", "expected PUBLISH or READ"));
+            return Err(invalid("action", "expected PUBLISH, READ or JOIN"));
         }
     };
     let (principal, topic) = (user.principal(), &request.topic);

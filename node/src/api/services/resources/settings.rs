@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    state::catalog::{GROUP_ORDER_LABEL, LogOptions, Resource, Settings},
+    state::catalog::{LogOptions, Resource, Settings, check_label},
 };
 use prost_types::FieldMask;
 use tonic::Status;
@@ -69,16 +69,27 @@ impl<'a> RequestedSettings<'a> {
 
     /// The settings of a new resource with this ID.
     pub(crate) fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
+        self.check_labels(|_, _| false)?;
+        self.settings(id, most_aliases)
+    }
+
+    fn check_labels(&self, is_stored: impl Fn(&str, &str) -> bool) -> Result<(), Status> {
+        let mut new = self
+            .labels
+            .iter()
+            .filter(|(name, value)| !is_stored(name, value));
+        new.try_for_each(|(name, value)| {
+            check_label(name, value).map_err(|expected| {
+                Status::invalid_argument(format!(
+                    "labels: {name} is {}; expected {expected}",
+                    quoted(value)
+                ))
+            })
+        })
+    }
+
+    fn settings(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
         let log = self.log.clone().map(Log::checked).transpose()?;
-        if let Some(order) = self.labels.get(GROUP_ORDER_LABEL)
-            && order != "device"
-            && order != "none"
-        {
-            return Err(Status::invalid_argument(format!(
-                "labels: {GROUP_ORDER_LABEL} is {}; expected device or none",
-                quoted(order)
-            )));
-        }
         let aliases = self
             .aliases
             .map(|asked| aliases::of(asked, id, most_aliases));
@@ -106,7 +117,12 @@ impl<'a> RequestedSettings<'a> {
             log: self.log.clone(),
             ..*self
         };
-        let asked = asked.check(resource.id, most_aliases)?;
+        // A value that an earlier release accepted must not block other changes.
+        let stored = &resource.settings.labels;
+        asked.check_labels(|name, value| {
+            stored.get(name).is_some_and(|stored| **stored == *value)
+        })?;
+        let asked = asked.settings(resource.id, most_aliases)?;
         let mut after = resource.settings.clone();
         for path in paths {
             let field = path.split('.').next().unwrap_or_default();

@@ -322,6 +322,7 @@ impl Control {
             routes: Routes::default(),
             groups: Groups::default(),
             held_partitions: HeldPartitions::default(),
+            overfull_partitions: HeldPartitions::default(),
             catalog,
             revoked: Vec::new(),
         };

@@ -32,6 +32,7 @@ impl Replica {
         if key.is_some_and(|key| self.operations.with_key(key).is_some()) {
             return Outcome::Unchanged;
         }
+        let (first_effect, reserved) = (step.effects.len(), self.catalog.reservations().clone());
         let did = match self.edit(step, change) {
             Ok(did) => did,
             Err(conflict) => return Outcome::Refused(Refusal::Conflict(conflict)),
@@ -45,6 +46,7 @@ impl Replica {
             ChangeEffect::Nothing | ChangeEffect::Unused => {}
             ChangeEffect::Catalog(revoked) => step.effects.push(Effect::Catalog { revoked }),
         }
+        self.review_members(step, first_effect, &reserved);
         Outcome::Done(step.position)
     }
 
@@ -83,7 +85,10 @@ impl Replica {
             Edit::Delete { id } => {
                 let revoked = self.catalog.delete(*id, version)?;
                 match &revoked {
-                    RevokedAccess::Space(space) => self.delete_integrations_of(step, space),
+                    RevokedAccess::Space(space) => {
+                        self.delete_integrations_of(step, space);
+                        self.delete_kept_groups_of(step, space);
+                    }
                     RevokedAccess::Principal(principal) => {
                         self.record_deletion(step, *principal, change.at);
                     }

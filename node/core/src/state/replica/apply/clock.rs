@@ -18,7 +18,7 @@ use crate::{
 impl Replica {
     pub(super) fn raise_level(
         &mut self,
-        step: &CommandContext<'_>,
+        step: &mut CommandContext<'_>,
         level: FeatureLevel,
     ) -> Outcome {
         if level != self.level.next() {
@@ -28,6 +28,10 @@ impl Replica {
         if level == FeatureLevel::CLOCK {
             self.clock.older = Some(LegacyEnd::Session(SessionNumber::default()));
             self.operations.remove_surplus();
+        }
+        if level == FeatureLevel::RELEASE_0_4 {
+            self.separate_groups(step);
+            self.persistent_sessions.share_by_login();
         }
         Outcome::Done(step.position)
     }
@@ -94,6 +98,7 @@ impl Replica {
             self.end_session(step, number, self.clock.time);
         }
         self.persistent_sessions.remove_ended(SWEEP_BATCH);
+        self.expire_kept_groups(step);
         self.limit_next_sessions(step);
         self.publish_due_wills(step);
         self.retained.remove_expired(self.clock.time, SWEEP_BATCH);

@@ -99,7 +99,6 @@ impl Replica {
         }
     }
 
-    /// Apply cannot wait, so the record is left out of a spool that holds publishers.
     fn forward(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -115,8 +114,7 @@ impl Replica {
         let mut block: Option<Block> = None;
         for (spool, at_limit) in takers.collect::<Vec<_>>() {
             let copied = block.as_ref().map_or(0, |block| block.data.len());
-            let is_held = at_limit == AtLimit::HoldPublishers
-                && self.spools.held().contains(&spool.partition());
+            let is_held = at_limit == AtLimit::HoldPublishers && self.refuses_will(spool);
             if is_held || copied > *step.will_copy_bytes {
                 self.count_spool_drops(step, spool, 1);
                 continue;

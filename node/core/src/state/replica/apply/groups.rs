@@ -1,15 +1,17 @@
 //! Sessions join and leave the groups of shared subscriptions.
 //!
 //! A member is a session, so it outlasts its connection exactly if the session does. A group and its spool end with
-//! the last member.
+//! the last member, unless an edit has locked its members out (`suspension`).
 
 use crate::{
-    ids::{Actor, Epoch, Incarnation, SessionKey},
-    limits::DEVICE_GROUPS,
+    ids::{Actor, Epoch, Incarnation, Principal, SessionKey},
+    limits::{DEVICE_GROUPS, SPACE_GROUPS, is_user_share_used},
     protocol::{reason::DropReason, topic::TopicFilter},
     state::{
-        groups::{Group, Member, MemberAddress, MemberConnection},
-        replica::{Effect, GroupJoin, Outcome, Refusal, Replica, apply::CommandContext},
+        groups::{Group, LoginKind, Member, MemberAddress, MemberConnection},
+        replica::{
+            Effect, FeatureLevel, GroupJoin, Outcome, Refusal, Replica, apply::CommandContext,
+        },
         spools::SpoolId,
     },
 };
@@ -20,16 +22,21 @@ impl Replica {
         &mut self,
         step: &mut CommandContext<'_>,
         join: &GroupJoin,
+        max_packet: Option<u32>,
     ) -> Outcome {
         let Some(key) = self.owners.owned(step.incarnation, join.epoch) else {
             return Outcome::Refused(Refusal::StaleEpoch);
         };
         let key = self.owners.shared(key);
         let (space, name) = (key.principal.space, &join.subscription.name);
-        if !self.may_join(&key, name) {
+        if name.admit(&key, &self.catalog).is_err() {
             return Outcome::Unchanged;
         }
-        let existing = self.groups.named(&space, name);
+        let kind = match self.level >= FeatureLevel::RELEASE_0_4 {
+            true => LoginKind::of(&key.principal, &self.catalog),
+            false => LoginKind::Backend,
+        };
+        let existing = self.groups.named_for(kind, &space, name);
         if let Some(before) = self.groups.membership(&key, &name.asked)
             && Some(before) != existing
         {
@@ -37,9 +44,8 @@ impl Replica {
         }
         let spool = existing.unwrap_or(SpoolId(step.position));
         if existing.is_none() {
-            let is_device = matches!(key.principal.actor, Actor::Device(_));
-            if is_device && self.groups.len_of(&space) >= DEVICE_GROUPS
-                || !self.groups.create(spool, space, name)
+            if self.is_at_group_limit(&key.principal, kind)
+                || !self.groups.create_for(kind, spool, space, name)
             {
                 return Outcome::Unchanged;
             }
@@ -59,7 +65,9 @@ impl Replica {
                 window: join.window,
             }),
         };
+        self.groups.set_max_packet(spool, &key, max_packet);
         self.groups.set_member(spool, key, member);
+        self.stop_keeping(step, spool);
         if self
             .groups
             .get(spool)
@@ -69,6 +77,24 @@ impl Replica {
         }
         step.effects.push(Effect::GroupChanged(spool));
         Outcome::Done(step.position)
+    }
+
+    /// Whether a login has used its share of the groups of its space.
+    fn is_at_group_limit(&self, login: &Principal, kind: LoginKind) -> bool {
+        let used = self.groups.len_of(&login.space);
+        match (login.actor, kind) {
+            (Actor::Device(_), _) | (_, LoginKind::Anonymous) => used >= DEVICE_GROUPS,
+            (Actor::User(_), _) if self.level >= FeatureLevel::RELEASE_0_4 => {
+                is_user_share_used(SPACE_GROUPS, used, |count| {
+                    let groups = self.groups.of_space(&login.space);
+                    groups
+                        .filter(|(_, group)| group.has_member_of(login))
+                        .count()
+                        >= count
+                })
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn leave_group(
@@ -130,9 +156,14 @@ impl Replica {
         key: &SessionKey,
     ) {
         if self.groups.remove_member(spool, key) {
-            let pending = self.spools.remove(spool.partition());
-            step.count_dropped(DropReason::SessionEnded, pending);
+            self.discard_backlog(step, spool);
         }
         step.effects.push(Effect::GroupChanged(spool));
+    }
+
+    /// Its group has ended.
+    pub(super) fn discard_backlog(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
+        let pending = self.spools.remove(spool.partition());
+        step.count_dropped(DropReason::SessionEnded, pending);
     }
 }

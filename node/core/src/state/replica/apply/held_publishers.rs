@@ -1,15 +1,15 @@
 //! Full queues in spaces with the label `mainstay-full-queue=hold`, where publishers wait and no message is dropped.
 //!
 //! The publisher's node keeps a message until there is room, before it proposes it (`cluster/control`). A message that
-//! is in the log already goes into a full queue all the same. A will cannot wait: it is left out of a full queue, and
-//! counted.
+//! is in the log already goes into a full queue all the same. A will cannot wait: it is stored up to twice the
+//! limits, and beyond that left out and counted.
 
 use crate::{
     ids::SpaceId,
     protocol::{codec::QoS, topic::TopicName},
     state::{
         persistent_sessions::{Match, SessionNumber},
-        replica::{LoggedPublish, Publisher, Replica},
+        replica::{FeatureLevel, LoggedPublish, Publisher, Replica},
     },
 };
 
@@ -50,12 +50,17 @@ impl Replica {
         if receivers.is_empty() || !self.catalog.holds_publishers(&space) {
             return;
         }
+        let times = if self.level >= FeatureLevel::RELEASE_0_4 {
+            2
+        } else {
+            1
+        };
         for (name, receivers) in receivers {
             let bytes = (name.as_str().len() + payload) as u64;
             receivers.retain(|receiver| {
                 let has_room = self
                     .persistent_sessions
-                    .has_room(receiver.session, bytes, 1);
+                    .has_room(receiver.session, bytes, times);
                 if !has_room {
                     self.persistent_sessions.count_refused();
                 }

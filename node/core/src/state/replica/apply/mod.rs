@@ -22,6 +22,7 @@ mod publish;
 mod queues;
 mod sessions;
 mod spools;
+mod suspension;
 mod wills;
 
 use crate::{
@@ -217,10 +218,12 @@ impl Replica {
                 self.remove_member(step, *node, *may_return)
             }
             Command::ForgetNode { node } => self.forget_node(step, *node),
-            Command::JoinGroup(join) => self.join_group(step, join),
+            Command::JoinGroup(join) => self.join_group(step, join, None),
+            Command::JoinGroupWithMaxPacket(join, max) => self.join_group(step, join, Some(*max)),
             Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),
             Command::Append { partition, block } => self.append(step, *partition, block),
             Command::Progress { partition, done } => self.progress(step, *partition, done),
+            Command::SkipChunk(chunk) => self.skip_chunk(step, chunk),
             Command::LimitSpools { node, limits } => self.limit_spools(step, *node, Some(*limits)),
         }
     }

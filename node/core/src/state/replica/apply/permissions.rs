@@ -6,7 +6,6 @@ use crate::{
     ids::{Principal, SessionKey},
     state::{
         catalog::{AccessEdit, Conflict, Permissions, RevokedAccess, RuleAction},
-        groups::GroupName,
         persistent_sessions::Match,
         replica::{Effect, Replica, apply::CommandContext},
     },
@@ -25,7 +24,9 @@ impl Replica {
         for id in change.created {
             self.catalog.set_made(id, at);
         }
-        self.remove_denied_members(step, &change.revoked);
+        if !self.suspends_members() {
+            self.remove_denied_members(step, &change.revoked);
+        }
         let revoked = change.revoked.into_iter();
         step.effects.extend(revoked.map(|revoked| Effect::Catalog {
             revoked: Some(revoked),
@@ -33,7 +34,7 @@ impl Replica {
         Ok(change.is_changed)
     }
 
-    /// `revoked` is of one edit, and so of one space.
+    /// Below feature level 8. `revoked` is of one edit, and so of one space.
     fn remove_denied_members(&mut self, step: &mut CommandContext<'_>, revoked: &[RevokedAccess]) {
         let (mut space, mut actors) = (None, BTreeSet::new());
         for revoked in revoked {
@@ -53,20 +54,12 @@ impl Replica {
             let members = group
                 .members
                 .keys()
-                .filter(|key| is_affected(key) && !self.may_join(key, &group.name));
+                .filter(|key| is_affected(key) && group.name.admit(key, &self.catalog).is_err());
             denied.extend(members.map(|key| (spool, Arc::clone(key))));
         }
         for (spool, key) in denied {
             self.remove_group_member(step, spool, &key);
         }
-    }
-
-    /// A member can get any message of its group, so a user must be allowed to read all of them.
-    pub(super) fn may_join(&self, key: &SessionKey, group: &GroupName) -> bool {
-        let permissions = self.catalog.permissions(&key.principal, &key.client_id);
-        permissions.is_none_or(|permissions| {
-            permissions.reads_all(group.canonical.iter().chain(&group.aliased))
-        })
     }
 
     /// Removes the sessions of users that may not read a canonical topic, so that it fills no queue of theirs.

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use crate::{
     ids::{Actor, Epoch, Principal, SessionKey},
-    limits::{CLOCK_STEP, DEADLINE_RESOLUTION},
+    limits::{CLOCK_STEP, DEADLINE_RESOLUTION, is_user_share_used},
     protocol::reason::CloseReason,
     state::{
         integrations::{ClientPeer, ConnectionChange, DisconnectReason},
         persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, Claim, Effect, Outcome, Refusal, ReleaseTerms, Replica, SessionExpiry,
-            SessionOwner, SessionRequest, SessionTerms, SpaceLimits,
+            ApplyBug, Claim, Effect, FeatureLevel, Outcome, Refusal, ReleaseTerms, Replica,
+            SessionExpiry, SessionOwner, SessionRequest, SessionTerms, SpaceLimits,
             apply::{CommandContext, queues::add_filter_effects},
         },
     },
@@ -142,7 +142,9 @@ impl Replica {
         let number = match (existing, resumed) {
             (_, None) if expiry_secs == Some(0) => return Ok(false),
             (Some(_), None) => self.persistent_sessions.begin(key, limits, step.position),
-            (None, _) if self.is_at_session_limit(&key.principal) => return Err(Refusal::NoRoom),
+            (None, _) if self.is_at_session_limit(&key.principal, limits.space_sessions) => {
+                return Err(Refusal::NoRoom);
+            }
             _ => {
                 let opened = self.persistent_sessions.open(key, limits, step.position);
                 opened.map_err(|_| Refusal::NoRoom)?.number
@@ -155,13 +157,19 @@ impl Replica {
         Ok(resumed.is_some())
     }
 
-    /// Whether a device has as many persistent sessions as it may. Registries and brokers have many clients, and only the
-    /// limit of their space.
-    fn is_at_session_limit(&self, principal: &Principal) -> bool {
-        let max = usize::try_from(self.space_limits.device_sessions).unwrap_or(usize::MAX);
-        matches!(principal.actor, Actor::Device(_))
-            && self.space_limits != SpaceLimits::UNLIMITED
-            && self.persistent_sessions.has_sessions(principal, max)
+    /// Whether a device or user has used its share of the persistent sessions of its space, whose limit is `space_sessions`.
+    fn is_at_session_limit(&self, principal: &Principal, space_sessions: u32) -> bool {
+        let has = |count| self.persistent_sessions.has_sessions(principal, count);
+        match principal.actor {
+            Actor::Device(_) if self.space_limits != SpaceLimits::UNLIMITED => {
+                has(usize::try_from(self.space_limits.device_sessions).unwrap_or(usize::MAX))
+            }
+            Actor::User(_) if self.level >= FeatureLevel::RELEASE_0_4 => {
+                let used = self.persistent_sessions.usage(&principal.space).sessions;
+                is_user_share_used(space_sessions as usize, used as usize, has)
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn release(
@@ -230,7 +238,7 @@ impl Replica {
         Some(number)
     }
 
-    fn ends_with_connection(&self, number: SessionNumber) -> bool {
+    pub(super) fn ends_with_connection(&self, number: SessionNumber) -> bool {
         let session = self.persistent_sessions.get(number);
         session.is_some_and(|session| session.expiry_secs == Some(0))
     }

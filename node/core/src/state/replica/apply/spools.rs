@@ -5,11 +5,19 @@
 use std::ops::Range;
 
 use crate::{
-    ids::{NodeId, SessionKey},
+    ids::{Actor, FolderId, NodeId, SessionKey, SpaceId},
     protocol::{codec::QoS, reason::DropReason},
     state::{
-        replica::{Delivery, Effect, Outcome, Replica, apply::CommandContext},
-        spools::{AtLimit, Block, PartitionId, SpoolId, SpoolLimits, SpoolRecord, Spools},
+        catalog::Catalog,
+        groups::Groups,
+        integrations::Integrations,
+        replica::{
+            ApplyBug, Delivery, Effect, FeatureLevel, Outcome, Replica, apply::CommandContext,
+        },
+        spools::{
+            AtLimit, Block, ChunkInfo, PartitionId, SpoolId, SpoolLimits, SpoolLogin, SpoolOwners,
+            SpoolRecord, Spools,
+        },
     },
     time::ClusterTime,
 };
@@ -30,19 +38,22 @@ impl Replica {
             return Outcome::Unchanged;
         };
         let spool = partition.spool;
-        let holds_publishers = match spool.is_of_integration() {
-            // Nothing holds dead letters back.
-            true => self
-                .integrations
-                .of_spool(spool)
-                .is_some_and(|one| one.settings.at_limit == AtLimit::HoldPublishers),
-            false => self.catalog.holds_publishers(&space),
+        let owners = Owners {
+            catalog: &self.catalog,
+            groups: &self.groups,
+            integrations: &self.integrations,
+            level: self.level,
         };
-        let at_limit = match holds_publishers {
+        let at_limit = match owners.holds(&space, spool) {
             true => AtLimit::HoldPublishers,
             false => AtLimit::DropOldest,
         };
-        let changes = self.change_spools(step, |spools| spools.append(partition, block, at_limit));
+        let evicts_all = self.level >= FeatureLevel::RELEASE_0_4
+            && !self.bug.has(ApplyBug::EvictsOnlyIntegrations);
+        let changes = change_spools(&mut self.spools, step, |spools| match evicts_all {
+            true => spools.append_evicting(partition, block, at_limit, &owners),
+            false => spools.append(partition, block, at_limit),
+        });
         self.count_spool_drops(step, spool, changes.dropped);
         for (victim, dropped) in changes.evicted {
             self.count_spool_drops(step, victim.spool, dropped);
@@ -65,6 +76,22 @@ impl Replica {
         Outcome::Done(step.position)
     }
 
+    pub(super) fn skip_chunk(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        chunk: &ChunkInfo,
+    ) -> Outcome {
+        let (offsets, spool) = ([chunk.offsets()], chunk.partition.spool);
+        let partition = self.spools.partition(chunk.partition);
+        let dropped = partition.map_or(0, |partition| partition.pending_in(&offsets));
+        step.count_dropped(DropReason::Damaged, dropped);
+        if spool.is_of_integration() {
+            self.integrations
+                .update_status(spool.backlog(), |status| status.dropped += dropped);
+        }
+        self.progress(step, chunk.partition, &offsets)
+    }
+
     /// `None` forgets the node's limits.
     pub(super) fn limit_spools(
         &mut self,
@@ -76,7 +103,6 @@ impl Replica {
         Outcome::Done(step.position)
     }
 
-    /// A will cannot wait, so it is left out of a spool that holds publishers.
     pub(super) fn append_will(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -96,8 +122,7 @@ impl Replica {
                 } else {
                     COPY_OVERHEAD + topic.len() + will.body.bytes()
                 };
-                if copied > *step.will_copy_bytes
-                    || self.spools.held().contains(&spool.partition()) && holds_publishers()
+                if copied > *step.will_copy_bytes || self.refuses_will(spool) && holds_publishers()
                 {
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
@@ -135,12 +160,70 @@ impl Replica {
         step: &mut CommandContext<'_>,
         change: impl FnOnce(&mut Spools) -> T,
     ) -> T {
-        // One change only adds or only removes.
-        let held = self.spools.held().len();
-        let result = change(&mut self.spools);
-        if self.spools.held().len() != held {
-            step.effects.push(Effect::HeldSpoolsChanged);
+        change_spools(&mut self.spools, step, change)
+    }
+
+    /// Whether a spool that holds publishers refuses a will or an event. These cannot wait, so they are stored above the limit.
+    pub(super) fn refuses_will(&self, spool: SpoolId) -> bool {
+        match self.level >= FeatureLevel::RELEASE_0_4 {
+            true => self.spools.is_overfull(spool.partition()),
+            false => self.spools.held().contains(&spool.partition()),
         }
-        result
+    }
+}
+
+fn change_spools<T>(
+    spools: &mut Spools,
+    step: &mut CommandContext<'_>,
+    change: impl FnOnce(&mut Spools) -> T,
+) -> T {
+    // One change only adds or only removes.
+    let counts = |spools: &Spools| match spools.held().len() {
+        0 => (0, 0),
+        held => (held, spools.overfull().count()),
+    };
+    let before = counts(spools);
+    let result = change(spools);
+    if counts(spools) != before {
+        step.effects.push(Effect::HeldSpoolsChanged);
+    }
+    result
+}
+
+struct Owners<'a> {
+    catalog: &'a Catalog,
+    groups: &'a Groups,
+    integrations: &'a Integrations,
+    level: FeatureLevel,
+}
+
+impl SpoolOwners for Owners<'_> {
+    fn tenant(&self, space: &SpaceId) -> Option<FolderId> {
+        self.catalog.folder(self.catalog.get(&space.id())?)
+    }
+
+    fn login(&self, spool: SpoolId) -> SpoolLogin {
+        let member = self
+            .groups
+            .get(spool)
+            .and_then(|group| group.members.get_min());
+        match member.map(|(key, _)| key.principal.actor) {
+            Some(Actor::User(id)) => SpoolLogin::User(id),
+            Some(Actor::Device(_)) => SpoolLogin::Devices,
+            Some(Actor::Registry | Actor::Broker) | None => SpoolLogin::Space,
+        }
+    }
+
+    fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
+        if !spool.is_of_integration() {
+            return self.catalog.holds_publishers(space);
+        }
+        // Below level 8, dead letters drop their oldest even under `hold`.
+        let backlog = match self.level >= FeatureLevel::RELEASE_0_4 {
+            true => spool.backlog(),
+            false => spool,
+        };
+        let integration = self.integrations.of_spool(backlog);
+        integration.is_some_and(|one| one.settings.at_limit == AtLimit::HoldPublishers)
     }
 }

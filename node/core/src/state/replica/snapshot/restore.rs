@@ -199,13 +199,16 @@ impl Replica {
             Record::Group(record) => self.groups.restore(record)?,
             Record::Integration(record) => self.integrations.restore(record)?,
             Record::End => {
+                if self.level >= FeatureLevel::RELEASE_0_4 {
+                    self.persistent_sessions.share_by_login();
+                }
                 check(
                     self.spools.is_complete(),
                     "a spool has all its pending records",
                 )?;
                 let has_spool = |(spool, group): (SpoolId, &Group)| {
                     self.spools.space_of(spool.partition()) == Some(group.space)
-                        && !group.members.is_empty()
+                        && (!group.members.is_empty() || self.groups.is_kept(spool))
                 };
                 check(
                     self.groups.iter().all(has_spool),

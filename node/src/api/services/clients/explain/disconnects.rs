@@ -220,6 +220,11 @@ fn closed(subject: &Subject<'_>, reason: CloseReason) -> Finding {
             "an administrator disconnected it",
             "The audit log says who. The client may reconnect.",
         ),
+        CloseReason::GroupSuspended => (
+            Severity::Warning,
+            "it lost the permission for a shared subscription",
+            "The group keeps its backlog. Restore the permission to resume.",
+        ),
         CloseReason::TokenExpired => (
             Severity::Warning,
             "its token expired",

@@ -1,0 +1,65 @@
+//! Which logins may be members of a group, and which may share one.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Actor, Principal, SessionKey},
+    state::{catalog::Catalog, groups::GroupName},
+};
+
+/// Each kind has groups of its own, so that a device or an anonymous client cannot take the messages of a back end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LoginKind {
+    /// A named user, or the login of the registry or broker. Below feature level 8, every login.
+    Backend,
+    Device,
+    Anonymous,
+}
+
+impl LoginKind {
+    pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
+        let is_nameless = |id| {
+            let identity = catalog.identity(id);
+            identity.is_some_and(|identity| identity.settings.login.is_empty())
+        };
+        match &principal.actor {
+            Actor::Device(_) => Self::Device,
+            Actor::User(id) if is_nameless(id) => Self::Anonymous,
+            Actor::User(_) | Actor::Registry | Actor::Broker => Self::Backend,
+        }
+    }
+}
+
+/// Why a session may not be an active member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinDenial {
+    /// A member can get any message of its group, so it must be allowed to read all of them.
+    Unreadable,
+    /// A `deny join` rule applies, or the group is reserved and no `allow join` rule applies.
+    Reserved,
+}
+
+impl GroupName {
+    /// `GROUP` of `$share/GROUP/FILTER`.
+    pub fn group(&self) -> &str {
+        self.asked.as_str().split('/').nth(1).unwrap_or_default()
+    }
+
+    /// # Errors
+    /// The rules do not let this session receive the group's messages.
+    pub fn admit(&self, key: &SessionKey, catalog: &Catalog) -> Result<(), JoinDenial> {
+        let Principal { space, actor } = key.principal;
+        let is_open = || !catalog.reservations().contains(space, self.group());
+        let may_join = match catalog.permissions(&key.principal, &key.client_id) {
+            Some(rules) if !rules.reads_all(self.canonical.iter().chain(&self.aliased)) => {
+                return Err(JoinDenial::Unreadable);
+            }
+            Some(rules) => {
+                let decision = rules.decide_join(self.group());
+                decision.map_or_else(is_open, |decision| decision.rule.is_allowed)
+            }
+            None => !matches!(actor, Actor::Device(_)) || is_open(),
+        };
+        may_join.then_some(()).ok_or(JoinDenial::Reserved)
+    }
+}

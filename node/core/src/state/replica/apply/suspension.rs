@@ -1,0 +1,170 @@
+//! Edits of the catalog suspend members of groups, and never discard a backlog.
+//!
+//! A suspended member has no connection in its group, so it gets nothing. Its shard joins again once the rules allow it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use crate::{
+    ids::{SessionKey, SpaceId},
+    state::{
+        catalog::{Reservations, RevokedAccess, Status},
+        groups::{Group, LoginKind},
+        replica::{ApplyBug, Effect, FeatureLevel, Replica, apply::CommandContext},
+        spools::SpoolId,
+    },
+};
+
+/// How long a group is kept if the nodes have not agreed on the expiry of sessions yet: its default.
+const DEFAULT_KEEP_SECS: u32 = 7 * 24 * 60 * 60;
+
+impl Replica {
+    /// Whether the rules, or a disabled login, keep a member from getting the messages of its group.
+    pub fn is_suspended(&self, group: &Group, key: &SessionKey) -> bool {
+        self.catalog.is_disabled(&key.principal) || group.name.admit(key, &self.catalog).is_err()
+    }
+
+    pub(super) fn suspends_members(&self) -> bool {
+        self.level >= FeatureLevel::RELEASE_0_4 && !self.bug.has(ApplyBug::DeniedMemberLeaves)
+    }
+
+    /// Follows an edit, whose effects start at `first_effect`. `reserved` is from before it.
+    pub(super) fn review_members(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        first_effect: usize,
+        reserved: &Reservations,
+    ) {
+        if self.groups.is_empty() || !self.suspends_members() {
+            return;
+        }
+        let spaces: BTreeSet<_> = self
+            .catalog
+            .reservations()
+            .changed_spaces(reserved)
+            .collect();
+        step.effects
+            .extend(spaces.into_iter().map(|space| Effect::Catalog {
+                revoked: Some(RevokedAccess::Recheck(space, None)),
+            }));
+        let scope = |effect: &Effect| match *effect {
+            Effect::Catalog { revoked } => Some(match revoked? {
+                RevokedAccess::Recheck(space, actor) => (space, actor),
+                RevokedAccess::Space(space) => (space, None),
+                RevokedAccess::Principal(login) | RevokedAccess::Credential(login, _) => {
+                    (login.space, Some(login.actor))
+                }
+            }),
+            _ => None,
+        };
+        let scopes: BTreeSet<_> = step.effects[first_effect..]
+            .iter()
+            .filter_map(scope)
+            .collect();
+        let spaces: BTreeSet<_> = scopes.iter().map(|(space, _)| *space).collect();
+        for space in spaces {
+            let is_affected = |key: &SessionKey| {
+                scopes.contains(&(space, None))
+                    || scopes.contains(&(space, Some(key.principal.actor)))
+            };
+            let groups = self.groups.of_space(&space);
+            let groups =
+                groups.filter(|(_, group)| group.members.keys().any(|key| is_affected(key)));
+            let groups: Vec<_> = groups
+                .map(|(spool, group)| (spool, Arc::clone(group)))
+                .collect();
+            for (spool, group) in groups {
+                self.review_group(step, spool, &group);
+            }
+        }
+    }
+
+    /// At feature level 8, a group belongs to the most trusted kind of login among its members. The others move to groups
+    /// of their own when their shards join again.
+    pub(super) fn separate_groups(&mut self, step: &mut CommandContext<'_>) {
+        let groups = self.groups.clone();
+        for (spool, group) in groups.iter() {
+            let kind_of = |key: &Arc<SessionKey>| {
+                (
+                    LoginKind::of(&key.principal, &self.catalog),
+                    Arc::clone(key),
+                )
+            };
+            let members: Vec<_> = group.members.keys().map(kind_of).collect();
+            let Some(kind) = members.iter().map(|(kind, _)| *kind).min() else {
+                continue;
+            };
+            self.groups.set_kind(spool, kind);
+            for (_, key) in members.into_iter().filter(|(own, _)| *own != kind) {
+                self.groups.disconnect_member(spool, &key);
+                let login = key.principal;
+                let revoked = Some(RevokedAccess::Recheck(login.space, Some(login.actor)));
+                step.effects.push(Effect::Catalog { revoked });
+            }
+            step.effects.push(Effect::GroupChanged(spool));
+        }
+    }
+
+    pub(super) fn expire_kept_groups(&mut self, step: &mut CommandContext<'_>) {
+        let due = self
+            .groups
+            .kept()
+            .filter(|(_, until)| *until <= self.clock.time);
+        for spool in due.map(|(spool, _)| spool).collect::<Vec<_>>() {
+            self.stop_keeping(step, spool);
+        }
+    }
+
+    pub(super) fn delete_kept_groups_of(&mut self, step: &mut CommandContext<'_>, space: &SpaceId) {
+        let own = self.groups.of_space(space).map(|(spool, _)| spool);
+        for spool in own.collect::<Vec<_>>() {
+            self.stop_keeping(step, spool);
+        }
+    }
+
+    pub(super) fn stop_keeping(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
+        if self.groups.stop_keeping(spool) {
+            self.discard_backlog(step, spool);
+            step.effects.push(Effect::GroupChanged(spool));
+        }
+    }
+
+    fn review_group(&mut self, step: &mut CommandContext<'_>, spool: SpoolId, group: &Group) {
+        let (mut has_active, mut has_clean) = (false, false);
+        for (key, member) in &group.members {
+            let is_revoked = self.owners.get(key).is_some_and(|owner| {
+                !self
+                    .catalog
+                    .is_login_allowed(&key.principal, owner.credential)
+            });
+            if !is_revoked && !self.is_suspended(group, key) {
+                has_active = true;
+                continue;
+            }
+            if member.connection.is_some() {
+                self.groups.disconnect_member(spool, key);
+                step.effects.push(Effect::GroupChanged(spool));
+            }
+            let session = self.persistent_sessions.number(key);
+            has_clean |= !self.is_deleted(key)
+                && session.is_none_or(|number| self.ends_with_connection(number));
+        }
+        // A clean session may end because of the edit, and cannot return before it is undone.
+        if has_clean && !has_active && group.kind == LoginKind::Backend {
+            let limits = self.session_limits.current;
+            let seconds = limits.map_or(DEFAULT_KEEP_SECS, |limits| limits.expiry_secs);
+            self.groups.keep(
+                spool,
+                self.time_of(None) + Duration::from_secs(seconds.into()),
+            );
+            step.effects.push(Effect::DeadlineStored);
+        }
+    }
+
+    fn is_deleted(&self, key: &SessionKey) -> bool {
+        let ids = [key.principal.resource_id(), key.principal.space.id()];
+        ids.iter().any(|id| {
+            let resource = self.catalog.get(id);
+            resource.is_none_or(|resource| resource.status == Status::Deleting)
+        })
+    }
+}

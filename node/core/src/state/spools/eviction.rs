@@ -1,0 +1,125 @@
+//! Which spool pays when a limit of its space or of the cluster is exceeded.
+//!
+//! It is the largest spool of the login with the most bytes, in the space with the most, of the tenant with the most. So
+//! neither one large backlog nor many small ones cost anybody else a message.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    ids::{FolderId, ResourceId, SpaceId},
+    state::spools::{PartitionId, SpoolId, SpoolLimits, Spools},
+};
+
+/// What eviction must know of the rest of the state.
+pub trait SpoolOwners {
+    fn tenant(&self, space: &SpaceId) -> Option<FolderId>;
+    fn login(&self, spool: SpoolId) -> SpoolLogin;
+    /// Whether it holds publishers, and so never loses a message.
+    fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool;
+}
+
+/// The logins of a space whose spools count together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SpoolLogin {
+    /// The login of the registry or broker, and its integrations.
+    Space,
+    Devices,
+    User(ResourceId),
+}
+
+#[derive(Debug)]
+struct Backlog {
+    tenant: Option<FolderId>,
+    space: SpaceId,
+    login: SpoolLogin,
+    id: PartitionId,
+    bytes: u64,
+    holds: bool,
+}
+
+impl Spools {
+    /// The partition that drops messages or holds publishers after an append to `id`, if any must.
+    pub(super) fn payer(
+        &self,
+        id: PartitionId,
+        limits: SpoolLimits,
+        owners: &dyn SpoolOwners,
+    ) -> Option<PartitionId> {
+        let (space, own) = self.partitions.get(&id)?;
+        if own.bytes() > own.limits(limits).spool_bytes {
+            return Some(id);
+        }
+        let in_space = self
+            .exceeds_space_limit(id, limits)
+            .then_some((Some(*space), limits.space_bytes));
+        let in_cluster = self
+            .exceeds_cluster_limit(id, limits)
+            .then_some((None, limits.cluster_bytes));
+        in_space
+            .into_iter()
+            .chain(in_cluster)
+            .find_map(|(scope, limit)| {
+                let all = self.backlogs(scope, owners);
+                let (own, largest) = (
+                    all.iter().find(|one| one.id == id)?,
+                    largest(&all, |_| true)?,
+                );
+                if !largest.holds {
+                    return Some(largest.id);
+                }
+                let is_same_owner = match scope {
+                    Some(_) => own.login == largest.login,
+                    None => own.tenant == largest.tenant,
+                };
+                if own.holds && is_same_owner {
+                    return Some(id);
+                }
+                // A backlog that cannot be evicted has filled the limit. The others share a further quarter of it.
+                if all.iter().map(|one| one.bytes).sum::<u64>() <= limit.saturating_add(limit / 4) {
+                    return None;
+                }
+                let can_pay =
+                    |one: &Backlog| one.id == id || !one.holds && self.is_full(one.id, limits);
+                self::largest(&all, can_pay).map(|one| one.id)
+            })
+    }
+
+    fn backlogs(&self, scope: Option<SpaceId>, owners: &dyn SpoolOwners) -> Vec<Backlog> {
+        let partitions = self.partitions.iter().filter(|(_, (space, partition))| {
+            partition.bytes() > 0 && scope.is_none_or(|scope| scope == *space)
+        });
+        let backlogs = partitions.map(|(id, (space, partition))| Backlog {
+            tenant: owners.tenant(space),
+            space: *space,
+            login: owners.login(id.spool),
+            id: *id,
+            bytes: partition.bytes(),
+            holds: owners.holds(space, id.spool),
+        });
+        backlogs.collect()
+    }
+}
+
+/// The largest eligible backlog of the largest owner that has one.
+fn largest(all: &[Backlog], is_eligible: impl Fn(&Backlog) -> bool) -> Option<&Backlog> {
+    let mut left: Vec<_> = all.iter().map(|one| (one, is_eligible(one))).collect();
+    keep_largest(&mut left, |one| &one.tenant);
+    keep_largest(&mut left, |one| &one.space);
+    keep_largest(&mut left, |one| &one.login);
+    let eligible = left.into_iter().filter(|(_, is_eligible)| *is_eligible);
+    eligible.map(|(one, _)| one).max_by_key(|one| one.bytes)
+}
+
+fn keep_largest<K: Ord>(backlogs: &mut Vec<(&Backlog, bool)>, owner: fn(&Backlog) -> &K) {
+    let mut sums: BTreeMap<&K, (bool, u64)> = BTreeMap::new();
+    for (one, is_eligible) in backlogs.iter().copied() {
+        let (has_eligible, bytes) = sums.entry(owner(one)).or_default();
+        *has_eligible |= is_eligible;
+        *bytes += one.bytes;
+    }
+    let largest = sums
+        .into_iter()
+        .max_by_key(|(_, sum)| *sum)
+        .map(|(key, _)| key);
+    backlogs.retain(|(one, _)| Some(owner(one)) == largest);
+}

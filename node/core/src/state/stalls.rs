@@ -1,0 +1,164 @@
+//! Finds the groups and integrations that have work and make no progress.
+//!
+//! Each node watches its own copy of the state, so this costs no log entry and every node reports the same within a second.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    reason_labels,
+    state::{
+        groups::Group,
+        integrations::{Integration, IntegrationStatus},
+        replica::Replica,
+        spools::{AtLimit, ChunkInfo, Partition, SpoolId},
+    },
+    time::Moment,
+};
+
+/// Longer than a failover or the restart of a worker.
+const STALL_AFTER: Duration = Duration::from_secs(20);
+/// Shorter, since a forwarder or an inbox has waited before it reports a failure.
+const FAILING_AFTER: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StallCause {
+    /// No member of a group is connected.
+    NoMember,
+    /// The rules, or disabled logins, lock all members of a group out.
+    Suspended,
+    /// The members, or the target, acknowledge nothing.
+    Unacknowledged,
+    DamagedFile,
+    Paused,
+    /// The target fails, for all messages or for some, or inbound messages cannot be published.
+    Failing,
+    /// Under `hold`, which drops none of them.
+    DeadLettersFull,
+}
+
+impl StallCause {
+    reason_labels! {
+        pub
+        NoMember => "no_member",
+        Suspended => "suspended",
+        Unacknowledged => "unacknowledged",
+        DamagedFile => "damaged_file",
+        Paused => "paused",
+        Failing => "failing",
+        DeadLettersFull => "dead_letters_full",
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    pub cause: StallCause,
+    pub duration: Duration,
+}
+
+/// By the spool of the group, or the backlog of the integration.
+pub type Stalls = BTreeMap<SpoolId, Stall>;
+
+#[derive(Debug, Default)]
+pub struct StallDetector {
+    /// Of each backlog: how many records were acknowledged, and since when.
+    waiting: BTreeMap<SpoolId, (u64, Moment)>,
+    failing_since: BTreeMap<SpoolId, Moment>,
+}
+
+impl StallDetector {
+    /// To be called about once a second. `lost`: the chunks that this node can neither read nor fetch.
+    pub fn observe(&mut self, now: Moment, state: &Replica, lost: &[ChunkInfo]) -> Stalls {
+        let (before, mut stalls) = (std::mem::take(self), Stalls::new());
+        let mut waited = |spool: SpoolId, backlog: &Partition| {
+            let acknowledged = backlog.acknowledged();
+            let known = before
+                .waiting
+                .get(&spool)
+                .filter(|(count, _)| *count == acknowledged);
+            let since = known.map_or(now, |(_, since)| *since);
+            self.waiting.insert(spool, (acknowledged, since));
+            now.since(since)
+        };
+        let backlog_of = |spool: SpoolId| {
+            let backlog = state.spools().partition(spool.partition());
+            backlog.filter(|backlog| backlog.pending() > 0)
+        };
+        let mut report = |spool: SpoolId, cause, duration| {
+            let is_damaged = lost.iter().any(|chunk| chunk.partition.spool == spool);
+            let cause = if is_damaged {
+                StallCause::DamagedFile
+            } else {
+                cause
+            };
+            stalls.insert(spool, Stall { cause, duration });
+        };
+        for (spool, group) in state.groups().iter() {
+            let Some(duration) = backlog_of(spool).map(|backlog| waited(spool, backlog)) else {
+                continue;
+            };
+            // The label declares that a message may take this long.
+            let allowed = state
+                .catalog()
+                .group_ack_timeout(&group.space)
+                .filter(|_| group.connected > 0);
+            if duration >= STALL_AFTER.max(allowed.unwrap_or_default()) {
+                report(spool, group_cause(state, spool, group), duration);
+            }
+        }
+        for (integration, status) in state.integrations().iter() {
+            let spool = integration.spool;
+            let cutoff = Duration::from_millis(integration.settings.batch_cutoff_ms.into());
+            let waiting = backlog_of(spool).map(|backlog| waited(spool, backlog));
+            let waiting = waiting.filter(|duration| *duration >= STALL_AFTER + cutoff);
+            let failing = (status.health.is_failing && !integration.is_paused).then(|| {
+                let since = before.failing_since.get(&spool).copied().unwrap_or(now);
+                self.failing_since.insert(spool, since);
+                now.since(since)
+            });
+            if let Some(duration) =
+                waiting.max(failing.filter(|duration| *duration >= FAILING_AFTER))
+            {
+                report(
+                    spool,
+                    integration_cause(state, integration, status),
+                    duration,
+                );
+            }
+        }
+        stalls
+    }
+}
+
+fn group_cause(state: &Replica, spool: SpoolId, group: &Group) -> StallCause {
+    if group.connected > 0 {
+        StallCause::Unacknowledged
+    } else if group
+        .members
+        .keys()
+        .all(|key| state.is_suspended(group, key))
+        || state.groups().is_kept(spool)
+    {
+        StallCause::Suspended
+    } else {
+        StallCause::NoMember
+    }
+}
+
+fn integration_cause(
+    state: &Replica,
+    integration: &Integration,
+    status: &IntegrationStatus,
+) -> StallCause {
+    let dead_letters = integration.spool.dead_letters().partition();
+    if integration.is_paused {
+        StallCause::Paused
+    } else if integration.settings.at_limit == AtLimit::HoldPublishers
+        && state.spools().held().contains(&dead_letters)
+    {
+        StallCause::DeadLettersFull
+    } else if status.health.is_failing {
+        StallCause::Failing
+    } else {
+        StallCause::Unacknowledged
+    }
+}
