@@ -60,7 +60,7 @@ async fn send(id: &str, password: Secret, settings: &Settings) -> Result<Duratio
         plain: false,
         mqtt5: false,
         topic: TOPIC.to_owned(),
-        qos: 1,
+        qos: Some(1),
     };
     let mut subscriber = connect(&login, settings).await?;
     subscriber.subscribe(TOPIC, QoS::AtLeastOnce).await?;

@@ -72,9 +72,9 @@ pub(super) struct Login {
     /// Topic to publish to, or topic filter to subscribe to.
     #[arg(short, long)]
     topic: String,
-    /// Quality of service: 0 or 1.
-    #[arg(short, long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=1))]
-    qos: u8,
+    /// Quality of service: 0 or 1 (default: 0, and 1 for a shared subscription).
+    #[arg(short, long, value_parser = clap::value_parser!(u8).range(0..=1))]
+    qos: Option<u8>,
 }
 
 impl Login {

@@ -51,7 +51,7 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
         why,
     })?;
     let properties = publish.properties.encode()?;
-    let qos = qos(login.qos);
+    let qos = qos(login.qos.unwrap_or(0));
     let payload = match (&publish.message, &publish.file) {
         (Some(message), _) => Some(message.clone().into_bytes()),
         (None, Some(file)) => Some(read(file)?),

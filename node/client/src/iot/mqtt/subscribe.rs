@@ -34,7 +34,11 @@ pub(super) async fn run(
         why,
     })?;
     let mut client = connect(login, settings).await?;
-    client.subscribe(&login.topic, qos(login.qos)).await?;
+    // At QoS 0 a group counts a whole window of messages as delivered, also those that this command never prints.
+    let is_shared = login.topic.starts_with(TopicFilter::SHARE_PREFIX);
+    client
+        .subscribe(&login.topic, qos(login.qos.unwrap_or(is_shared.into())))
+        .await?;
     let mut left = subscribe.count;
     while left != Some(0) {
         let message = client.next().await?;
