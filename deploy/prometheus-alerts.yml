@@ -217,6 +217,22 @@ groups:
       summary: A shared subscription is over 15 minutes behind
       description: The slowest group is {{ $value | humanizeDuration }} behind.
       runbook_url: node/docs/runbook.md#mainstaygrouplags
+  - alert: MainstayGroupStalled
+    expr: max by (job, namespace, service, cause) (mainstay_stalled_groups{job=~"mainstay.*"}) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: A shared subscription has a backlog and makes no progress
+      description: '{{ $value }} groups are stalled, with the cause {{ $labels.cause }}.'
+      runbook_url: node/docs/runbook.md#mainstaygroupstalled
+  - alert: MainstayIntegrationStalled
+    expr: max by (job, namespace, service, cause) (mainstay_stalled_integrations{job=~"mainstay.*"}) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: An integration makes no progress
+      description: '{{ $value }} integrations are stalled, with the cause {{ $labels.cause }}.'
+      runbook_url: node/docs/runbook.md#mainstayintegrationstalled
   - alert: MainstaySpoolsOverflow
     expr: sum by (job, namespace, service) (increase(mainstay_messages_dropped_total{job=~"mainstay.*", reason="spool_full"}[15m])) > 0
     labels:

@@ -21,6 +21,7 @@ UNKNOWN_ID = "a" * 20
 # With the status that an admin gets. None of them changes the cluster.
 ADMIN_CALLS = [
     ("POST", "/cluster:finalize", {}, 200),
+    ("POST", "/cluster:skipDamaged", {}, 200),
     ("POST", "/cluster:verify", {}, 200),
     ("POST", "/cluster:rebalance", {"dryRun": True}, 200),
     ("DELETE", "/nodes/n9", None, 404),

@@ -199,6 +199,18 @@ CLIENTS = [
         "The slowest group is {{ $value | humanizeDuration }} behind.",
     ),
     Alert(
+        "MainstayGroupStalled", "warning", None,
+        f"max by ({CLUSTER}, cause) (mainstay_stalled_groups) > 0",
+        "A shared subscription has a backlog and makes no progress",
+        "{{ $value }} groups are stalled, with the cause {{ $labels.cause }}.",
+    ),
+    Alert(
+        "MainstayIntegrationStalled", "warning", None,
+        f"max by ({CLUSTER}, cause) (mainstay_stalled_integrations) > 0",
+        "An integration makes no progress",
+        "{{ $value }} integrations are stalled, with the cause {{ $labels.cause }}.",
+    ),
+    Alert(
         "MainstaySpoolsOverflow", "critical", None,
         f'sum by ({CLUSTER}) (increase(mainstay_messages_dropped_total{{reason="spool_full"}}[15m])) > 0',
         "A full spool dropped messages",

@@ -202,6 +202,14 @@ CASES = {
         Case("no worker", {"group_backlog_age_seconds": "600+60x20"}, [{}]),
         Case("ten minutes behind", {"group_backlog_age_seconds": 600}, []),
     ],
+    "GroupStalled": [
+        Case("no worker", {'stalled_groups{cause="no_member"}': 1}, [{"cause": "no_member"}]),
+        Case("resumed", {'stalled_groups{cause="no_member"}': change(1, 19, 0)}, []),
+    ],
+    "IntegrationStalled": [
+        Case("paused", {'stalled_integrations{cause="paused"}': 1}, [{"cause": "paused"}]),
+        Case("resumed", {'stalled_integrations{cause="paused"}': change(1, 19, 0)}, []),
+    ],
     "SpoolsOverflow": [
         Case("drops", {DROPPED("spool_full"): {"n1": change(7, 18, 9)}}, [{}]),
         Case("a restart resets the counter", {DROPPED("spool_full"): change(7, 18, 0)}, []),

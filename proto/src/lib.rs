@@ -44,3 +44,6 @@ pub mod internal {
 mod public {
     include!(concat!(env!("OUT_DIR"), "/public.rs"));
 }
+
+/// The response metadata in which a change reports discarded messages and suspended groups: one percent-encoded text each.
+pub const WARNING_HEADER: &str = "mainstay-warning";

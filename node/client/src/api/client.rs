@@ -8,6 +8,7 @@ use std::{
 
 use http::uri::PathAndQuery;
 use mainstay_outbound::{ProxyVariables, STEP_TIMEOUT, tls};
+use mainstay_proto::WARNING_HEADER;
 use mainstay_proto::{
     PUBLIC_DESCRIPTORS, key_proof,
     mainstay::v1::{
@@ -15,6 +16,7 @@ use mainstay_proto::{
         backup_service_client::BackupServiceClient, fleet_service_client::FleetServiceClient,
     },
 };
+use percent_encoding::percent_decode;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rustls::pki_types::ServerName;
 use tonic::{
@@ -30,6 +32,7 @@ use super::{
     error::code_name,
     trust,
 };
+use crate::output::note;
 use crate::random;
 
 /// Longer than an answer that waits for a node to be declared down (4.5 s), and than hashing a batch of passwords. The server
@@ -290,7 +293,14 @@ impl ApiClient {
         let codec = Codec {
             decodes: method.output(),
         };
-        client.unary(request, path, codec).await
+        let response = client.unary(request, path, codec).await?;
+        for warning in response.metadata().get_all(WARNING_HEADER) {
+            note(&format!(
+                "warning: {}",
+                percent_decode(warning.as_bytes()).decode_utf8_lossy()
+            ));
+        }
+        Ok(response)
     }
 
     /// The state of the whole cluster in parts. The token needs the role admin on all folders.

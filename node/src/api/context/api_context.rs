@@ -26,7 +26,7 @@ use crate::{
         context::{
             authenticated_request::AuthenticatedRequest,
             change_method::ChangeMethod,
-            conflict,
+            conflict, consequences,
             node_services::{ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring},
             repeated_request::Comparison,
             resource_kind::ResourceKind,
@@ -251,9 +251,15 @@ impl ApiContext {
                 edit: plan.edit.clone(),
                 operation: Some(Box::new(operation.clone())),
             };
+            let before = state;
             let (outcome, state) = self.cluster().change(change).await?;
             match outcome {
-                Outcome::Done(_) => return to_proto::operation(&operation),
+                Outcome::Done(_) => {
+                    request.set_warnings(consequences::warnings(
+                        &before, &state, &plan.edit, &operation,
+                    ));
+                    return to_proto::operation(&operation);
+                }
                 Outcome::Unchanged => {
                     let expired =
                         || Status::unavailable("the operation of this key is gone; try again");

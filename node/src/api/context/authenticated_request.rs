@@ -9,6 +9,8 @@ use mainstay_core::{
         replica::Replica,
     },
 };
+use mainstay_proto::WARNING_HEADER;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 
 use crate::api::{
@@ -27,6 +29,8 @@ use crate::api::{
 const KEY_BYTES: usize = 128;
 /// More than any valid name has.
 const NAME_CHARS: usize = 300;
+/// In a warning, beside what is not ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 #[derive(Debug)]
 pub(crate) struct AuthenticatedRequest {
@@ -43,6 +47,7 @@ pub(crate) struct AuthenticatedRequest {
     requested: OnceLock<ResourceId>,
     pub(crate) changed: OnceLock<ResourceId>,
     name: OnceLock<String>,
+    warnings: OnceLock<Vec<String>>,
 }
 
 impl AuthenticatedRequest {
@@ -79,6 +84,7 @@ impl AuthenticatedRequest {
             requested: OnceLock::new(),
             changed: OnceLock::new(),
             name: OnceLock::new(),
+            warnings: OnceLock::new(),
         })
     }
 
@@ -86,6 +92,11 @@ impl AuthenticatedRequest {
     pub(crate) fn set_name(&self, name: &str) {
         self.name
             .get_or_init(|| name.chars().take(NAME_CHARS).collect());
+    }
+
+    /// For the metadata of [`Self::answer`].
+    pub(crate) fn set_warnings(&self, warnings: Vec<String>) {
+        self.warnings.get_or_init(|| warnings);
     }
 
     /// A resource of a state that the caller may do this with.
@@ -216,7 +227,13 @@ impl AuthenticatedRequest {
             },
             code,
         );
-        result.map(Response::new)
+        let mut response = Response::new(result?);
+        for warning in self.warnings.get().into_iter().flatten() {
+            if let Ok(value) = utf8_percent_encode(warning, ESCAPED).to_string().parse() {
+                response.metadata_mut().append(WARNING_HEADER, value);
+            }
+        }
+        Ok(response)
     }
 }
 

@@ -8,6 +8,7 @@ use mainstay_core::{
     state::{
         catalog::Change,
         replica::{Command, Outcome, Replica},
+        stalls::Stalls,
     },
     time::{ClusterTime, WallTime},
 };
@@ -36,6 +37,11 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
 
     /// The newest state that this node has seen; another node may be ahead.
     fn newest(&self) -> Arc<Replica>;
+
+    /// The groups and integrations that make no progress.
+    fn stalls(&self) -> Arc<Stalls> {
+        Arc::default()
+    }
 
     /// The cluster's ID, and the name of this node; empty as long as there is none.
     fn names(&self) -> (String, String);
@@ -69,6 +75,10 @@ impl ClusterState for Handle {
 
     fn newest(&self) -> Arc<Replica> {
         self.state()
+    }
+
+    fn stalls(&self) -> Arc<Stalls> {
+        Handle::stalls(self)
     }
 
     fn names(&self) -> (String, String) {

@@ -32,6 +32,7 @@ use tokio::{
     time::Instant,
 };
 
+use super::stall_watch::StallWatch;
 use crate::{
     cluster::{
         control::{
@@ -124,6 +125,7 @@ pub struct Driver {
     /// When the metrics of the agreed state are due again.
     measure_at: Moment,
     left_queues: metrics::QueueCounters,
+    stall_watch: StallWatch,
 }
 
 /// What became of something that the driver started.
@@ -151,6 +153,7 @@ impl Driver {
             served_once: AtomicBool::new(false),
             cluster_time: AtomicU64::new(0),
             state: ArcSwap::new(state.clone()),
+            stalls: ArcSwap::default(),
             reports: [const { AtomicU64::new(0) }; NodeSlot::MAX as usize],
         });
         let handle = Handle {
@@ -182,6 +185,7 @@ impl Driver {
             is_checking_separation: false,
             measure_at: Moment::default(),
             left_queues: metrics::QueueCounters::default(),
+            stall_watch: StallWatch::default(),
         };
         (driver, handle)
     }
@@ -277,6 +281,9 @@ impl Driver {
                 metrics::record(self.control.state(), &mut self.left_queues);
                 let time = self.control.cluster_time(now);
                 metrics::record_groups(self.control.state(), time);
+                let lost = self.parts.raft.lost_chunks();
+                self.stall_watch
+                    .update(now, self.control.state(), &lost, &self.shared);
                 self.shared
                     .cluster_time
                     .store(time.unwrap_or_default().0, Ordering::Relaxed);

@@ -15,6 +15,7 @@ use mainstay_core::{
     state::{
         catalog::Change,
         replica::{Command, Outcome, Refusal, Replica},
+        stalls::Stalls,
     },
     time::{ClusterTime, Timing},
 };
@@ -59,6 +60,7 @@ pub(super) struct SharedControl {
     pub(super) served_once: AtomicBool,
     pub(super) cluster_time: AtomicU64,
     pub(super) state: ArcSwap<Replica>,
+    pub(super) stalls: ArcSwap<Stalls>,
     /// By slot: the last index that the node there reported.
     pub(super) reports: [AtomicU64; NodeSlot::MAX as usize],
 }
@@ -105,6 +107,11 @@ impl Handle {
     /// The newest state that control has seen.
     pub fn state(&self) -> Arc<Replica> {
         self.shared.state.load_full()
+    }
+
+    /// The groups and integrations that make no progress, up to a second old.
+    pub fn stalls(&self) -> Arc<Stalls> {
+        self.shared.stalls.load_full()
     }
 
     /// The cluster's ID, and the name of this node; empty as long as there is none.

@@ -3,7 +3,11 @@
 //! Every node has the same state, so each says the same of the whole cluster: take the maximum over nodes, not the sum.
 
 use mainstay_core::{
-    state::{persistent_sessions::Counts, replica::Replica},
+    state::{
+        persistent_sessions::Counts,
+        replica::Replica,
+        stalls::{StallCause, Stalls},
+    },
     time::ClusterTime,
 };
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
@@ -17,6 +21,8 @@ const MEMBERS: &str = "mainstay_group_members";
 const BACKLOG: &str = "mainstay_group_backlog_messages";
 const BACKLOG_BYTES: &str = "mainstay_group_backlog_bytes";
 const BACKLOG_AGE: &str = "mainstay_group_backlog_age_seconds";
+const STALLED_GROUPS: &str = "mainstay_stalled_groups";
+const STALLED_INTEGRATIONS: &str = "mainstay_stalled_integrations";
 const RETAINED: &str = "mainstay_retained_messages";
 const RETAINED_BYTES: &str = "mainstay_retained_bytes";
 const LEVEL: &str = "mainstay_feature_level";
@@ -92,6 +98,16 @@ fn describe_group_metrics() {
         Unit::Seconds,
         "Age of the oldest unacknowledged message of any group, counted from the first message of its spool chunk; 0 without a backlog"
     );
+    describe_gauge!(
+        STALLED_GROUPS,
+        Unit::Count,
+        "Groups with a backlog of which nothing was acknowledged for 20 s, by cause"
+    );
+    describe_gauge!(
+        STALLED_INTEGRATIONS,
+        Unit::Count,
+        "Integrations that have delivered nothing of their backlog for 20 s, or have been failing for 15 s, by cause"
+    );
 }
 
 /// What has left the queues since this node started. The replicated state counts from the founding of the cluster on, so its
@@ -162,11 +178,37 @@ pub(super) fn record_groups(state: &Replica, now: Option<ClusterTime>) {
     gauge!(BACKLOG_AGE).set(age.unwrap_or_default().as_secs_f64());
 }
 
+pub(super) fn record_stalls(stalls: &Stalls) {
+    use StallCause::{
+        DamagedFile, DeadLettersFull, Failing, NoMember, Paused, Suspended, Unacknowledged,
+    };
+    let of_groups = [NoMember, Suspended, Unacknowledged, DamagedFile];
+    let of_integrations = [
+        Failing,
+        Paused,
+        DeadLettersFull,
+        Unacknowledged,
+        DamagedFile,
+    ];
+    for (name, causes) in [
+        (STALLED_GROUPS, &of_groups[..]),
+        (STALLED_INTEGRATIONS, &of_integrations),
+    ] {
+        for cause in causes {
+            let own = stalls.iter().filter(|(spool, stall)| {
+                stall.cause == *cause && spool.is_of_integration() == (name == STALLED_INTEGRATIONS)
+            });
+            gauge!(name, "cause" => cause.label()).set(own.count() as f64);
+        }
+    }
+}
+
 /// Records each once, for the page of all metrics.
 #[cfg(test)]
 pub(crate) fn record_each() {
     record(&Replica::default(), &mut QueueCounters::default());
     record_groups(&Replica::default(), None);
+    record_stalls(&Stalls::new());
     gauge!(CLOCK).set(0.0);
 }
 

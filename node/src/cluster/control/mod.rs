@@ -7,6 +7,7 @@ mod handle;
 mod inbox;
 pub mod metrics;
 mod removal;
+mod stall_watch;
 mod unready;
 
 pub use driver::{Driver, Parts};

@@ -68,6 +68,8 @@ impl ChunkUpkeep {
     async fn repair(&self, lost: Vec<Arc<StoredChunk>>) {
         let (found, mut missing) = (lost.len(), lost.len());
         metrics::missing(missing);
+        let infos = lost.iter().map(|file| *file.info());
+        self.shared.chunks.set_unrepaired(infos.collect());
         if lost.is_empty() {
             return;
         }

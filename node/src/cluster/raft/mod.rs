@@ -6,6 +6,7 @@
 //! The files of this directory are the openraft adapter. `consistency`, `membership` and `recovery` build on it.
 
 mod appender;
+mod chunk_check;
 mod chunk_sources;
 mod chunk_upkeep;
 mod clocks;
@@ -65,6 +66,7 @@ mod spools_test;
 pub(crate) mod testing;
 
 pub use appender::ProposeError;
+pub use chunk_check::ChunkCheck;
 pub use consistency::{
     CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
 };

@@ -17,10 +17,10 @@ use mainstay_core::{
 };
 use mainstay_proto::internal::v1::{
     CallerStanding, CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest,
-    CheckRemovalResponse, FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeRequest,
-    ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadIndexRequest,
-    ReadIndexResponse, RenewRequest, RenewResponse, ReportDiskRequest, ReportDiskResponse,
-    SnapshotChunk, cluster_server::Cluster,
+    CheckRemovalResponse, CheckSpoolFilesRequest, CheckSpoolFilesResponse, FetchSpoolChunkRequest,
+    FetchSpoolChunkResponse, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,
+    RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
+    ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use openraft::{
     async_runtime::WatchReceiver,
@@ -501,6 +501,20 @@ impl Cluster for RaftService {
             Ok(Ok(None)) => Err(Status::not_found("this node has no file of the chunk")),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable("the chunk cannot be read now")),
         }
+    }
+
+    async fn check_spool_files(
+        &self,
+        request: Request<CheckSpoolFilesRequest>,
+    ) -> Result<Response<CheckSpoolFilesResponse>, Status> {
+        let caller = CallingNode::of(&request)?;
+        Self::check_cluster(&caller, request.get_ref().group)?;
+        if !self.is_member_name(&caller.name) {
+            return Err(Status::failed_precondition("the caller is no member"));
+        }
+        let lost = super::chunk_check::check_own(&self.shared).await?;
+        let lost = super::codec::encode(&lost)?;
+        Ok(Response::new(CheckSpoolFilesResponse { lost }))
     }
 
     async fn propose(

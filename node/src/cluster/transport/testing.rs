@@ -160,6 +160,13 @@ impl Cluster for TestServer {
     ) -> Result<Response<RaftResponse>, Status> {
         Err(Status::unimplemented(""))
     }
+    async fn check_spool_files(
+        &self,
+        _: Request<mainstay_proto::internal::v1::CheckSpoolFilesRequest>,
+    ) -> Result<Response<mainstay_proto::internal::v1::CheckSpoolFilesResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn fetch_spool_chunk(
         &self,
         _: Request<FetchSpoolChunkRequest>,

@@ -451,10 +451,21 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Compare the replicated state of all members.
+    /// Drop the messages of spool files that no member can read, so that later messages are delivered.
+    ///
+    /// Every member reads all its spool files first, so all must be running. A file that any member has is repaired instead.
+    SkipDamaged {
+        /// Data directory of any running node, or of `mainstay dev`.
+        #[arg(long, default_value = "/var/lib/mainstay")]
+        data: PathBuf,
+        /// Show what would be dropped, and drop nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Compare the replicated state of all members, and check their spool files.
     ///
     /// A member that differs from a majority of the voters takes itself out of service. The exit status is 0 if all members are
-    /// consistent, 1 if one differs or the check failed, and 3 if none differs but some could not be checked.
+    /// consistent, 1 if one differs or has a damaged file or the check failed, and 3 if none differs but some could not be checked.
     Verify {
         /// Data directory of any running node, or of `mainstay dev`.
         #[arg(long, default_value = "/var/lib/mainstay")]

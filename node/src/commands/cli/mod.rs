@@ -16,6 +16,7 @@ mod members;
 mod move_clients;
 mod output;
 mod recover;
+mod skip_damaged;
 mod target;
 mod token;
 mod verify;
@@ -35,7 +36,7 @@ use mainstay_client::{
 };
 use mainstay_proto::{
     internal::v1::MeasureLogRequest,
-    mainstay::v1::{FinalizeClusterRequest, ListUsageRequest, UsageOrder},
+    mainstay::v1::{FinalizeClusterRequest, ListUsageRequest, SkipDamagedRequest, UsageOrder},
 };
 
 use crate::{
@@ -142,6 +143,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Cluster {
             command: ClusterCommand::Verify { data },
         } => verify::run(&data, &printer),
+        Command::Cluster {
+            command: ClusterCommand::SkipDamaged { data, dry_run },
+        } => skip_damaged::run(&data, SkipDamagedRequest { dry_run }, &printer),
         Command::Cluster {
             command: ClusterCommand::Finalize { target },
         } => {

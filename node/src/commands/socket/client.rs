@@ -15,8 +15,9 @@ use mainstay_proto::{
     },
     mainstay::v1::{
         ClusterStatus, GetClusterStatusRequest, LeaveClusterRequest, ListUsageRequest,
-        ListUsageResponse, VerifyClusterRequest, VerifyClusterResponse,
-        cluster_service_client::ClusterServiceClient, token_service_client::TokenServiceClient,
+        ListUsageResponse, SkipDamagedRequest, SkipDamagedResponse, VerifyClusterRequest,
+        VerifyClusterResponse, cluster_service_client::ClusterServiceClient,
+        token_service_client::TokenServiceClient,
     },
 };
 use prost::Message;
@@ -155,6 +156,26 @@ pub async fn verify(data: &Path) -> Result<VerifyClusterResponse, Error> {
             .await
             .map_err(refused)?;
         Ok(response.into_inner())
+    })
+    .await
+}
+
+/// Like [`verify`], it takes as long as the members need to read their spool files.
+///
+/// # Errors
+/// The node is not running, or has refused.
+pub async fn skip_damaged(
+    data: &Path,
+    request: SkipDamagedRequest,
+) -> Result<SkipDamagedResponse, Error> {
+    let path = socket_path(data);
+    within(VERIFY_WITHIN, &path, async {
+        let mut client = connect(&path).await?.cluster();
+        Ok(client
+            .skip_damaged(request)
+            .await
+            .map_err(refused)?
+            .into_inner())
     })
     .await
 }

@@ -16,7 +16,7 @@ mod service;
 
 pub use client::{
     Client, Error, call, leave, measure_log, refuse_dev_directory, running_node, seed, seed_any,
-    socket_path, status, status_any, usage, verify,
+    skip_damaged, socket_path, status, status_any, usage, verify,
 };
 pub use listener::serve;
 pub use seed_file::{SeedError, SeedFile, name_warnings, route_warnings};

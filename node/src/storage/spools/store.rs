@@ -42,6 +42,8 @@ struct Shared {
     /// Sealed chunks that are still in memory.
     queued: Mutex<VecDeque<Weak<Chunk>>>,
     pins: Mutex<Pins>,
+    /// The lost chunks that the state names, as of the last attempt to repair them.
+    unrepaired: Mutex<Vec<ChunkInfo>>,
 }
 
 #[derive(Default)]
@@ -59,6 +61,7 @@ impl ChunkStore {
             files: Mutex::default(),
             queued: Mutex::default(),
             pins: Mutex::default(),
+            unrepaired: Mutex::default(),
         }))
     }
 
@@ -186,6 +189,27 @@ impl ChunkStore {
             lost.retain(|file| named.contains(file.info()));
         }
         lost
+    }
+
+    /// Reads every file, and returns the chunks that are lost. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Too many files are open.
+    pub fn check_all(&self) -> Result<Vec<ChunkInfo>, Error> {
+        let all: Vec<ChunkInfo> = lock(&self.0.files).keys().copied().collect();
+        all.iter().try_for_each(|info| self.read(info).map(drop))?;
+        let lost: Vec<ChunkInfo> = self.lost().iter().map(|file| *file.info()).collect();
+        self.set_unrepaired(lost.clone());
+        Ok(lost)
+    }
+
+    /// Never waits for the disk.
+    pub fn unrepaired(&self) -> Vec<ChunkInfo> {
+        lock(&self.0.unrepaired).clone()
+    }
+
+    pub fn set_unrepaired(&self, chunks: Vec<ChunkInfo>) {
+        *lock(&self.0.unrepaired) = chunks;
     }
 
     /// Whether the store is known to have no chunk. Never waits for the disk.

@@ -6,6 +6,7 @@ use mainstay_proto::mainstay::v1::Group;
 use super::CLIENTS;
 use crate::{
     iot::{Error, cells, fields, limit::Limit, session::Session, space::SpaceFlags},
+    output::note,
     size,
 };
 
@@ -40,15 +41,32 @@ impl GroupCommand {
         let groups = session
             .list(CLIENTS, "ListGroups", request, "groups", *limit)
             .await?;
+        let typed = groups.iter().map(fields::typed::<Group>);
+        let typed = typed.collect::<Result<Vec<_>, _>>()?;
         session.print_rows(groups, *limit, HEADERS, |group| {
             Ok(row(fields::typed(group)?))
-        })
+        })?;
+        for Group {
+            name,
+            filter,
+            stall,
+            ..
+        } in typed.iter().filter(|group| !group.stall.is_empty())
+        {
+            note(&format!("warning: $share/{name}/{filter} is {stall}"));
+        }
+        Ok(())
     }
 }
 
 fn row(group: Group) -> Vec<String> {
     let shown = group.members.iter().take(MEMBERS_IN_CELL);
-    let mut members: Vec<String> = shown.map(|member| member.client_id.clone()).collect();
+    let mut members: Vec<String> = shown
+        .map(|member| match member.suspended {
+            true => format!("{} (suspended)", member.client_id),
+            false => member.client_id.clone(),
+        })
+        .collect();
     let count = usize::try_from(group.member_count).unwrap_or_default();
     if count > members.len() {
         members.push(format!("{} more", count - members.len()));

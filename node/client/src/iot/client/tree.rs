@@ -152,8 +152,12 @@ async fn delete_session(session: &Session<'_>, key: &ClientKey) -> Result<(), Er
         .call(CLIENTS, "DeleteSession", request(key))
         .await?;
     let deleted: DeleteSessionResponse = fields::typed(&response)?;
+    let of_groups = match deleted.deleted_group_messages {
+        0 => String::new(),
+        count => format!(" and {} of its groups", cells::counted(count, "message")),
+    };
     let line = format!(
-        "deleted the session of {:?} with {}{}",
+        "deleted the session of {:?} with {}{of_groups}{}",
         key.client_id,
         cells::counted(deleted.deleted_messages, "queued message"),
         if deleted.was_connected {

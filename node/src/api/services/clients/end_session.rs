@@ -9,7 +9,9 @@ use tonic::Status;
 
 use super::messages::{live_owner, not_found};
 use crate::api::{
-    context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
+    context::{
+        api_context::ApiContext, authenticated_request::AuthenticatedRequest, to_proto::signed,
+    },
     identity::rights::Action,
 };
 
@@ -17,6 +19,7 @@ use crate::api::{
 struct EndedSession {
     was_connected: bool,
     queued_messages: u32,
+    group_messages: u64,
 }
 
 pub(super) async fn disconnect(
@@ -48,6 +51,7 @@ pub(super) async fn delete(
     Ok(v1::DeleteSessionResponse {
         was_connected: ended.was_connected,
         deleted_messages: ended.queued_messages.into(),
+        deleted_group_messages: signed(ended.group_messages),
     })
 }
 
@@ -84,6 +88,7 @@ async fn end(
     let ended = EndedSession {
         was_connected: live_owner(&state, &key).is_some(),
         queued_messages: queue.map_or(0, |queue| queue.messages),
+        group_messages: state.group_backlog_of(&key.principal.space, |member| *member == key),
     };
     let command = Command::EndSession(Box::new(SessionEnd {
         key,

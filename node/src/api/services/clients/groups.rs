@@ -4,7 +4,7 @@
 
 use mainstay_core::{
     ids::SpaceId,
-    state::{groups::Group, replica::Replica, spools::SpoolId},
+    state::{groups::Group, replica::Replica, spools::SpoolId, stalls::Stalls},
     time::ClusterTime,
 };
 use mainstay_proto::mainstay::v1::{self, GroupMember, ListGroupsRequest, ListGroupsResponse};
@@ -15,7 +15,7 @@ use crate::{
     api::{
         context::{
             api_context::ApiContext, authenticated_request::AuthenticatedRequest,
-            paging::PageRequest, to_proto::signed,
+            paging::PageRequest, stalls, to_proto::signed,
         },
         identity::rights::Action,
         services::clients::messages::principal_name,
@@ -33,12 +33,14 @@ pub(super) async fn list(
     let state = context.cluster().read().await?;
     let (space, _) = caller.space(&state, Action::Read, &request.space_id)?;
     let (request, now) = (request.clone(), context.cluster().cluster_time());
-    let page = blocking(move || page(&state, space, &request, now)).await;
+    let stalls = context.cluster().stalls();
+    let page = blocking(move || page(&state, &stalls, space, &request, now)).await;
     page.map_err(|error| Status::internal(error.to_string()))?
 }
 
 fn page(
     state: &Replica,
+    stalls: &Stalls,
     space: SpaceId,
     request: &ListGroupsRequest,
     now: ClusterTime,
@@ -64,7 +66,7 @@ fn page(
         |after| {
             let rest = groups.into_iter();
             rest.filter(move |(place, ..)| after.as_ref().is_none_or(|after| place > after))
-                .map(|(place, spool, group)| (place, message(state, spool, group, now)))
+                .map(|(place, spool, group)| (place, message(state, stalls, spool, group, now)))
         },
         |(place, _)| place.clone(),
         |(_, group)| group.encoded_len(),
@@ -75,7 +77,13 @@ fn page(
     })
 }
 
-fn message(state: &Replica, spool: SpoolId, group: &Group, now: ClusterTime) -> v1::Group {
+fn message(
+    state: &Replica,
+    stalls: &Stalls,
+    spool: SpoolId,
+    group: &Group,
+    now: ClusterTime,
+) -> v1::Group {
     let members = group.members.iter().take(SHOWN_MEMBERS);
     let members = members.map(|(key, member)| {
         let node = member.connection.and_then(|connection| {
@@ -88,13 +96,13 @@ fn message(state: &Replica, spool: SpoolId, group: &Group, now: ClusterTime) -> 
             client_id: key.client_id.0.to_string(),
             node: node.map_or_else(String::new, |node| node.name.to_string()),
             qos: member.qos.bits().into(),
+            suspended: state.is_suspended(group, key),
         }
     });
     let backlog = state.spools().partition(spool.partition());
     let oldest = backlog.and_then(|backlog| backlog.oldest_time());
-    let name = group.name.asked.as_str().split('/').nth(1);
     v1::Group {
-        name: name.unwrap_or_default().to_owned(),
+        name: group.name.group().to_owned(),
         filter: group.name.filter.as_str().to_owned(),
         members: members.collect(),
         member_count: signed(group.members.len() as u64),
@@ -102,5 +110,6 @@ fn message(state: &Replica, spool: SpoolId, group: &Group, now: ClusterTime) -> 
         backlog_messages: backlog.map_or(0, |backlog| signed(backlog.pending())),
         backlog_bytes: backlog.map_or(0, |backlog| signed(backlog.bytes())),
         backlog_age: oldest.and_then(|time| now.since(time).try_into().ok()),
+        stall: stalls::text(state, stalls, spool),
     }
 }

@@ -92,6 +92,8 @@ fn condition(
     let problems = [
         fault,
         drains.then_some("is draining"),
+        told.is_some_and(|told| told.has_lost_chunks)
+            .then_some("has damaged spool files"),
         (status.low_disks.contains(name)).then_some("is low on disk space"),
         (status.low_memory.contains(name)).then_some("is low on memory"),
     ];

@@ -6,6 +6,7 @@ mod finalize;
 mod health;
 mod members;
 mod move_clients;
+mod skip_damaged;
 mod statistics;
 mod status;
 mod verify;
@@ -19,8 +20,9 @@ use mainstay_proto::{
         FinalizeClusterRequest, FinalizeClusterResponse, GetClusterStatisticsRequest,
         GetClusterStatusRequest, GetLogLevelRequest, LeaveClusterRequest, LeaveClusterResponse,
         LogLevels, RebalanceClusterRequest, RebalanceClusterResponse, RemoveMemberRequest,
-        RemoveMemberResponse, SetLogLevelRequest, UndrainNodeRequest, UndrainNodeResponse,
-        VerifyClusterRequest, VerifyClusterResponse, cluster_service_server::ClusterService,
+        RemoveMemberResponse, SetLogLevelRequest, SkipDamagedRequest, SkipDamagedResponse,
+        UndrainNodeRequest, UndrainNodeResponse, VerifyClusterRequest, VerifyClusterResponse,
+        cluster_service_server::ClusterService,
     },
 };
 use prost::Name;
@@ -118,7 +120,15 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<VerifyClusterRequest>,
     ) -> Result<Response<VerifyClusterResponse>, Status> {
-        let work = verify::verify(&self.node.raft);
+        let work = verify::verify(&self.node.control, &self.node.raft);
+        self.as_admin(&request, "", work).await
+    }
+
+    async fn skip_damaged(
+        &self,
+        request: Request<SkipDamagedRequest>,
+    ) -> Result<Response<SkipDamagedResponse>, Status> {
+        let work = skip_damaged::skip(&self.node.control, &self.node.raft, *request.get_ref());
         self.as_admin(&request, "", work).await
     }
 

@@ -10,6 +10,7 @@ use mainstay_proto::mainstay::v1::{AwaitedNode, ClusterMember, ClusterStatus, No
 
 use super::health::{self, USUAL_LAG};
 use crate::{
+    api::context::stalls,
     cluster::{
         control,
         raft::{self, MemberDetails, Verdict},
@@ -174,7 +175,12 @@ pub(super) async fn status(
         }),
         feature_level: state.level().0,
         under_way,
-        warnings: [raft.consistency_warnings(), raft.warnings(&details)].concat(),
+        warnings: [
+            raft.consistency_warnings(),
+            raft.warnings(&details),
+            stalls::warnings(&state, &control.stalls()),
+        ]
+        .concat(),
         draining_connections: draining.map(|left| left as u64),
         ..ClusterStatus::default()
     };
@@ -268,6 +274,7 @@ mod tests {
 
     fn details(node: u64, version: &str, knows: FeatureLevel) -> MemberDetails {
         MemberDetails {
+            has_lost_chunks: false,
             node: NodeId(node),
             name: format!("n{node}"),
             silent: None,

@@ -1,25 +1,64 @@
-//! Compares the states of all members: for `mainstay cluster verify`.
+//! Compares the states of all members, and has them read their spool files: for `mainstay cluster verify`.
 
+use mainstay_core::state::replica::Replica;
 use mainstay_proto::mainstay::v1::{VerifiedMember, VerifyClusterResponse};
-use tonic::Status;
+use tonic::{Code, Status};
 
-use crate::cluster::raft::{MemberResult, RaftHandle};
+use crate::cluster::{
+    control,
+    raft::{ChunkCheck, MemberResult, RaftHandle, Verdict},
+};
 
-pub(super) async fn verify(raft: &RaftHandle) -> Result<VerifyClusterResponse, Status> {
-    let result = raft.verify().await;
+pub(super) async fn verify(
+    control: &control::Handle,
+    raft: &RaftHandle,
+) -> Result<VerifyClusterResponse, Status> {
+    let (result, files) = tokio::join!(raft.verify(), raft.check_chunks());
     let result = result.map_err(|error| Status::unavailable(error.to_string()))?;
-    let member = |one: MemberResult| VerifiedMember {
-        name: one.name,
-        id: one.node.0,
-        result: one.verdict.label().to_owned(),
-        digest: one.digest.map(|one| one.to_string()).unwrap_or_default(),
-        reason: one.verdict.reason().unwrap_or_default().to_owned(),
+    let member = |one: MemberResult| {
+        let check = files.iter().find(|check| check.node == one.node);
+        // A release before 0.4.0 does not know the call.
+        let is_unread = check.is_some_and(|check| {
+            check
+                .lost
+                .as_ref()
+                .is_err_and(|error| error.code() != Code::Unimplemented)
+        });
+        let (result, reason) = match one.verdict {
+            Verdict::Consistent if is_unread => ("unchecked", "it could not read its spool files"),
+            ref verdict => (verdict.label(), verdict.reason().unwrap_or_default()),
+        };
+        VerifiedMember {
+            name: one.name,
+            id: one.node.0,
+            result: result.to_owned(),
+            digest: one.digest.map(|one| one.to_string()).unwrap_or_default(),
+            reason: reason.to_owned(),
+        }
     };
     let mut members: Vec<VerifiedMember> = result.members.into_iter().map(member).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
+    let (mut warnings, state) = (raft.consistency_warnings(), control.state());
+    warnings.extend(files.iter().filter_map(|check| file_warning(&state, check)));
     Ok(VerifyClusterResponse {
         index: result.index.0,
         members,
-        warnings: raft.consistency_warnings(),
+        warnings,
+    })
+}
+
+fn file_warning(state: &Replica, check: &ChunkCheck) -> Option<String> {
+    let lost = check.lost.as_ref().ok()?;
+    let count = state
+        .spools()
+        .chunks()
+        .filter(|chunk| lost.contains(chunk.info()))
+        .count();
+    (count > 0).then(|| {
+        format!(
+            "{} has missing or damaged spool files ({count}) and fetches them from its peers: check its disk, and verify again; if no \
+             node has the files, `mainstay cluster skip-damaged` drops their messages",
+            check.name
+        )
     })
 }

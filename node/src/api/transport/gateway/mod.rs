@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Body as HttpBody;
+use mainstay_proto::WARNING_HEADER;
 use mainstay_proto::key_proof;
 use percent_encoding::percent_decode;
 use prost::Message;
@@ -123,10 +124,12 @@ impl Gateway {
             .call(&found, head.uri.query(), &head.headers, body, origin)
             .await;
         match result {
-            Ok((json, etag)) => {
+            Ok((json, headers)) => {
                 let mut response = encode::response(StatusCode::OK, json);
-                if let Some(etag) = etag {
-                    response.headers_mut().insert(header::ETAG, etag);
+                for name in [header::ETAG, HeaderName::from_static(WARNING_HEADER)] {
+                    for value in headers.get_all(&name) {
+                        response.headers_mut().append(&name, value.clone());
+                    }
                 }
                 response
             }
@@ -134,7 +137,7 @@ impl Gateway {
         }
     }
 
-    /// The answer as JSON, and the etag of what it shows.
+    /// The response as JSON, and its metadata.
     async fn call(
         &self,
         found: &RouteMatch<'_>,
@@ -142,7 +145,7 @@ impl Gateway {
         headers: &HeaderMap,
         WholeBody { bytes, large }: WholeBody,
         origin: Origin,
-    ) -> Result<(Vec<u8>, Option<HeaderValue>), Status> {
+    ) -> Result<(Vec<u8>, HeaderMap), Status> {
         let asked = GatewayRequest {
             input: found.route.method.input.clone(),
             fields: found.fields.clone(),
@@ -164,9 +167,8 @@ impl Gateway {
             },
         };
         let answer = self.caller.call(call).await?;
-        let etag = answer.headers.get(header::ETAG).cloned();
         let json = written(method, answer.message).await.ok_or_else(stops)??;
-        Ok((json, etag))
+        Ok((json, answer.headers))
     }
 
     fn lost(&self, verb: &http::Method, path: &str, lost: &NoRoute) -> Response<Body> {

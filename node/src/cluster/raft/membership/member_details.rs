@@ -34,6 +34,7 @@ impl MembershipState {
             snapshot_length,
             max_voters: u32::try_from(self.policy.max_voters).ok(),
             warnings: self.own_warnings(),
+            has_lost_chunks: !self.shared.chunks.unrepaired().is_empty(),
             ..self.releases.details(status.applied, status.committed)
         };
         ProbeResponse {

@@ -46,6 +46,8 @@ pub struct MemberDetails {
     pub warnings: Vec<String>,
     /// Bytes of the snapshot that it is receiving: so far, and in all.
     pub snapshot_progress: Option<(u64, u64)>,
+    /// It has missing or damaged spool files that it has not repaired yet.
+    pub has_lost_chunks: bool,
 }
 
 impl MemberDetails {
@@ -67,6 +69,7 @@ impl MemberDetails {
             max_voters: None,
             warnings: Vec::new(),
             snapshot_progress: None,
+            has_lost_chunks: false,
         }
     }
 
@@ -195,6 +198,7 @@ impl Releases {
             applied: details.map(|told| Index(told.applied)),
             committed: Index(details.map_or(0, |told| told.committed)),
             drains: details.is_some_and(|told| told.drains),
+            has_lost_chunks: details.is_some_and(|told| told.has_lost_chunks),
             snapshot_progress: details
                 .filter(|told| told.snapshot_length > 0)
                 .map(|told| (told.snapshot_received, told.snapshot_length)),

@@ -36,6 +36,13 @@ impl MembershipState {
         let mut all = self.connection_warnings();
         all.extend(self.foreign_warnings());
         all.extend(self.shared.latency.warnings(self.shared.channels.name()));
+        if !self.shared.chunks.unrepaired().is_empty() {
+            all.push(format!(
+                "{} has missing or damaged spool files that no peer has supplied yet: check its disk and start members that are down; \
+                 if no node has the files, `mainstay cluster skip-damaged` drops their messages",
+                self.shared.channels.name()
+            ));
+        }
         all.extend(self.findings().relayed.clone());
         all
     }

@@ -16,12 +16,13 @@ import { clientKey, clientLink, connectionBadge } from "./list.js";
  * @typedef {object} Group
  * @property {string} name
  * @property {string} filter
- * @property {{principalId?: string, principalName?: string, clientId?: string, node?: string, qos?: number}[]} [members]
+ * @property {{principalId?: string, principalName?: string, clientId?: string, node?: string, qos?: number, suspended?: boolean}[]} [members]
  * @property {string} [memberCount]
  * @property {string} [connectedCount]
  * @property {string} [backlogMessages]
  * @property {string} [backlogBytes]
  * @property {string} [backlogAge]
+ * @property {string} [stall]
  */
 
 /** @param {import("../../app/page.js").Page} page */
@@ -44,7 +45,7 @@ export async function groupsTab(page) {
       text: ["Clients form a group by subscribing to ", code("$share/GROUP/FILTER"), "."],
     },
     columns: [
-      { title: "Group", cell: (group) => group.name },
+      { title: "Group", cell: (group) => (group.stall ? [group.name, " ", badge("Stalled", "error")] : group.name) },
       { title: "Filter", cell: (group) => code(group.filter) },
       {
         title: "Connected",
@@ -64,7 +65,7 @@ export async function groupsTab(page) {
 }
 
 /** @param {Group} group */
-function showMembers({ name, members = [], memberCount }) {
+function showMembers({ name, members = [], memberCount, stall }) {
   const list = table(members, {
     label: "Members",
     key: clientKey,
@@ -72,11 +73,16 @@ function showMembers({ name, members = [], memberCount }) {
     columns: [
       { title: "Client ID", cell: clientLink },
       { title: "Login", cell: (member) => member.principalName },
-      { title: "State", cell: (member) => connectionBadge(Boolean(member.node)) },
+      { title: "State", cell: (member) => (member.suspended ? badge("Suspended", "error") : connectionBadge(Boolean(member.node))) },
       { title: "Node", cell: (member) => member.node ?? NONE },
       { title: "QoS", kind: "number", cell: (member) => member.qos ?? 0 },
     ],
   });
   const isPartial = members.length < Number(memberCount ?? 0);
-  dialog(`Members of ${name}`, isPartial && notice("info", `The first ${members.length} of ${count(memberCount)}.`), card({}, list));
+  dialog(
+    `Members of ${name}`,
+    Boolean(stall) && notice("warning", `This group is ${stall ?? ""}.`),
+    isPartial && notice("info", `The first ${members.length} of ${count(memberCount)}.`),
+    card({}, list),
+  );
 }

@@ -1,0 +1,130 @@
+//! Warns the caller of a change that has discarded messages or suspended members of groups.
+//!
+//! The methods of the Yandex API cannot gain fields, so the warnings are metadata of the response.
+
+use mainstay_core::{
+    ids::SpaceId,
+    state::{
+        catalog::{Edit, Operation, Resource},
+        replica::Replica,
+        spools::{AtLimit, SpoolId},
+    },
+};
+
+use super::stalls::name_of;
+
+/// Response headers are small, so further warnings are only counted.
+const LISTED: usize = 5;
+
+pub(crate) fn warnings(
+    before: &Replica,
+    after: &Replica,
+    edit: &Edit,
+    operation: &Operation,
+) -> Vec<String> {
+    let catalog = before.catalog();
+    let resource = catalog.get(&operation.resource);
+    let mut warnings = match (edit, resource) {
+        (Edit::Delete { .. }, Some(resource)) => Vec::from_iter(discarded_with(before, resource)),
+        (Edit::Access(_) | Edit::SetDisabled { .. }, Some(resource)) => {
+            suspended(before, after, &resource.principal().space)
+        }
+        _ => Vec::new(),
+    };
+    // A stream connection belongs to no single space.
+    let is_affected = |space: &SpaceId| match resource {
+        Some(resource) => resource.space() == Some(*space),
+        None => {
+            catalog
+                .get(&space.id())
+                .and_then(|of| catalog.folder(of))
+                .as_ref()
+                == Some(&operation.folder)
+        }
+    };
+    if matches!(
+        edit,
+        Edit::Delete { .. } | Edit::Integration(_) | Edit::RemoveExport { .. }
+    ) {
+        warnings.extend(of_integrations(before, after, is_affected));
+    }
+    if warnings.len() > LISTED {
+        let more = warnings.drain(LISTED..).count();
+        warnings.push(format!("the same applies to {more} more"));
+    }
+    warnings
+}
+
+fn of_integrations(
+    before: &Replica,
+    after: &Replica,
+    is_affected: impl Fn(&SpaceId) -> bool,
+) -> Vec<String> {
+    let integrations = before
+        .integrations()
+        .iter()
+        .map(|(integration, _)| integration);
+    let warning = integrations.filter(|one| is_affected(&one.space)).filter_map(|one| {
+        let name = || name_of(before, one.spool);
+        let Some(now) = after.integrations().of_spool(one.spool) else {
+            let (backlog, dead) = (pending(before, one.spool), pending(before, one.spool.dead_letters()));
+            return (backlog + dead > 0).then(|| format!("{} was deleted with {} and {}", name(), counted(backlog, "undelivered message"), counted(dead, "dead letter")));
+        };
+        let backlog = after.spools().partition(one.spool.partition())?;
+        let is_above = backlog.bytes() > backlog.limits(after.spools().limits()).spool_bytes;
+        (now.version != one.version && is_above && now.settings.at_limit == AtLimit::DropOldest).then(|| {
+            let backlog = counted(backlog.pending(), "message");
+            format!("{} is above its backlog limit: the next message drops the oldest of its {backlog}", name())
+        })
+    });
+    warning.collect()
+}
+
+/// The sessions of a registry, broker, device or user end with it.
+fn discarded_with(state: &Replica, resource: &Resource) -> Option<String> {
+    let (principal, sessions) = (resource.principal(), state.persistent_sessions());
+    let (space, login) = (
+        principal.space,
+        resource.space().is_none().then_some(principal),
+    );
+    let own = sessions.sessions_of(space, login, usize::MAX).into_iter();
+    let queued: u64 = own
+        .filter_map(|number| sessions.queue(number))
+        .map(|queue| u64::from(queue.messages))
+        .sum();
+    let shared = match login {
+        Some(login) => state.group_backlog_of(&space, |member| member.principal == login),
+        None => state.spools().group_backlog(Some(&space)).messages,
+    };
+    (queued + shared > 0).then(|| {
+        let (queued, shared) = (counted(queued, "message"), counted(shared, "message"));
+        format!("discarded {queued} of persistent sessions and {shared} of shared subscriptions")
+    })
+}
+
+fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> Vec<String> {
+    let warning = after.groups().of_space(space).filter_map(|(spool, group)| {
+        let members = group.members.keys();
+        let count = members
+            .filter(|key| after.is_suspended(group, key) && !before.is_suspended(group, key))
+            .count();
+        (count > 0).then(|| {
+            format!(
+                "suspended {} of {}, which keeps its backlog of {}; undo the change to resume",
+                counted(count as u64, "member"),
+                name_of(after, spool),
+                counted(pending(after, spool), "message")
+            )
+        })
+    });
+    warning.collect()
+}
+
+fn pending(state: &Replica, spool: SpoolId) -> u64 {
+    let partition = state.spools().partition(spool.partition());
+    partition.map_or(0, |partition| partition.pending())
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,46 @@
+//! `mainstay cluster skip-damaged`: drops the messages of spool files that no member can read, and says how many.
+
+use std::path::Path;
+
+use mainstay_client::output::{Printer, Value};
+use mainstay_proto::mainstay::v1::{SkipDamagedRequest, SkippedFile};
+
+use crate::commands::{
+    cli::{Failure, block_on, output::map},
+    socket,
+};
+
+pub(super) fn run(
+    data: &Path,
+    request: SkipDamagedRequest,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    let call = async { socket::skip_damaged(&socket::running_node(data).await?, request).await };
+    let files = block_on(call)??.files;
+    if !printer.is_text() {
+        let value = |file: &SkippedFile| {
+            let messages = file.messages.unsigned_abs();
+            map(
+                printer,
+                [
+                    ("owner", file.owner.as_str().into()),
+                    ("messages", messages.into()),
+                ],
+            )
+        };
+        let files = Value::List(files.iter().map(value).collect());
+        return Ok(printer.one(&map(printer, [("files", files)]))?);
+    }
+    let verb = if request.dry_run {
+        "would drop"
+    } else {
+        "dropped"
+    };
+    let line =
+        |file: &SkippedFile| format!("{verb} {} messages of {}\n", file.messages, file.owner);
+    let mut text: String = files.iter().map(line).collect();
+    if files.is_empty() {
+        text.push_str("every spool file has an intact copy; nothing was dropped\n");
+    }
+    Ok(printer.raw(text.as_bytes())?)
+}
