@@ -69,17 +69,19 @@ class Webhook:
         self.behave()
 
     def behave(
-        self, mode: str = "healthy", *, reject: Iterable[bytes] = (), headers: Mapping[str, str] | None = None, echo: str = ""
+        self, mode: str = "healthy", *, reject: Iterable[bytes] = (), rejection: int = 422,
+        headers: Mapping[str, str] | None = None, echo: str = "",
     ) -> None:
         """Applies from the next request on, also after a restart.
 
-        `reject`: a request with one of these payloads gets 422. `headers` are added to responses. `echo` is what the body of
-        a response quotes: "path", "credentials" or the name of a header.
+        `reject`: a request with one of these payloads gets the status `rejection`. `headers` are added to responses. `echo` is
+        what the body of a response quotes: "path", "credentials" or the name of a header.
         """
         assert mode in MODES or mode.isdigit(), f"unknown mode {mode!r}"
         self._mode, rejected = mode, [base64.b64encode(payload).decode() for payload in reject]
         new = self.directory / "behavior.new"
-        new.write_text(json.dumps({"mode": mode, "rejected": rejected, "headers": dict(headers or {}), "echo": echo}))
+        behavior = {"mode": mode, "rejected": rejected, "rejection": rejection, "headers": dict(headers or {}), "echo": echo}
+        new.write_text(json.dumps(behavior))
         new.replace(self.directory / "behavior")
 
     @property

@@ -55,7 +55,7 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         is_rejected = any(b'"payload":"%s"' % payload.encode() in body for payload in behavior["rejected"])
-        status = int(mode) if mode.isdigit() else 500 if mode == "error" else 422 if is_rejected else 200
+        status = int(mode) if mode.isdigit() else 500 if mode == "error" else behavior["rejection"] if is_rejected else 200
         self.record(status, body)
         self.send_response(status)
         for name, value in behavior["headers"].items():

@@ -131,7 +131,9 @@ impl Shared {
         let scrub = |error: &mut String| *error = self.scrubber.scrub(error);
         match response {
             Response::Delivered => {}
-            Response::Rejected(error) | Response::Failed(TargetFault { error, .. }) => scrub(error),
+            Response::Rejected(error)
+            | Response::Deferred(error)
+            | Response::Failed(TargetFault { error, .. }) => scrub(error),
             Response::Partial {
                 rejected, fault, ..
             } => {

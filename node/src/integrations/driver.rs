@@ -95,6 +95,7 @@ impl Driver {
     fn start_due_work(&mut self) -> Duration {
         let (now, is_serving) = (clock::now(), self.node.control.is_serving());
         self.update_connection(is_serving);
+        self.forwarder.set_wall_clock(clock::wall());
         if let Some(connection) = self.connection.as_ref().filter(|_| is_serving) {
             while let Some(request) = self.forwarder.poll_request(now) {
                 let sent = connection.send(request);

@@ -182,7 +182,9 @@ impl RequestCounters {
 
     pub(super) fn count(&self, response: &Response) {
         let counter = match response {
-            Response::Failed(_) | Response::Partial { fault: Some(_), .. } => &self.failed,
+            Response::Failed(_)
+            | Response::Deferred(_)
+            | Response::Partial { fault: Some(_), .. } => &self.failed,
             Response::Rejected(_) => &self.rejected,
             Response::Partial { rejected, .. } if !rejected.is_empty() => &self.rejected,
             Response::Delivered | Response::Partial { .. } => &self.delivered,

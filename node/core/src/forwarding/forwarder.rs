@@ -2,6 +2,7 @@
 //!
 //! - A message is done only when the target has confirmed it, or when it is a dead letter.
 //! - The messages of a key are in one batch at a time, and a batch has one request at a time.
+//! - A message that fails alone leaves its batch, and delays only its key; see [`DelayedKeys`].
 //! - At most [`WINDOW`] messages are read and not committed as done, which bounds what a failover repeats.
 
 use std::{sync::Arc, time::Duration};
@@ -9,14 +10,17 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use crate::{
-    forwarding::{Message, Request, Response, TargetFault, pending::Pending, report::Reports},
+    forwarding::{
+        Message, Request, Response, TargetFault, delayed_keys::DelayedKeys, pending::Pending,
+        readers::Readers, report::Reports, window::Window,
+    },
     ids::Incarnation,
     limits::CHUNK_BYTES,
     protocol::topic::HashKey,
     state::{
         injected_bug::InjectedBug,
-        integrations::{ForwardingReport, Health, Integration, IntegrationRecord},
-        spools::{Chunk, ChunkInfo, Partition, SpoolReader},
+        integrations::{ForwardingReport, Health, Integration},
+        spools::{Chunk, ChunkInfo, Partition},
     },
     time::{Moment, WallTime},
 };
@@ -26,6 +30,16 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A wrong `Retry-After` must not stop an integration for good.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
+/// After so many deferred requests in a row, the target is likely to fail as a whole. It then gets one request in each
+/// [`PROBE_PAUSE`] until one succeeds. Fewer would slow down the splitting of a full batch.
+const DEFERRALS_BEFORE_PROBING: u32 = 32;
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+/// A request without a response for so long counts as failing, although it may still succeed.
+const OVERDUE: Duration = Duration::from_secs(10);
+/// Runs of delayed messages between delivered ones. Every node stores each in 16 bytes, and copies all for a report.
+const MAX_GAPS: usize = 128 * 1024;
+const DEAD_LETTERS_FULL: &str =
+    "the dead letters are full, so nothing is sent until some are replayed or purged";
 /// The forwarders of a node divide this among them.
 const NODE_BYTES: usize = 64 * 1024 * 1024;
 /// With less, a chunk would be read from its file too often.
@@ -38,6 +52,8 @@ pub struct Assignment {
     pub owner: Incarnation,
     pub backlog: Arc<Partition>,
     pub health: Health,
+    /// They are at a limit, and the integration may drop nothing.
+    pub are_dead_letters_full: bool,
     /// See [`share`].
     pub share: usize,
 }
@@ -56,6 +72,8 @@ pub struct TargetLimits {
 pub enum ForwarderBug {
     /// Messages are reported as done when they are sent.
     ProgressBeforeConfirmation,
+    /// A deferred batch is retried whole, and keeps its request slot and the window.
+    FailureBlocksOtherKeys,
 }
 
 /// Bytes that each of a node's forwarders reads ahead, and keeps of a chunk, if there are this many.
@@ -71,26 +89,40 @@ pub struct Forwarder {
     owner: Incarnation,
     share: usize,
     limits: TargetLimits,
-    reader: SpoolReader,
+    readers: Readers,
     pending: Pending,
+    delayed: DelayedKeys,
     /// A request names its batch by the index.
     batches: Vec<Option<Batch>>,
-    /// Of the messages that were read and are not done.
-    held: usize,
-    held_bytes: usize,
+    /// The messages in `pending` and `batches`.
+    window: Window,
     /// The target has asked for a pause.
     not_before: Moment,
+    /// Since the last request that succeeded.
+    deferrals: u32,
+    last_request_at: Moment,
+    /// Retries and new batches take turns.
+    is_turn_of_retry: bool,
+    /// The last response was a failure.
+    has_failed: bool,
     is_disconnected: bool,
+    are_dead_letters_full: bool,
+    wall: WallTime,
     reports: Reports,
     bug: InjectedBug<ForwarderBug>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Batch {
+    /// Those that it keeps busy in [`Pending`]; none if it retries the message of a delayed key.
     keys: Vec<u64>,
-    /// What is still to be sent, last part first. There are several after a rejection.
+    /// The delayed keys that wait for its end.
+    blocked: Vec<u64>,
+    /// What is still to be sent, last part first. There are several after a split.
     parts: Vec<Vec<Message>>,
-    is_in_flight: bool,
+    /// When its request was sent, while it has one.
+    sent_at: Option<Moment>,
+    is_overdue: bool,
     /// Of the next part.
     failures: u32,
     retry_at: Moment,
@@ -104,15 +136,21 @@ impl Forwarder {
             owner: assignment.owner,
             share: assignment.share,
             limits,
-            reader: SpoolReader::new(assignment.backlog),
+            readers: Readers::new(&assignment.backlog),
+            delayed: DelayedKeys::default(),
             pending: Pending::new(HashKey::new(hash_key[0], hash_key[1])),
             batches: std::iter::repeat_with(|| None)
                 .take(limits.requests.max(1))
                 .collect(),
-            held: 0,
-            held_bytes: 0,
+            window: Window::default(),
             not_before: Moment(0),
+            deferrals: 0,
+            last_request_at: Moment(0),
+            is_turn_of_retry: false,
+            has_failed: false,
             is_disconnected: false,
+            are_dead_letters_full: assignment.are_dead_letters_full,
+            wall: WallTime::default(),
             reports: Reports::new(assignment.health),
             bug: InjectedBug::default(),
         }
@@ -129,28 +167,47 @@ impl Forwarder {
 
     /// Takes a newer state of the same spool and owner. Changed settings end all waiting: they may have fixed the fault.
     pub fn update(&mut self, assignment: Assignment) {
-        if assignment.integration.version != self.integration.version {
-            self.not_before = Moment(0);
+        let is_edited = assignment.integration.version != self.integration.version;
+        let is_resumed = self.are_dead_letters_full && !assignment.are_dead_letters_full;
+        self.integration = assignment.integration;
+        self.readers.set_backlog(&assignment.backlog);
+        self.share = assignment.share;
+        self.are_dead_letters_full = assignment.are_dead_letters_full;
+        self.delayed.forget_rejected(&assignment.backlog);
+        if is_edited {
+            (self.not_before, self.deferrals) = (Moment(0), 0);
             for batch in self.batches.iter_mut().flatten() {
                 (batch.failures, batch.retry_at) = (0, Moment(0));
             }
+            self.delayed.reset_retries(&assignment.backlog);
         }
-        self.integration = assignment.integration;
-        self.reader.partition = assignment.backlog;
-        self.share = assignment.share;
+        if is_edited || is_resumed {
+            self.update_health();
+        }
+    }
+
+    /// Dates the errors that [`Self::poll_request`] finds.
+    pub fn set_wall_clock(&mut self, wall: WallTime) {
+        self.wall = wall;
     }
 
     pub fn poll_request(&mut self, now: Moment) -> Option<Request> {
-        while !self.integration.is_paused && now >= self.not_before {
+        self.find_overdue(now);
+        if self.are_dead_letters_full {
+            self.reports.set_error(self.wall, DEAD_LETTERS_FULL);
+            self.reports.set_failing(true);
+        }
+        while !self.is_stopped() && now >= self.pause_end() {
             let index = self.due_batch(now).or_else(|| self.start_batch(now))?;
-            let messages = self.batches[index].as_mut()?.parts.pop()?;
-            // A limit may have dropped messages while they waited.
-            let (dropped, messages): (Vec<_>, Vec<_>) = messages
-                .into_iter()
-                .partition(|one| self.reader.partition.is_done(one.offset()));
-            dropped.iter().for_each(|message| self.forget(message));
+            let mut messages = self.batches[index].as_mut()?.parts.pop()?;
+            // A limit or an operator may have removed messages while they waited.
+            let backlog = self.readers.backlog();
+            for removed in messages.extract_if(.., |one| backlog.is_done(one.offset())) {
+                self.window.remove(&removed);
+            }
             if messages.is_empty() {
                 self.finish_part(index);
+                self.update_health();
                 continue;
             }
             if self.bug.has(ForwarderBug::ProgressBeforeConfirmation) {
@@ -158,7 +215,8 @@ impl Forwarder {
                     .iter()
                     .for_each(|message| self.reports.add_done(message));
             }
-            self.batches[index].as_mut()?.is_in_flight = true;
+            self.batches[index].as_mut()?.sent_at = Some(now);
+            self.last_request_at = now;
             return Some(Request {
                 batch: index,
                 messages,
@@ -189,29 +247,19 @@ impl Forwarder {
                     .drain(..)
                     .for_each(|message| self.reject(wall, &message, &error));
             }
-            Response::Rejected(_) => {
-                let later = messages.split_off(messages.len() / 2);
-                if let Some(batch) = &mut self.batches[index] {
-                    batch.parts.push(later);
-                }
+            Response::Rejected(_) => self.split(index, &mut messages),
+            Response::Deferred(error) if self.bug.has(ForwarderBug::FailureBlocksOtherKeys) => {
+                fault = Some(TargetFault::new(error));
             }
+            Response::Deferred(error) => return self.defer(now, wall, index, messages, &error),
             Response::Failed(why) => fault = Some(why),
             Response::Partial {
                 delivered,
                 rejected,
                 fault: why,
             } => {
-                let (before, mut rest): (_, Vec<_>) =
-                    (messages.len(), messages.into_iter().map(Some).collect());
-                let rejected = rejected.into_iter().map(|(at, error)| (at, Some(error)));
-                for (at, error) in delivered.into_iter().map(|at| (at, None)).chain(rejected) {
-                    match (rest.get_mut(at).and_then(Option::take), error) {
-                        (Some(message), None) => self.complete(&message),
-                        (Some(message), Some(error)) => self.reject(wall, &message, &error),
-                        (None, _) => {}
-                    }
-                }
-                messages = rest.into_iter().flatten().collect();
+                let before = messages.len();
+                messages = self.settle(wall, messages, delivered, rejected);
                 let is_stuck = messages.len() == before;
                 fault = why.or_else(|| {
                     is_stuck.then(|| TargetFault::new("the target confirmed no message"))
@@ -221,14 +269,8 @@ impl Forwarder {
         match fault.filter(|_| !messages.is_empty()) {
             Some(fault) => self.retry(now, wall, index, messages, &fault),
             None => {
-                if let Some(batch) = self.batches[index]
-                    .as_mut()
-                    .filter(|_| !messages.is_empty())
-                {
-                    batch.parts.push(messages);
-                }
-                self.finish_part(index);
-                self.update_health();
+                (self.has_failed, self.deferrals) = (false, 0);
+                self.continue_batch(index, messages);
             }
         }
     }
@@ -236,7 +278,7 @@ impl Forwarder {
     /// The driver has given up a request for a reason of its own. It is repeated at once, and counts as no attempt.
     pub fn handle_cancelled(&mut self, request: Request) {
         if let Some(batch) = &mut self.batches[request.batch] {
-            batch.is_in_flight = false;
+            (batch.sent_at, batch.is_overdue) = (None, false);
             batch.parts.push(request.messages);
         }
     }
@@ -267,36 +309,42 @@ impl Forwarder {
 
     /// A chunk to be read from its file, on a thread that may block.
     pub fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
-        self.reader.poll_chunk()
+        self.readers.poll_chunk()
     }
 
     /// `None` if the file is missing or damaged.
     pub fn handle_chunk(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
-        self.reader.handle_chunk(now, info, data, self.share);
+        self.readers.handle_chunk(now, info, data, self.share);
     }
 
     /// When to poll again if nothing else happens.
     pub fn next_deadline(&self, now: Moment) -> Option<Moment> {
-        let waiting = self
-            .batches
-            .iter()
-            .flatten()
-            .filter(|batch| !batch.is_in_flight);
+        let batches = || self.batches.iter().flatten();
+        let waiting = batches().filter(|batch| batch.sent_at.is_none());
         let new = self.free_batch().and_then(|_| {
-            self.cutoff()
-                .into_iter()
-                .chain(self.reader.retry_at(now))
-                .min()
+            // A retry that is due already waits for a response, a report or a chunk.
+            let retry = self.delayed.next_retry().filter(|at| *at > now);
+            let times = [self.cutoff(), self.readers.retry_at(now), retry];
+            times.into_iter().flatten().min()
         });
         let request = waiting.map(|batch| batch.retry_at).chain(new).min();
         // Nothing is read during a pause, so its end is due even if nothing is known to wait.
-        let request = if now < self.not_before {
-            Some(self.not_before)
-        } else {
-            request
-        };
-        let request = request.filter(|_| !self.integration.is_paused);
-        request.into_iter().chain(self.report_due()).min()
+        let request = Some(self.pause_end()).filter(|end| now < *end).or(request);
+        let request = request.filter(|_| !self.is_stopped());
+        let overdue = batches().filter_map(Batch::overdue_at);
+        overdue.chain(request).chain(self.report_due()).min()
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.integration.is_paused || self.are_dead_letters_full
+    }
+
+    /// No request is sent before this.
+    fn pause_end(&self) -> Moment {
+        if self.deferrals < DEFERRALS_BEFORE_PROBING {
+            return self.not_before;
+        }
+        self.not_before.max(self.last_request_at + PROBE_PAUSE)
     }
 
     fn report_due(&self) -> Option<Moment> {
@@ -306,7 +354,7 @@ impl Forwarder {
     }
 
     fn due_batch(&self, now: Moment) -> Option<usize> {
-        let is_due = |batch: &Batch| !batch.is_in_flight && batch.retry_at <= now;
+        let is_due = |batch: &Batch| batch.sent_at.is_none() && batch.retry_at <= now;
         self.batches
             .iter()
             .position(|batch| batch.as_ref().is_some_and(is_due))
@@ -323,43 +371,208 @@ impl Forwarder {
 
     fn start_batch(&mut self, now: Moment) -> Option<usize> {
         let index = self.free_batch()?;
+        let batch = if self.is_turn_of_retry {
+            self.retry_batch(now).or_else(|| self.new_batch(now))
+        } else {
+            // A retry that has left the backlog releases its key.
+            let batch = self.new_batch(now).or_else(|| self.retry_batch(now));
+            batch.or_else(|| self.new_batch(now))
+        }?;
+        self.is_turn_of_retry = !batch.is_retry();
+        self.batches[index] = Some(batch);
+        Some(index)
+    }
+
+    /// Retries get half of the requests at most, since each may hang.
+    fn retry_batch(&mut self, now: Moment) -> Option<Batch> {
+        self.delayed.next_retry().filter(|at| *at <= now)?;
+        let retries = self.batches.iter().flatten().filter(|one| one.is_retry());
+        let (_, dead_letter_bytes) = self.reports.uncommitted();
+        if retries.count() >= self.batches.len().div_ceil(2) || dead_letter_bytes >= self.share {
+            return None;
+        }
+        let Some((message, failures)) = self.delayed.poll_retry(now, &mut self.readers) else {
+            self.update_health();
+            return None;
+        };
+        self.window.add(&message);
+        Some(Batch {
+            blocked: vec![message.key()],
+            parts: vec![vec![message]],
+            failures,
+            ..Batch::default()
+        })
+    }
+
+    fn new_batch(&mut self, now: Moment) -> Option<Batch> {
         let size = (self.integration.settings.batch_size as usize).max(1);
         self.read(now, size);
-        let can_grow = self.pending.ready_messages() < size
-            && self.held < WINDOW
-            && self.held_bytes < self.share;
+        let can_grow =
+            self.pending.ready_messages() < size && self.has_room(0, 0) && self.may_catch_up();
         self.cutoff().filter(|cutoff| *cutoff <= now || !can_grow)?;
         let (messages, keys) = self.pending.take(size, self.limits.request_bytes);
-        self.batches[index] = Some(Batch {
+        Some(Batch {
             keys,
             parts: vec![messages],
-            is_in_flight: false,
-            failures: 0,
-            retry_at: Moment(0),
-        });
-        Some(index)
+            ..Batch::default()
+        })
     }
 
     /// Reads until a batch of this size is ready, or the window is full.
     fn read(&mut self, now: Moment, size: usize) {
         let (messages, bytes) = self.reports.uncommitted();
         while self.pending.ready_messages() < size
-            && self.held + messages < WINDOW
-            && self.held_bytes + bytes < self.share
-            && let Some((offset, record)) = self.reader.read(now)
+            && self.has_room(messages, bytes)
+            && let Some(message) = self.read_message(now)
         {
-            let key = if self.batches.len() > 1 {
-                IntegrationRecord::key_hash(&record)
-            } else {
-                0
-            };
-            let message = Message::new(offset, record);
-            self.held += 1;
-            self.held_bytes += message.size();
-            self.pending.push(now, key, message);
+            self.window.add(&message);
+            self.pending
+                .push(now, self.queue_of(message.key()), message);
         }
     }
 
+    fn read_message(&mut self, now: Moment) -> Option<Message> {
+        if self.may_catch_up()
+            && let Some(mut message) = self.delayed.catch_up(now, &mut self.readers)
+        {
+            message.is_late = true;
+            return Some(message);
+        }
+        let delayed = self.delayed.len();
+        if delayed >= WINDOW || delayed > 0 && self.readers.backlog().gaps() >= MAX_GAPS {
+            return None;
+        }
+        self.delayed.read_new(now, &mut self.readers)
+    }
+
+    /// Whether the window takes another message, beside so many messages and bytes that are not in memory.
+    fn has_room(&self, messages: usize, bytes: usize) -> bool {
+        let held = self.window.all;
+        held.messages + self.delayed.retries() + messages < WINDOW
+            && held.bytes + bytes < self.share
+    }
+
+    /// Keys that catch up leave most of the window to the others.
+    fn may_catch_up(&self) -> bool {
+        self.window.late.messages < WINDOW / 4 && self.window.late.bytes < self.share / 4
+    }
+
+    /// With one request at a time all keys share a queue, which keeps the order among them.
+    fn queue_of(&self, key: u64) -> u64 {
+        if self.batches.len() > 1 { key } else { 0 }
+    }
+
+    /// Returns the messages that are neither delivered nor rejected.
+    fn settle(
+        &mut self,
+        wall: WallTime,
+        messages: Vec<Message>,
+        delivered: Vec<usize>,
+        rejected: Vec<(usize, String)>,
+    ) -> Vec<Message> {
+        let mut rest: Vec<_> = messages.into_iter().map(Some).collect();
+        let rejected = rejected.into_iter().map(|(at, error)| (at, Some(error)));
+        for (at, error) in delivered.into_iter().map(|at| (at, None)).chain(rejected) {
+            match (rest.get_mut(at).and_then(Option::take), error) {
+                (Some(message), None) => self.complete(&message),
+                (Some(message), Some(error)) => {
+                    self.delayed.add_rejected(message.offset());
+                    self.reject(wall, &message, &error);
+                }
+                (None, _) => {}
+            }
+        }
+        rest.into_iter().flatten().collect()
+    }
+
+    /// Leaves the first half in `messages`.
+    fn split(&mut self, index: usize, messages: &mut Vec<Message>) {
+        if let Some(batch) = &mut self.batches[index] {
+            batch.parts.push(messages.split_off(messages.len() / 2));
+        }
+    }
+
+    fn defer(
+        &mut self,
+        now: Moment,
+        wall: WallTime,
+        index: usize,
+        mut messages: Vec<Message>,
+        error: &str,
+    ) {
+        self.reports.set_error(wall, error);
+        (self.has_failed, self.deferrals) = (true, self.deferrals.saturating_add(1));
+        let failures = self.batches[index].as_ref().map_or(0, |one| one.failures);
+        if messages.len() > 1 {
+            self.split(index, &mut messages);
+        } else if let Some(message) = messages.pop() {
+            match self.retry_pause(failures) {
+                Some(pause) => self.set_aside(index, message, now + pause, failures),
+                None => self.reject(wall, &message, error),
+            }
+        }
+        self.continue_batch(index, messages);
+    }
+
+    /// Takes a message that has failed alone, and the later ones of its key, out of the batch and the window.
+    fn set_aside(&mut self, index: usize, message: Message, retry_at: Moment, failures: u32) {
+        let (key, mut unread) = (message.key(), None);
+        if let Some(batch) = &mut self.batches[index] {
+            batch.blocked.retain(|blocked| *blocked != key);
+            for part in batch.parts.iter_mut().rev() {
+                for later in part.extract_if(.., |one| one.key() == key) {
+                    unread.get_or_insert(later.offset());
+                    self.window.remove(&later);
+                }
+            }
+            batch.parts.retain(|part| !part.is_empty());
+        }
+        self.block_key(key, unread);
+        self.window.remove(&message);
+        let failures = failures.saturating_add(1);
+        self.delayed
+            .add_retry(retry_at, message, failures, self.share / 4);
+    }
+
+    /// `unread`: the first of its messages that a batch has given up.
+    fn block_key(&mut self, key: u64, mut unread: Option<u64>) {
+        self.pending.evict(self.queue_of(key), |message| {
+            let is_of_key = message.key() == key;
+            if is_of_key {
+                unread.get_or_insert(message.offset());
+                self.window.remove(message);
+            }
+            is_of_key
+        });
+        self.delayed.block(key, unread);
+    }
+
+    /// Reports the requests that have no response for long, and frees the window of what waits for them.
+    fn find_overdue(&mut self, now: Moment) {
+        let is_overdue = |batch: &mut Batch| batch.overdue_at().is_some_and(|at| at <= now);
+        for index in 0..self.batches.len() {
+            let Some(mut batch) = self.batches[index].take_if(is_overdue) else {
+                continue;
+            };
+            batch.is_overdue = true;
+            if self.batches.len() > 1 && !self.bug.has(ForwarderBug::FailureBlocksOtherKeys) {
+                for &key in &batch.keys {
+                    if !self.delayed.is_blocked(key) {
+                        self.block_key(key, None);
+                        batch.blocked.push(key);
+                    }
+                }
+            }
+            self.batches[index] = Some(batch);
+            if !self.reports.is_failing() {
+                let error = format!("a request has had no response for {OVERDUE:?}");
+                self.reports.set_error(self.wall, &error);
+                self.reports.set_failing(true);
+            }
+        }
+    }
+
+    /// The target fails as a whole, so the batch stays as it is, and keeps its request slot.
     fn retry(
         &mut self,
         now: Moment,
@@ -373,61 +586,83 @@ impl Forwarder {
         }
         self.reports.set_error(wall, &fault.error);
         self.reports.set_failing(true);
-        let settings = &self.integration.settings;
-        let Some(batch) = &mut self.batches[index] else {
-            return;
-        };
-        if settings
-            .retry_attempts
-            .is_some_and(|attempts| batch.failures >= attempts)
-        {
-            for message in &messages {
-                self.reports.add_dead_letter(wall, message, &fault.error);
-                self.forget(message);
+        self.has_failed = true;
+        let failures = self.batches[index].as_ref().map_or(0, |one| one.failures);
+        match (self.retry_pause(failures), &mut self.batches[index]) {
+            (Some(pause), Some(batch)) => {
+                batch.retry_at = now + pause;
+                batch.failures = failures.saturating_add(1);
+                (batch.sent_at, batch.is_overdue) = (None, false);
+                batch.parts.push(messages);
             }
-            return self.finish_part(index);
+            _ => {
+                for message in &messages {
+                    self.reject(wall, message, &fault.error);
+                }
+                self.continue_batch(index, Vec::new());
+            }
         }
-        let backoff = || (FIRST_BACKOFF * (1 << batch.failures.min(16))).min(MAX_BACKOFF);
+    }
+
+    /// `None` if no retry is left after so many.
+    fn retry_pause(&self, retries: u32) -> Option<Duration> {
+        let settings = &self.integration.settings;
+        let backoff = || (FIRST_BACKOFF * (1 << retries.min(16))).min(MAX_BACKOFF);
         let pause = settings
             .retry_interval_ms
             .map_or_else(backoff, |millis| Duration::from_millis(millis.into()));
-        batch.retry_at = now + pause;
-        batch.failures = batch.failures.saturating_add(1);
-        batch.is_in_flight = false;
-        batch.parts.push(messages);
+        let has_retry = settings.retry_attempts.is_none_or(|most| retries < most);
+        has_retry.then_some(pause)
+    }
+
+    /// `next` is sent at once, before the other parts.
+    fn continue_batch(&mut self, index: usize, next: Vec<Message>) {
+        if let Some(batch) = self.batches[index].as_mut().filter(|_| !next.is_empty()) {
+            batch.parts.push(next);
+        }
+        self.finish_part(index);
+        self.update_health();
     }
 
     fn finish_part(&mut self, index: usize) {
         if let Some(batch) = self.batches[index].take_if(|batch| batch.parts.is_empty()) {
             self.pending.release(&batch.keys);
+            for key in batch.blocked {
+                self.delayed.release(key);
+            }
         } else if let Some(batch) = &mut self.batches[index] {
-            (batch.is_in_flight, batch.failures) = (false, 0);
+            (batch.sent_at, batch.is_overdue, batch.failures) = (None, false, 0);
         }
     }
 
     fn update_health(&mut self) {
-        let is_retrying = self
-            .batches
-            .iter()
-            .flatten()
-            .any(|batch| batch.failures > 0);
+        let mut batches = self.batches.iter().flatten();
+        let is_retrying = self.delayed.retries() > 0
+            || self.has_failed && self.window.all.messages > 0
+            || batches.any(|batch| batch.failures > 0 || batch.is_overdue);
         self.reports
-            .set_failing(is_retrying || self.is_disconnected);
+            .set_failing(is_retrying || self.is_disconnected || self.are_dead_letters_full);
     }
 
     fn complete(&mut self, message: &Message) {
         self.reports.add_done(message);
-        self.forget(message);
+        self.window.remove(message);
     }
 
     fn reject(&mut self, wall: WallTime, message: &Message, error: &str) {
         self.reports.set_error(wall, error);
         self.reports.add_dead_letter(wall, message, error);
-        self.forget(message);
+        self.window.remove(message);
+    }
+}
+
+impl Batch {
+    fn is_retry(&self) -> bool {
+        self.keys.is_empty()
     }
 
-    fn forget(&mut self, message: &Message) {
-        self.held -= 1;
-        self.held_bytes -= message.size();
+    fn overdue_at(&self) -> Option<Moment> {
+        let sent_at = self.sent_at.filter(|_| !self.is_overdue)?;
+        Some(sent_at + OVERDUE)
     }
 }

@@ -22,6 +22,7 @@ struct Rig {
     spools: Spools,
     now: Moment,
     health: Health,
+    are_dead_letters_full: bool,
     /// Their IDs and errors.
     dead_letters: Vec<(MessageId, String)>,
 }
@@ -52,6 +53,7 @@ impl Rig {
             spools,
             now: Moment(1_000),
             health: Health::default(),
+            are_dead_letters_full: false,
             dead_letters: Vec::new(),
         }
     }
@@ -79,8 +81,10 @@ impl Rig {
     }
 
     fn update(&mut self) {
-        self.forwarder
-            .update(assignment(&self.integration, &self.spools));
+        self.forwarder.update(Assignment {
+            are_dead_letters_full: self.are_dead_letters_full,
+            ..assignment(&self.integration, &self.spools)
+        });
     }
 
     fn edit(&mut self, change: impl FnOnce(&mut Integration)) {
@@ -148,6 +152,34 @@ impl Rig {
         }
     }
 
+    /// For so many milliseconds, defers each request that has the payload `bad`. Returns the delivered offsets, and the
+    /// number of requests.
+    fn serve(&mut self, millis: u64) -> (Vec<u64>, usize) {
+        let (end, mut delivered, mut requests) = (self.now.0 + millis, Vec::new(), 0);
+        while self.now.0 < end {
+            while let Some(request) = self.poll() {
+                requests += 1;
+                let is_bad = |one: &Message| one.record().body.payload.starts_with(b"bad");
+                if request.messages.iter().any(is_bad) {
+                    self.respond(request, deferred());
+                } else {
+                    delivered.extend(request.messages.iter().map(Message::offset));
+                    self.respond(request, Response::Delivered);
+                }
+            }
+            self.commit();
+            self.now.0 += 10;
+        }
+        (delivered, requests)
+    }
+
+    /// As an operator does.
+    fn skip(&mut self, offset: u64) {
+        let (partition, offsets) = (self.integration.spool.partition(), offset..offset + 1);
+        self.spools.complete(partition, &[offsets]);
+        self.edit(|_| {});
+    }
+
     fn settle(&mut self) {
         self.now = self.now + Duration::from_secs(1);
         self.commit();
@@ -164,12 +196,17 @@ fn assignment(integration: &Integration, spools: &Spools) -> Assignment {
         owner: Incarnation::default(),
         backlog: Arc::clone(spools.partition(integration.spool.partition()).unwrap()),
         health: Health::default(),
+        are_dead_letters_full: false,
         share: share(1),
     }
 }
 
 fn down() -> Response {
     TargetFault::new("down").into()
+}
+
+fn deferred() -> Response {
+    Response::Deferred("500".into())
 }
 
 #[test]
@@ -347,12 +384,147 @@ fn what_a_limit_has_dropped_is_not_retried() {
     assert_eq!(rig.wait().1.messages[0].offset(), 1);
 }
 
+#[test]
+fn a_deferred_message_delays_only_its_key_whatever_is_behind_it() {
+    for (requests, later, bytes) in [(16, 9_000, 1), (16, 100, 100_000), (1, 9_000, 1)] {
+        let mut rig = Rig::new(requests, |settings| settings.batch_size = 50);
+        rig.publish_bytes("a", b"bad");
+        (0..later).for_each(|_| rig.publish_bytes("a", &vec![0; bytes]));
+        rig.publish("bcb");
+        let (mut delivered, _) = rig.serve(1_500);
+        delivered.sort_unstable();
+        assert_eq!(delivered, [later + 1, later + 2, later + 3]);
+        assert!(rig.health.is_failing);
+
+        rig.skip(0);
+        assert!(rig.serve(1_500).0.into_iter().eq(1..=later));
+        assert_eq!((rig.backlog(), rig.health.is_failing), (0, false));
+    }
+}
+
+#[test]
+fn the_injected_bug_lets_a_deferred_message_block_other_keys() {
+    let mut rig = Rig::new(1, |_| {});
+    rig.forwarder.plant(ForwarderBug::FailureBlocksOtherKeys);
+    rig.publish_bytes("a", b"bad");
+    rig.publish("b");
+    assert!(rig.serve(1_000).0.is_empty());
+}
+
+#[test]
+fn waiting_retries_take_neither_requests_nor_the_window() {
+    let mut rig = Rig::new(16, |_| {});
+    let mut payload = b"bad".to_vec();
+    payload.resize(200_000, 0);
+    for client in 0..30 {
+        rig.publish_bytes(&client.to_string(), &payload);
+    }
+    rig.publish("a");
+    assert_eq!(rig.serve(10).0, [30]);
+    rig.serve(120_000);
+    rig.publish("a");
+    assert_eq!(rig.serve(250).0, [31]);
+
+    rig.edit(|_| {});
+    for offset in 0..30 {
+        let (_, request) = rig.wait();
+        assert_eq!(request.messages[0].record().body.payload, payload);
+        assert_eq!(rig.backlog(), 30 - offset);
+        rig.respond(request, Response::Delivered);
+        rig.settle();
+    }
+}
+
+#[test]
+fn a_target_that_fails_as_a_whole_gets_few_requests() {
+    let mut rig = Rig::new(16, |_| {});
+    (0..2_000).for_each(|client| rig.publish_bytes(&client.to_string(), b"bad"));
+    assert!((100..=32 + 100).contains(&rig.serve(10_000).1));
+
+    let mut rig = Rig::new(16, |_| {});
+    (0..2_000).for_each(|client| rig.publish_bytes(&client.to_string(), b"x"));
+    for _ in 0..16 * 10 {
+        let (_, request) = rig.wait();
+        assert!(request.messages[0].offset() < 16);
+        rig.respond(request, down());
+    }
+    assert!(rig.now > Moment(90_000));
+}
+
+#[test]
+fn only_the_deferred_message_of_a_batch_becomes_a_dead_letter() {
+    let mut rig = Rig::new(1, |settings| {
+        (settings.batch_size, settings.retry_attempts) = (8, Some(2));
+    });
+    rig.publish("ab");
+    rig.publish_bytes("a", b"bad");
+    rig.publish("abab");
+    assert_eq!(rig.serve(2_000).0, [0, 1, 4, 6, 3, 5]);
+    assert_eq!((rig.backlog(), rig.dead_letters.len()), (0, 1));
+}
+
+#[test]
+fn a_request_that_hangs_is_reported_and_frees_the_window() {
+    let mut rig = Rig::new(4, |_| {});
+    rig.publish(&"a".repeat(9_000));
+    rig.publish("b");
+    let hanging = rig.expect(&[0]);
+    let (waited, other) = rig.wait();
+    assert_eq!((waited, other.messages[0].offset()), (10_000, 9_000));
+    rig.respond(other, Response::Delivered);
+    rig.settle();
+    let (_, error) = rig.health.last_error.clone().unwrap();
+    assert!(rig.health.is_failing && error.contains("no response"));
+
+    rig.respond(hanging, Response::Delivered);
+    assert!(rig.serve(1_500).0.into_iter().eq(1..9_000));
+    assert!(!rig.health.is_failing);
+}
+
+#[test]
+fn full_dead_letters_stop_it_visibly() {
+    let mut rig = Rig::new(1, |_| {});
+    rig.are_dead_letters_full = true;
+    rig.publish("a");
+    assert_eq!(rig.serve(100).1, 0);
+    let (_, error) = rig.health.last_error.clone().unwrap();
+    assert!(rig.health.is_failing && error.contains("dead letters are full"));
+    assert_eq!(rig.forwarder.next_deadline(rig.now), None);
+
+    rig.are_dead_letters_full = false;
+    rig.update();
+    assert_eq!(rig.serve(200).0, [0]);
+    assert!(!rig.health.is_failing);
+}
+
+#[test]
+fn a_key_that_catches_up_does_not_repeat_its_dead_letter() {
+    let mut rig = Rig::new(1, |settings| settings.batch_size = 3);
+    rig.publish("aaaa");
+    let partial = Response::Partial {
+        delivered: Vec::new(),
+        rejected: vec![(2, "no".into())],
+        fault: None,
+    };
+    for (offsets, response) in [
+        (&[0, 1, 2][..], partial),
+        (&[0, 1], deferred()),
+        (&[0], deferred()),
+        (&[0], Response::Delivered),
+        (&[1, 3], Response::Delivered),
+    ] {
+        rig.now.0 += 250;
+        let request = rig.expect(offsets);
+        rig.respond(request, response);
+    }
+}
+
 proptest! {
     #[test]
     fn whatever_the_target_does_each_key_arrives_whole_and_in_order(
         clients in "[a-e]{1,60}",
         (requests, batch_size) in (1..4_usize, 1..8_u32),
-        choices in prop::collection::vec((0..5_u8, any::<usize>()), 0..80),
+        choices in prop::collection::vec((0..9_u8, any::<usize>()), 0..120),
     ) {
         let mut rig = Rig::new(requests, |settings| (settings.batch_size, settings.batch_cutoff_ms) = (batch_size, 5));
         rig.publish(&clients);
@@ -371,6 +543,12 @@ proptest! {
             let (taken, response) = match kind {
                 0 | 1 => (count, Response::Delivered),
                 2 => (0, down()),
+                5..=7 => (0, deferred()),
+                8 => {
+                    rig.now.0 += 10_000;
+                    in_flight.push(request);
+                    continue;
+                }
                 3 => (usize::from(count == 1), Response::Rejected("no".into())),
                 _ => (number % count, Response::Partial { delivered: (0..number % count).collect(), rejected: Vec::new(), fault: None }),
             };
@@ -382,6 +560,6 @@ proptest! {
             rig.respond(request, response);
         }
         rig.settle();
-        prop_assert_eq!(rig.backlog(), 0);
+        prop_assert_eq!((rig.backlog(), rig.health.is_failing), (0, false));
     }
 }

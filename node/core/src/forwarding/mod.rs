@@ -3,12 +3,15 @@
 //! Control assigns an integration to this node. The node, or the simulation, then drives one [`Forwarder`] for it, and
 //! has the sockets.
 
+mod delayed_keys;
 mod forwarder;
 #[cfg(test)]
 mod forwarder_test;
 mod pending;
+mod readers;
 mod report;
 mod request;
+mod window;
 
 pub use forwarder::{Assignment, Forwarder, ForwarderBug, TargetLimits, share};
 pub use request::{Message, Request, Response, TargetFault};

@@ -79,6 +79,13 @@ impl Pending {
         (messages, keys)
     }
 
+    /// Removes the messages of a busy key that the predicate selects.
+    pub(super) fn evict(&mut self, key: u64, mut selects: impl FnMut(&Message) -> bool) {
+        if let Some(queue) = self.keys.get_mut(&key).filter(|queue| queue.is_busy) {
+            queue.messages.retain(|(_, message)| !selects(message));
+        }
+    }
+
     /// The batch with these keys is done.
     pub(super) fn release(&mut self, keys: &[u64]) {
         for &key in keys {

@@ -77,6 +77,10 @@ impl Reports {
         }
     }
 
+    pub(super) fn is_failing(&self) -> bool {
+        self.health.is_failing
+    }
+
     pub(super) fn set_failing(&mut self, is_failing: bool) {
         self.health.is_failing = is_failing;
     }

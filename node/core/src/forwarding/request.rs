@@ -17,6 +17,8 @@ pub struct Request {
 pub struct Message {
     offset: u64,
     pub(super) bytes: Box<[u8]>,
+    /// It was read while its key caught up.
+    pub(super) is_late: bool,
 }
 
 /// Error texts are shown to users, so they must not contain secrets.
@@ -26,6 +28,9 @@ pub enum Response {
     Delivered,
     /// It has none, because of the content of one or more. The batch is split down to those, which become dead letters.
     Rejected(String),
+    /// It is reachable, and may have failed because of one message or more. The batch is split down to those, which are
+    /// retried alone while other keys pass them.
+    Deferred(String),
     /// It is down, misconfigured or refuses the credentials. All messages are retried.
     Failed(TargetFault),
     /// From a target that responds for each message. No message may be delivered before an earlier one of its key is
@@ -49,7 +54,11 @@ pub struct TargetFault {
 impl Message {
     /// `bytes` is an encoded [`IntegrationRecord`].
     pub fn new(offset: u64, bytes: Box<[u8]>) -> Self {
-        Self { offset, bytes }
+        Self {
+            offset,
+            bytes,
+            is_late: false,
+        }
     }
 
     pub fn offset(&self) -> u64 {
@@ -64,6 +73,10 @@ impl Message {
     pub fn decode(&self, integration: &Integration) -> (MessageId, IntegrationRecord<'_>) {
         let record = self.record();
         (record.id(integration, self.offset), record)
+    }
+
+    pub(super) fn key(&self) -> u64 {
+        IntegrationRecord::key_hash(&self.bytes)
     }
 
     /// The memory that it takes while it waits.

@@ -27,15 +27,17 @@ impl Reply {
         match self.status.as_u16() {
             200..=299 => Response::Delivered,
             400 | 413 | 422 => Response::Rejected(self.describe(scrubber)),
-            _ => {
-                let value = self
-                    .headers
-                    .get(header::RETRY_AFTER)
-                    .and_then(|value| value.to_str().ok());
-                Response::Failed(TargetFault {
-                    error: self.describe(scrubber),
-                    retry_after: value.and_then(|value| retry_after(value, unix_time)),
-                })
+            status => {
+                let value = self.headers.get(header::RETRY_AFTER);
+                let value = value.and_then(|value| value.to_str().ok());
+                let retry_after = value.and_then(|value| retry_after(value, unix_time));
+                let error = self.describe(scrubber);
+                // Any other status may come from a handler that fails on one message.
+                if retry_after.is_some() || matches!(status, 300..=399 | 401 | 407 | 429) {
+                    Response::Failed(TargetFault { error, retry_after })
+                } else {
+                    Response::Deferred(error)
+                }
             }
         }
     }
@@ -114,16 +116,23 @@ mod tests {
     }
 
     #[test]
+    fn a_status_about_the_caller_fails_the_whole_target() {
+        for status in [301, 401, 407, 429] {
+            assert!(matches!(outcome(status, ""), Response::Failed(_)));
+        }
+    }
+
+    #[test]
     fn an_error_has_the_status_and_an_excerpt_on_one_line() {
         assert_eq!(
             outcome(400, "bad\nfield\n"),
             Response::Rejected("HTTP 400 Bad Request: bad field".to_owned())
         );
-        assert_eq!(outcome(599, ""), TargetFault::new("HTTP 599").into());
+        assert_eq!(outcome(599, ""), Response::Deferred("HTTP 599".into()));
         let expected = format!("HTTP 404 Not Found: x{}...", "é".repeat(99));
         assert_eq!(
             outcome(404, &format!("x{}", "é".repeat(200))),
-            TargetFault::new(expected).into()
+            Response::Deferred(expected)
         );
     }
 

@@ -45,6 +45,12 @@ pub(crate) struct Webhook {
     idle: Mutex<Vec<Connection>>,
 }
 
+enum PostError {
+    Connect(String),
+    /// A handler may hang or crash on one message.
+    NoResponse(String),
+}
+
 impl Webhook {
     pub(crate) fn new(target: &WebhookTarget, context: SinkContext) -> Result<Self, InvalidTarget> {
         Ok(Self {
@@ -57,13 +63,14 @@ impl Webhook {
         })
     }
 
-    async fn post(&self, messages: &[Message]) -> Result<Reply, String> {
+    async fn post(&self, messages: &[Message]) -> Result<Reply, PostError> {
         let body = body::encode(&self.integration, messages);
         let Ok(exchanged) = timeout(REQUEST_TIMEOUT, self.exchange(body)).await else {
             // The others are unlikely to do better, and each would cost a timeout.
             self.idle().clear();
             let (origin, seconds) = (self.endpoint.url.origin(), REQUEST_TIMEOUT.as_secs());
-            return Err(format!("no response from {origin} within {seconds} s"));
+            let error = format!("no response from {origin} within {seconds} s");
+            return Err(PostError::NoResponse(error));
         };
         let (mut connection, response) = exchanged?;
         let (head, body) = response.into_parts();
@@ -81,7 +88,7 @@ impl Webhook {
     async fn exchange(
         &self,
         body: Bytes,
-    ) -> Result<(Connection, http::Response<Incoming>), String> {
+    ) -> Result<(Connection, http::Response<Incoming>), PostError> {
         let endpoint = &self.endpoint;
         // A server may close an idle connection at any time, so a failure on one says nothing about the target.
         if let Some(mut connection) = self.take_idle()
@@ -91,14 +98,18 @@ impl Webhook {
         }
         // Boxed, since the state of a TLS handshake is large and rarely needed.
         let stream = Box::pin(endpoint.connect()).await;
-        let stream = stream
-            .map_err(|error| format!("cannot connect to {}: {error}", endpoint.url.origin()))?;
+        let stream = stream.map_err(|error| {
+            PostError::Connect(format!(
+                "cannot connect to {}: {error}",
+                endpoint.url.origin()
+            ))
+        })?;
         let failed = |error: hyper::Error| {
-            format!(
+            PostError::NoResponse(format!(
                 "the request to {} failed: {}",
                 endpoint.url.origin(),
                 describe(&error)
-            )
+            ))
         };
         let mut connection = Connection::new(stream).await.map_err(failed)?;
         let response = connection
@@ -124,14 +135,17 @@ impl Sink for Webhook {
         Box::pin(async move {
             match self.post(messages).await {
                 Ok(reply) => reply.outcome(&self.scrubber, unix_time()),
-                Err(error) => TargetFault::new(error).into(),
+                Err(PostError::Connect(error)) => TargetFault::new(error).into(),
+                Err(PostError::NoResponse(error)) => Response::Deferred(error),
             }
         })
     }
 
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
-            let reply = self.post(std::slice::from_ref(sample)).await?;
+            let reply = self.post(std::slice::from_ref(sample)).await;
+            let reply =
+                reply.map_err(|(PostError::Connect(text) | PostError::NoResponse(text))| text)?;
             let text = reply.describe(&self.scrubber);
             if reply.status.is_success() {
                 Ok(text)

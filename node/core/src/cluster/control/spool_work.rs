@@ -13,7 +13,7 @@ use crate::{
     ids::{Incarnation, ShardId},
     state::{
         replica::{Command, Lane, Outcome, Refusal},
-        spools::SpoolId,
+        spools::{AtLimit, HeldPartitions, SpoolId},
     },
 };
 
@@ -22,6 +22,8 @@ pub(super) struct SpoolWork {
     changed: BTreeSet<SpoolId>,
     /// The backlogs of the integrations that this node forwards.
     forwarded: BTreeSet<SpoolId>,
+    /// As the forwarders know them.
+    held: HeldPartitions,
     has_proposed_limits: bool,
 }
 
@@ -31,6 +33,12 @@ impl SpoolWork {
     }
 
     pub(super) fn send_changes(&mut self, context: &mut Context<'_>, own: Incarnation) {
+        // A shared limit can release dead letters that have not changed themselves.
+        let held = context.state.spools().held();
+        if !self.forwarded.is_empty() && self.held != *held {
+            self.held = held.clone();
+            self.changed.extend(&self.forwarded);
+        }
         while let Some(spool) = self.changed.pop_first() {
             if spool.is_of_integration() {
                 self.send_assignment(context, own, spool);
@@ -67,11 +75,14 @@ impl SpoolWork {
         let assignment = match (integrations.of_spool(spool), status, backlog) {
             (Some(integration), Some(status), Some(backlog)) => {
                 self.forwarded.insert(spool);
+                self.held = context.state.spools().held().clone();
                 Some(Assignment {
                     integration: Arc::clone(integration),
                     owner: own,
                     backlog: Arc::clone(backlog),
                     health: status.health.clone(),
+                    are_dead_letters_full: integration.settings.at_limit == AtLimit::HoldPublishers
+                        && self.held.contains(&spool.dead_letters().partition()),
                     share: forwarding::share(self.forwarded.len()),
                 })
             }

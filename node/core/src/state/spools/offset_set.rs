@@ -47,6 +47,10 @@ impl OffsetSet {
         self.0.iter().map(|range| range.end - range.start).sum()
     }
 
+    pub(super) fn ranges(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         self.0.iter().all(|range| !range.is_empty()) && self.0.is_sorted_by(|a, b| a.end < b.start)
     }

@@ -86,6 +86,11 @@ impl Partition {
         self.acknowledged
     }
 
+    /// About how many runs of pending records lie between done ones. Each costs memory, and time in apply.
+    pub fn gaps(&self) -> usize {
+        self.done.ranges()
+    }
+
     /// How many of these offsets are pending.
     pub fn pending_in(&self, ranges: &[Range<u64>]) -> u64 {
         let mut done = self.done.clone();

@@ -42,7 +42,12 @@ impl SpoolReader {
 
     /// Starts again at the first pending record.
     pub fn rewind(&mut self) {
-        (self.next, self.data) = (0, Bytes::new());
+        self.rewind_to(0);
+    }
+
+    /// Continues at the first pending record from `offset` on.
+    pub fn rewind_to(&mut self, offset: u64) {
+        (self.next, self.data) = (offset, Bytes::new());
     }
 
     /// The next record and its offset. It is a copy, so that it does not keep its chunk in memory.
