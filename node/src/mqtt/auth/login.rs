@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use mainstay_core::{
-    ids::{Principal, SpaceId},
+    ids::{FolderId, Principal, SpaceId},
     state::catalog::{Catalog, Credential, Trust},
     time::Moment,
 };
@@ -194,9 +194,10 @@ impl Authenticator {
         for candidate in attempt.candidates(catalog) {
             let hashes = candidate.passwords.iter().map(|known| known.phc.clone());
             let hashes = hashes.collect();
-            let found = self
-                .verifier
-                .find(candidate.name, attempt.address, hashes, password);
+            let tenant = || folder_of(catalog, candidate.principal.space);
+            let found =
+                self.verifier
+                    .find(candidate.name, tenant, attempt.address, hashes, password);
             let wrong = LoginRefusal::WrongPassword(candidate.principal.resource_id());
             match found.await {
                 PasswordCheck::Right(place) => {
@@ -205,6 +206,9 @@ impl Authenticator {
                 }
                 PasswordCheck::Busy => return Err(LoginRefusal::Busy),
                 PasswordCheck::Unseen => refusal.get_or_insert(LoginRefusal::TooManyGuesses),
+                PasswordCheck::WrongPastLimit => {
+                    refusal.get_or_insert(LoginRefusal::WrongPastLimit)
+                }
                 PasswordCheck::Wrong => refusal.get_or_insert(wrong),
             };
         }
@@ -213,14 +217,16 @@ impl Authenticator {
         }
         // An unknown user takes as long as a wrong password, and has the same limit on guesses.
         let name = attempt.id().unwrap_or_else(|| attempt.login_name(catalog));
+        let tenant = || folder_of(catalog, attempt.space(catalog)?);
         Err(
             match self
                 .verifier
-                .find(name, attempt.address, Vec::new(), password)
+                .find(name, tenant, attempt.address, Vec::new(), password)
                 .await
             {
                 PasswordCheck::Busy => LoginRefusal::Busy,
                 PasswordCheck::Unseen => LoginRefusal::TooManyGuesses,
+                PasswordCheck::WrongPastLimit => LoginRefusal::WrongPastLimit,
                 PasswordCheck::Wrong | PasswordCheck::Right(_) => LoginRefusal::UnknownUser,
             },
         )
@@ -242,7 +248,7 @@ impl Authenticator {
         token.map(|result| (Method::Token, result)).or(certificate)
     }
 
-    /// `None` if the certificate is registered, or no CA of the space signed it.
+    /// `None` if the registration of the certificate decides, or no CA of the space signed it.
     async fn by_issued_certificate(
         &self,
         catalog: &Catalog,
@@ -251,10 +257,14 @@ impl Authenticator {
         let ClientCertificate::Proven(proven) = attempt.certificate? else {
             return None;
         };
-        if catalog.certificate_owner(&proven.fingerprint()).is_some() {
+        let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Ca(_)))?;
+        // Certificates are public, so another tenant's registration counts only if the client asks for it by its ID.
+        if let Some(owner) = catalog.certificate_owner(&proven.fingerprint())
+            && (folder_of(catalog, owner.space) == folder_of(catalog, space)
+                || attempt.username() == Some(owner.resource_id().as_str()))
+        {
             return None;
         }
-        let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Ca(_)))?;
         Some(
             match ca::verify(catalog, &space, attempt.chain, clock::wall()) {
                 Ok(login) => self.identify(catalog, space, &login).await,
@@ -302,6 +312,10 @@ impl Authenticator {
             expires_at,
         })
     }
+}
+
+fn folder_of(catalog: &Catalog, space: SpaceId) -> Option<FolderId> {
+    catalog.folder(catalog.get(&space.id())?)
 }
 
 /// The space of a login, if it has an issuer of the wanted kind.

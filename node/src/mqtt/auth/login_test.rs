@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use futures_util::FutureExt;
 use mainstay_core::{
     ids::{Actor, ResourceId, SpaceId},
     state::catalog::{
@@ -11,7 +12,10 @@ use mainstay_core::{
 };
 use tokio::runtime::Handle;
 
-use super::{guesses::FAILURES, *};
+use super::{
+    guesses::{FAILURES, MAX_DELAY, PACE},
+    *,
+};
 use crate::runtime::{
     tasks::Tasks,
     tls::{self, ClientCertificate, ProvenCertificate},
@@ -146,7 +150,7 @@ async fn guess(auth: &Authenticator, catalog: &Catalog, user: ResourceId) {
 }
 
 #[tokio::test]
-async fn beyond_their_bound_guesses_are_refused_unseen_and_right_passwords_still_get_in() {
+async fn past_the_limit_a_cached_password_waits_for_its_turn_like_a_guess() {
     let tasks = Tasks::new(Handle::current());
     let auth = Authenticator::spawn(&tasks, None).unwrap();
     let catalog = catalog();
@@ -154,29 +158,26 @@ async fn beyond_their_bound_guesses_are_refused_unseen_and_right_passwords_still
     let old = with(Some(registry.as_str()), Some(b"old"));
     assert!(auth.check(&catalog, old).await.is_ok());
     guess(&auth, &catalog, registry).await;
-    guess(&auth, &catalog, device).await;
-    let try_as = async |user: ResourceId, password: &str| {
+    let try_as = async |user: ResourceId, password: String| {
         let attempt = with(Some(user.as_str()), Some(password.as_bytes()));
         auth.check(&catalog, attempt).await.map(|_| ())
     };
-    for number in 0..100 {
-        let guess = format!("another {number}");
-        assert_eq!(
-            try_as(device, &guess).await,
-            Err(LoginRefusal::TooManyGuesses)
-        );
-        assert_eq!(
-            try_as(registry, &guess).await,
-            Err(LoginRefusal::TooManyGuesses)
-        );
-        assert_eq!(try_as(registry, "old").await, Ok(()), "known");
-    }
-    // From here a device that the node does not know gets in when it comes again, from elsewhere at once.
-    assert_eq!(
-        try_as(device, "dev").await,
-        Err(LoginRefusal::TooManyGuesses)
-    );
-    assert_eq!(try_as(device, "dev").await, Ok(()));
+    // In order: these take all turns, and the rest is refused unchecked.
+    let turns = MAX_DELAY.div_duration_f64(PACE) as usize;
+    let guesses = (1..turns).map(|number| format!("another {number}"));
+    let passwords = guesses.chain(["old", "one more", "old", "new", "guess 0"].map(String::from));
+    let attempts = passwords.map(|password| Box::pin(try_as(registry, password)));
+    let mut attempts: Vec<_> = attempts.collect();
+    let mut at_once: Vec<_> = attempts.iter_mut().map(FutureExt::now_or_never).collect();
+    let repeated = Some(Err(LoginRefusal::WrongPassword(registry)));
+    assert_eq!(at_once.pop(), Some(repeated), "it is no new guess");
+    let unchecked = Some(Err(LoginRefusal::TooManyGuesses));
+    assert_eq!(at_once[turns + 1..], [unchecked.clone(), unchecked]);
+    assert_eq!(at_once[turns - 1], None, "the right one waits");
+    assert_eq!(attempts.remove(turns - 1).await, Ok(()));
+    assert_eq!(attempts.remove(1).await, Err(LoginRefusal::WrongPastLimit));
+    // Other names and other addresses are not limited.
+    assert_eq!(try_as(device, "dev".into()).await, Ok(()));
     let mut new = with(Some(registry.as_str()), Some(b"new"));
     new.address = ELSEWHERE;
     assert!(auth.check(&catalog, new).await.is_ok());

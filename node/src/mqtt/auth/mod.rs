@@ -1,14 +1,16 @@
 //! Who a client is: passwords, certificates and tokens against the catalog, off the hot path.
 //!
 //! `listener` asks [`Authenticator::check`] with the newest catalog; who creates a password, [`Authenticator::hash`].
-//! Hashing runs on threads of its own with a bounded queue; what was verified once is remembered by a keyed tag, never
+//! Hashing runs on threads of its own, shared fairly by tenants; what was verified once is remembered by a keyed tag, never
 //! as a password, and by a shorter hash on disk, for the next start (`remembered`); who guesses gets so many tries a
 //! minute (`guesses`).
 
 mod attempt;
 pub mod ca;
 mod cache;
+mod cpu_budget;
 mod enrollment;
+mod fair_queue;
 mod guesses;
 pub mod issued;
 pub mod jwt;

@@ -1,25 +1,26 @@
-//! The threads that hash: one fewer than cores, 1 to 8, behind a bounded queue.
+//! The threads that hash passwords: one at the normal priority, and at a low priority one fewer than cores, 1 to 8.
 //!
-//! They run at a low priority, so that a storm of logins leaves the cores to the shards. A login waits for room
-//! in the queue and for its turn, both within one bound.
+//! `cpu_budget` decides which thread starts the next hash, and `fair_queue` whose hash that is. The listener limits the
+//! logins that wait here, and so the length of the queue.
 
 use std::{
-    collections::VecDeque,
     convert::Infallible,
-    sync::{Arc, Condvar, Mutex, PoisonError},
+    slice,
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::sync::{Semaphore, oneshot};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::oneshot;
 
 use super::{
+    cpu_budget::{CpuBudget, Priority, STALL},
+    fair_queue::{FairQueue, Tenant},
     password::{HashError, Scratch},
     remembered::KnownPasswords,
 };
-use crate::runtime::tasks::{Kind, Tasks};
+use crate::runtime::tasks::{Kind, Tasks, clock};
 
-/// Hashes that wait for a thread; a hash takes about 10 ms, so more would not be done before [`MAX_WAIT`].
-const QUEUE: usize = 1024;
 /// How long a login waits for its hash before it is told that the server is unavailable: below the CONNECT
 /// time-out, so that the client gets an answer.
 const MAX_WAIT: Duration = Duration::from_secs(8);
@@ -27,13 +28,30 @@ const MAX_WAIT: Duration = Duration::from_secs(8);
 /// messages would wait for it. No more threads than this: each keeps 8 MiB, and eight hash about a thousand logins
 /// with different passwords a second.
 const MAX_THREADS: usize = 8;
-/// Nice value of the threads.
+/// Nice value of the threads of low priority.
 const NICENESS: i32 = 10;
 
 /// The hash was not done in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many logins wait for a password check")]
 pub struct HashTimeout;
+
+/// The hashing threads. A clone shares them.
+#[derive(Clone)]
+pub(super) struct Pool {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    queue: FairQueue<Job>,
+    budget: CpuBudget,
+    is_closed: bool,
+}
 
 struct Job {
     password: Vec<u8>,
@@ -44,6 +62,8 @@ struct Job {
 enum Work {
     Find {
         hashes: Vec<Arc<str>>,
+        /// The index of the hash to compare with in the next turn.
+        next: usize,
         answer: oneshot::Sender<Option<usize>>,
     },
     /// A new PHC string.
@@ -52,56 +72,56 @@ enum Work {
     },
 }
 
-#[derive(Default)]
-struct Queue {
-    jobs: Mutex<(VecDeque<Job>, bool)>,
-    changed: Condvar,
-}
-
-/// The hashing threads. A clone shares them.
-#[derive(Clone)]
-pub(super) struct Pool {
-    queue: Arc<Queue>,
-    room: Arc<Semaphore>,
-}
-
 impl Pool {
     pub(super) fn spawn(
         tasks: &Tasks,
         remembered: Option<&Arc<KnownPasswords>>,
     ) -> std::io::Result<Self> {
-        let queue = Arc::new(Queue::default());
-        let threads = std::thread::available_parallelism()
+        let limit = std::thread::available_parallelism()
             .map_or(1, |cores| cores.get() - 1)
             .clamp(1, MAX_THREADS);
-        for number in 0..threads {
-            let (queue, remembered) = (queue.clone(), remembered.cloned());
+        let shared = Arc::new(Shared {
+            state: Mutex::new(State {
+                queue: FairQueue::new(),
+                budget: CpuBudget::new(limit),
+                is_closed: false,
+            }),
+            changed: Condvar::new(),
+        });
+        for number in 0..=limit {
+            let priority = match number {
+                0 => Priority::Normal,
+                _ => Priority::Low,
+            };
+            let (shared, remembered) = (shared.clone(), remembered.cloned());
             tasks.spawn_thread(Kind::PasswordHash, number, move || {
-                queue.work(remembered.as_deref());
+                shared.work(priority, remembered.as_deref());
                 Ok::<(), Infallible>(())
             })?;
         }
-        let closing = queue.clone();
+        let closing = shared.clone();
         let stop = tasks.stop().clone();
         tasks.spawn(Kind::PasswordHash, async move {
             stop.cancelled().await;
             closing.close();
             Ok::<(), Infallible>(())
         });
-        Ok(Self {
-            queue,
-            room: Arc::new(Semaphore::new(QUEUE)),
-        })
+        Ok(Self { shared })
     }
 
     /// Which of these PHC strings is that of the password.
     pub(super) async fn find(
         &self,
+        tenant: Tenant,
         hashes: Vec<Arc<str>>,
         password: &[u8],
     ) -> Result<Option<usize>, HashTimeout> {
-        self.work(password, |answer| Work::Find { hashes, answer })
-            .await
+        let work = |answer| Work::Find {
+            hashes,
+            next: 0,
+            answer,
+        };
+        self.submit(tenant, password, work).await
     }
 
     /// A PHC string of a new password. In the memory that the threads have anyway: 8 MiB that were allocated and
@@ -110,82 +130,146 @@ impl Pool {
         &self,
         password: &[u8],
     ) -> Result<Result<String, HashError>, HashTimeout> {
-        self.work(password, |answer| Work::Hash { answer }).await
+        self.submit(None, password, |answer| Work::Hash { answer })
+            .await
     }
 
-    async fn work<T>(
+    async fn submit<T>(
         &self,
+        tenant: Tenant,
         password: &[u8],
         work: impl FnOnce(oneshot::Sender<T>) -> Work,
     ) -> Result<T, HashTimeout> {
-        let turn = async {
-            let _room = self.room.acquire().await.map_err(|_| HashTimeout)?;
-            let (answer, answered) = oneshot::channel();
-            self.queue.push(Job {
-                password: password.to_owned(),
-                work: work(answer),
-            });
-            answered.await.map_err(|_| HashTimeout)
+        let (answer, answered) = oneshot::channel();
+        let job = Job {
+            password: password.to_owned(),
+            work: work(answer),
         };
-        tokio::time::timeout(MAX_WAIT, turn)
-            .await
-            .unwrap_or(Err(HashTimeout))
+        self.shared.push(tenant, job);
+        let answered = tokio::time::timeout(MAX_WAIT, answered).await;
+        answered.ok().and_then(Result::ok).ok_or(HashTimeout)
     }
 }
 
-impl Queue {
-    fn push(&self, job: Job) {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
-        if !jobs.1 {
-            jobs.0.push_back(job);
-            drop(jobs);
-            self.changed.notify_one();
+impl Shared {
+    fn push(&self, tenant: Tenant, job: Job) {
+        let mut state = self.lock();
+        if !state.is_closed {
+            state.queue.push(tenant, job);
+            drop(state);
+            self.changed.notify_all();
         }
     }
 
     fn close(&self) {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
-        jobs.1 = true;
-        jobs.0.clear();
-        drop(jobs);
+        let mut state = self.lock();
+        state.is_closed = true;
+        state.queue = FairQueue::new();
+        drop(state);
         self.changed.notify_all();
     }
 
-    fn work(&self, remembered: Option<&KnownPasswords>) {
-        // Best effort: without it logins only compete harder with the shards.
-        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
-        let mut scratch = Scratch::new();
-        while let Some(job) = self.next() {
-            // Whoever asked may have given up: its time is better spent on the next.
-            match job.work {
-                Work::Find { hashes, answer } if !answer.is_closed() => {
-                    let password = &job.password;
-                    let _ = answer.send(match remembered {
-                        Some(remembered) => remembered.find(&mut scratch, &hashes, password),
-                        None => hashes.iter().position(|phc| scratch.verify(phc, password)),
-                    });
-                }
-                Work::Hash { answer } if !answer.is_closed() => {
-                    let _ = answer.send(scratch.hash(&job.password));
-                }
-                Work::Find { .. } | Work::Hash { .. } => {}
-            }
+    fn work(&self, priority: Priority, remembered: Option<&KnownPasswords>) {
+        if priority == Priority::Low {
+            // Best effort: without it logins only compete harder with the shards.
+            let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+        }
+        // Only a burst of logins needs the threads of low priority, so they get their memory then.
+        let mut scratch = (priority == Priority::Normal).then(Scratch::new);
+        while let Some((tenant, job)) = self.next(priority) {
+            let scratch = scratch.get_or_insert_with(Scratch::new);
+            let start = thread_cpu_time();
+            let unfinished = job.advance(scratch, remembered);
+            let cost = thread_cpu_time().saturating_sub(start);
+            let mut state = self.lock();
+            state.budget.finish(priority, cost, clock::now());
+            state.queue.charge(tenant, cost, unfinished);
         }
     }
 
-    fn next(&self) -> Option<Job> {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            if jobs.1 {
-                return None;
+    fn next(&self, priority: Priority) -> Option<(Tenant, Job)> {
+        let mut state = self.lock();
+        let mut has_notified = false;
+        while !state.is_closed {
+            let now = clock::now();
+            if state.queue.is_empty() {
+                let woken = self.changed.wait(state);
+                state = woken.unwrap_or_else(PoisonError::into_inner);
+            } else if state.budget.allows(priority, now) {
+                state.budget.start(priority, now);
+                self.changed.notify_all();
+                return state.queue.pop();
+            } else {
+                // The hash that this thread has just finished may let another one start.
+                if !std::mem::replace(&mut has_notified, true) {
+                    self.changed.notify_all();
+                }
+                let woken = self.changed.wait_timeout(state, STALL);
+                state = woken.unwrap_or_else(PoisonError::into_inner).0;
             }
-            if let Some(job) = jobs.0.pop_front() {
-                return Some(job);
-            }
-            jobs = self
-                .changed
-                .wait(jobs)
-                .unwrap_or_else(PoisonError::into_inner);
         }
+        None
     }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Job {
+    /// Computes at most one whole hash, so that a user with many does not delay other tenants. Returns what is left to do.
+    fn advance(self, scratch: &mut Scratch, remembered: Option<&KnownPasswords>) -> Option<Self> {
+        let Self { password, work } = self;
+        match work {
+            Work::Find {
+                hashes,
+                next,
+                answer,
+            } if !answer.is_closed() => {
+                let found = compare(scratch, remembered, &hashes, next, &password);
+                let next = next + 1;
+                if found.is_none() && next < hashes.len() {
+                    let work = Work::Find {
+                        hashes,
+                        next,
+                        answer,
+                    };
+                    return Some(Self { password, work });
+                }
+                let _ = answer.send(found);
+            }
+            Work::Hash { answer } if !answer.is_closed() => {
+                let _ = answer.send(scratch.hash(&password));
+            }
+            // The caller has given up.
+            Work::Find { .. } | Work::Hash { .. } => {}
+        }
+        None
+    }
+}
+
+/// Compares the password with the hash at `index`, and returns the index of a hash that matches.
+fn compare(
+    scratch: &mut Scratch,
+    remembered: Option<&KnownPasswords>,
+    hashes: &[Arc<str>],
+    index: usize,
+    password: &[u8],
+) -> Option<usize> {
+    let hash = hashes.get(index)?;
+    let Some(remembered) = remembered else {
+        return scratch.verify(hash, password).then_some(index);
+    };
+    // A remembered second password must not cost the whole hash of the first.
+    if index == 0
+        && let Some(later) = remembered.recall(scratch, &hashes[1..], password)
+    {
+        return Some(1 + later);
+    }
+    let found = remembered.find(scratch, slice::from_ref(hash), password);
+    found.map(|_| index)
+}
+
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }

@@ -20,6 +20,9 @@ pub enum LoginRefusal {
     /// Refused without a look at the password: too many wrong ones came from there: CONNACK 4.
     #[error("too many wrong passwords for this user name from this address")]
     TooManyGuesses,
+    /// Checked after a delay, and wrong: CONNACK 4.
+    #[error("wrong password, after too many wrong passwords for this user name from this address")]
+    WrongPastLimit,
     /// Nobody has this certificate: CONNACK 4.
     #[error("unknown client certificate")]
     UnknownCertificate,

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::{
     attempt::ScopedName,
     cache::Cache,
+    fair_queue::Tenant,
     guesses::FailedLogins,
     password::{HashError, unmatched},
     pool::{HashTimeout, Pool},
@@ -33,6 +34,8 @@ pub(super) enum PasswordCheck {
     Right(usize),
     /// None of the user's passwords.
     Wrong,
+    /// The same, from a client that is past the limit on wrong passwords.
+    WrongPastLimit,
     /// Not looked at: too many were wrong before.
     Unseen,
     /// Not looked at in time.
@@ -70,7 +73,7 @@ impl Verifier {
             key: Key::new().ok_or(HashError::Randomness)?,
             right: Cache::new(RIGHT),
             wrong: Cache::new(WRONG),
-            guesses: FailedLogins::new(),
+            guesses: FailedLogins::default(),
             running: Mutex::default(),
             dummy: unmatched()?.into(),
         })
@@ -80,43 +83,54 @@ impl Verifier {
     pub(super) async fn find(
         &self,
         user: ScopedName<'_>,
+        tenant: impl FnOnce() -> Tenant,
         address: IpAddr,
         mut hashes: Vec<Arc<str>>,
         password: &[u8],
     ) -> PasswordCheck {
-        // Known pairs of all hashes first: a second password must not cost the hash of the first each time.
-        let known = |hash: &Arc<str>| self.right.contains(self.pair(hash, password));
-        if let Some(place) = hashes.iter().position(known) {
-            return PasswordCheck::Right(place);
-        }
         if hashes.is_empty() {
             hashes.push(self.dummy.clone());
         }
         let space = user.space.map(|space| space.id());
         let space = space.as_ref().map_or("", |id| id.as_str());
         let user = [space.as_bytes(), user.name.as_bytes()];
-        let source = self.source(user, address);
-        self.verify_once(source, user, &hashes, password).await
+        let source = || self.source(user, address);
+        let attempt = || self.attempt(user, &hashes, password);
+        // Before the cache of right passwords, or every refusal would rule out a guess.
+        let is_limited = self.guesses.is_limited(source, clock::now());
+        if is_limited {
+            // It is no new guess, and must not take the turns of others.
+            if self.wrong.contains(attempt()) {
+                return PasswordCheck::Wrong;
+            }
+            match self.guesses.reserve_turn(source(), clock::now()) {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => return PasswordCheck::Unseen,
+            }
+        }
+        // Known pairs of all hashes first: a second password must not cost the hash of the first each time.
+        let known = |hash: &Arc<str>| self.right.contains(self.pair(hash, password));
+        if let Some(place) = hashes.iter().position(known) {
+            return PasswordCheck::Right(place);
+        }
+        let found = self.verify_once(source(), attempt(), tenant(), &hashes, password);
+        match found.await {
+            PasswordCheck::Wrong if is_limited => PasswordCheck::WrongPastLimit,
+            found => found,
+        }
     }
 
     /// Finds out what a password is that is not known to be right, once for all who ask at the same time.
     async fn verify_once(
         &self,
         source: Tag,
-        user: [&[u8]; 2],
+        attempt: Tag,
+        tenant: Tenant,
         hashes: &[Arc<str>],
         password: &[u8],
     ) -> PasswordCheck {
-        // The username stands for unknown users, who share one hash: the time must not tell them from others.
-        let texts = user.into_iter().chain([password]);
-        let attempt = self
-            .key
-            .tag(texts.chain(hashes.iter().map(|hash| hash.as_bytes())));
         if self.wrong.contains(attempt) {
             return PasswordCheck::Wrong;
-        }
-        if !self.guesses.admits(source, attempt, clock::now()) {
-            return PasswordCheck::Unseen;
         }
         loop {
             let mut answered = match self.join(attempt) {
@@ -126,7 +140,7 @@ impl Verifier {
                         verifier: self,
                         attempt,
                     };
-                    let found = self.look(source, hashes, password).await;
+                    let found = self.look(source, tenant, hashes, password).await;
                     if found == PasswordCheck::Wrong {
                         self.wrong.insert(attempt);
                     }
@@ -144,19 +158,30 @@ impl Verifier {
     }
 
     /// Compares a password with all hashes, on the threads for that.
-    async fn look(&self, source: Tag, hashes: &[Arc<str>], password: &[u8]) -> PasswordCheck {
-        let look = self.guesses.look(source, clock::now());
-        match self.pool.find(hashes.to_vec(), password).await {
+    async fn look(
+        &self,
+        source: Tag,
+        tenant: Tenant,
+        hashes: &[Arc<str>],
+        password: &[u8],
+    ) -> PasswordCheck {
+        let check = self.guesses.begin(source, clock::now());
+        match self.pool.find(tenant, hashes.to_vec(), password).await {
             Ok(Some(place)) => {
+                check.succeed();
                 self.right.insert(self.pair(&hashes[place], password));
                 PasswordCheck::Right(place)
             }
-            Ok(None) => {
-                look.failed();
-                PasswordCheck::Wrong
-            }
+            Ok(None) => PasswordCheck::Wrong,
             Err(HashTimeout) => PasswordCheck::Busy,
         }
+    }
+
+    /// The user name stands for unknown users, who share one hash: the time must not tell them from others.
+    fn attempt(&self, user: [&[u8]; 2], hashes: &[Arc<str>], password: &[u8]) -> Tag {
+        let texts = user.into_iter().chain([password]);
+        self.key
+            .tag(texts.chain(hashes.iter().map(|hash| hash.as_bytes())))
     }
 
     fn pair(&self, hash: &str, password: &[u8]) -> Tag {

@@ -472,7 +472,7 @@ async fn serving_table(
 
 fn reject(refusal: &LoginRefusal) -> Reject {
     match refusal {
-        LoginRefusal::TooManyGuesses => Reject::RateLimited,
+        LoginRefusal::TooManyGuesses | LoginRefusal::WrongPastLimit => Reject::RateLimited,
         _ if refusal.is_temporary() => Reject::Busy,
         _ if refusal.is_disabled() => Reject::Disabled,
         _ => Reject::BadCredential,

@@ -68,7 +68,9 @@ impl RefusedLogin<'_> {
         };
         match refusal {
             LoginRefusal::NoCredential => self.log(LoginFailure::NoCredential),
-            LoginRefusal::WrongPassword(_) => self.log(LoginFailure::WrongPassword),
+            LoginRefusal::WrongPassword(_) | LoginRefusal::WrongPastLimit => {
+                self.log(LoginFailure::WrongPassword)
+            }
             LoginRefusal::TooManyGuesses => self.log(LoginFailure::Unchecked),
             LoginRefusal::UnknownCertificate => self.log(LoginFailure::UnknownCertificate),
             LoginRefusal::Unproven(_) => self.log(LoginFailure::BadCertificate),

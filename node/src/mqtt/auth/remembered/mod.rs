@@ -81,15 +81,8 @@ impl KnownPasswords {
         hashes: &[T],
         password: &[u8],
     ) -> Option<usize> {
-        let entry = |phc: &T| {
-            let name = self.name(phc.as_ref());
-            let value = scratch.shorten(&self.key, &name.0, password)?;
-            Some(Entry { name, value })
-        };
-        let entries: Vec<Option<Entry>> = hashes.iter().map(entry).collect();
-        let known = |entry: &Option<Entry>| entry.as_ref().is_some_and(|one| self.table().has(one));
-        if let Some(place) = entries.iter().position(known) {
-            metrics::remembered();
+        let entries = self.entries(scratch, hashes, password);
+        if let Some(place) = self.known(&entries) {
             return Some(place);
         }
         let right = |phc: &T| scratch.verify(phc.as_ref(), password);
@@ -98,6 +91,16 @@ impl KnownPasswords {
             self.table().put(entry);
         }
         Some(place)
+    }
+
+    /// As [`Self::find`], but only among the passwords that are known, so without a whole hash.
+    pub(super) fn recall<T: AsRef<str>>(
+        &self,
+        scratch: &mut Scratch,
+        hashes: &[T],
+        password: &[u8],
+    ) -> Option<usize> {
+        self.known(&self.entries(scratch, hashes, password))
     }
 
     /// Wipes the entries whose password is not in the catalog any more.
@@ -131,6 +134,28 @@ impl KnownPasswords {
             }
         }
         Ok(())
+    }
+
+    /// The entry that the password would have with each of the hashes.
+    fn entries<T: AsRef<str>>(
+        &self,
+        scratch: &mut Scratch,
+        hashes: &[T],
+        password: &[u8],
+    ) -> Vec<Option<Entry>> {
+        let entry = |phc: &T| {
+            let name = self.name(phc.as_ref());
+            let value = scratch.shorten(&self.key, &name.0, password)?;
+            Some(Entry { name, value })
+        };
+        hashes.iter().map(entry).collect()
+    }
+
+    fn known(&self, entries: &[Option<Entry>]) -> Option<usize> {
+        let known = |entry: &Option<Entry>| entry.as_ref().is_some_and(|one| self.table().has(one));
+        let place = entries.iter().position(known)?;
+        metrics::remembered();
+        Some(place)
     }
 
     /// An entry's name: the stored hash has a salt of its own, so no other password ever has it.

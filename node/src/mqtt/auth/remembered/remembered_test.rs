@@ -46,6 +46,8 @@ fn a_right_password_is_known_after_a_start_and_a_wrong_one_is_not() {
     drop(remembered);
 
     let again = KnownPasswords::open(&path).unwrap();
+    assert_eq!(again.recall(&mut scratch, &hashes, SECRET), Some(1));
+    assert_eq!(again.recall(&mut scratch, &hashes, b"other"), None);
     assert_eq!(
         again.find(&mut scratch, &[&hashes[0], &phc], SECRET),
         Some(1)
