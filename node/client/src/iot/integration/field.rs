@@ -44,6 +44,7 @@ pub(super) const KAFKA_FORMAT: Field = target("kafka-format", &[Kafka], "format"
 pub(super) const SASL_MECHANISM: Field = target("sasl-mechanism", &[Kafka], "sasl_mechanism");
 pub(super) const KAFKA_TLS: Field = target("kafka-tls", &[Kafka], "tls");
 pub(super) const NO_IDEMPOTENCE: Field = target("no-idempotence", &[Kafka], "disable_idempotence");
+pub(super) const MAX_REQUEST: Field = target("max-request-bytes", &[Kafka], "max_request_bytes");
 
 pub(super) const POSTGRES: Field = target("postgres", &[Postgres], "url");
 pub(super) const TABLE: Field = target("table", &[Postgres], "table");
@@ -53,6 +54,7 @@ pub(super) const INBOUND_TOPICS: Field = target("inbound-topic", &[Mqtt], "inbou
 pub(super) const LOCAL_PREFIX: Field = target("local-prefix", &[Mqtt], "local_prefix");
 pub(super) const REMOTE_PREFIX: Field = target("remote-prefix", &[Mqtt], "remote_prefix");
 pub(super) const CLIENT_ID: Field = target("client-id", &[Mqtt], "client_id");
+pub(super) const MAX_RATE: Field = target("max-rate", &[Mqtt], "max_messages_per_second");
 
 pub(super) const USERNAME: Field = target("username", &[Webhook, Kafka, Mqtt], "username");
 pub(super) const PASSWORD: Field = target("password", ALL, "password");
@@ -80,10 +82,12 @@ pub(super) const OPTIONAL: &[Field] = &[
     SASL_MECHANISM,
     KAFKA_TLS,
     NO_IDEMPOTENCE,
+    MAX_REQUEST,
     INBOUND_TOPICS,
     LOCAL_PREFIX,
     REMOTE_PREFIX,
     CLIENT_ID,
+    MAX_RATE,
     USERNAME,
     PASSWORD,
     CA,

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use http::HeaderName;
+use http::{HeaderName, Uri};
 use mainstay_files::pem;
 use mainstay_proto::mainstay::v1::kafka_target;
 use prost_reflect::Value;
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     api::Secret,
     iot::{Error, fields, secrets},
+    output::note,
 };
 
 #[derive(Debug, Args)]
@@ -67,6 +68,9 @@ pub(super) struct TargetFlags {
     /// MQTT: the client ID on the other broker (default: mainstay-ID).
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
+    /// MQTT: maximum outbound messages per second (default: no limit).
+    #[arg(long, value_name = "N")]
+    max_rate: Option<u32>,
     #[command(flatten)]
     credentials: CredentialFlags,
 }
@@ -88,6 +92,9 @@ pub(super) struct KafkaFlags {
     /// Kafka: turn off the idempotent producer, for servers that lack it.
     #[arg(long)]
     no_idempotence: bool,
+    /// Kafka: maximum size of a request, from 16384; a larger record becomes a dead letter (default: no limit).
+    #[arg(long, value_name = "BYTES")]
+    max_request_bytes: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -139,6 +146,16 @@ impl TargetFlags {
             field::WEBHOOK,
             secret(field::WEBHOOK, self.webhook.as_ref())?,
         );
+        if self
+            .webhook
+            .as_ref()
+            .is_some_and(|url| lacks_raw_mode(url.reveal()))
+        {
+            note(
+                "warning: without ?integration=raw in the URL, a Yandex Cloud function gets an HTTP envelope; \
+                 a handler written for a trigger finds no messages in it, and they are lost if it returns normally",
+            );
+        }
         let headers = self.headers()?;
         changes.set(
             field::HEADERS,
@@ -172,6 +189,7 @@ impl TargetFlags {
         changes.set_text(field::LOCAL_PREFIX, self.local_prefix.as_deref());
         changes.set_text(field::REMOTE_PREFIX, self.remote_prefix.as_deref());
         changes.set_text(field::CLIENT_ID, self.client_id.as_deref());
+        changes.set(field::MAX_RATE, self.max_rate.map(number));
 
         self.credentials.add_to(changes)
     }
@@ -215,6 +233,7 @@ impl KafkaFlags {
         let tls = fields::message("mainstay.v1.TargetTls", Vec::new())?;
         changes.set(field::KAFKA_TLS, self.kafka_tls.then_some(tls));
         changes.set_switch(field::NO_IDEMPOTENCE, self.no_idempotence);
+        changes.set(field::MAX_REQUEST, self.max_request_bytes.map(number));
         Ok(())
     }
 }
@@ -260,6 +279,20 @@ impl CredentialFlags {
             read.map(|read| read.map(|key| pem::write_key(&key))),
         )
     }
+}
+
+fn number(number: u32) -> Value {
+    Value::I64(number.into())
+}
+
+/// Whether it is the URL of a Yandex Cloud function that is not called as a trigger calls it.
+fn lacks_raw_mode(url: &str) -> bool {
+    url.trim().parse::<Uri>().is_ok_and(|url| {
+        let mut parameters = url.query().unwrap_or_default().split('&');
+        url.host()
+            .is_some_and(|host| host.eq_ignore_ascii_case("functions.yandexcloud.net"))
+            && !parameters.any(|parameter| parameter == "integration=raw")
+    })
 }
 
 /// Refuses what a variable that is not set leaves behind: an empty value, or the next flag in its place.
