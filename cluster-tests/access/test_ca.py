@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from support import pki
@@ -237,14 +238,97 @@ def test_sent_intermediates_that_repeat_a_name_are_ignored(broker, ca):
 
 
 @pytest.mark.parametrize("is_configured", [False, True])
-def test_a_revoked_intermediate_refuses_new_logins(broker, ca, is_configured):
+def test_a_revoked_intermediate_closes_its_connections_and_refuses_new_ones(broker, ca, is_configured):
     line, other_line = ca.intermediate("CN=Line 1"), ca.intermediate("CN=Line 2")
     files = line.issue("CN=device").files(*([] if is_configured else [line]))
     trust(broker, ca.file(*([line] if is_configured else [])), *USERS)
-    accepted(broker, files)
+    other_files = other_line.issue("CN=device").files(other_line)
+    client, other = accepted(broker, files, will=("will", "gone")), accepted(broker, other_files)
+    other.subscribe("will")
     revoke(broker, ca.crl(line))
+    assert client.wait_closed(5)
     assert_refused(broker, files, "revoked")
-    accepted(broker, other_line.issue("CN=device").files(other_line))
+    accepted(broker, other_files).publish("will", "end")
+    assert [message.payload for message in other.receive_until("end")] == [b"end"]
+
+
+@pytest.mark.parametrize("name", ["factory", "second"])
+def test_a_revoked_intermediate_is_refused_as_a_trust_anchor(broker, registry, ca, name):
+    line = ca.intermediate("CN=Line")
+    files = line.issue("CN=device").files()
+    trust(broker, ca.file(), *USERS)
+    revoke(broker, ca.crl(line))
+    code, _, err = broker.run("issuer", "set", name, "--ca-cert", line.file(), *USERS)
+    assert_refused(broker, files, "revoked")
+    assert code == 0 and "CA certificate 1 or a CA above it is revoked" in err, err
+    trust(registry, line.file(), *USERS)
+    accepted(registry, files)
+
+
+@pytest.mark.parametrize("revoked", ["anchor", "its signer"])
+def test_revoking_a_ca_closes_the_connections_of_other_issuers_on_every_node(three_nodes, ca, revoked):
+    region = ca.intermediate("CN=Region")
+    # The namesake has another key, so the revocations do not concern it.
+    line, other_line = region.intermediate("CN=Line"), ca.intermediate("CN=Region").intermediate("CN=Other line")
+    files, other_files = (one.issue("CN=device").files() for one in (line, other_line))
+    with Space(three_nodes) as broker:
+        trust(broker, ca.file(region))
+        trust(broker, line.file(other_line), *USERS, name="lines")
+        clients, other = [accepted(broker, files, node=node) for node in range(3)], accepted(broker, other_files)
+        revoke(broker, region.crl(line) if revoked == "anchor" else ca.crl(region))
+        assert all(client.wait_closed(5) for client in clients)
+        assert connect(broker, files).code == BAD_CREDENTIALS
+        other.ping()
+        accepted(broker, other_files)
+
+
+def test_a_root_is_not_revoked_by_a_client_with_its_serial_number(broker, ca):
+    trust(broker, ca.file(), *USERS)
+    revoke(broker, ca.crl(ca))
+    accepted(broker, ca.issue("CN=device").files())
+
+
+def with_critical_policy(ca):
+    line = ca.intermediate("CN=Line")
+    made = line.certificate
+    builder = x509.CertificateBuilder(made.issuer, made.subject, made.public_key(), 2, pki.day(-1), pki.day(1))
+    builder = builder.add_extension(x509.BasicConstraints(True, None), critical=True)
+    line.certificate = builder.add_extension(x509.PolicyConstraints(None, 0), critical=True).sign(ca.key, hashes.SHA256())
+    return line
+
+
+def constrained(name):
+    return lambda ca: ca.issue("CN=Line", x509.BasicConstraints(True, None), x509.NameConstraints([name], None))
+
+
+@pytest.mark.parametrize(("make", "warning"), [
+    (constrained(x509.DirectoryName(x509.Name.from_rfc4514_string("O=Acme"))), "a directory name constraint"),
+    (constrained(x509.UniformResourceIdentifier("example.org")), "a URI name constraint"),
+    (constrained(x509.RFC822Name("example.org")), "an email name constraint"),
+    (with_critical_policy, "a critical policy extension"),
+    (constrained(x509.DNSName("example.org")), None),
+])
+def test_a_ca_whose_certificates_are_refused_is_a_warning(broker, ca, make, warning):
+    line = make(ca)
+    names = [x509.DNSName("example.org"), x509.UniformResourceIdentifier("urn://example.org"), x509.RFC822Name("a@example.org")]
+    files = line.issue("CN=device,O=Acme", x509.SubjectAlternativeName(names)).files()
+    for command in (["set", "factory", "--ca-cert", ca.file(line), *USERS], ["get", "factory"], ["list"]):
+        code, _, err = broker.run("issuer", *command)
+        assert code == 0 and (f"CA certificate 2 has {warning}" in err if warning else "warning" not in err), err
+    assert (connect(broker, files).code, len(issuer(broker).get("warnings", []))) == ((BAD_CREDENTIALS, 1) if warning else (0, 0))
+
+
+def test_the_critical_extensions_of_a_trust_anchor_are_ignored(broker, ca):
+    line = with_critical_policy(ca)
+    trust(broker, line.file(), *USERS)
+    assert "warnings" not in issuer(broker)
+    accepted(broker, line.issue("CN=device").files())
+
+
+def test_strict_attributes_refuse_a_slash_in_a_field(broker, ca):
+    trust(broker, ca.file(), *USERS, "--attribute", "site=ou", "--strict-attributes")
+    accepted(broker, ca.issue("CN=pump,OU=berlin").files())
+    assert_refused(broker, ca.issue("CN=cmd,OU=berlin/pump").files(), "the attribute site contains /")
 
 
 def test_one_file_has_the_crls_of_several_cas(broker, ca, tmp_path):

@@ -243,6 +243,25 @@ def test_a_rule_that_is_probably_a_mistake_is_a_warning(broker, rules, warning):
         assert code == 0 and (warning in err if warning else "warning" not in err), err
 
 
+def test_a_rule_that_matches_no_topic_of_a_registry_is_a_warning(registry, broker, tmp_path):
+    device = registry.device().user
+    idle = [
+        "#", "+/#", f"devices/{device}/#", "hall/events", "$me/device/events", "${username}/#", "$SYS/#", "$devices/+", "$dev/#",
+        "$devices/pump/#", "$devices/+/event", f"$registries/{broker.id}/#", "$presence/+/events", "$monitoring/+/x${username}",
+    ]
+    matching = [
+        "$devices/#", f"$devices/{device}/commands", "$devices/+/+/a/+", "$devices/${attr.device}/events/#", "${$}devices/#",
+        f"$registries/{registry.id}/config/#", "$monitoring/+/json", "$presence/+", "$presence/+/#", "$devices/+/${attr.kind}",
+    ]
+    flags = [word for one in idle + matching for word in ("--rule", f"deny all {one}")]
+    (tmp_path / "users.csv").write_text("ann,1234\n")
+    commands = ["role", "set", "r"], ["user", "add", "bob"], ["user", "update", "bob"], ["user", "import", tmp_path / "users.csv"]
+    for command in commands:
+        code, _, err = registry.run(*command, *flags)
+        assert code == 0 and re.findall(r"warning: the rule 'deny all (.*)' matches no topic", err) == idle, err
+    assert "warning" not in broker.run("role", "set", "r", *flags)[2]
+
+
 def test_a_route_that_displaces_users_is_a_warning(cluster, broker, registry):
     broker.user("alice")
     try:

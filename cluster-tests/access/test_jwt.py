@@ -689,3 +689,45 @@ def test_an_admin_does_not_make_the_url_of_a_tenant_trusted(cluster, broker, ser
         set_issuer(broker, trust=trust, description="changed by the admin")
     assert code(broker, token_of("first")) == BAD_CREDENTIAL and not server.requests
     assert cluster.apis[0].get(path(broker))["spec"]["jwt"]["jwksRestricted"]
+
+
+def test_strict_attributes_keep_a_claim_from_reaching_the_topics_of_another_user(broker, tmp_path):
+    (tmp_path / "key").write_bytes(public(key()))
+    broker.cli("role", "set", "site", "--rule", "allow all sites/${attr.site}/${username}/#")
+    broker.cli("user", "add", "pump/cmd", "--no-password", "--role", "site")
+    command = ["issuer", "set", "login", "--jwt-key", tmp_path / "key", "--attribute", "site=site", "--create", "--role", "site"]
+    reaching = [token(sub="cmd", site="berlin/pump"), token(sub="pump/cmd", site="berlin")]
+    broker.cli(*command)
+    clients = [broker.client(login(broker, one)) for one in reaching]
+    broker.cli(*command, "--strict-attributes")
+    assert all(client.wait_closed(5) for client in clients)
+    assert [code(broker, one) for one in reaching] == [BAD_CREDENTIAL] * 2
+    wait_for_log(broker, "the attribute site contains /")
+    pump = broker.client(login(broker, token(site="berlin")))
+    broker.cli(*command)
+    pump.ping()
+    assert code(broker, reaching[0]) == 0
+
+
+def test_the_issuer_names_the_audience_claim(broker, serve_jwks):
+    """The access tokens of Amazon Cognito have client_id, and no aud."""
+    server = serve_jwks(broker)
+    server.publish("one")
+    access = token_of("one", aud=None, client_id=AUD)
+    broker.cli("issuer", "set", "login", "--jwks-url", server.url, *FLAGS, "--aud-claim", "client_id")
+    client = broker.client(login(broker, access))
+    assert code(broker, token_of("one", client_id="another")) == code(broker, token_of("one")) == BAD_CREDENTIAL
+    wait_for_log(broker, "the claim client_id does not contain")
+    broker.cli("issuer", "set", "login", "--jwks-url", server.url, *FLAGS)
+    assert client.wait_closed(5) and code(broker, access) == BAD_CREDENTIAL
+    error = error_of(broker, secret(SECRET), trust={"audience": "", "audienceClaim": "client_id"})
+    assert "spec.jwt.audience_claim: it needs audience" in error
+
+
+def test_any_dot_of_a_path_may_end_the_name_of_a_claim(broker):
+    fields = {"ns": "kubernetes.io.namespace", "label": "kubernetes.io.labels.app.example.org", "both": "a.b.c"}
+    set_issuer(broker, public_key(public(key())), loginField="kubernetes.io.serviceaccount.name", attributeFields=fields)
+    account = {"namespace": "plant", "serviceaccount": {"name": "pump-7"}, "labels": {"app.example.org": "x"}}
+    ambiguous = {"a": {"b": {"c": "shortest"}, "b.c": "inner"}, "a.b": {"c": "outer"}}
+    assert code(broker, token(**{"kubernetes.io": account}, **ambiguous)) == 0
+    assert broker.cli("user", "get", "pump-7")["attributes"] == {"ns": "plant", "label": "x", "both": "shortest"}

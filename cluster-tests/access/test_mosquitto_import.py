@@ -5,7 +5,9 @@ import subprocess
 import time
 
 import pytest
+from cryptography import x509
 from mosquitto_files import entry, installation, password_of
+from support import pki
 from support.client import Mqtt
 from support.cluster import LONG
 from support.spaces import cli, unique
@@ -272,3 +274,19 @@ def test_many_users_are_imported(site, connect):
         assert site.load("--default")["users"] == {**NOTHING, outcome: len(names)}
         print(f"{len(names)} users {outcome} in {time.monotonic() - start:.1f} s")
     assert connect(names[0], "shared").code == connect(names[-1], "shared").code == 0
+
+
+def test_a_ca_whose_certificates_would_be_refused_is_a_warning(site, tmp_path):
+    constraints = x509.NameConstraints([x509.DirectoryName(x509.Name.from_rfc4514_string("O=Acme"))], None)
+    file = pki.root(tmp_path, "CN=Root", constraints).file()
+    site.configure(entry("alice"), more=f"cafile {file}\nrequire_certificate true\nuse_identity_as_username true\n")
+    assert "CA certificate 1 has a directory name constraint" in site.load("--dry-run")["stderr"]
+
+
+def test_a_repeated_import_keeps_the_limits_of_its_role(site):
+    site.configure(entry("alice"), "pattern read a\n")
+    site.load()
+    role = site.cli("role", "get", "mosquitto")
+    site.cli("role", "set", "mosquitto", "--description", role["description"], "--max-connections", "2")
+    site.load()
+    assert site.cli("role", "get", "mosquitto") == role | {"limits": {"max_connections": "2"}}

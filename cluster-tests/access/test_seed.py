@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from support import pki
 from support.client import Mqtt
@@ -262,3 +263,17 @@ def test_a_route_that_leads_elsewhere_is_a_warning(cluster, broker):
 def test_an_unquoted_password_is_explained(cluster, value):
     done = attempt(cluster, f'[[broker]]\nname = "b"\npassword = {value}\n')
     assert done.returncode == 1 and "put the value in quotes" in done.stderr and value not in done.stderr, done.stderr
+
+
+def test_a_rule_or_ca_without_effect_is_a_warning(cluster, tmp_path):
+    constraints = x509.NameConstraints([x509.DirectoryName(x509.Name.from_rfc4514_string("O=Acme"))], None)
+    done = attempt(cluster, f"""
+        [[registry]]
+        name = "{unique("registry")}"
+        role = [{{ name = "r", rules = ["deny publish #", "allow all $devices/#"] }}]
+        user = [{{ name = "u", rules = ["allow read devices/#"] }}]
+        issuer = [{{ name = "ca", ca.certificates = {json.dumps(pki.root(tmp_path, "CN=Root", constraints).pem().decode())} }}]
+    """)
+    assert done.returncode == 0, done.stderr
+    assert re.findall("registry 1: the rule '(.*)' matches no topic", done.stderr) == ["deny publish #", "allow read devices/#"]
+    assert "registry 1, issuer 1: CA certificate 1 has a directory name constraint" in done.stderr

@@ -16,4 +16,6 @@ pub mod x509;
 
 pub mod pem;
 
+pub mod ca_limits;
+
 pub mod password_hash;

@@ -106,10 +106,33 @@ impl<'a> Fields<'a> {
         self.extension(NAME_CONSTRAINTS).is_some()
     }
 
+    /// The tags of the names in its permitted and excluded subtrees.
+    pub(crate) fn constrained_name_tags(&self) -> impl Iterator<Item = u8> + use<'a> {
+        let lists = self.extension(NAME_CONSTRAINTS);
+        let lists = lists.and_then(|value| Reader(value).body(SEQUENCE));
+        let lists = Reader(lists.unwrap_or_default()).elements();
+        let subtrees = lists.flat_map(|list| Reader(list.body).elements());
+        subtrees.filter_map(|subtree| Some(Reader(subtree.body).element()?.tag))
+    }
+
+    /// The encoded object IDs of its critical extensions.
+    pub(crate) fn critical_extensions(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let all = Reader(self.extensions().unwrap_or_default()).elements();
+        all.filter_map(|extension| {
+            let mut parts = Reader(extension.body);
+            let id = parts.body(OBJECT_ID)?;
+            matches!(parts.body(BOOLEAN)?, [1..=0xff]).then_some(id)
+        })
+    }
+
     fn extension(&self, arc: u8) -> Option<&'a [u8]> {
+        extension(self.extensions()?, arc)
+    }
+
+    fn extensions(&self) -> Option<&'a [u8]> {
         let mut rest = Reader(self.rest).elements();
         let tagged = rest.find(|field| field.tag == EXTENSIONS)?;
-        extension(Reader(tagged.body).body(SEQUENCE)?, arc)
+        Reader(tagged.body).body(SEQUENCE)
     }
 }
 

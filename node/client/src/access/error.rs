@@ -24,6 +24,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// A node ignores the fields of a request that its version does not know.
+    pub(super) fn ignored_by_node(setting: &str) -> Self {
+        Self::refused(
+            format!("the node is older than 0.4.0, and stored the change without {setting}"),
+            "upgrade the cluster, then repeat the command",
+        )
+    }
+
     pub(super) fn refused(reason: impl std::fmt::Display, next_step: impl Into<String>) -> Self {
         Self::Refused {
             reason: reason.to_string(),

@@ -66,7 +66,7 @@ pub struct SetFlags {
     which: WhichIssuer,
     /// CA certificates (PEM or DER) that sign client certificates; can be repeated.
     #[arg(long, value_name = "FILE", group = "trust")]
-    #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud"])]
+    #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud", "aud_claim"])]
     ca_cert: Vec<PathBuf>,
     /// Accept certificates that have expired or are not yet valid.
     #[arg(long, conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url"])]
@@ -89,12 +89,18 @@ pub struct SetFlags {
     /// Required value of the claim aud.
     #[arg(long, value_name = "TEXT")]
     aud: Option<String>,
+    /// Claim that must have the value of --aud (default: aud), such as client_id for Amazon Cognito's access tokens.
+    #[arg(long, value_name = "CLAIM", requires = "aud")]
+    aud_claim: Option<String>,
     /// Field with the login name: cn (default), san.dns, san.email, san.uri, o, ou or serial_number; for JWTs a claim (default: sub).
     #[arg(long, value_name = "FIELD")]
     login_field: Option<String>,
     /// Set the user's attribute NAME from a certificate field or claim at each login; can be repeated.
     #[arg(long, value_name = "NAME=FIELD", value_parser = attribute)]
     attribute: Vec<(String, String)>,
+    /// Refuse a login whose name or attribute contains /, which would add a topic level in a rule.
+    #[arg(long)]
+    strict_attributes: bool,
     /// Authenticate devices of a registry instead of users.
     #[arg(long)]
     devices: bool,
@@ -165,6 +171,7 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
         devices: flags.devices,
         create_limit: flags.create_limit.unwrap_or(default_limit),
         roles: flags.role.clone(),
+        strict_attributes: flags.strict_attributes,
     };
     let space = flags.which.space.resolve(session).await?;
     let request = SetIssuerRequest {
@@ -173,7 +180,20 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
         spec: Some(spec),
     };
     let issuer: Issuer = session.api().change(ACCESS, "SetIssuer", &request).await?;
-    show::one(session.printer(), &issuer, &[])?;
+    let stored = issuer.spec.as_ref();
+    if flags.strict_attributes && !stored.is_some_and(|spec| spec.strict_attributes) {
+        return Err(Error::ignored_by_node("--strict-attributes"));
+    }
+    let trust = stored.and_then(|spec| spec.trust.as_ref());
+    if flags
+        .aud_claim
+        .as_ref()
+        .is_some_and(|claim| !["", "aud"].contains(&claim.as_str()))
+        && matches!(trust, Some(Trust::Jwt(jwt)) if jwt.audience_claim.is_empty())
+    {
+        return Err(Error::ignored_by_node("--aud-claim"));
+    }
+    print(session, &issuer)?;
     let url = flags.jwks_url.as_ref().map_or("", Secret::reveal);
     if url.trim_end_matches('/').ends_with("openid-configuration") {
         note(
@@ -203,7 +223,7 @@ async fn get(session: &Session<'_>, space: &Space, name: &str) -> Result<(), Err
     };
     let issuer = session.api().query(ACCESS, "GetIssuer", &request).await;
     let issuer: Issuer = issuer.map_err(|error| space.with_list_hint(error, "issuer"))?;
-    show::one(session.printer(), &issuer, &[])?;
+    print(session, &issuer)?;
     warn_of_stale_crl(space, &issuer);
     let trust = issuer.spec.as_ref().and_then(|spec| spec.trust.as_ref());
     if matches!(trust, Some(Trust::Jwt(jwt)) if !jwt.jwks_url.is_empty())
@@ -242,9 +262,27 @@ async fn list(session: &Session<'_>, space: &SpaceFlags) -> Result<(), Error> {
         ]
     })?;
     for issuer in &issuers {
+        warn_of_cas(issuer);
         warn_of_stale_crl(&space, issuer);
     }
     Ok(())
+}
+
+/// As text, its warnings go only to standard error.
+fn print(session: &Session<'_>, issuer: &Issuer) -> Result<(), Error> {
+    let mut shown = issuer.clone();
+    if session.printer().is_text() {
+        shown.warnings.clear();
+    }
+    show::one(session.printer(), &shown, &[])?;
+    warn_of_cas(issuer);
+    Ok(())
+}
+
+fn warn_of_cas(issuer: &Issuer) {
+    for warning in &issuer.warnings {
+        note(&format!("warning: issuer {}: {warning}", issuer.name));
+    }
 }
 
 fn warn_of_stale_crl(space: &Space, issuer: &Issuer) {
@@ -290,6 +328,7 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
         issuer: flags.iss.clone().unwrap_or_default(),
         audience: flags.aud.clone().unwrap_or_default(),
         jwks_restricted: false,
+        audience_claim: flags.aud_claim.clone().unwrap_or_default(),
     }))
 }
 

@@ -1,24 +1,30 @@
 //! `mainstay role`.
 
-use mainstay_proto::mainstay::v1::{DeleteRoleRequest, GetRoleRequest, Role, Rule, SetRoleRequest};
+use mainstay_proto::mainstay::v1::{
+    DeleteRoleRequest, GetRoleRequest, Role, Rule, SetRoleRequest, UserLimits,
+};
 
 use super::{Error, parse_rule, rule::warn_of_mistakes, show};
 use crate::{
     api::ACCESS,
     iot::{Session, SpaceFlags},
+    size,
 };
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RoleCommand {
     /// Create or replace a role; the change applies to connected users.
-    #[command(after_help = "Example:
-  mainstay role set sensor --rule 'allow publish sensors/${username}/#' --rule 'allow read config/#'")]
+    #[command(after_help = "Examples:
+  mainstay role set sensor --rule 'allow publish sensors/${username}/#' --rule 'allow read config/#'
+  mainstay role set metered --max-connections 2 --messages-per-second 10 --bytes-per-second 64KiB")]
     Set {
         #[command(flatten)]
         which: WhichRole,
         /// Rule as 'allow|deny publish|read|all FILTER' or 'allow|deny join GROUP'; can be repeated. The first match decides.
-        #[arg(long, value_name = "RULE", value_parser = parse_rule, required = true)]
+        #[arg(long, value_name = "RULE", value_parser = parse_rule, required_unless_present = "LimitFlags")]
         rule: Vec<Rule>,
+        #[command(flatten)]
+        limits: LimitFlags,
         /// Description.
         #[arg(long)]
         description: Option<String>,
@@ -39,22 +45,46 @@ pub struct WhichRole {
     space: SpaceFlags,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct LimitFlags {
+    /// Maximum connections of each user on one node; 0 is no limit.
+    #[arg(long, value_name = "N")]
+    max_connections: Option<u32>,
+    /// Maximum messages per second that each user publishes on one node; 0 is no limit.
+    #[arg(long, value_name = "N")]
+    messages_per_second: Option<u32>,
+    /// Maximum bytes per second that each user publishes on one node, such as 64KiB; 0 is no limit.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    bytes_per_second: Option<i64>,
+}
+
 pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<(), Error> {
     let (api, printer) = (session.api(), session.printer());
     match command {
         RoleCommand::Set {
             which,
             rule,
+            limits,
             description,
         } => {
-            warn_of_mistakes(rule);
+            let space = which.space.resolve(session).await?;
+            warn_of_mistakes(rule, &space);
+            let limits = UserLimits {
+                max_connections: limits.max_connections.map(i64::from),
+                messages_per_second: limits.messages_per_second.map(i64::from),
+                bytes_per_second: limits.bytes_per_second,
+            };
             let request = SetRoleRequest {
-                space_id: which.space.resolve(session).await?.id,
+                space_id: space.id,
                 name: which.name.clone(),
                 description: description.clone().unwrap_or_default(),
                 rules: rule.clone(),
+                limits: (limits != UserLimits::default()).then_some(limits),
             };
             let role: Role = api.change(ACCESS, "SetRole", &request).await?;
+            if role.limits != request.limits {
+                return Err(Error::ignored_by_node("the limits"));
+            }
             show::one(printer, &role, &role.rules)
         }
         RoleCommand::List(space) => {
@@ -88,4 +118,9 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
             show::deleted(printer, &format!("the role {} from {space}", which.name))
         }
     }
+}
+
+fn parse_size(text: &str) -> Result<i64, &'static str> {
+    let bytes = size::parse(text).and_then(|bytes| bytes.try_into().ok());
+    bytes.ok_or("expected a size such as 64KiB or 1MB")
 }

@@ -5,7 +5,11 @@ use mainstay_proto::mainstay::v1::{
     rule::{Action, Effect},
 };
 
-use crate::output::note;
+use super::registry_warning;
+use crate::{
+    iot::{Kind, Space},
+    output::note,
+};
 
 const EXPECTED: &str =
     "expected 'allow|deny publish|read|all FILTER' in single quotes, such as 'allow read home/#'";
@@ -50,7 +54,7 @@ pub fn rule_text(rule: &Rule) -> String {
 }
 
 /// Warns of valid rules that probably do not mean what was intended.
-pub(super) fn warn_of_mistakes(rules: &[Rule]) {
+pub(super) fn warn_of_mistakes(rules: &[Rule], space: &Space) {
     for (at, rule) in rules.iter().enumerate() {
         let warn = |problem: &str| {
             note(&format!(
@@ -58,6 +62,11 @@ pub(super) fn warn_of_mistakes(rules: &[Rule]) {
                 rule_text(rule)
             ))
         };
+        if space.kind == Kind::Registry
+            && let Some(warning) = registry_warning(rule, Some(&space.id))
+        {
+            note(&format!("warning: {warning}"));
+        }
         if let Some(allow) = rules
             .iter()
             .take(at)

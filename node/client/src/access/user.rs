@@ -47,7 +47,7 @@ pub enum UserCommand {
         #[command(flatten)]
         limit: Limit,
     },
-    /// Show a user.
+    /// Show a user, with the limits that its roles set.
     Get(WhichUser),
     /// Update a user; --role, --rule and --attribute each replace the whole list.
     #[command(
@@ -157,8 +157,8 @@ async fn add(
         None if which.anonymous => Passwords::default(),
         None => Passwords::generate()?,
     };
-    warn_of_mistakes(&settings.permissions.rule);
     let space = which.space.resolve_or_create(session).await?;
+    warn_of_mistakes(&settings.permissions.rule, &space);
     // Before the change, so that no call can fail between it and printing the password.
     let routes = space.routes(session).await?;
     let request = CreateUserRequest {
@@ -239,7 +239,6 @@ async fn list(session: &Session<'_>, space: &SpaceFlags, limit: Limit) -> Result
 async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error> {
     let passwords = flags.password.chosen()?;
     let mut spec = spec(&flags.settings);
-    warn_of_mistakes(&spec.rules);
     let changed = [
         ("description", flags.settings.description.is_some()),
         ("rules", flags.clear_rules || !spec.rules.is_empty()),
@@ -329,8 +328,10 @@ async fn change(
     spec: UserSpec,
 ) -> Result<User, Error> {
     let paths = paths.iter().map(|path| (*path).to_owned()).collect();
+    let (space, user) = which.fetch(session).await?;
+    warn_of_mistakes(&spec.rules, &space);
     let request = UpdateUserRequest {
-        user_id: which.fetch(session).await?.1.id,
+        user_id: user.id,
         update_mask: Some(FieldMask { paths }),
         user: Some(spec),
         keep_password_ids: Vec::new(),

@@ -27,7 +27,6 @@ pub struct ImportFlags {
 }
 
 pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<(), Error> {
-    warn_of_mistakes(&flags.permissions.rule);
     let listed = fleet::read_user_list(&flags.file)?;
     if listed.is_empty() {
         let file = flags.file.display();
@@ -37,6 +36,7 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ));
     }
     let space = flags.space.resolve_or_create(session).await?;
+    warn_of_mistakes(&flags.permissions.rule, &space);
     let all = ListUsersRequest {
         space_id: space.id.clone(),
         ..Default::default()

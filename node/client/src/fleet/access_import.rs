@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use mainstay_core::ids::ResourceId;
+use mainstay_files::ca_limits;
 use mainstay_proto::mainstay::v1::{
     ImportUsersRequest, Issuer, NewPassword, RevokeCertificatesRequest, SetIssuerRequest,
     SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UserSpec, issuer_spec::Trust,
@@ -92,7 +93,10 @@ impl AccessPlan {
                 Comparison::New if entry.lacks_secret() => {
                     report.missing(&missing_secret(&entry, at))
                 }
-                Comparison::New if entry.count() > 0 => plan.new.push((entry, at)),
+                Comparison::New if entry.count() > 0 => {
+                    warn_of_cas(&entry, &at);
+                    plan.new.push((entry, at));
+                }
                 Comparison::New => {}
             }
         }
@@ -219,6 +223,16 @@ fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
     }
 }
 
+fn warn_of_cas(entry: &AccessEntry, at: &Position) {
+    if let AccessItem::Issuer(issuer) = &entry.item
+        && let Some(Trust::Ca(ca)) = issuer.spec.as_ref().and_then(|spec| spec.trust.as_ref())
+    {
+        for warning in ca_limits::warnings_of_pem(&ca.certificates) {
+            tell(&format!("warning: {at}: {}: {warning}", describe(entry)));
+        }
+    }
+}
+
 fn describe(entry: &AccessEntry) -> String {
     let what = match &entry.item {
         AccessItem::Role(role) => format!("the role {:?}", role.name),
@@ -262,6 +276,7 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
                 name: role.name,
                 description: role.description,
                 rules: role.rules,
+                limits: role.limits,
             };
             api.change(ACCESS, "SetRole", &request).await
         }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use mainstay_proto::mainstay::v1::{
-    Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserSpec, issuer_spec::Trust,
+    Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserLimits, UserSpec,
+    issuer_spec::Trust,
 };
 
 use super::{
@@ -77,6 +78,8 @@ impl Existing {
 pub(super) struct Changes {
     /// The rules of the role, if they differ.
     pub(super) role: Option<Vec<Rule>>,
+    /// An import keeps the limits that an operator has given the role.
+    pub(super) role_limits: Option<UserLimits>,
     pub(super) issuer: Option<IssuerSpec>,
     /// What the issuer is restored to if a CRL is rejected.
     pub(super) previous_issuer: Option<IssuerSpec>,
@@ -111,6 +114,7 @@ impl Changes {
             .roles
             .count(is_equal)
             .then(|| plan.patterns.clone());
+        changes.role_limits = existing.role.as_ref().and_then(|role| role.limits);
         changes.find_issuer(&plan, existing);
         changes.find_routes(&plan, existing, options, diagnostics);
         check_anonymous_routes(&plan, existing, options, diagnostics);
@@ -150,6 +154,7 @@ impl Changes {
             trust: Some(Trust::Ca(authority.trust.clone())),
             login_field: "cn".to_owned(),
             create_limit: stored.map_or(DEFAULT_CREATE_LIMIT, |spec| spec.create_limit),
+            strict_attributes: stored.is_some_and(|spec| spec.strict_attributes),
             roles: vec![NAME.to_owned()],
             ..IssuerSpec::default()
         };

@@ -153,6 +153,7 @@ async fn write(
             name,
             description,
             rules,
+            limits: changes.role_limits,
         };
         api.change::<()>(ACCESS, "SetRole", &request).await?;
     }

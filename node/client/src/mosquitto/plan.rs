@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mainstay_files::ca_limits;
 use mainstay_proto::mainstay::v1::{NewPassword, Rule, UserSpec};
 
 use super::{
@@ -144,7 +145,11 @@ fn authority(listeners: &[Listener], diagnostics: &mut Diagnostics) -> Option<Au
             (Ok(_), _) => {}
         }
     }
-    first.map(|(authority, _)| authority)
+    let (authority, _) = first?;
+    for warning in ca_limits::warnings_of_pem(&authority.trust.certificates) {
+        diagnostics.warning("cafile and capath", warning);
+    }
+    Some(authority)
 }
 
 fn acl_file<'a>(

@@ -151,6 +151,7 @@ fn it_counts_in_the_quota_that_it_shares_with_connections() {
     let quota = Quota {
         device: Some(Arc::new(Buckets::new(rates))),
         space: None,
+        user: None,
     };
     let mut event = submission(device(), "$me/device/events", true);
     event.quota = Some(quota.clone());
@@ -209,6 +210,7 @@ fn a_message_that_a_queue_refuses_reaches_nobody_and_costs_no_quota() {
     command.quota = Some(Quota {
         device: Some(Arc::new(Buckets::new(rates))),
         space: None,
+        user: None,
     });
     for (refusal, error) in [
         (Refusal::Overloaded, ApiPublishError::Overloaded),

@@ -1,25 +1,49 @@
-//! Enforces the rules of users and the lifetime of issued credentials on the connections of a shard.
+//! Enforces the rules and publish rates of users and the lifetime of issued credentials on the connections of a shard.
 //!
 //! A subscription is not narrowed to what its user may read, so a change of permissions leaves it in place. Deliveries are
 //! checked instead, unless the rules allow all that the connection subscribes to.
 
-use std::hash::{BuildHasher, Hasher};
+use std::{
+    fmt,
+    hash::{BuildHasher, Hasher},
+    sync::Arc,
+};
 
 use crate::{
-    ids::SessionKey,
-    protocol::{reason::DropReason, topic::TopicFilter},
-    shard::{Shard, connection::Flag},
-    state::catalog::{Catalog, Credential, Permissions, RuleAction},
+    ids::{ResourceId, SessionKey},
+    protocol::{
+        reason::{CloseReason, DropReason},
+        topic::TopicFilter,
+    },
+    shard::{
+        Buckets, Quota, Rates, Shard,
+        connection::{ConnectionQuota, Flag},
+    },
+    state::catalog::{Catalog, Credential, Permissions, RuleAction, SerialHash},
     time::Moment,
 };
 
-/// By slot. Other logins have no entry, and pay nothing for it.
-#[derive(Debug, Default)]
-pub(super) struct ClientAccessTable(Vec<Option<Box<ClientAccess>>>);
+#[derive(Default)]
+pub(super) struct ClientAccessTable {
+    /// By slot. Other logins have no entry, and pay nothing for it.
+    clients: Vec<Option<Box<ClientAccess>>>,
+    /// See [`Shard::share_user_buckets`].
+    user_buckets: Option<Box<FindBuckets>>,
+}
+
+type FindBuckets = dyn Fn(ResourceId, Rates) -> Arc<Buckets> + Send;
+
+impl fmt::Debug for ClientAccessTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.clients.fmt(f)
+    }
+}
 
 #[derive(Debug)]
 struct ClientAccess {
     credential: Credential,
+    /// See [`Shard::set_signers`].
+    signers: Box<[SerialHash]>,
     expires_at: Option<Moment>,
     /// `None` for a device.
     permissions: Option<Permissions>,
@@ -47,9 +71,11 @@ impl ClientAccessTable {
         let permissions =
             catalog.and_then(|catalog| catalog.permissions(&key.principal, &key.client_id));
         let at = slot as usize;
-        self.0.resize_with(self.0.len().max(at + 1), || None);
-        self.0[at] = Some(Box::new(ClientAccess {
+        self.clients
+            .resize_with(self.clients.len().max(at + 1), || None);
+        self.clients[at] = Some(Box::new(ClientAccess {
             credential,
+            signers: Box::default(),
             expires_at,
             permissions,
             read_class: 0,
@@ -57,7 +83,7 @@ impl ClientAccessTable {
     }
 
     pub(super) fn remove(&mut self, slot: u32) {
-        self.0.get_mut(slot as usize).map(Option::take);
+        self.clients.get_mut(slot as usize).map(Option::take);
     }
 
     #[inline]
@@ -78,17 +104,41 @@ impl ClientAccessTable {
 
     #[inline]
     fn get(&self, slot: u32) -> Option<&ClientAccess> {
-        self.0.get(slot as usize)?.as_deref()
+        self.clients.get(slot as usize)?.as_deref()
     }
 
     fn get_mut(&mut self, slot: u32) -> Option<&mut ClientAccess> {
-        self.0.get_mut(slot as usize)?.as_deref_mut()
+        self.clients.get_mut(slot as usize)?.as_deref_mut()
     }
 }
 
 impl Shard {
-    /// Takes a user's rules from the current table. Returns whether they may have changed.
+    /// `find` returns the buckets that all connections of a user on this node share at these rates. Without it, the rates
+    /// of roles are not enforced.
+    pub fn share_user_buckets(
+        &mut self,
+        find: impl Fn(ResourceId, Rates) -> Arc<Buckets> + Send + 'static,
+    ) {
+        self.access.user_buckets = Some(Box::new(find));
+    }
+
+    /// To be called right after [`Self::handle_login`], with the CA certificates above the client's own. Revoking one of them
+    /// closes the connection. They are not part of the [`Credential`], which every node stores for every session.
+    pub fn set_signers(&mut self, now: Moment, slot: u32, signers: Vec<SerialHash>) {
+        let Some(access) = self.access.get_mut(slot) else {
+            return;
+        };
+        access.signers = signers.into();
+        // The login may have been checked before a revocation that this shard has already handled.
+        if self.has_revoked_signer(slot) {
+            self.outbox.close_before_requests = true;
+            self.close(now, slot, CloseReason::AuthRevoked);
+        }
+    }
+
+    /// Takes a user's rules and rates from the current table. Returns whether the rules may have changed.
     pub(super) fn load_permissions(&mut self, slot: u32) -> bool {
+        self.load_rates(slot);
         let mut load = || {
             let (access, key) = (self.access.get_mut(slot)?, &self.connections.get(slot)?.key);
             let current = self
@@ -103,6 +153,38 @@ impl Shard {
             Some(!is_same)
         };
         load().unwrap_or(false)
+    }
+
+    fn load_rates(&mut self, slot: u32) {
+        let Some(connection) = self.connections.get_mut(slot) else {
+            return;
+        };
+        let principal = connection.key.principal;
+        let Some(catalog) = self.cluster.catalog().filter(|_| principal.is_user()) else {
+            return;
+        };
+        let limits = catalog.user_limits(&principal);
+        let rates = Rates {
+            messages: limits.messages_per_second.unwrap_or(0).into(),
+            bytes: limits.bytes_per_second.unwrap_or(0).into(),
+        };
+        let find = self
+            .access
+            .user_buckets
+            .as_ref()
+            .filter(|_| !rates.is_unlimited());
+        let user = find.map(|find| find(principal.resource_id(), rates));
+        if let Some(quota) = &mut connection.quota {
+            if !quota.set_user(user) {
+                connection.quota = None;
+            }
+        } else if user.is_some() {
+            let quota = Quota {
+                user,
+                ..Quota::default()
+            };
+            connection.quota = Some(Box::new(ConnectionQuota::new(quota)));
+        }
     }
 
     /// Checks a user's deliveries from now on, unless it may read all of these filters.
@@ -163,6 +245,20 @@ impl Shard {
             .zip(self.cluster.catalog())
             .is_some_and(|((connection, access), catalog)| {
                 !catalog.is_login_allowed(&connection.key.principal, access.credential)
+            })
+            || self.has_revoked_signer(slot)
+    }
+
+    fn has_revoked_signer(&self, slot: u32) -> bool {
+        let connection = self.connections.get(slot).zip(self.access.get(slot));
+        connection
+            .zip(self.cluster.catalog())
+            .is_some_and(|((connection, access), catalog)| {
+                let space = connection.space_id();
+                access
+                    .signers
+                    .iter()
+                    .any(|signer| catalog.is_revoked_in(&space, signer))
             })
     }
 

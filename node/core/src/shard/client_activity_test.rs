@@ -139,6 +139,7 @@ fn above_its_quota_a_client_is_not_read_keeps_its_connection_and_loses_nothing()
     let quota = Quota {
         device: None,
         space: Some(buckets),
+        user: None,
     };
     rig.shard.set_quota(conn.slot, Some(quota));
     let one = publish("t", b"x", 0, false);
@@ -147,7 +148,7 @@ fn above_its_quota_a_client_is_not_read_keeps_its_connection_and_loses_nothing()
     assert_eq!(used, 2 * one.len());
     input.drain(..used);
     assert!(!rig.shard.wants_input(conn.slot));
-    assert_eq!(rig.shard.counters().rate_limited, [0, 1]);
+    assert_eq!(rig.shard.counters().rate_limited, [0, 1, 0]);
     let mut delivered = rig.read(reader).len();
     // Four seconds at 2 a second, and the keep-alive of 60 s, which does not run meanwhile.
     for _ in 0..40 {
@@ -183,6 +184,7 @@ fn in_debt(rig: &mut Rig) -> ConnId {
             messages: 0,
             bytes: 1_000,
         }))),
+        user: None,
     };
     rig.shard.set_quota(conn.slot, Some(quota));
     let large = publish("t", &[0; 100_000], 0, false);

@@ -1,4 +1,4 @@
-//! Quotas: how many messages and bytes a second a device and a space may publish on this node.
+//! Quotas: how many messages and bytes a second a device, a user and a space may publish on this node.
 //!
 //! Token buckets that hold one second's worth. Each is one number, the moment at which it is full again, and the shards
 //! of a node share it without a lock. Two shards that look at the same time may let a message too many through; the
@@ -15,7 +15,7 @@ use crate::time::Moment;
 const BURST: u64 = 1_000_000_000;
 
 /// Messages and bytes a second; 0 is no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Rates {
     pub messages: u64,
     /// Bytes of payload.
@@ -29,7 +29,7 @@ impl Rates {
     }
 }
 
-/// The buckets of one device or space.
+/// The buckets of one device, user or space.
 #[derive(Debug)]
 pub struct Buckets {
     rates: Rates,
@@ -105,17 +105,19 @@ fn cost(rate: u64, amount: u64) -> u64 {
 pub enum Scope {
     Device,
     Space,
+    User,
 }
 
 impl Scope {
-    /// Both, for counters that start at zero.
-    pub const ALL: [Self; 2] = [Self::Device, Self::Space];
+    /// For counters that start at zero.
+    pub const ALL: [Self; 3] = [Self::Device, Self::Space, Self::User];
 
     /// The label in metrics.
     pub fn label(self) -> &'static str {
         match self {
             Self::Device => "device",
             Self::Space => "space",
+            Self::User => "user",
         }
     }
 }
@@ -127,6 +129,8 @@ pub struct Quota {
     pub device: Option<Arc<Buckets>>,
     /// Its space's, if those are limited.
     pub space: Option<Arc<Buckets>>,
+    /// Its user's, if it is one and a role limits it.
+    pub user: Option<Arc<Buckets>>,
 }
 
 impl Quota {
@@ -136,9 +140,13 @@ impl Quota {
             let buckets = buckets.as_ref();
             buckets.map_or(0, |buckets| buckets.open_at(bytes as u64))
         };
-        let (device, space) = (at(&self.device), at(&self.space));
-        let (at, scope) = if device >= space {
-            (device, Scope::Device)
+        let own = match self.user {
+            Some(_) => (at(&self.user), Scope::User),
+            None => (at(&self.device), Scope::Device),
+        };
+        let space = at(&self.space);
+        let (at, scope) = if own.0 >= space {
+            own
         } else {
             (space, Scope::Space)
         };
@@ -151,16 +159,22 @@ impl Quota {
 
     /// Nobody waits for what was too much before.
     pub(super) fn drop_debt(&self, now: Moment) {
-        for buckets in [&self.device, &self.space].into_iter().flatten() {
+        for buckets in self.all() {
             buckets.drop_debt(nanos(now));
         }
     }
 
     /// A message has passed.
     pub(super) fn charge(&self, now: Moment, bytes: usize) {
-        for buckets in [&self.device, &self.space].into_iter().flatten() {
+        for buckets in self.all() {
             buckets.charge(nanos(now), bytes as u64);
         }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Buckets>> {
+        [&self.device, &self.space, &self.user]
+            .into_iter()
+            .flatten()
     }
 }
 
@@ -175,7 +189,7 @@ mod tests {
     fn quota(messages: u64, bytes: u64) -> Quota {
         Quota {
             device: Some(Arc::new(Buckets::new(Rates { messages, bytes }))),
-            space: None,
+            ..Quota::default()
         }
     }
 
@@ -231,7 +245,7 @@ mod tests {
         );
         let other = Quota {
             device: None,
-            space: quota.space,
+            ..quota
         };
         assert_eq!(pass(&other, 1_000, 1), 0, "the space is shared");
     }

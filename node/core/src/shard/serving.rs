@@ -100,6 +100,8 @@ impl Shard {
                 if is_rechecked && !connection.is_closing() {
                     self.apply_permissions(now, slot);
                     self.recheck_groups(now, slot);
+                    // Its rates may have risen; otherwise the next message pauses it again.
+                    self.resume(now, slot, ReadPause::Rate);
                 }
                 continue;
             }

@@ -33,9 +33,11 @@ pub(crate) fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -
         (Conflict::BuiltInRole, _) => Status::failed_precondition(
             "name: the built-in roles readonly and readwrite cannot be changed or deleted",
         ),
-        (Conflict::TooMany, AccessEdit::SetRole { .. }) => limit(format!(
-            "a registry or broker has at most {SPACE_ROLES} roles"
-        )),
+        (Conflict::TooMany, AccessEdit::SetRole { .. } | AccessEdit::SetRoleWithLimits { .. }) => {
+            limit(format!(
+                "a registry or broker has at most {SPACE_ROLES} roles"
+            ))
+        }
         (Conflict::TooManyRules { by }, _) => {
             let users = match edit {
                 AccessEdit::ImportUsers { users, .. } => &users[..],
@@ -53,7 +55,10 @@ pub(crate) fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -
                 "a user has at most {MAX_RULES} rules, counting those of its roles{name}"
             ))
         }
-        (Conflict::TooMany, AccessEdit::SetIssuer { .. }) => limit(format!(
+        (
+            Conflict::TooMany,
+            AccessEdit::SetIssuer { .. } | AccessEdit::SetIssuerWithOptions { .. },
+        ) => limit(format!(
             "a registry or broker has at most {SPACE_ISSUERS} issuers"
         )),
         (Conflict::TooMany, AccessEdit::Revoke { .. }) => limit(format!(
@@ -107,6 +112,12 @@ fn unknown_role(edit: &AccessEdit, catalog: &Catalog) -> Option<String> {
             of_user(&catalog.get(&update.id)?.principal().space, update)?
         }
         AccessEdit::SetIssuer {
+            space,
+            name,
+            settings,
+            ..
+        }
+        | AccessEdit::SetIssuerWithOptions {
             space,
             name,
             settings,

@@ -1,11 +1,14 @@
 //! What tests of `AccessService` on real nodes cannot arrange: an old feature level, races and a lagging node. The others
 //! are in `cluster-tests/access/test_api.py`.
 
-use mainstay_core::state::catalog::{AccessEdit, Change, Edit, IdentitySettings, IdentityUpdate};
+use mainstay_core::state::{
+    catalog::{AccessEdit, Change, Edit, IdentitySettings, IdentityUpdate},
+    replica::{Command, FeatureLevel},
+};
 use mainstay_proto::mainstay::v1::{
     CreateUserRequest, GetUserRequest, ImportUsersRequest, ListUsersRequest, SetIssuerRequest,
-    SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UpdateUserRequest, User, UserSpec,
-    access_service_server::AccessService,
+    SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UpdateUserRequest, User, UserLimits,
+    UserSpec, access_service_server::AccessService, issuer_spec::Trust,
 };
 use tonic::Code;
 
@@ -98,6 +101,61 @@ async fn changes_need_the_feature_level_and_lists_do_not() {
     for result in change_all().await {
         result.unwrap();
     }
+}
+
+#[tokio::test]
+async fn limits_and_issuer_options_need_feature_level_8() {
+    let (s, access, space_id) = setup().await;
+    let node = &s.node;
+    for level in 2..=FeatureLevel::MQTT5.0 {
+        node.cluster.command(Command::RaiseLevel {
+            level: FeatureLevel(level),
+        });
+    }
+    let set_role = async |max_connections| {
+        let request = SetRoleRequest {
+            space_id: space_id.clone(),
+            name: "role".to_owned(),
+            limits: Some(UserLimits {
+                max_connections,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        access.set_role(node.ask(request)).await.map(drop)
+    };
+    let set_issuer = async |strict_attributes, claim: &str| {
+        let mut spec = jwt_issuer(1);
+        spec.strict_attributes = strict_attributes;
+        if let Some(Trust::Jwt(jwt)) = &mut spec.trust {
+            (jwt.audience, jwt.audience_claim) = ("app".to_owned(), claim.to_owned());
+        }
+        let request = SetIssuerRequest {
+            space_id: space_id.clone(),
+            name: "issuer".to_owned(),
+            spec: Some(spec),
+        };
+        access.set_issuer(node.ask(request)).await.map(drop)
+    };
+    set_role(None).await.unwrap();
+    set_issuer(false, "aud").await.unwrap();
+    for (result, field) in [
+        (set_role(Some(0)).await, "limits"),
+        (set_issuer(true, "").await, "spec.strict_attributes"),
+        (
+            set_issuer(false, "client_id").await,
+            "spec.jwt.audience_claim",
+        ),
+    ] {
+        refused(
+            result,
+            Code::FailedPrecondition,
+            &[field, "feature level 8"],
+        );
+    }
+    node.cluster.raise_level();
+    set_role(Some(2)).await.unwrap();
+    set_issuer(true, "client_id").await.unwrap();
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ mod seed_access;
 mod seed_file;
 mod seed_integrations;
 mod seed_resources;
+mod seed_warnings;
 mod service;
 
 pub use client::{
@@ -20,4 +21,5 @@ pub use client::{
 };
 pub use listener::serve;
 pub use seed_file::{SeedError, SeedFile, name_warnings, route_warnings};
+pub use seed_warnings::access_warnings;
 pub use service::Service;

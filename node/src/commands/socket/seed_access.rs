@@ -9,8 +9,8 @@ use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::{
         catalog::{
-            AccessEdit, Change, Edit, IdentitySettings, IdentityUpdate, IssuerSettings, LoginRoute,
-            RouteKey, SerialHash, Trust, UserRole,
+            AccessEdit, Change, Edit, IdentitySettings, IdentityUpdate, IssuerOptions,
+            IssuerSettings, LoginRoute, RouteKey, SerialHash, Trust, UserLimits, UserRole,
         },
         replica::{Outcome, Refusal, Replica},
     },
@@ -19,8 +19,8 @@ use mainstay_outbound::AddressPolicy;
 use mainstay_proto::{
     internal::v1::Seeded,
     mainstay::v1::{
-        CreateUserRequest, NewPassword, Rule, SetIssuerRequest, SetRoleRequest, UserSpec,
-        new_password::Value,
+        self as proto, CreateUserRequest, NewPassword, Rule, SetIssuerRequest, SetRoleRequest,
+        UserSpec, new_password::Value,
     },
 };
 use tonic::Status;
@@ -45,7 +45,7 @@ pub(super) struct SeedAccess {
 
 /// Each entry has the key by which an existing one is found.
 pub(super) struct SpaceAccess {
-    roles: Vec<(String, UserRole)>,
+    roles: Vec<(String, (UserRole, UserLimits))>,
     users: Vec<(String, NewUser)>,
     issuers: Vec<(String, NewIssuer)>,
     /// With `allow_anonymous`.
@@ -54,6 +54,7 @@ pub(super) struct SpaceAccess {
 
 struct NewIssuer {
     settings: IssuerSettings,
+    options: IssuerOptions,
     crl: Option<Revocations>,
 }
 
@@ -63,6 +64,7 @@ impl SeedAccess {
             access::check_level(state)?;
         }
         let mut checker = Checker {
+            state,
             reader: RequestReader::new().map_err(|error| Status::internal(error.to_string()))?,
             id: new_id()?,
             routes: BTreeSet::new(),
@@ -182,7 +184,11 @@ impl SpaceSeeder<'_> {
         Ok(true)
     }
 
-    async fn role(&mut self, name: &str, role: UserRole) -> Result<(), Status> {
+    async fn role(
+        &mut self,
+        name: &str,
+        (role, limits): (UserRole, UserLimits),
+    ) -> Result<(), Status> {
         let is_built_in = UserRole::built_in(&self.space)
             .iter()
             .any(|one| *one.name == *name);
@@ -195,11 +201,8 @@ impl SpaceSeeder<'_> {
                 .role(&self.space, name)
                 .is_none();
         if is_new {
-            self.propose(AccessEdit::SetRole {
-                space: self.space,
-                role,
-            })
-            .await?;
+            self.propose(AccessEdit::set_role(self.space, role, limits))
+                .await?;
         }
         self.row("role", name, None, is_new);
         Ok(())
@@ -227,7 +230,11 @@ impl SpaceSeeder<'_> {
     }
 
     async fn issuer(&mut self, name: &str, issuer: NewIssuer) -> Result<(), Status> {
-        let NewIssuer { settings, crl } = issuer;
+        let NewIssuer {
+            settings,
+            options,
+            crl,
+        } = issuer;
         let state = self.cluster.newest();
         let known = state
             .catalog()
@@ -236,13 +243,8 @@ impl SpaceSeeder<'_> {
             .map(|one| one.id);
         let id = known.map_or_else(new_id, Ok)?;
         if known.is_none() {
-            let edit = AccessEdit::SetIssuer {
-                space: self.space,
-                id,
-                name: Arc::from(name),
-                expected: None,
-                settings,
-            };
+            let edit =
+                AccessEdit::set_issuer(self.space, (id, name.into()), None, settings, options);
             self.propose(edit).await?;
         }
         self.row("issuer", name, Some(id), known.is_none());
@@ -329,7 +331,8 @@ impl SpaceSeeder<'_> {
     }
 }
 
-struct Checker {
+struct Checker<'a> {
+    state: &'a Replica,
     reader: RequestReader,
     /// Stands for the IDs that are not chosen yet. No rule depends on them.
     id: ResourceId,
@@ -337,7 +340,7 @@ struct Checker {
     routes: BTreeSet<RouteKey>,
 }
 
-impl Checker {
+impl Checker<'_> {
     fn space(
         &mut self,
         space: SpaceId,
@@ -362,15 +365,20 @@ impl Checker {
         })
     }
 
-    fn role(&self, role: &Role) -> Result<(String, UserRole), Status> {
+    fn role(&self, role: &Role) -> Result<(String, (UserRole, UserLimits)), Status> {
         let request = SetRoleRequest {
             space_id: self.id.to_string(),
             name: role.name.clone(),
             description: role.description.clone(),
             rules: rules(&role.rules)?,
+            limits: Some(proto::UserLimits {
+                max_connections: role.max_connections,
+                messages_per_second: role.messages_per_second,
+                bytes_per_second: role.bytes_per_second,
+            }),
         };
         self.reader.check(&request)?;
-        Ok((role.name.clone(), access::role(&request)?))
+        Ok((role.name.clone(), access::role(self.state, &request)?))
     }
 
     fn user(&self, user: &User) -> Result<(String, NewUser), Status> {
@@ -423,7 +431,15 @@ impl Checker {
                 ));
             }
         };
-        Ok((request.name, NewIssuer { settings, crl }))
+        let options = access::issuer_options(self.state, &spec)?;
+        Ok((
+            request.name,
+            NewIssuer {
+                settings,
+                options,
+                crl,
+            },
+        ))
     }
 }
 

@@ -117,6 +117,9 @@ pub struct Role {
     pub description: String,
     /// As `--rule` takes them.
     pub rules: Vec<String>,
+    pub max_connections: Option<i64>,
+    pub messages_per_second: Option<i64>,
+    pub bytes_per_second: Option<i64>,
 }
 
 /// `[[registry.user]]` and `[[broker.user]]`

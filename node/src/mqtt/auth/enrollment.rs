@@ -31,6 +31,10 @@ pub enum EnrollmentRefusal {
     InvalidName(InvalidText),
     #[error("the login name of a new user or device must not contain /, + or #")]
     TopicCharacters,
+    #[error("the login name contains /, and the issuer has --strict-attributes")]
+    SlashInName,
+    #[error("the attribute {0} contains /, and the issuer has --strict-attributes")]
+    SlashInAttribute(String),
     #[error("the attribute {0} is invalid: {1}")]
     InvalidAttribute(String, InvalidText),
     #[error("the login name belongs to a user, but the issuer is for devices")]
@@ -89,7 +93,14 @@ pub(super) async fn identify(
 
 fn check_texts(login: &IssuedLogin) -> Result<(), EnrollmentRefusal> {
     check_login_name(&login.login).map_err(EnrollmentRefusal::InvalidName)?;
+    let is_strict = login.issuer.options.has_strict_attributes;
+    if is_strict && login.login.contains('/') {
+        return Err(EnrollmentRefusal::SlashInName);
+    }
     login.attributes.iter().try_for_each(|(name, value)| {
+        if is_strict && value.contains('/') {
+            return Err(EnrollmentRefusal::SlashInAttribute(name.to_string()));
+        }
         check_attribute_value(value)
             .map_err(|why| EnrollmentRefusal::InvalidAttribute(name.to_string(), why))
     })

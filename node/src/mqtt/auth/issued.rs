@@ -16,6 +16,8 @@ pub struct IssuedLogin {
     pub login: String,
     pub attributes: BTreeMap<Arc<str>, Arc<str>>,
     pub proof: Proof,
+    /// The CA certificates above a client's certificate, which a CRL could revoke. Empty for a token.
+    pub signers: Vec<SerialHash>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

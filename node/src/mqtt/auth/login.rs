@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::{FolderId, Principal, SpaceId},
-    state::catalog::{Catalog, Credential, Trust},
+    state::catalog::{Catalog, Credential, SerialHash, Trust},
     time::Moment,
 };
 
@@ -32,12 +32,14 @@ use crate::{
     },
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticated {
     pub principal: Principal,
     pub credential: Credential,
     /// When its token expires.
     pub expires_at: Option<Moment>,
+    /// See [`IssuedLogin::signers`].
+    pub signers: Vec<SerialHash>,
 }
 
 impl Authenticated {
@@ -46,6 +48,7 @@ impl Authenticated {
             principal,
             credential,
             expires_at: None,
+            signers: Vec::new(),
         }
     }
 }
@@ -310,6 +313,7 @@ impl Authenticator {
             principal,
             credential,
             expires_at,
+            signers: login.signers.clone(),
         })
     }
 }

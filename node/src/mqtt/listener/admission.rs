@@ -15,7 +15,7 @@ use mainstay_core::{
     ids::{ClientId, SessionKey},
     protocol::codec::{Connect, Version},
     shard::{ConnectOptions, Login},
-    state::replica::FeatureLevel,
+    state::{catalog::SerialHash, replica::FeatureLevel},
     time::Moment,
 };
 use tokio::{io::AsyncReadExt, sync::OwnedSemaphorePermit, time::timeout};
@@ -90,6 +90,7 @@ impl From<io::Error> for RefusedConnection {
 /// What the CONNECT came to.
 struct AcceptedLogin {
     login: Login,
+    signers: Vec<SerialHash>,
     /// Bytes of the CONNECT.
     used: usize,
     /// It counts among the node's connections.
@@ -292,7 +293,7 @@ async fn log_in(
         newcomer.place.connect_arrived().await;
         check(listener, &connect, client, &attempt, client_id).await
     });
-    let login = timeout(LOGIN_TIMEOUT, turn)
+    let (login, signers) = timeout(LOGIN_TIMEOUT, turn)
         .await
         .unwrap_or_else(|_| Err(RefusedConnection::new(Reject::Busy, "no answer")))?;
     let key = SessionKey {
@@ -313,6 +314,7 @@ async fn log_in(
     })?;
     Ok(AcceptedLogin {
         login,
+        signers,
         used: frame.len,
         counted,
         seat,
@@ -395,14 +397,14 @@ async fn read_more(pipe: &mut Pipe) -> Result<(), RefusedConnection> {
     }
 }
 
-/// Who the client is.
+/// Who the client is, and the CA certificates above its own.
 async fn check(
     listener: &ClientListener,
     connect: &Connect<'_>,
     client: SocketAddr,
     attempt: &Attempt<'_>,
     client_id: &mut Option<ClientId>,
-) -> Result<Login, RefusedConnection> {
+) -> Result<(Login, Vec<SerialHash>), RefusedConnection> {
     let mut random = [0; 16];
     if connect.client_id.is_empty() {
         random::fill(&mut random)
@@ -434,7 +436,7 @@ async fn check(
         RefusedConnection::new(reject(&refusal), refusal.to_string())
     })?;
     let keep_alive = connect::keep_alive(connect);
-    Ok(Login {
+    let checked = Login {
         principal: login.principal,
         credential: login.credential,
         expires_at: login.expires_at,
@@ -444,7 +446,8 @@ async fn check(
         is_clean: connect.clean_session,
         options: ConnectOptions::of(connect),
         address: Some(client),
-    })
+    };
+    Ok((checked, login.signers))
 }
 
 /// The routing table against which a client is checked.
@@ -508,6 +511,7 @@ fn hand_over(
         tls: parts.tls,
         websocket: parts.websocket,
         login: accepted.login,
+        signers: accepted.signers,
         plain: parts.plain,
         cipher: parts.cipher,
         client,

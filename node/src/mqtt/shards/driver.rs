@@ -361,6 +361,7 @@ impl Driver {
         };
         let slot = id.slot;
         self.core.set_quota(slot, quota);
+        self.core.set_signers(self.now, slot, handover.signers);
         let registered = self.poll.registry().register(
             &mut stream,
             mio::Token(slot as usize),

@@ -128,6 +128,8 @@ impl Shards {
             let lease_end = options.lease_end.clone();
             let mut core = Shard::new(id, count, options.limits, lease_end, options.hash_key);
             core.share_unread(unread.clone());
+            let shared = quotas.clone();
+            core.share_user_buckets(move |user, rates| shared.of_user(user, rates));
             core.set_tap(Arc::new(tails.clone()), tails.active_flag());
             core.set_server_reference(options.server_reference.clone());
             let parts = Parts {
@@ -209,11 +211,21 @@ impl Shards {
         limits: &ConnectionLimits,
         replaces: impl Fn() -> bool,
     ) -> Result<ShardSeat, ConnectionLimitReached> {
-        let seat = self.inner.placement.seat(principal, limits, replaces);
+        let table = self.inner.table.load();
+        let user_limit = table
+            .as_ref()
+            .and_then(|table| table.catalog.user_limits(principal).max_connections);
+        let seat = self
+            .inner
+            .placement
+            .seat(principal, limits, user_limit, replaces);
         if let Err(limit) = &seat {
             let limit = match limit {
                 ConnectionLimitReached::Device => ConnectionLimit::Device,
-                ConnectionLimitReached::Space => ConnectionLimit::Space,
+                ConnectionLimitReached::Space | ConnectionLimitReached::UserShare => {
+                    ConnectionLimit::Space
+                }
+                ConnectionLimitReached::User => ConnectionLimit::User,
             };
             self.report_limit(principal, EventKind::ConnectionRefused { limit });
         }

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpStream};
 
-use mainstay_core::{shard::Login, time::Moment};
+use mainstay_core::{shard::Login, state::catalog::SerialHash, time::Moment};
 
 use crate::{
     mqtt::{shards::CountedConnection, websocket},
@@ -55,6 +55,8 @@ pub struct Handover {
     pub websocket: Option<Box<websocket::Session>>,
     /// What the CONNECT said, and who it is.
     pub login: Login,
+    /// For [`mainstay_core::shard::Shard::set_signers`].
+    pub signers: Vec<SerialHash>,
     /// MQTT that came behind the CONNECT.
     pub plain: Vec<u8>,
     /// The beginning of a TLS record that came behind it.

@@ -93,6 +93,7 @@ fn log_in(shards: &Shards) -> TcpStream {
         stream,
         tls: None,
         websocket: None,
+        signers: Vec::new(),
         login: Login {
             options: Default::default(),
             principal: principal(),

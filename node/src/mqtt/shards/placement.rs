@@ -1,4 +1,4 @@
-//! Whether a device, and a registry or broker, may have another connection on this node, and which shard it goes to.
+//! Whether a device or user, and a registry or broker, may have another connection on this node, and which shard it goes to.
 //!
 //! Messages between connections of one shard cost least, and messages never leave a space: so a space stays on
 //! one home shard until it has [`SPREAD_AFTER`] connections on this node, and is spread over all from then on.
@@ -37,12 +37,19 @@ pub enum ConnectionLimitReached {
     Device,
     #[error("registry or broker connection limit reached (limits.space_connections)")]
     Space,
+    #[error("user connection limit reached (mainstay role set --max-connections)")]
+    User,
+    #[error(
+        "the user has its share of the registry's or broker's connections (limits.space_connections)"
+    )]
+    UserShare,
 }
 
 #[derive(Debug)]
 struct State {
     spaces: HashMap<SpaceId, u32>,
-    devices: HashMap<ResourceId, u32>,
+    /// By device or user. Users without a limit count too, since their role can get one.
+    logins: HashMap<ResourceId, u32>,
     loads: Vec<u32>,
 }
 
@@ -51,7 +58,7 @@ struct State {
 pub struct ShardSeat {
     placement: Arc<Placement>,
     space: SpaceId,
-    device: Option<ResourceId>,
+    login: Option<ResourceId>,
     shard: ShardId,
 }
 
@@ -59,7 +66,7 @@ impl Placement {
     pub(super) fn new(shards: usize) -> Self {
         let state = State {
             spaces: HashMap::new(),
-            devices: HashMap::new(),
+            logins: HashMap::new(),
             loads: vec![0; shards],
         };
         Self {
@@ -83,7 +90,7 @@ impl Placement {
     }
 
     /// Finds a place for a connection. `replaces` says whether the client has one already, which ends then: such a one
-    /// comes in at the limit too.
+    /// comes in at the limit too. `user_limit` is that of the principal's roles.
     ///
     /// # Errors
     /// The limit that is reached.
@@ -91,24 +98,35 @@ impl Placement {
         self: &Arc<Self>,
         principal: &Principal,
         limits: &ConnectionLimits,
+        user_limit: Option<u32>,
         replaces: impl Fn() -> bool,
     ) -> Result<ShardSeat, ConnectionLimitReached> {
         let space = principal.space;
-        let device = match principal.actor {
-            Actor::Device(id) => Some(id),
-            Actor::Registry | Actor::Broker | Actor::User(_) => None,
+        let (login, max, reached) = match principal.actor {
+            Actor::Device(id) => (Some(id), limits.device, ConnectionLimitReached::Device),
+            Actor::User(id) => {
+                let max = user_limit.filter(|max| *max > 0).unwrap_or(u32::MAX);
+                (Some(id), max, ConnectionLimitReached::User)
+            }
+            Actor::Registry | Actor::Broker => (None, limits.space, ConnectionLimitReached::Space),
         };
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = device.and_then(|device| state.devices.get(&device));
+        let own = login.and_then(|login| state.logins.get(&login));
         let is_full = |count: Option<&u32>, max: u32| count.is_some_and(|count| *count >= max);
-        if is_full(own, limits.device) && !replaces() {
-            return Err(ConnectionLimitReached::Device);
+        if is_full(own, max) && !replaces() {
+            return Err(reached);
         }
         if is_full(state.spaces.get(&space), limits.space) && !replaces() {
             return Err(ConnectionLimitReached::Space);
         }
-        if let Some(device) = device {
-            *state.devices.entry(device).or_insert(0) += 1;
+        let used = state.spaces.get(&space).copied().unwrap_or(0);
+        let free = limits.space.saturating_sub(used);
+        // The last tenth is left to those who have few connections, so that one user cannot lock out all others.
+        if principal.is_user() && free <= limits.space / 10 && is_full(own, free) && !replaces() {
+            return Err(ConnectionLimitReached::UserShare);
+        }
+        if let Some(login) = login {
+            *state.logins.entry(login).or_insert(0) += 1;
         }
         let shards = state.loads.len();
         let home = usize::from(self.home(space).0);
@@ -126,7 +144,7 @@ impl Placement {
         Ok(ShardSeat {
             placement: self.clone(),
             space,
-            device,
+            login,
             shard,
         })
     }
@@ -147,8 +165,8 @@ impl Drop for ShardSeat {
             .unwrap_or_else(PoisonError::into_inner);
         state.loads[usize::from(self.shard.0)] -= 1;
         give_back(&mut state.spaces, &self.space);
-        if let Some(device) = &self.device {
-            give_back(&mut state.devices, device);
+        if let Some(login) = &self.login {
+            give_back(&mut state.logins, login);
         }
     }
 }
@@ -181,7 +199,7 @@ mod tests {
     #[test]
     fn a_small_space_stays_together_and_a_large_one_is_spread() {
         let placement = Arc::new(Placement::new(4));
-        let seat = || placement.seat(&device(1), &MANY, || false).unwrap();
+        let seat = || placement.seat(&device(1), &MANY, None, || false).unwrap();
         let mut seats: Vec<_> = (0..SPREAD_AFTER).map(|_| seat()).collect();
         let home = seats[0].shard();
         assert!(seats.iter().all(|seat| seat.shard() == home));
@@ -191,13 +209,27 @@ mod tests {
     }
 
     #[test]
+    fn one_user_cannot_take_all_connections_of_its_space() {
+        let placement = Arc::new(Placement::new(1));
+        let limits = ConnectionLimits { space: 20, ..MANY };
+        let seat = |number| {
+            let actor = Actor::User(ResourceId::from_random([number; 17]));
+            placement.seat(&Principal { actor, ..device(0) }, &limits, None, || false)
+        };
+        let mut seats: Vec<_> = (0..18).map(|_| seat(1).unwrap()).collect();
+        assert_eq!(seat(1).unwrap_err(), ConnectionLimitReached::UserShare);
+        seats.extend([seat(2).unwrap(), seat(3).unwrap()]);
+        assert_eq!(seat(4).unwrap_err(), ConnectionLimitReached::Space);
+    }
+
+    #[test]
     fn at_a_limit_only_who_replaces_a_connection_comes_in() {
         let placement = Arc::new(Placement::new(2));
         let limits = ConnectionLimits {
             device: 2,
             space: 3,
         };
-        let seat = |number, replaces| placement.seat(&device(number), &limits, || replaces);
+        let seat = |number, replaces| placement.seat(&device(number), &limits, None, || replaces);
         let mut seats = vec![seat(1, false).unwrap(), seat(1, false).unwrap()];
         assert_eq!(seat(1, false).unwrap_err(), ConnectionLimitReached::Device);
         drop(seat(1, true).unwrap());
@@ -206,7 +238,7 @@ mod tests {
         drop(seat(3, true).unwrap());
         seats.clear();
         let state = placement.state.lock().unwrap();
-        assert!(state.spaces.is_empty() && state.devices.is_empty());
+        assert!(state.spaces.is_empty() && state.logins.is_empty());
         assert_eq!(state.loads, [0, 0]);
     }
 }

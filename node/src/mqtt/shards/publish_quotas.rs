@@ -1,5 +1,5 @@
-//! The buckets of devices and spaces that their connections on this node share with publishes of the API. A connection
-//! finds its buckets at login alone.
+//! The buckets of devices, users and spaces that their connections on this node share with publishes of the API. A
+//! connection finds its buckets at login, and those of its user again when a role changes.
 
 use std::{
     collections::HashMap,
@@ -31,6 +31,8 @@ pub(super) struct Quotas {
     rates: QuotaRates,
     devices: Mutex<Pool<ResourceId>>,
     spaces: Mutex<Pool<SpaceId>>,
+    /// Also by rates, since shards learn of new ones at different moments.
+    users: Mutex<Pool<(ResourceId, Rates)>>,
 }
 
 #[derive(Debug)]
@@ -65,17 +67,27 @@ impl Quotas {
             rates,
             devices: Mutex::new(Pool::new()),
             spaces: Mutex::new(Pool::new()),
+            users: Mutex::new(Pool::new()),
         }
     }
 
-    /// The quota of a connection of this principal; none if nothing is limited.
+    /// The quota of a connection of this principal, without the limits of roles; none if nothing is limited.
     pub(super) fn of(&self, principal: &Principal) -> Option<Quota> {
         let device = match principal.actor {
             Actor::Device(id) => get(&self.devices, id, self.rates.device),
             Actor::Registry | Actor::Broker | Actor::User(_) => None,
         };
         let space = get(&self.spaces, principal.space, self.rates.space);
-        (device.is_some() || space.is_some()).then_some(Quota { device, space })
+        (device.is_some() || space.is_some()).then_some(Quota {
+            device,
+            space,
+            user: None,
+        })
+    }
+
+    pub(super) fn of_user(&self, user: ResourceId, rates: Rates) -> Arc<Buckets> {
+        let mut pool = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        pool.get((user, rates), rates)
     }
 }
 

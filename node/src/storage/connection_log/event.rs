@@ -127,6 +127,7 @@ pub enum LoginFailure {
 pub enum ConnectionLimit {
     Device,
     Space,
+    User,
 }
 
 /// Why the API publishes no more.

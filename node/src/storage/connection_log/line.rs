@@ -90,6 +90,7 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
             line.push_str(THROTTLED);
             line.push_str(match scope {
                 Scope::Device => "the device publishes more than it may",
+                Scope::User => "the user publishes faster than its role allows",
                 Scope::Space => "the registry or broker publishes more than it may",
             });
             Level::Warn
@@ -143,6 +144,7 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
         EventKind::ConnectionRefused { limit } => {
             line.push_str(match limit {
                 ConnectionLimit::Device => "connection refused: too many connections of the device",
+                ConnectionLimit::User => "connection refused: too many connections of the user",
                 ConnectionLimit::Space => {
                     "connection refused: too many connections of the registry or broker"
                 }

@@ -89,6 +89,7 @@ impl LineKind {
         let constant_lines = [
             limit(ConnectionLimit::Device),
             limit(ConnectionLimit::Space),
+            limit(ConnectionLimit::User),
             (EventKind::SessionRefused, Self::SessionLimit),
             (EventKind::RetainedFull, Self::PublishRefused),
         ];
@@ -168,6 +169,7 @@ mod tests {
             (connected, LineKind::Connected),
             limit(ConnectionLimit::Device),
             limit(ConnectionLimit::Space),
+            limit(ConnectionLimit::User),
             (EventKind::SessionRefused, LineKind::SessionLimit),
             (
                 EventKind::SubscribeFailed { filters: filters() },

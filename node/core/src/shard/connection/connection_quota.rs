@@ -1,9 +1,9 @@
 //! What a connection may publish now, and how long its next message has to wait for that.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
-    shard::publish_quota::{Quota, Scope},
+    shard::publish_quota::{Buckets, Quota, Scope},
     time::Moment,
 };
 
@@ -31,6 +31,12 @@ impl ConnectionQuota {
             noted_at: None,
             is_waived: false,
         }
+    }
+
+    /// Replaces the buckets of its user. Returns whether anything is still limited.
+    pub(in crate::shard) fn set_user(&mut self, buckets: Option<Arc<Buckets>>) -> bool {
+        self.quota.user = buckets;
+        self.quota.all().next().is_some()
     }
 
     /// Whether a message may pass now; else when to ask again, and whose limit it is.

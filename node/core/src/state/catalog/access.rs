@@ -6,7 +6,9 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{Identity, Issuer, LoginRoute, Reservations, RouteKey, SerialHash, UserRole},
+    state::catalog::{
+        Identity, Issuer, LoginRoute, Reservations, RouteKey, SerialHash, UserLimits, UserRole,
+    },
 };
 
 /// A clone is O(1). Nothing in it belongs to a resource that is being deleted, except the identities of a deleted space.
@@ -25,6 +27,8 @@ pub(super) struct SpaceAccess {
     /// An index of the identities.
     pub(super) logins: OrdMap<Arc<str>, ResourceId>,
     pub(super) roles: OrdMap<Arc<str>, Arc<UserRole>>,
+    /// Only of the roles that set a limit.
+    pub(super) role_limits: OrdMap<Arc<str>, UserLimits>,
     pub(super) issuers: OrdMap<ResourceId, Arc<Issuer>>,
     /// By issuer.
     pub(super) revoked: OrdMap<ResourceId, OrdSet<SerialHash>>,

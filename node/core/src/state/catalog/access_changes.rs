@@ -12,8 +12,8 @@ use crate::{
     },
     state::catalog::{
         AccessEdit, Catalog, Conflict, Credential, Identity, IdentitySettings, IdentityUpdate,
-        Issuer, IssuerSettings, LoginRoute, Password, Resource, ResourceParent, RevokedAccess,
-        RouteKey, SerialHash, UserRole, access::SpaceAccess,
+        Issuer, IssuerOptions, IssuerSettings, LoginRoute, Password, Resource, ResourceParent,
+        RevokedAccess, RouteKey, SerialHash, UserLimits, UserRole, access::SpaceAccess,
     },
     time::WallTime,
 };
@@ -35,6 +35,9 @@ pub enum AccessRecord {
     Issuer(SpaceId, Arc<Issuer>),
     Revoked(SpaceId, ResourceId, SerialHash),
     Route(RouteKey, LoginRoute),
+    /// From feature level 8 on, as the next one.
+    RoleLimits(SpaceId, Arc<str>, UserLimits),
+    IssuerOptions(SpaceId, ResourceId, IssuerOptions),
 }
 
 impl Catalog {
@@ -79,7 +82,17 @@ impl Catalog {
                     .iter()
                     .map(|serial| AccessRecord::Revoked(*space, *issuer, *serial))
             });
-            roles.chain(issuers).chain(revoked)
+            let limits = own.role_limits.iter();
+            let limits = limits
+                .map(|(role, limits)| AccessRecord::RoleLimits(*space, Arc::clone(role), *limits));
+            let options = own.issuers.values().filter(|one| !one.options.is_default());
+            let options =
+                options.map(|one| AccessRecord::IssuerOptions(*space, one.id, one.options.clone()));
+            roles
+                .chain(issuers)
+                .chain(revoked)
+                .chain(limits)
+                .chain(options)
         });
         let routes = self
             .routes()
@@ -119,6 +132,14 @@ impl Catalog {
             }
             AccessRecord::Route(key, route) => {
                 self.route(&key).is_none() && self.insert_route(key, route).is_ok()
+            }
+            AccessRecord::RoleLimits(space, role, limits) => {
+                let own = self.space_access(space).ok()?;
+                own.roles.contains_key(&role) && own.role_limits.insert(role, limits).is_none()
+            }
+            AccessRecord::IssuerOptions(space, id, options) => {
+                let issuer = self.space_access(space).ok()?.issuers.get_mut(&id)?;
+                std::mem::replace(&mut Arc::make_mut(issuer).options, options).is_default()
             }
         };
         is_new.then_some(())
@@ -250,7 +271,14 @@ impl Editor {
                     None => self.enroll((*space, &issuer), *id, (login, device_name), attributes),
                 }
             }
-            AccessEdit::SetRole { space, role } => self.set_role(*space, role),
+            AccessEdit::SetRole { space, role } => {
+                self.set_role(*space, role, UserLimits::default())
+            }
+            AccessEdit::SetRoleWithLimits {
+                space,
+                role,
+                limits,
+            } => self.set_role(*space, role, *limits),
             AccessEdit::DeleteRole { space, name } => self.delete_role(*space, name),
             AccessEdit::SetIssuer {
                 space,
@@ -258,7 +286,21 @@ impl Editor {
                 name,
                 expected,
                 settings,
-            } => self.set_issuer(*space, (*id, name), *expected, settings),
+            } => self.set_issuer(
+                *space,
+                (*id, name),
+                *expected,
+                settings,
+                &IssuerOptions::default(),
+            ),
+            AccessEdit::SetIssuerWithOptions {
+                space,
+                id,
+                name,
+                expected,
+                settings,
+                options,
+            } => self.set_issuer(*space, (*id, name), *expected, settings, options),
             AccessEdit::DeleteIssuer { space, id } => {
                 let own = self.catalog.space_access(*space)?;
                 own.issuers.remove(id).ok_or(Conflict::NotFound)?;
@@ -518,7 +560,12 @@ impl Editor {
         self.catalog.set_identity(&principal, Arc::new(identity))
     }
 
-    fn set_role(&mut self, space: SpaceId, role: &UserRole) -> Result<(), Conflict> {
+    fn set_role(
+        &mut self,
+        space: SpaceId,
+        role: &UserRole,
+        limits: UserLimits,
+    ) -> Result<(), Conflict> {
         check_custom(&space, &role.name)?;
         within(role.rules.len(), MAX_RULES)?;
         let own = self.catalog.space_access(space)?;
@@ -526,6 +573,12 @@ impl Editor {
             .roles
             .insert(Arc::clone(&role.name), Arc::new(role.clone()));
         within(own.roles.len(), SPACE_ROLES)?;
+        let earlier_limits = if limits.is_empty() {
+            own.role_limits.remove(&role.name)
+        } else {
+            own.role_limits.insert(Arc::clone(&role.name), limits)
+        };
+        let has_new_limits = earlier_limits.unwrap_or_default() != limits;
         let reservations = &mut self.catalog.access.reservations;
         reservations.add(space, &role.rules);
         reservations.remove(space, before.as_ref().map_or(&[], |before| &before.rules));
@@ -539,7 +592,7 @@ impl Editor {
                 })?;
         }
         self.change.is_changed = before.as_deref() != Some(role);
-        if before.is_some_and(|before| before.rules != role.rules) {
+        if before.is_some_and(|before| before.rules != role.rules || has_new_limits) {
             self.revoke(RevokedAccess::Recheck(space, None));
         }
         Ok(())
@@ -550,6 +603,7 @@ impl Editor {
         check_custom(&space, name)?;
         let own = self.catalog.space_access(space)?;
         let role = own.roles.remove(name).ok_or(Conflict::NotFound)?;
+        own.role_limits.remove(name);
         self.catalog.access.reservations.remove(space, &role.rules);
         if let Some((by, ..)) = self.holders(&space, name).next() {
             return Err(Conflict::RoleInUse { by });
@@ -581,6 +635,7 @@ impl Editor {
         (id, name): (ResourceId, &Arc<str>),
         expected: Option<LogPosition>,
         settings: &IssuerSettings,
+        options: &IssuerOptions,
     ) -> Result<(), Conflict> {
         let before = self
             .catalog
@@ -599,21 +654,27 @@ impl Editor {
             settings: settings.clone(),
             fetched_keys: Vec::new(),
             crl_next_update: None,
+            options: options.clone(),
         };
         match before {
             None if self.catalog.issuer(&space, &id).is_some() => return Err(Conflict::IdTaken),
             None => {}
-            Some(before) if before.settings == *settings => return Ok(()),
+            Some(before) if before.settings == *settings && before.options == *options => {
+                return Ok(());
+            }
             Some(before) => {
                 issuer = Issuer {
                     version: self.version,
                     settings: issuer.settings,
+                    options: issuer.options,
                     ..(*before).clone()
                 };
                 if settings.jwks_url() != before.settings.jwks_url() {
                     issuer.fetched_keys.clear();
                 }
-                if !settings.keeps_logins_of(&before.settings) {
+                if !settings.keeps_logins_of(&before.settings)
+                    || !options.keeps_logins_of(&before.options)
+                {
                     issuer.revision = issuer.revision.wrapping_add(1);
                     self.revoke(RevokedAccess::Recheck(space, None));
                 }

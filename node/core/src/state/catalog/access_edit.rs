@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{LogPosition, ResourceId, SpaceId},
     state::catalog::{
-        IdentitySettings, IssuerSettings, JwtKey, LoginRoute, Password, RouteKey, SerialHash,
-        UserRole,
+        IdentitySettings, IssuerOptions, IssuerSettings, JwtKey, LoginRoute, Password, RouteKey,
+        SerialHash, UserLimits, UserRole,
     },
     time::WallTime,
 };
@@ -84,6 +84,21 @@ pub enum AccessEdit {
     DeleteRoute {
         key: RouteKey,
     },
+    /// From feature level 8 on, as the next one. [`Self::SetRole`] removes the limits.
+    SetRoleWithLimits {
+        space: SpaceId,
+        role: UserRole,
+        limits: UserLimits,
+    },
+    /// [`Self::SetIssuer`] resets the options.
+    SetIssuerWithOptions {
+        space: SpaceId,
+        id: ResourceId,
+        name: Arc<str>,
+        expected: Option<LogPosition>,
+        settings: IssuerSettings,
+        options: IssuerOptions,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +112,45 @@ pub struct IdentityUpdate {
 }
 
 impl AccessEdit {
+    /// Needs feature level 8 only with limits.
+    pub fn set_role(space: SpaceId, role: UserRole, limits: UserLimits) -> Self {
+        if limits.is_empty() {
+            return Self::SetRole { space, role };
+        }
+        Self::SetRoleWithLimits {
+            space,
+            role,
+            limits,
+        }
+    }
+
+    /// Needs feature level 8 only with options.
+    pub fn set_issuer(
+        space: SpaceId,
+        (id, name): (ResourceId, Arc<str>),
+        expected: Option<LogPosition>,
+        settings: IssuerSettings,
+        options: IssuerOptions,
+    ) -> Self {
+        if options.is_default() {
+            return Self::SetIssuer {
+                space,
+                id,
+                name,
+                expected,
+                settings,
+            };
+        }
+        Self::SetIssuerWithOptions {
+            space,
+            id,
+            name,
+            expected,
+            settings,
+            options,
+        }
+    }
+
     /// How many bytes it takes in an entry.
     pub fn bytes(&self) -> usize {
         postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default())

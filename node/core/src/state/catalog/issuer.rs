@@ -27,6 +27,18 @@ pub struct Issuer {
     pub fetched_keys: Vec<JwtKey>,
     /// `nextUpdate` of the newest CRL.
     pub crl_next_update: Option<WallTime>,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub options: IssuerOptions,
+}
+
+/// The settings that need feature level 8.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuerOptions {
+    /// Refuses a login whose name or attribute contains `/`.
+    pub has_strict_attributes: bool,
+    /// The claim with the audience of a JWT, if it is not `aud`.
+    pub audience_claim: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +117,18 @@ impl fmt::Debug for JwksSource {
     /// Without the URL, which may contain a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JwksSource").finish_non_exhaustive()
+    }
+}
+
+impl IssuerOptions {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether every login that `earlier` accepted is still accepted.
+    pub(super) fn keeps_logins_of(&self, earlier: &Self) -> bool {
+        (earlier.has_strict_attributes || !self.has_strict_attributes)
+            && self.audience_claim == earlier.audience_claim
     }
 }
 

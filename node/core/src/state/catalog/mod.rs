@@ -34,6 +34,7 @@ mod rule;
 mod tokens;
 mod topic_form;
 mod topic_names;
+mod user_limits;
 
 pub use access_changes::{AccessChange, AccessRecord};
 pub use access_edit::{AccessEdit, IdentityUpdate};
@@ -48,7 +49,7 @@ pub use credential::{
 };
 pub use identity::{Identity, IdentitySettings, LoginRoute, RouteKey, UserRole};
 pub use issuer::{
-    CaTrust, Issuer, IssuerSettings, JwksSource, JwtKey, JwtKeyKind, JwtTrust, Trust,
+    CaTrust, Issuer, IssuerOptions, IssuerSettings, JwksSource, JwtKey, JwtKeyKind, JwtTrust, Trust,
 };
 pub use labels::check_label;
 pub use operations::{Operation, Operations};
@@ -63,6 +64,7 @@ pub use rule::{
 pub use tokens::{Grant, Role, ServiceAccount, Token, TokenHash, TokenParent, Tokens};
 pub use topic_form::TopicForm;
 pub use topic_names::TopicNames;
+pub use user_limits::UserLimits;
 
 /// The label of a registry or broker that says what becomes of messages for a full queue.
 pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";

@@ -7,7 +7,8 @@ use crate::{
     ids::{Actor, ClientId, Incarnation, Principal, SessionKey},
     state::catalog::{
         AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
-        IssuerSettings, LoginRoute, Password, RevokedAccess, RouteKey, SerialHash, Trust, UserRole,
+        IssuerOptions, IssuerSettings, LoginRoute, Password, RevokedAccess, RouteKey, SerialHash,
+        Trust, UserLimits, UserRole,
     },
 };
 
@@ -351,4 +352,77 @@ fn nothing_is_left_of_a_deleted_space() {
         (0, 0)
     );
     assert_eq!(catalog.login_named(&space(), "a"), None);
+}
+
+#[test]
+fn each_limit_comes_from_the_first_role_that_sets_it() {
+    let mut cluster = Cluster::new();
+    let role = |name: &str, max_connections, messages_per_second| {
+        let role = UserRole {
+            name: name.into(),
+            description: "".into(),
+            rules: Vec::new(),
+        };
+        let limits = UserLimits {
+            max_connections,
+            messages_per_second,
+            bytes_per_second: None,
+        };
+        AccessEdit::set_role(space(), role, limits)
+    };
+    let limits = |cluster: &Cluster| {
+        let limits = cluster
+            .log
+            .replica
+            .catalog()
+            .limits_of_roles(&space(), &["first", "second"]);
+        (limits.max_connections, limits.messages_per_second)
+    };
+    cluster.edit(role("first", Some(0), None)).unwrap();
+    cluster.edit(role("second", Some(2), Some(10))).unwrap();
+    assert_eq!(limits(&cluster), (Some(0), Some(10)));
+    assert_eq!(
+        cluster.edit(role("second", Some(2), Some(10))),
+        Ok(Vec::new())
+    );
+    let recheck = vec![RevokedAccess::Recheck(space(), None)];
+    assert_eq!(cluster.edit(role("first", None, None)), Ok(recheck));
+    assert_eq!(limits(&cluster), (Some(2), Some(10)));
+    let name = "second".into();
+    cluster
+        .edit(AccessEdit::DeleteRole {
+            space: space(),
+            name,
+        })
+        .unwrap();
+    assert_eq!(limits(&cluster), (None, None));
+}
+
+#[test]
+fn only_stricter_options_of_an_issuer_invalidate_its_logins() {
+    let mut cluster = Cluster::new();
+    cluster.set_issuer(&["one"]);
+    let lenient = cluster.enroll("a", "north", 1).unwrap();
+    let issuer = cluster
+        .log
+        .replica
+        .catalog()
+        .issuer(&space(), &id("issuer"));
+    let settings = issuer.unwrap().settings.clone();
+    let options = IssuerOptions {
+        has_strict_attributes: true,
+        audience_claim: None,
+    };
+    let edit = AccessEdit::set_issuer(
+        space(),
+        (id("issuer"), "ca".into()),
+        None,
+        settings,
+        options,
+    );
+    cluster.edit(edit).unwrap();
+    assert!(!cluster.admits("a", lenient));
+    let strict = cluster.enroll("a", "north", 1).unwrap();
+    cluster.set_issuer(&["one"]);
+    assert!(cluster.admits("a", strict));
 }

@@ -6,11 +6,11 @@ use mainstay_core::{
     ids::SpaceId,
     limits::ISSUER_REVOCATIONS,
     state::{
-        catalog::{AccessEdit, CaTrust, Change, Edit, Issuer, SerialHash, Trust},
+        catalog::{AccessEdit, CaTrust, Catalog, Change, Edit, Issuer, SerialHash, Trust},
         replica::{Outcome, Replica},
     },
 };
-use mainstay_files::pem;
+use mainstay_files::{ca_limits, pem};
 use mainstay_proto::{
     mainstay::v1::{
         CertificateTrust, ListRevokedCertificatesRequest, ListRevokedCertificatesResponse,
@@ -32,7 +32,7 @@ use crate::{
         },
         identity::rights::Action,
     },
-    mqtt::auth::ca::{self, CertificateField, Revocations},
+    mqtt::auth::ca::{self, CertificateField, RevocationCheck, Revocations},
 };
 
 pub(super) const DEFAULT_LOGIN_FIELD: &str = "cn";
@@ -61,6 +61,18 @@ pub(super) fn message(stored: &CaTrust) -> CertificateTrust {
         certificates: pem::write_certificates(&stored.certificates),
         ignore_dates: stored.ignores_dates,
     }
+}
+
+pub(super) fn warnings(catalog: &Catalog, space: SpaceId, trust: &CaTrust) -> Vec<String> {
+    let revocations = RevocationCheck::of_space(catalog, space);
+    let revoked = (1..)
+        .zip(&trust.certificates)
+        .filter(|(_, der)| revocations.refuses_ca(der));
+    let mut warnings = ca_limits::warnings(&trust.certificates);
+    warnings.extend(revoked.map(|(number, _)| {
+        format!("CA certificate {number} or a CA above it is revoked: every certificate below it is refused")
+    }));
+    warnings
 }
 
 /// A large CRL takes several edits, of which the last has the operation. After a failure the request can be repeated.

@@ -5,7 +5,8 @@ use mainstay_core::{
     ids::{LogPosition, SpaceId},
     state::{
         catalog::{
-            AccessEdit, Catalog, Edit, Issuer, IssuerSettings, Operation as StoredOperation, Trust,
+            AccessEdit, Catalog, Edit, Issuer, IssuerOptions, IssuerSettings,
+            Operation as StoredOperation, Trust,
         },
         replica::Replica,
     },
@@ -82,6 +83,23 @@ pub(crate) fn issuer_settings(
     })
 }
 
+pub(crate) fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
+    let audience_claim = match &spec.trust {
+        Some(issuer_spec::Trust::Jwt(requested)) => jwt::audience_claim(requested)?,
+        _ => None,
+    };
+    if audience_claim.is_some() {
+        lookup::check_release_0_4(state, "jwt.audience_claim")?;
+    }
+    if spec.strict_attributes {
+        lookup::check_release_0_4(state, "strict_attributes")?;
+    }
+    Ok(IssuerOptions {
+        has_strict_attributes: spec.strict_attributes,
+        audience_claim,
+    })
+}
+
 fn check_for_devices(space: SpaceId, spec: &IssuerSpec) -> Result<(), Status> {
     if matches!(space, SpaceId::Broker(_)) {
         return Err(invalid("devices", "a broker has no devices, only users"));
@@ -135,6 +153,8 @@ pub(super) async fn set(
         issuer_settings(space, spec, stored, is_admin, &policy)
             .map_err(|error| within("spec", &error))
     };
+    let options =
+        |state: &Replica| issuer_options(state, spec).map_err(|error| within("spec", &error));
     let compare = |state: &Replica, kept: &StoredOperation| {
         let made: proto::Issuer = repeated_request::response(kept)?;
         let (space, _) = lookup::space(caller, state, Action::Change, id)?;
@@ -147,7 +167,7 @@ pub(super) async fn set(
             ("name", made.name == name),
             (
                 "spec",
-                has_same_trust && made.spec == Some(spec_message(&wanted)),
+                has_same_trust && made.spec == Some(spec_message(&wanted, &options(state)?)),
             ),
         ]))
     };
@@ -155,9 +175,9 @@ pub(super) async fn set(
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
         let stored = lookup::issuer_named(state, space, name).map(|one| &**one);
-        let settings = settings(space, stored)?;
+        let (settings, options) = (settings(space, stored)?, options(state)?);
         let issuer = match stored {
-            Some(stored) => replaced(stored, settings),
+            Some(stored) => replaced(stored, settings, options),
             None => Issuer {
                 id: new_id()?,
                 name: name.into(),
@@ -167,16 +187,17 @@ pub(super) async fn set(
                 settings,
                 fetched_keys: Vec::new(),
                 crl_next_update: None,
+                options,
             },
         };
         let response = to_proto::any(&message(state.catalog(), space, &issuer));
-        let edit = AccessEdit::SetIssuer {
+        let edit = AccessEdit::set_issuer(
             space,
-            id: issuer.id,
-            name: issuer.name,
-            expected: stored.map(|stored| stored.version),
-            settings: issuer.settings,
-        };
+            (issuer.id, issuer.name),
+            stored.map(|stored| stored.version),
+            issuer.settings,
+            issuer.options,
+        );
         let change = PlannedChange {
             edit: Edit::Access(Box::new(edit)),
             part: name.to_owned(),
@@ -214,10 +235,11 @@ pub(super) async fn delete(
 }
 
 /// As apply will store it, for the response.
-fn replaced(stored: &Issuer, settings: IssuerSettings) -> Issuer {
+fn replaced(stored: &Issuer, settings: IssuerSettings, options: IssuerOptions) -> Issuer {
     let url = |settings: &IssuerSettings| settings.jwks().map(|jwks| jwks.url.clone());
     let mut issuer = Issuer {
         settings,
+        options,
         ..stored.clone()
     };
     if url(&issuer.settings) != url(&stored.settings) {
@@ -235,25 +257,32 @@ fn message(catalog: &Catalog, space: SpaceId, issuer: &Issuer) -> proto::Issuer 
         space_id: space.id().to_string(),
         created_at: Some(to_proto::time(issuer.created_at)),
         name: issuer.name.to_string(),
-        spec: Some(spec_message(&issuer.settings)),
+        spec: Some(spec_message(&issuer.settings, &issuer.options)),
         created_identities: catalog.created_by(&issuer.id).into(),
         revoked_certificates: i64::try_from(revoked).unwrap_or(i64::MAX),
         crl_next_update: issuer.crl_next_update.map(to_proto::time),
         jwks_key_ids: key_ids.collect(),
+        warnings: match &issuer.settings.trust {
+            Trust::Ca(trust) => ca::warnings(catalog, space, trust),
+            Trust::Jwt(_) => Vec::new(),
+        },
     }
 }
 
-fn spec_message(settings: &IssuerSettings) -> IssuerSpec {
+fn spec_message(settings: &IssuerSettings, options: &IssuerOptions) -> IssuerSpec {
     IssuerSpec {
         description: settings.description.to_string(),
         trust: Some(match &settings.trust {
             Trust::Ca(trust) => issuer_spec::Trust::Ca(ca::message(trust)),
-            Trust::Jwt(trust) => issuer_spec::Trust::Jwt(jwt::message(trust)),
+            Trust::Jwt(trust) => {
+                issuer_spec::Trust::Jwt(jwt::message(trust, options.audience_claim.as_deref()))
+            }
         }),
         login_field: settings.login_field.to_string(),
         attribute_fields: to_proto::labels(&settings.attribute_fields),
         devices: settings.is_for_devices,
         create_limit: settings.create_limit.into(),
         roles: messages::names(&settings.roles),
+        strict_attributes: options.has_strict_attributes,
     }
 }

@@ -12,7 +12,7 @@ use mainstay_targets::{
 };
 use tonic::Status;
 
-use crate::mqtt::auth::jwt::keys;
+use crate::mqtt::auth::jwt::{AUDIENCE_CLAIM, keys};
 
 pub(super) const DEFAULT_LOGIN_FIELD: &str = "sub";
 /// As many as a request may have, so that a response can be sent back.
@@ -72,7 +72,23 @@ pub(super) fn trust(
     })
 }
 
-pub(super) fn message(stored: &JwtTrust) -> proto::JwtTrust {
+/// `None` for the standard claim.
+pub(super) fn audience_claim(requested: &proto::JwtTrust) -> Result<Option<Arc<str>>, Status> {
+    let claim = requested.audience_claim.as_str();
+    if claim.is_empty() || claim == AUDIENCE_CLAIM {
+        return Ok(None);
+    }
+    check_field(claim).map_err(|problem| invalid("audience_claim", problem))?;
+    if requested.audience.is_empty() {
+        return Err(invalid(
+            "audience_claim",
+            "it needs audience, the value that the claim must have",
+        ));
+    }
+    Ok(Some(claim.into()))
+}
+
+pub(super) fn message(stored: &JwtTrust, audience_claim: Option<&str>) -> proto::JwtTrust {
     let key = |key: &JwtKey| proto::JwtKey {
         id: key.id.to_string(),
         material: Some(match key.kind {
@@ -87,6 +103,7 @@ pub(super) fn message(stored: &JwtTrust) -> proto::JwtTrust {
         jwks_ca: jwks.map(|jwks| jwks.ca.to_string()).unwrap_or_default(),
         issuer: stored.issuer.to_string(),
         audience: stored.audience.to_string(),
+        audience_claim: audience_claim.unwrap_or_default().to_owned(),
         jwks_restricted: jwks.is_some_and(|jwks| !jwks.is_trusted),
     }
 }

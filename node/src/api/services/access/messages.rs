@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction, UserRole},
+    state::catalog::{
+        Catalog, Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction, UserLimits, UserRole,
+    },
 };
 use mainstay_proto::mainstay::v1::{
     self as proto,
@@ -13,16 +15,17 @@ use mainstay_proto::mainstay::v1::{
 
 use crate::api::context::to_proto;
 
-pub(super) fn user(resource: &Resource, identity: &Identity) -> proto::User {
+pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) -> proto::User {
     let passwords = resource.passwords.iter().map(|one| proto::UserPassword {
         id: one.id.to_string(),
         created_at: Some(to_proto::time(one.created_at)),
         hash: String::new(),
     });
     let settings = &identity.settings;
+    let space = resource.principal().space;
     proto::User {
         id: resource.id.to_string(),
-        space_id: resource.principal().space.id().to_string(),
+        space_id: space.id().to_string(),
         created_at: Some(to_proto::time(resource.created_at)),
         name: settings.login.to_string(),
         description: resource.settings.description.to_string(),
@@ -31,6 +34,7 @@ pub(super) fn user(resource: &Resource, identity: &Identity) -> proto::User {
         attributes: to_proto::labels(&settings.attributes),
         disabled: settings.is_disabled,
         passwords: passwords.collect(),
+        limits: limits(catalog.limits_of_roles(&space, &settings.roles)),
         issuer_id: issuer_id(identity),
     }
 }
@@ -44,14 +48,23 @@ pub(super) fn device_login(device: ResourceId, identity: &Identity) -> proto::De
     }
 }
 
-pub(super) fn role(space: SpaceId, role: &UserRole) -> proto::Role {
+pub(super) fn role(space: SpaceId, role: &UserRole, role_limits: UserLimits) -> proto::Role {
     let built_in = UserRole::built_in(&space);
     proto::Role {
         name: role.name.to_string(),
         description: role.description.to_string(),
         rules: role.rules.iter().map(rule).collect(),
         built_in: built_in.iter().any(|one| one.name == role.name),
+        limits: limits(role_limits),
     }
+}
+
+fn limits(limits: UserLimits) -> Option<proto::UserLimits> {
+    (!limits.is_empty()).then(|| proto::UserLimits {
+        max_connections: limits.max_connections.map(i64::from),
+        messages_per_second: limits.messages_per_second.map(i64::from),
+        bytes_per_second: limits.bytes_per_second.map(i64::from),
+    })
 }
 
 pub(super) fn rule(rule: &Rule) -> proto::Rule {

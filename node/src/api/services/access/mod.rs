@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status};
 pub(crate) use self::{
     ca::{SERIALS_PER_EDIT, additions as new_revocations},
     fields::check_no_prefix,
-    issuers::issuer_settings,
+    issuers::{issuer_options, issuer_settings},
     lookup::check_level,
     new_user::NewUser,
     roles::role,

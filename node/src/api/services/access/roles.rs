@@ -1,7 +1,7 @@
 //! The roles of a registry or broker. Their operations belong to it, and name the role in their metadata.
 
 use mainstay_core::state::{
-    catalog::{AccessEdit, Edit, Operation as StoredOperation, UserRole},
+    catalog::{AccessEdit, Edit, Operation as StoredOperation, UserLimits, UserRole},
     replica::Replica,
 };
 use mainstay_proto::{
@@ -27,12 +27,29 @@ use crate::api::{
     services::access::{fields, lookup, messages},
 };
 
-pub(crate) fn role(request: &SetRoleRequest) -> Result<UserRole, Status> {
-    Ok(UserRole {
+pub(crate) fn role(
+    state: &Replica,
+    request: &SetRoleRequest,
+) -> Result<(UserRole, UserLimits), Status> {
+    let requested = request.limits.unwrap_or_default();
+    let limit = |value: Option<i64>| {
+        let value = value.map(u32::try_from).transpose();
+        value.map_err(|error| fields::invalid("limits", error))
+    };
+    let limits = UserLimits {
+        max_connections: limit(requested.max_connections)?,
+        messages_per_second: limit(requested.messages_per_second)?,
+        bytes_per_second: limit(requested.bytes_per_second)?,
+    };
+    if !limits.is_empty() {
+        lookup::check_release_0_4(state, "limits")?;
+    }
+    let role = UserRole {
         name: request.name.as_str().into(),
         description: request.description.as_str().into(),
         rules: fields::rules(&request.rules)?,
-    })
+    };
+    Ok((role, limits))
 }
 
 pub(super) fn get(
@@ -43,7 +60,8 @@ pub(super) fn get(
     let (space, _) = lookup::space(caller, state, Action::Read, &request.space_id)?;
     let role = state.catalog().role(&space, &request.name);
     let role = role.ok_or_else(|| lookup::missing(space, "role", &request.name))?;
-    Ok(messages::role(space, role))
+    let limits = state.catalog().role_limits(&space, &role.name);
+    Ok(messages::role(space, role, limits))
 }
 
 pub(super) fn list(
@@ -68,7 +86,9 @@ pub(super) fn list(
     let entries = |after: Option<Vec<u8>>| {
         let roles = state.catalog().roles(&space);
         let later = roles.filter(move |role| Some(position(&role.name)) > after);
-        later.map(|role| messages::role(space, role))
+        later.map(|role| {
+            messages::role(space, role, state.catalog().role_limits(&space, &role.name))
+        })
     };
     let (roles, next_page_token) = page.read(
         |position| Ok(position.to_vec()),
@@ -95,15 +115,19 @@ pub(super) async fn set(
             ("name", made.name == request.name),
             ("description", made.description == request.description),
             ("rules", made.rules == request.rules),
+            (
+                "limits",
+                made.limits.unwrap_or_default() == request.limits.unwrap_or_default(),
+            ),
         ]))
     };
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
-        let role = role(request)?;
+        let (role, limits) = role(state, request)?;
         let change = PlannedChange {
             part: request.name.clone(),
-            response: to_proto::any(&messages::role(space, &role)),
-            edit: Edit::Access(Box::new(AccessEdit::SetRole { space, role })),
+            response: to_proto::any(&messages::role(space, &role, limits)),
+            edit: Edit::Access(Box::new(AccessEdit::set_role(space, role, limits))),
         };
         Ok((space.id(), folder, change))
     };

@@ -48,7 +48,11 @@ pub(super) fn get(
     id: &str,
 ) -> Result<User, Status> {
     let (user, _) = lookup::resource(caller, state, Action::Read, ResourceKind::User, id)?;
-    Ok(messages::user(user, identity(state.catalog(), user)?))
+    Ok(messages::user(
+        state.catalog(),
+        user,
+        identity(state.catalog(), user)?,
+    ))
 }
 
 pub(super) fn list(
@@ -68,7 +72,7 @@ pub(super) fn list(
     }
     let (catalog, parent) = (state.catalog(), ResourceParent::User(space));
     let message = |user: &Arc<Resource>| {
-        let mut message = messages::user(user, catalog.identity(&user.id)?);
+        let mut message = messages::user(catalog, user, catalog.identity(&user.id)?);
         if request.with_password_hashes {
             for (shown, stored) in message.passwords.iter_mut().zip(&user.passwords) {
                 shown.hash = stored.phc.to_string();
@@ -182,7 +186,11 @@ pub(super) async fn create(
             space,
             user: identity_update(&user, &identity),
         };
-        Ok((user.id, folder.clone(), planned(edit, &user, &identity)))
+        Ok((
+            user.id,
+            folder.clone(),
+            planned(state, edit, &user, &identity),
+        ))
     };
     context
         .write_at(caller, None, Some(now), compare, plan)
@@ -233,7 +241,7 @@ pub(super) async fn update(
             update: identity_update(&user, &identity),
             expected: Some(stored.version),
         };
-        Ok((user.id, folder, planned(edit, &user, &identity)))
+        Ok((user.id, folder, planned(state, edit, &user, &identity)))
     };
     context.write(caller, Some(id), compare, plan).await
 }
@@ -281,11 +289,16 @@ fn identity_update(user: &Resource, identity: &Identity) -> IdentityUpdate {
     }
 }
 
-fn planned(edit: AccessEdit, user: &Resource, identity: &Identity) -> PlannedChange {
+fn planned(
+    state: &Replica,
+    edit: AccessEdit,
+    user: &Resource,
+    identity: &Identity,
+) -> PlannedChange {
     PlannedChange {
         edit: Edit::Access(Box::new(edit)),
         part: String::new(),
-        response: to_proto::any(&messages::user(user, identity)),
+        response: to_proto::any(&messages::user(state.catalog(), user, identity)),
     }
 }
 

@@ -8,7 +8,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 
-use super::{CaRefusal, Revocations, chain::ChainValidator, signed::serial_hash};
+use super::{CaRefusal, RevocationCheck, Revocations, chain::ChainValidator, signed::serial_hash};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -66,11 +66,11 @@ fn the_serial_hash_is_stable_and_ignores_padding() {
 #[test]
 fn a_damaged_certificate_is_refused() {
     let (trust, leaf, _) = pki();
-    let none_revoked = |_: &SerialHash| false;
+    let none_revoked = RevocationCheck::new(|_| false, Vec::new());
     let validator = ChainValidator::new(&trust, &none_revoked);
     assert_eq!(
         validator.validate(&[CertificateDer::from(&leaf[..])], NOW),
-        Ok(())
+        Ok(Vec::new())
     );
     assert_eq!(validator.validate(&[], NOW), Err(CaRefusal::Untrusted));
     for der in damaged(&leaf) {
@@ -82,8 +82,8 @@ fn a_damaged_certificate_is_refused() {
 fn a_damaged_crl_is_refused() {
     let (trust, leaf, crl) = pki();
     let revoked = Revocations::read(&crl, &trust).unwrap().serials;
-    let is_revoked = |hash: &SerialHash| revoked.contains(hash);
-    let result = ChainValidator::new(&trust, &is_revoked).validate(&[leaf.into()], NOW);
+    let revocations = RevocationCheck::new(|hash| revoked.contains(hash), Vec::new());
+    let result = ChainValidator::new(&trust, &revocations).validate(&[leaf.into()], NOW);
     assert_eq!(result, Err(CaRefusal::Revoked));
     for der in damaged(&crl) {
         assert!(Revocations::read(&der, &trust).is_err(), "{der:x?}");

@@ -10,7 +10,10 @@ use mainstay_core::{
 use mainstay_files::x509::Fields;
 use rustls::pki_types::CertificateDer;
 
-use super::{chain::ChainValidator, field, refusal::CaRefusal, signed::serial_hash};
+use super::{
+    chain::ChainValidator, field, refusal::CaRefusal, revocation::RevocationCheck,
+    signed::serial_hash,
+};
 use crate::mqtt::auth::issued::{IssuedLogin, Proof};
 
 /// `chain` begins with the client's certificate, whose key the handshake must have proven.
@@ -26,17 +29,20 @@ pub fn verify(
     chain: &[CertificateDer<'_>],
     now: WallTime,
 ) -> Result<IssuedLogin, CaRefusal> {
-    let is_revoked = |hash: &SerialHash| catalog.is_revoked_in(space, hash);
-    let mut accepting = Vec::new();
+    let revocations = RevocationCheck::of_space(catalog, *space);
+    let (mut accepting, mut signers) = (Vec::new(), Vec::new());
     let mut refusal = CaRefusal::Untrusted;
     for issuer in catalog.issuers(space) {
         let Trust::Ca(trust) = &issuer.settings.trust else {
             continue;
         };
-        match ChainValidator::new(trust, &is_revoked)
+        match ChainValidator::new(trust, &revocations)
             .validate(chain, now.0.div_euclid(1_000_000_000))
         {
-            Ok(()) => accepting.push(issuer),
+            Ok(above) => {
+                accepting.push(issuer);
+                signers.extend(above);
+            }
             Err(CaRefusal::Revoked) => return Err(CaRefusal::Revoked),
             Err(CaRefusal::Untrusted) => {}
             Err(other) => refusal = other,
@@ -45,10 +51,16 @@ pub fn verify(
     let issuer = accepting.into_iter().min_by(|a, b| a.name.cmp(&b.name));
     let leaf = chain.first().and_then(|der| Fields::of(der));
     let (issuer, leaf) = issuer.zip(leaf).ok_or(refusal)?;
-    identify(issuer, &leaf)
+    signers.sort_unstable();
+    signers.dedup();
+    identify(issuer, &leaf, signers)
 }
 
-fn identify(issuer: &Arc<Issuer>, leaf: &Fields<'_>) -> Result<IssuedLogin, CaRefusal> {
+fn identify(
+    issuer: &Arc<Issuer>,
+    leaf: &Fields<'_>,
+    signers: Vec<SerialHash>,
+) -> Result<IssuedLogin, CaRefusal> {
     let attributes = issuer.settings.attribute_fields.iter();
     let attributes =
         attributes.map(|(name, from)| Ok((name.clone(), Arc::from(field::value(leaf, from)?))));
@@ -57,5 +69,6 @@ fn identify(issuer: &Arc<Issuer>, leaf: &Fields<'_>) -> Result<IssuedLogin, CaRe
         login: field::value(leaf, &issuer.settings.login_field)?,
         attributes: attributes.collect::<Result<_, CaRefusal>>()?,
         proof: Proof::Certificate(serial_hash(leaf.issuer, leaf.serial)),
+        signers,
     })
 }

@@ -8,6 +8,7 @@ mod crl;
 mod field;
 mod login;
 mod refusal;
+mod revocation;
 mod signed;
 mod trusted;
 
@@ -18,4 +19,5 @@ pub use crl::{InvalidCrl, Revocations};
 pub use field::{CertificateField, UnknownField};
 pub use login::verify;
 pub use refusal::CaRefusal;
+pub(crate) use revocation::RevocationCheck;
 pub use trusted::{InvalidCa, read_trusted};

@@ -15,6 +15,8 @@ use crate::{
     runtime::jwt::{Audiences, SKEW, Seconds},
 };
 
+/// Unless the issuer names another claim.
+pub const AUDIENCE_CLAIM: &str = "aud";
 const SECOND: i64 = 1_000_000_000;
 
 #[derive(Deserialize)]
@@ -35,7 +37,8 @@ impl Claims {
         trust: &JwtTrust,
         now: WallTime,
     ) -> Result<IssuedLogin, JwtRefusal> {
-        self.check_audience(&trust.audience)?;
+        let claim = issuer.options.audience_claim.as_deref();
+        self.check_audience(claim.unwrap_or(AUDIENCE_CLAIM), &trust.audience)?;
         let expires_at = self.check_times(now)?;
         let settings = &issuer.settings;
         let login = self.text(&settings.login_field)?;
@@ -52,17 +55,21 @@ impl Claims {
             login,
             attributes: attributes.collect::<Result<_, _>>()?,
             proof: Proof::Token { expires_at },
+            signers: Vec::new(),
         })
     }
 
-    fn check_audience(&self, expected: &Arc<str>) -> Result<(), JwtRefusal> {
-        let found = self.0.get("aud");
+    fn check_audience(&self, claim: &str, expected: &Arc<str>) -> Result<(), JwtRefusal> {
+        let found = self.find(claim);
         let found = found.and_then(|found| Audiences::deserialize(found).ok());
         let has = |found: Audiences| found.as_slice().iter().any(|one| **one == **expected);
         if expected.is_empty() || found.is_some_and(has) {
             return Ok(());
         }
-        Err(JwtRefusal::Audience(Arc::clone(expected)))
+        Err(JwtRefusal::Audience {
+            claim: claim.into(),
+            expected: Arc::clone(expected),
+        })
     }
 
     /// Returns the expiry. It has no tolerance for skew: the connection ends then, and the token must not log in again.
@@ -86,13 +93,12 @@ impl Claims {
     }
 
     /// A claim with exactly this name comes before a path, since namespaced claims are URLs with dots.
+    fn find(&self, name: &str) -> Option<&Value> {
+        self.0.get(name).or_else(|| nested(&self.0, name))
+    }
+
     fn text(&self, name: &str) -> Result<String, JwtRefusal> {
-        let nested = || {
-            let (first, rest) = name.split_once('.')?;
-            let mut members = rest.split('.');
-            members.try_fold(self.0.get(first)?, |value, member| value.get(member))
-        };
-        match self.0.get(name).or_else(nested) {
+        match self.find(name) {
             Some(Value::String(text)) => Ok(text.clone()),
             Some(Value::Bool(value)) => Ok(value.to_string()),
             // A larger number is rounded, so that two could give the same text.
@@ -100,6 +106,14 @@ impl Claims {
             _ => Err(invalid(name, "a string, an integer or a boolean")),
         }
     }
+}
+
+/// Any dot may end a name, as the second one does in `kubernetes.io.namespace`. Shorter names are tried first.
+fn nested<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    path.match_indices('.').find_map(|(dot, _)| {
+        let (inner, rest) = (object.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
+        nested(inner, rest).or_else(|| inner.get(rest))
+    })
 }
 
 fn invalid(name: &str, expected: &'static str) -> JwtRefusal {

@@ -17,5 +17,6 @@ mod verifier;
 #[cfg(test)]
 mod schedule_test;
 
+pub use claims::AUDIENCE_CLAIM;
 pub use refusal::JwtRefusal;
 pub use verifier::{JwtVerifier, is_token};

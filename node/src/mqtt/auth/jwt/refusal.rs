@@ -35,8 +35,8 @@ pub enum JwtRefusal {
     Expired(WallTime),
     #[error("the claim nbf is more than {SKEW} s ahead of this node's clock")]
     NotYetValid,
-    #[error("the claim aud does not contain {0:?}")]
-    Audience(Arc<str>),
+    #[error("the claim {claim} does not contain {expected:?}")]
+    Audience { claim: Arc<str>, expected: Arc<str> },
     #[error("the claim {name} is missing or invalid; expected {expected}")]
     Claim {
         name: Arc<str>,
@@ -52,7 +52,7 @@ impl JwtRefusal {
             Self::UnknownKey { .. } => 1,
             Self::NotFetched(_) | Self::Signature => 2,
             Self::TooManyKeys => 3,
-            Self::Audience(_) => 4,
+            Self::Audience { .. } => 4,
             Self::Expired(_) | Self::NotYetValid | Self::Claim { .. } => 5,
         };
         if stage(&other) > stage(&self) {

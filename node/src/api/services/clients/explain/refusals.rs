@@ -79,6 +79,11 @@ fn refused_connection(subject: &Subject<'_>, kind: LineKind) -> Option<Finding> 
             "a connection was refused at the limit of connections per registry or broker",
             "limits.space_connections",
         ),
+        LineKind::ConnectionLimit(ConnectionLimit::User) => (
+            "connection_limit",
+            "a connection was refused at the limit of connections per user",
+            "--max-connections of its role",
+        ),
         LineKind::SessionLimit => (
             "session_limit",
             "a connection was refused at the limit of persistent sessions",
@@ -186,7 +191,7 @@ fn refused_packet(subject: &Subject<'_>, kind: LineKind) -> Option<Finding> {
             Severity::Warning,
             "throttled",
             "it was slowed down by a rate limit",
-            "Find the busiest clients with `mainstay top`, or raise the per-second settings in [limits].",
+            "Find the busiest clients with `mainstay top`, or raise the per-second settings in [limits] or in the user's role.",
         ),
         _ => return None,
     })

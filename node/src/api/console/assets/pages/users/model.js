@@ -17,6 +17,7 @@ import { href } from "../resources/kinds.js";
  * @property {string[]} [roles]
  * @property {Record<string, string>} [attributes]
  * @property {boolean} [disabled]
+ * @property {{maxConnections?: string, messagesPerSecond?: string, bytesPerSecond?: string}} [limits] From its roles.
  * @property {{id: string, createdAt?: string}[]} [passwords]
  */
 /** @typedef {{name: string, description?: string, rules?: Rule[]}} Role */

@@ -3,7 +3,7 @@
 import { path, send, withQuery } from "../../app/api.js";
 import { can } from "../../app/session.js";
 import { button, copyable } from "../../ui/button.js";
-import { capitalize, dateTime, NONE, words } from "../../ui/format.js";
+import { byteRate, capitalize, dateTime, NONE, plural, words } from "../../ui/format.js";
 import { badge, card, code, columns, facts, pageHeader } from "../../ui/layout.js";
 import { codeLines, pairLines } from "../../ui/lines.js";
 import { table } from "../../ui/table.js";
@@ -62,6 +62,7 @@ function overview(page, space, user) {
   const details = facts([
     ["ID", copyable(user.id, "Copy the ID")],
     ["Roles", user.roles?.join(", ")],
+    ["Limits per node", limitsText(user)],
     ["Attributes", codeLines(pairLines(user.attributes))],
     ["Created", dateTime(user.createdAt)],
   ]);
@@ -71,6 +72,13 @@ function overview(page, space, user) {
     card({ title: "Clients" }, clientsTable(page, () => ({ principalId: user.id })).element),
     columns(card({ title: "Details" }, details), user.name && connectCard(userLogin(space, user), [["Without the prefix", alone]])),
   ];
+}
+
+/** @param {User} user */
+function limitsText({ limits = {} }) {
+  const [connections, messages, bytes] = [limits.maxConnections, limits.messagesPerSecond, limits.bytesPerSecond].map(Number);
+  const parts = [connections && plural(connections, "connection"), messages && `${plural(messages, "message")}/s`, bytes && byteRate(bytes)];
+  return parts.filter(Boolean).join(", ");
 }
 
 /**
