@@ -6,9 +6,12 @@ use mainstay_core::state::{
     replica::{Command, FeatureLevel},
 };
 use mainstay_proto::mainstay::v1::{
-    CreateUserRequest, GetUserRequest, ImportUsersRequest, ListUsersRequest, SetIssuerRequest,
-    SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UpdateUserRequest, User, UserLimits,
-    UserSpec, access_service_server::AccessService, issuer_spec::Trust,
+    CreateUserRequest, GetUserRequest, ImportUsersRequest, ListUsersRequest, Rule,
+    SetIssuerRequest, SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UpdateUserRequest,
+    User, UserLimits, UserSpec,
+    access_service_server::AccessService,
+    issuer_spec::Trust,
+    rule::{Action, Effect},
 };
 use tonic::Code;
 
@@ -156,6 +159,63 @@ async fn limits_and_issuer_options_need_feature_level_8() {
     node.cluster.raise_level();
     set_role(Some(2)).await.unwrap();
     set_issuer(true, "client_id").await.unwrap();
+}
+
+#[tokio::test]
+async fn join_rules_need_feature_level_8() {
+    let (s, access, space_id) = setup().await;
+    let node = &s.node;
+    for level in (2..=FeatureLevel::MQTT5.0).map(FeatureLevel) {
+        node.cluster.command(Command::RaiseLevel { level });
+    }
+    let created = access.create_user(node.ask(create(&space_id))).await;
+    let rules = vec![Rule {
+        effect: Effect::Deny.into(),
+        action: Action::Join.into(),
+        filter: "workers".to_owned(),
+    }];
+    let spec = |name| UserSpec {
+        rules: rules.clone(),
+        ..user(name, &[])
+    };
+    let role = SetRoleRequest {
+        space_id: space_id.clone(),
+        name: "role".to_owned(),
+        rules: rules.clone(),
+        ..Default::default()
+    };
+    let new = CreateUserRequest {
+        user: Some(spec("bob")),
+        ..create(&space_id)
+    };
+    let update = UpdateUserRequest {
+        user_id: response::<User>(created.unwrap().get_ref()).id,
+        user: Some(spec("ann")),
+        ..Default::default()
+    };
+    let list = ImportUsersRequest {
+        users: vec![spec("eve")],
+        ..import(&space_id)
+    };
+    let change_all = async || {
+        [
+            access.set_role(node.ask(role.clone())).await.map(drop),
+            access.create_user(node.ask(new.clone())).await.map(drop),
+            access.update_user(node.ask(update.clone())).await.map(drop),
+            access.import_users(node.ask(list.clone())).await.map(drop),
+        ]
+    };
+    for result in change_all().await {
+        refused(
+            result,
+            Code::FailedPrecondition,
+            &["rules[0].action", "feature level 8"],
+        );
+    }
+    node.cluster.raise_level();
+    for result in change_all().await {
+        result.unwrap();
+    }
 }
 
 #[tokio::test]

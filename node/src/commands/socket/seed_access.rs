@@ -398,7 +398,7 @@ impl Checker<'_> {
             disabled: user.disabled,
             passwords: Vec::from_iter(password.map(|value| NewPassword { value: Some(value) })),
         };
-        let checked = NewUser::check(&spec)?;
+        let checked = NewUser::check(self.state.level(), &spec)?;
         self.reader.check(&CreateUserRequest {
             space_id: self.id.to_string(),
             user: Some(spec),

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 use mainstay_core::{
     ids::SpaceId,
     protocol::login_text,
-    state::catalog::{Rule, RuleAction, RuleFilter, is_attribute_name},
+    state::{
+        catalog::{Rule, RuleAction, RuleFilter, is_attribute_name},
+        replica::FeatureLevel,
+    },
 };
 use mainstay_proto::mainstay::v1::{
     self as proto,
@@ -16,7 +19,7 @@ use mainstay_proto::mainstay::v1::{
 use prost_types::FieldMask;
 use tonic::Status;
 
-use crate::api::context::to_proto::quoted;
+use crate::api::{context::to_proto::quoted, services::access::lookup};
 
 pub(super) fn invalid(field: impl Display, problem: impl Display) -> Status {
     Status::invalid_argument(format!("{field}: {problem}"))
@@ -44,14 +47,16 @@ pub(crate) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> 
     }
 }
 
-pub(super) fn rules(requested: &[proto::Rule]) -> Result<Vec<Rule>, Status> {
+pub(super) fn rules(level: FeatureLevel, requested: &[proto::Rule]) -> Result<Vec<Rule>, Status> {
     let rules = requested.iter().enumerate();
     rules
-        .map(|(at, one)| rule(one).map_err(|error| within(format_args!("rules[{at}]"), &error)))
+        .map(|(at, one)| {
+            rule(level, one).map_err(|error| within(format_args!("rules[{at}]"), &error))
+        })
         .collect()
 }
 
-fn rule(requested: &proto::Rule) -> Result<Rule, Status> {
+fn rule(level: FeatureLevel, requested: &proto::Rule) -> Result<Rule, Status> {
     let is_allowed = match requested.effect() {
         Effect::Allow => true,
         Effect::Deny => false,
@@ -61,7 +66,10 @@ fn rule(requested: &proto::Rule) -> Result<Rule, Status> {
         Action::Publish => RuleAction::Publish,
         Action::Read => RuleAction::Read,
         Action::All => RuleAction::All,
-        Action::Join => RuleAction::Join,
+        Action::Join => {
+            lookup::check_release_0_4(level, "action")?;
+            RuleAction::Join
+        }
         Action::Unspecified => {
             return Err(invalid("action", "expected PUBLISH, READ, ALL or JOIN"));
         }

@@ -9,7 +9,7 @@ use mainstay_core::{
         catalog::{
             AccessEdit, Catalog, Change, Edit, IdentityUpdate, Password, Resource, ResourceParent,
         },
-        replica::{Outcome, Refusal},
+        replica::{FeatureLevel, Outcome, Refusal},
     },
     time::WallTime,
 };
@@ -64,7 +64,7 @@ async fn import(
     let (space, folder) = lookup::space(caller, &state, Action::Change, &request.space_id)?;
     audit.folders.insert(folder);
     let (catalog, now) = (state.catalog(), context.cluster().now());
-    let users = check(catalog, space, &request.users)?;
+    let users = check(catalog, state.level(), space, &request.users)?;
     let total = users.len();
     let created = users.iter().filter(|(_, old)| old.is_none()).count();
     let mut pending = Vec::new();
@@ -97,6 +97,7 @@ async fn import(
 /// Each user, with the one that it replaces.
 fn check<'a>(
     catalog: &'a Catalog,
+    level: FeatureLevel,
     space: SpaceId,
     specs: &[UserSpec],
 ) -> Result<Vec<(NewUser, Option<&'a Resource>)>, Status> {
@@ -104,7 +105,7 @@ fn check<'a>(
     let mut users = Vec::with_capacity(specs.len());
     for (at, spec) in specs.iter().enumerate() {
         let in_user = |error: Status| within(format_args!("users[{at}]"), &error);
-        let new = NewUser::check(spec).map_err(in_user)?;
+        let new = NewUser::check(level, spec).map_err(in_user)?;
         fields::check_no_prefix(space, &spec.name).map_err(in_user)?;
         if let Some(first) = positions.insert(&spec.name, at) {
             let problem = format!("{} is also the name of users[{first}]", quoted(&spec.name));

@@ -89,10 +89,10 @@ pub(crate) fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<Issue
         _ => None,
     };
     if audience_claim.is_some() {
-        lookup::check_release_0_4(state, "jwt.audience_claim")?;
+        lookup::check_release_0_4(state.level(), "jwt.audience_claim")?;
     }
     if spec.strict_attributes {
-        lookup::check_release_0_4(state, "strict_attributes")?;
+        lookup::check_release_0_4(state.level(), "strict_attributes")?;
     }
     Ok(IssuerOptions {
         has_strict_attributes: spec.strict_attributes,

@@ -75,15 +75,15 @@ pub(super) fn missing(space: SpaceId, what: &str, name: &str) -> Status {
 }
 
 /// For a setting that nodes of 0.3 cannot store.
-pub(super) fn check_release_0_4(state: &Replica, field: &str) -> Result<(), Status> {
-    if state.level() >= FeatureLevel::RELEASE_0_4 {
+pub(super) fn check_release_0_4(level: FeatureLevel, field: &str) -> Result<(), Status> {
+    if level >= FeatureLevel::RELEASE_0_4 {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
         "{field}: this setting needs feature level {}, and the cluster is at {}: upgrade all nodes, then run \
          `mainstay cluster finalize`",
         FeatureLevel::RELEASE_0_4.0,
-        state.level().0
+        level.0
     )))
 }
 

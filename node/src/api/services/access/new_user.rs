@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use mainstay_core::{
-    state::catalog::{IdentitySettings, IdentityUpdate, Resource},
+    state::{
+        catalog::{IdentitySettings, IdentityUpdate, Resource},
+        replica::FeatureLevel,
+    },
     time::WallTime,
 };
 use mainstay_proto::mainstay::v1::UserSpec;
@@ -29,7 +32,7 @@ pub(crate) struct NewUser {
 }
 
 impl NewUser {
-    pub(crate) fn check(spec: &UserSpec) -> Result<Self, Status> {
+    pub(crate) fn check(level: FeatureLevel, spec: &UserSpec) -> Result<Self, Status> {
         match (spec.anonymous, spec.name.is_empty()) {
             (true, false) => return Err(invalid("name", "the anonymous user has no name")),
             (false, true) => return Err(invalid("name", "required, unless anonymous is true")),
@@ -45,7 +48,7 @@ impl NewUser {
             settings: IdentitySettings {
                 login: spec.name.as_str().into(),
                 is_disabled: spec.disabled,
-                rules: fields::rules(&spec.rules)?,
+                rules: fields::rules(level, &spec.rules)?,
                 roles: fields::names(&spec.roles),
                 attributes: fields::attributes(&spec.attributes)?,
             },

@@ -42,12 +42,12 @@ pub(crate) fn role(
         bytes_per_second: limit(requested.bytes_per_second)?,
     };
     if !limits.is_empty() {
-        lookup::check_release_0_4(state, "limits")?;
+        lookup::check_release_0_4(state.level(), "limits")?;
     }
     let role = UserRole {
         name: request.name.as_str().into(),
         description: request.description.as_str().into(),
-        rules: fields::rules(&request.rules)?,
+        rules: fields::rules(state.level(), &request.rules)?,
     };
     Ok((role, limits))
 }

@@ -155,8 +155,8 @@ pub(super) async fn create(
     // First, so that a caller without permission does not make this node hash.
     let state = context.cluster().read().await?;
     let (space, folder) = lookup::space(caller, &state, Action::Change, &request.space_id)?;
+    let new = NewUser::check(state.level(), spec).map_err(|error| within("user", &error))?;
     drop(state);
-    let new = NewUser::check(spec).map_err(|error| within("user", &error))?;
     fields::check_no_prefix(space, &spec.name).map_err(|error| within("user", &error))?;
     let now = context.cluster().now();
     let mut user = Resource::new(new_id()?, ResourceParent::User(space), "");
@@ -232,7 +232,7 @@ pub(super) async fn update(
         let mut user = Resource::clone(stored);
         let mut identity = identity(state.catalog(), stored)?.clone();
         caller.set_name(&identity.settings.login);
-        apply(spec, &mask, &mut user, &mut identity.settings)
+        apply(state, spec, &mask, &mut user, &mut identity.settings)
             .map_err(|error| within("user", &error))?;
         if replaces_passwords {
             user.passwords = rotated(stored, keep, &hashed)?;
@@ -329,6 +329,7 @@ fn first_difference(spec: &UserSpec, mask: &[&'static str], made: &User) -> Opti
 
 /// Validates only the fields of the mask, so that no value from a certificate or token prevents disabling a user.
 fn apply(
+    state: &Replica,
     spec: &UserSpec,
     mask: &[&str],
     user: &mut Resource,
@@ -350,7 +351,7 @@ fn apply(
                 settings.login = spec.name.as_str().into();
             }
             "description" => user.settings.description = spec.description.as_str().into(),
-            "rules" => settings.rules = fields::rules(&spec.rules)?,
+            "rules" => settings.rules = fields::rules(state.level(), &spec.rules)?,
             "roles" => settings.roles = fields::names(&spec.roles),
             "attributes" => {
                 settings.attributes = fields::attributes(&spec.attributes)?;
