@@ -108,7 +108,7 @@ impl Cluster {
             credential,
             ..claim_persistent("c", 1)
         };
-        matches!(self.run(Command::Claim(claim)).1, Outcome::Done(_))
+        !matches!(self.run(Command::Claim(claim)).1, Outcome::Refused(_))
     }
 
     fn delete(&mut self, name: &str) {
