@@ -284,6 +284,20 @@ def test_a_missing_permission_is_a_fault_of_the_target(broker, start_mosquitto, 
     assert firsts(payloads(mosquitto.received())) == [b"first", *numbered(5)]
 
 
+def test_a_refused_message_delays_only_its_publisher(broker, start_mosquitto, tmp_path):
+    acl = tmp_path / "acl"
+    acl.write_text("topic $recorder/#\ntopic read #\ntopic allowed\n")
+    mosquitto = start_mosquitto(f"acl_file {acl}")
+    integration = broker.integration(*mosquitto.flags())
+    integration.cli("pause")
+    broker.publish("denied", ["refused"])
+    broker.publish("allowed", numbered(20))
+    integration.cli("resume")
+    status = integration.wait("the others are delivered", lambda status: status.delivered == 20)
+    assert (status.backlog_messages, status.dead_letters) == (1, 0)
+    assert firsts(payloads(mosquitto.received())) == numbered(20)
+
+
 def test_a_refused_subscription_is_shown_and_stops_nothing_else(cluster, broker):
     with Registry(cluster) as remote:
         device = remote.device()
@@ -430,7 +444,7 @@ def test_a_message_beyond_the_retained_limit_reaches_a_group_once(mosquitto):
 ], ids=["property", "topic", "size"])
 def test_an_invalid_inbound_message_is_dropped_and_counted(cluster, broker, mosquitto, closing, level, topic, size, properties):
     relay, subscriber = closing(MqttRelay(mosquitto.address, REFUSED[level])), subscribed(broker.client(), "#")
-    relay.replaces[b"wildcard"] = b"reply/#"
+    relay.replaces[b"wildcard"] = b"answer/#"
     wait_subscribed(mosquitto, broker.integration("--mqtt", relay.url, "--inbound-topic", "in/#"), "in/#")
     remote, before = client5(mosquitto.address), refused_inbound(cluster)
     remote.publish(topic, b"x" * size, **properties)

@@ -190,6 +190,23 @@ def test_rows_that_the_synchronous_standby_lacks_stay_in_the_backlog(postgres, b
     assert integration.wait_drained().delivered == 1
 
 
+@pytest.mark.parametrize("refusal", [
+    """CREATE FUNCTION {table}_check() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'not this one'; END $$;
+       CREATE TRIGGER refuse BEFORE INSERT ON {table} FOR EACH ROW WHEN (NEW.topic = 'bad') EXECUTE FUNCTION {table}_check()""",
+    "ALTER TABLE {table} ENABLE ROW LEVEL SECURITY; CREATE POLICY refuse ON {table} FOR INSERT WITH CHECK (topic <> 'bad')",
+], ids=["trigger", "row security"])
+def test_a_row_that_is_retried_delays_only_its_publisher(postgres, broker, table, refusal):
+    create_table(postgres, table)
+    postgres.sql(refusal.format(table=table))
+    integration = broker.integration(*flags(postgres, table))
+    integration.cli("pause")
+    broker.publish("bad", [b"bad"])
+    broker.publish("good", numbers(0, 20))
+    integration.cli("resume")
+    status = integration.wait("the others are delivered", lambda status: status.delivered == 20)
+    assert (status.backlog_messages, status.dead_letters, payloads(postgres, table)) == (1, 0, numbers(0, 20))
+
+
 def test_a_dropped_table_is_created_again_and_a_closed_connection_is_no_fault(postgres, broker, table):
     integration = broker.integration(*flags(postgres, table))
     broker.publish("t", [b"1"])

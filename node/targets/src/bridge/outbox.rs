@@ -52,6 +52,8 @@ struct Progress {
     is_paced: bool,
     /// Nothing more is sent after one.
     fault: Option<String>,
+    /// The fault is a refusal that other messages may not get.
+    is_deferred: bool,
     /// For the next PUBACK.
     deadline: Instant,
 }
@@ -102,6 +104,7 @@ impl Outbox {
             request,
             in_flight: VecDeque::new(),
             fault: None,
+            is_deferred: false,
             deadline: Instant::now() + RESPONSE_TIMEOUT,
         });
     }
@@ -169,8 +172,9 @@ impl Outbox {
                 let error = describe_refusal(&progress.request.messages[index], &reason);
                 if is_about_content(reason.code) {
                     progress.outcomes[index] = Outcome::Rejected(error);
-                } else {
-                    progress.fault.get_or_insert(error);
+                } else if progress.fault.is_none() {
+                    progress.fault = Some(error);
+                    progress.is_deferred = reason.code != ReasonCode::QUOTA_EXCEEDED;
                 }
             }
         }
@@ -195,7 +199,7 @@ impl Outbox {
                 }
             }
         }
-        progress.fault = Some(error.to_string());
+        (progress.fault, progress.is_deferred) = (Some(error.to_string()), false);
         progress.respond();
     }
 }
@@ -213,7 +217,10 @@ impl Progress {
         }
         let response = match self.fault.map(TargetFault::new) {
             _ if delivered.len() == self.request.messages.len() => Response::Delivered,
-            Some(fault) if delivered.is_empty() && rejected.is_empty() => Response::Failed(fault),
+            Some(fault) if delivered.is_empty() && rejected.is_empty() => match self.is_deferred {
+                true => Response::Deferred(fault.error),
+                false => Response::Failed(fault),
+            },
             fault => Response::Partial {
                 delivered,
                 rejected,

@@ -16,6 +16,11 @@ pub(super) fn rejection(error: &KrafkaError) -> Option<&'static str> {
     }
 }
 
+/// Whether the error is about the time of a record, which later records may not share.
+pub(super) fn is_about_time(error: &KrafkaError) -> bool {
+    code(error) == Some(ErrorCode::InvalidTimestamp)
+}
+
 /// Describes a fault of the cluster or of the settings.
 pub(super) fn describe(error: &KrafkaError, topic: &str) -> String {
     match (error, code(error)) {

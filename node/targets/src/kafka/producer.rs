@@ -59,6 +59,8 @@ pub(super) struct Outcome {
     /// A batch was rejected for one of its records, and Kafka did not say which.
     pub(super) batch_rejection: Option<&'static str>,
     pub(super) fault: Option<String>,
+    /// Other records may not meet the fault.
+    pub(super) is_deferred: bool,
     /// The partition and offset of a delivered message.
     pub(super) position: Option<(i32, i64)>,
 }
@@ -146,6 +148,7 @@ impl Producer {
             .await
         {
             outcome.fault = Some(self.describe_silence(bytes).await);
+            outcome.is_deferred = bytes > LARGE_REQUEST_BYTES;
             abort(&self.client).await;
         }
 
@@ -159,7 +162,10 @@ impl Producer {
                 Err(error) => match errors::rejection(&error) {
                     Some(reason) if is_alone => outcome.rejected.push((index, reason.into())),
                     Some(reason) => outcome.batch_rejection = Some(reason),
-                    None if outcome.fault.is_none() => outcome.fault = Some(self.describe(&error)),
+                    None if outcome.fault.is_none() => {
+                        outcome.fault = Some(self.describe(&error));
+                        outcome.is_deferred = errors::is_about_time(&error);
+                    }
                     None => {}
                 },
             }

@@ -113,6 +113,7 @@ fn response(outcome: Outcome, messages: usize) -> Response {
         rejected,
         batch_rejection,
         fault,
+        is_deferred,
         ..
     } = outcome;
     if delivered.len() == messages {
@@ -120,6 +121,7 @@ fn response(outcome: Outcome, messages: usize) -> Response {
     }
     let is_stuck = delivered.is_empty() && rejected.is_empty();
     match (fault.map(TargetFault::new), batch_rejection) {
+        (Some(fault), _) if is_stuck && is_deferred => Response::Deferred(fault.error),
         (Some(fault), _) if is_stuck => Response::Failed(fault),
         (None, Some(reason)) if is_stuck => Response::Rejected(reason.into()),
         (fault, _) => Response::Partial {

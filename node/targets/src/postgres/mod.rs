@@ -143,6 +143,7 @@ impl Sink for Postgres {
             match self.deliver(messages).await {
                 Ok(_) => Response::Delivered,
                 Err(error) if is_rejection(&error) => Response::Rejected(error.to_string()),
+                Err(error) if may_be_of_row(&error) => Response::Deferred(error.to_string()),
                 Err(error) => TargetFault::new(error).into(),
             }
         })
@@ -181,6 +182,17 @@ fn is_rejection(error: &Error) -> bool {
     let is_exhausted = *error.code() == SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
         || error.routine() == Some("GetNewTransactionId");
     matches!(error.code().code().get(..2), Some("22" | "23" | "54")) && !is_exhausted
+}
+
+/// Whether an error may be about one row, or about all: those of triggers (classes 09, 27, 2F, 38, 39 and P0), of a view's
+/// check option (44) and of row security. Its SQLSTATE is also that of a missing permission.
+fn may_be_of_row(error: &Error) -> bool {
+    let Error::Statement(error) = error else {
+        return false;
+    };
+    let class = error.code().code().get(..2);
+    matches!(class, Some("09" | "27" | "2F" | "38" | "39" | "44" | "P0"))
+        || error.routine() == Some("ExecWithCheckOptions")
 }
 
 /// `IF NOT EXISTS` does not see a table whose creation is not yet committed.
