@@ -172,7 +172,7 @@ def test_a_password_is_rotated_without_closing_the_connections_of_the_new_one(ap
     ({"name": "a", "rules": [rule("allow all a"), rule("allow all a/#/b")]}, ["user.rules[1].filter", "a/#/b"]),
     ({"name": "a", "rules": [rule("allow all ${user}")]}, ["user.rules[0].filter", "${username}"]),
     ({"name": "a", "rules": [{"action": "READ", "filter": "a"}]}, ["user.rules[0].effect", "ALLOW or DENY"]),
-    ({"name": "a", "rules": [{"effect": "DENY", "filter": "a"}]}, ["user.rules[0].action", "PUBLISH, READ or ALL"]),
+    ({"name": "a", "rules": [{"effect": "DENY", "filter": "a"}]}, ["user.rules[0].action", "PUBLISH, READ, ALL or JOIN"]),
     ({"name": "a", "attributes": {"a b": "c"}}, ['user.attributes["a b"]', "a-z"]),
     ({"name": "a", "attributes": {"a": "c" * 257}}, ['user.attributes["a"]', "256 bytes"]),
 ])
