@@ -1,11 +1,16 @@
 //! The sink of an integration while it is in use. Every error text passes through here, and loses its secrets.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
     forwarding::{Request, Response, TargetFault},
-    state::integrations::Integration,
+    ids::ResourceId,
+    state::{
+        catalog::{Change, Edit},
+        integrations::{Integration, IntegrationEdit},
+        replica::{Command, FeatureLevel},
+    },
 };
 use mainstay_outbound::AddressPolicy;
 use mainstay_targets::{Sink, SinkContext, secrets::Scrubber};
@@ -16,7 +21,11 @@ use crate::{
     cluster::control,
     integrations::{inbound::Inbound, metrics::RequestCounters},
     mqtt::shards::Publisher,
+    runtime::tasks::clock,
 };
+
+/// Between two attempts to store a bridge's protocol.
+const PROTOCOL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping it cancels its requests.
 pub(super) struct TargetConnection {
@@ -51,16 +60,19 @@ impl TargetConnection {
         let sink = mainstay_targets::open(&target, context).map_err(|error| error.to_string());
         let (error_sender, mut errors) = watch::channel(sink.as_ref().err().cloned());
         errors.mark_changed();
+        let (protocol, protocols) = watch::channel("");
+        let storing = store_protocols(control.clone(), integration.id, protocols);
         let node = Arc::new(Inbound {
             integration: Arc::clone(&integration),
             control,
             publisher,
             errors: error_sender,
+            protocol,
         });
         let running = sink.clone();
         let background = Box::pin(async move {
             if let Ok(sink) = &running {
-                sink.run(node.clone()).await;
+                tokio::join!(sink.run(node.clone()), storing);
             }
             // It keeps the channel of errors open.
             let _node = node;
@@ -142,6 +154,27 @@ impl Shared {
                     .chain(fault.iter_mut().map(|fault| &mut fault.error))
                     .for_each(scrub);
             }
+        }
+    }
+}
+
+/// Puts the protocol of each login into the replicated state, from which every node reports the status.
+async fn store_protocols(
+    control: control::Handle,
+    id: ResourceId,
+    mut protocols: watch::Receiver<&'static str>,
+) {
+    while protocols.changed().await.is_ok() {
+        let protocol: Arc<str> = Arc::from(*protocols.borrow_and_update());
+        let change = Command::Change(Box::new(Change {
+            at: clock::wall(),
+            edit: Edit::Integration(Box::new(IntegrationEdit::SetProtocol { id, protocol })),
+            operation: None,
+        }));
+        let has_level = control.state().level() >= FeatureLevel::RELEASE_0_4;
+        if !has_level || control.propose(change).await.is_err() {
+            tokio::time::sleep(PROTOCOL_PAUSE).await;
+            protocols.mark_changed();
         }
     }
 }

@@ -19,11 +19,17 @@ pub(super) struct Inbound {
     pub(super) control: control::Handle,
     pub(super) publisher: Publisher,
     pub(super) errors: watch::Sender<Option<String>>,
+    pub(super) protocol: watch::Sender<&'static str>,
 }
 
 impl LocalNode for Inbound {
     fn set_connection_error(&self, error: Option<String>) {
         self.errors.send_replace(error);
+    }
+
+    fn set_protocol(&self, protocol: &'static str) {
+        self.protocol
+            .send_if_modified(|known| std::mem::replace(known, protocol) != protocol);
     }
 
     fn publish<'a>(

@@ -1,11 +1,11 @@
-//! Dead letters: pages, replays and purges.
+//! Dead letters: pages, replays, purges and skipped messages.
 
 use mainstay_core::{
     state::{
         catalog::{Change, Edit},
         integrations::{Failure, IntegrationEdit, IntegrationRecord},
-        replica::Command,
-        spools::SpoolId,
+        replica::{Command, FeatureLevel},
+        spools::{Block, SpoolId},
     },
     time::ClusterTime,
 };
@@ -234,4 +234,87 @@ async fn a_replay_stops_before_the_backlog_drops_a_message() {
         (&json!("10"), &json!("5"))
     );
     assert!(status["dropped"].is_null());
+}
+
+#[tokio::test]
+async fn apply_refuses_a_replay_into_a_backlog_that_has_filled_meanwhile() {
+    let admin = Caller::admin().await;
+    let path = with_dead_letters(&admin, json!({"backlogBytes": 1 << 20}), 1, 100_000).await;
+    let (stored, state) = (admin.stored(&path), admin.node.cluster.newest());
+    let letters = state
+        .spools()
+        .partition(stored.spool.dead_letters().partition());
+    let (_, data) = letters.unwrap().read_pending(0, 1, 1).unwrap().remove(0);
+    append(&admin, stored.spool, 10, 100_000);
+    let replay = IntegrationEdit::ReplayDeadLetters {
+        id: stored.id,
+        offsets: std::iter::once(0..1).collect(),
+        records: Block {
+            data,
+            records: 1,
+            time: ClusterTime(0),
+        },
+    };
+    admin.node.cluster.run(Edit::Integration(Box::new(replay)));
+    let status = admin.get(&format!("{path}/status")).await.unwrap();
+    assert_eq!(
+        [&status["backlogMessages"], &status["deadLetters"]],
+        ["10", "1"]
+    );
+    assert!(status["dropped"].is_null());
+}
+
+#[tokio::test]
+async fn a_skip_moves_only_the_named_messages_and_keeps_their_ids() {
+    let admin = Caller::admin().await;
+    let path = admin.create(json!({})).await;
+    append(&admin, admin.stored(&path).spool, 3, 10);
+    let (_, ids) = pending(&admin, &path, SpoolId::backlog);
+    let (list, skip) = (
+        format!("{path}/blockingMessages"),
+        format!("{path}/blockingMessages:skip"),
+    );
+    let listed = admin.get(&list).await.unwrap();
+    assert_eq!(listed["messages"].as_array().unwrap().len(), 1);
+    assert_eq!(listed["messages"][0]["number"], "1");
+
+    refused(
+        admin.post(&skip, json!({})).await,
+        Code::InvalidArgument,
+        &["numbers: required"],
+    );
+    refused(
+        admin.post(&skip, json!({"numbers": [1, 4]})).await,
+        Code::NotFound,
+        &["no message in the backlog has the number 4"],
+    );
+    let skipped = admin.post(&skip, json!({"numbers": [3, 1]})).await;
+    assert_eq!(skipped.unwrap()["count"], "2");
+    assert_eq!(pending(&admin, &path, SpoolId::backlog).0, ["t/2"]);
+    assert_eq!(
+        pending(&admin, &path, SpoolId::dead_letters).1,
+        [&*ids[0], &*ids[2]]
+    );
+}
+
+#[tokio::test]
+async fn a_skip_and_new_settings_of_targets_wait_for_feature_level_8() {
+    let admin = Caller::at_first_level().await;
+    for level in (2..=FeatureLevel::MQTT5.0).map(FeatureLevel) {
+        admin.node.cluster.command(Command::RaiseLevel { level });
+    }
+    let path = admin.create(json!({})).await;
+    append(&admin, admin.stored(&path).spool, 1, 10);
+    let skip = format!("{path}/blockingMessages:skip");
+    let skipped = admin.post(&skip, json!({"numbers": [1]})).await;
+    refused(skipped, Code::FailedPrecondition, &["feature level 8"]);
+
+    let target = json!({"mqtt": {"url": "mqtt://remote.invalid", "maxMessagesPerSecond": 1}});
+    refused(
+        admin
+            .try_create(json!({"name": "bridge", "target": target}))
+            .await,
+        Code::FailedPrecondition,
+        &["target.mqtt.max_messages_per_second needs feature level 8"],
+    );
 }

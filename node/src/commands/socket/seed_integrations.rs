@@ -55,6 +55,7 @@ impl SeedIntegrations {
                 is_trusted: true,
                 policy: AddressPolicy::admin(),
                 max_backlog_bytes: spool_bytes,
+                level: state.level(),
             },
             id: new_id()?,
         };

@@ -107,39 +107,65 @@ impl List {
 
 impl Selection {
     async fn run(&self, session: &Session<'_>, method: &str, done: &str) -> Result<(), Error> {
-        let id = self.which.reference()?.id(session).await?;
-        let numbers = self.number.iter().copied().map(Value::I64).collect();
-        let request = vec![
-            ("integration_id", fields::text(id)),
-            ("numbers", Value::List(numbers)),
-        ];
-        let operation = session
-            .api()
-            .call(Kind::Integration.service(), method, request)
-            .await?;
-        if self.waiting.no_wait || !session.printer().is_text() {
-            return session.finish(operation, self.waiting.no_wait, None).await;
-        }
-        let response = session.response(operation).await?;
-        let count = response.as_ref().map(fields::typed::<DeadLetterCount>);
-        let count = cells::counted(count.transpose()?.unwrap_or_default().count, "dead letter");
-        Ok(session
-            .printer()
-            .raw(format!("{done} {count}\n").as_bytes())?)
+        let report = |count| format!("{done} {}", cells::counted(count, "dead letter"));
+        change(
+            session,
+            &self.which,
+            method,
+            &self.number,
+            &self.waiting,
+            report,
+        )
+        .await
     }
 }
 
-fn row(letter: DeadLetter) -> Vec<String> {
-    let subject = match letter.event.as_str() {
-        "" => letter.mqtt_topic,
-        event => format!("{event}: {}", letter.client_id),
+/// Calls a method that takes numbers and returns a count. `report` makes a line of the count.
+pub(super) async fn change(
+    session: &Session<'_>,
+    which: &WhichIntegration,
+    method: &str,
+    numbers: &[i64],
+    waiting: &AsyncFlag,
+    report: impl FnOnce(i64) -> String,
+) -> Result<(), Error> {
+    let id = which.reference()?.id(session).await?;
+    let numbers = numbers.iter().copied().map(Value::I64).collect();
+    let request = vec![
+        ("integration_id", fields::text(id)),
+        ("numbers", Value::List(numbers)),
+    ];
+    let operation = session
+        .api()
+        .call(Kind::Integration.service(), method, request)
+        .await?;
+    if waiting.no_wait || !session.printer().is_text() {
+        return session.finish(operation, waiting.no_wait, None).await;
+    }
+    let response = session.response(operation).await?;
+    let count = response.as_ref().map(fields::typed::<DeadLetterCount>);
+    let line = report(count.transpose()?.unwrap_or_default().count);
+    Ok(session.printer().raw(format!("{line}\n").as_bytes())?)
+}
+
+/// The cells for its topic or event, and for its payload.
+pub(super) fn content(message: &DeadLetter) -> [String; 2] {
+    let subject = match message.event.as_str() {
+        "" => message.mqtt_topic.clone(),
+        event => format!("{event}: {}", message.client_id),
     };
+    let payload = String::from_utf8_lossy(&message.payload);
+    [subject, shorten(&payload, PAYLOAD_WIDTH)]
+}
+
+fn row(letter: DeadLetter) -> Vec<String> {
+    let [subject, payload] = content(&letter);
     vec![
         letter.number.to_string(),
         letter.event_id,
         cells::moment(letter.failed_at),
         subject,
-        shorten(&String::from_utf8_lossy(&letter.payload), PAYLOAD_WIDTH),
+        payload,
         shorten(&letter.error, ERROR_WIDTH),
     ]
 }

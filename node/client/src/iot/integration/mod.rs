@@ -2,6 +2,7 @@
 //!
 //! Flags become [`changes::Changes`], from which `create`, `update` and `connection set` build their requests.
 
+mod blocking;
 mod changes;
 mod connections;
 mod dead_letters;

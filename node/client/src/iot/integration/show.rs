@@ -149,11 +149,31 @@ fn describe_status(status: &IntegrationStatus) -> String {
     }
     let lines = [
         ("state:", state),
+        ("protocol:", status.protocol.clone()),
         ("last error:", error),
+        ("blocked by:", describe_blocker(status)),
         ("backlog:", backlog),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
         ("dropped:", status.dropped.to_string()),
     ];
-    labelled(&lines)
+    let lines = lines.into_iter().filter(|(_, text)| !text.is_empty());
+    labelled(&lines.collect::<Vec<_>>())
+}
+
+/// With the remedy; empty if nothing blocks.
+fn describe_blocker(status: &IntegrationStatus) -> String {
+    let command = |verb: &str| format!("mainstay iot integration {verb} {}", status.integration_id);
+    match (status.dead_letters_full, status.blocking_message) {
+        (true, _) => format!(
+            "full dead letters; fix their cause and run `{}`, or purge them",
+            command("dead-letters replay")
+        ),
+        (false, 0) => String::new(),
+        (false, number) => format!(
+            "message {number}; see `{}`. If the target fails only on it, run `{} --number {number}`",
+            command("blocking"),
+            command("skip")
+        ),
+    }
 }

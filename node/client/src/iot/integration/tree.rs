@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{
+    blocking::{Blocking, Skip},
     connections::Connections,
     dead_letters::DeadLetters,
     edit::{Create, Update},
@@ -49,6 +50,12 @@ Examples:
     Status(WhichIntegration),
     /// Send one sample message and show the target's response; the exit code is 1 if it was not delivered.
     Test(WhichIntegration),
+    /// List the first waiting message of each device or client; its later messages wait for it.
+    Blocking(Box<Blocking>),
+    /// Move messages from the backlog to the dead letters, so that later ones are sent.
+    #[command(after_help = "Example:
+  mainstay iot integration skip hook --number 17")]
+    Skip(Box<Skip>),
     /// List, replay or purge the messages that could not be delivered.
     #[command(after_help = "Examples:
   mainstay iot integration dead-letters hook
@@ -86,6 +93,8 @@ pub(in crate::iot) async fn run(
         IntegrationCommand::Resume(one) => one.run(session, "Resume").await,
         IntegrationCommand::Status(which) => show::status(session, &which.reference()?).await,
         IntegrationCommand::Test(which) => show::test(session, &which.reference()?).await,
+        IntegrationCommand::Blocking(blocking) => blocking.run(session).await,
+        IntegrationCommand::Skip(skip) => skip.run(session).await,
         IntegrationCommand::DeadLetters(letters) => letters.run(session).await,
         IntegrationCommand::Connection { command } => command.run(session).await,
     }

@@ -13,7 +13,7 @@ use crate::{
     ids::{Incarnation, ShardId},
     state::{
         replica::{Command, Lane, Outcome, Refusal},
-        spools::{AtLimit, HeldPartitions, SpoolId},
+        spools::{HeldPartitions, SpoolId},
     },
 };
 
@@ -81,8 +81,7 @@ impl SpoolWork {
                     owner: own,
                     backlog: Arc::clone(backlog),
                     health: status.health.clone(),
-                    are_dead_letters_full: integration.settings.at_limit == AtLimit::HoldPublishers
-                        && self.held.contains(&spool.dead_letters().partition()),
+                    are_dead_letters_full: context.state.are_dead_letters_full(spool),
                     share: forwarding::share(self.forwarded.len()),
                 })
             }

@@ -54,6 +54,17 @@ pub enum IntegrationEdit {
         folder: FolderId,
         database: Arc<str>,
     },
+    /// Moves messages of the backlog to the dead letters, as `ReplayDeadLetters` moves them back. From feature level 8.
+    SkipMessages {
+        id: ResourceId,
+        offsets: Vec<Range<u64>>,
+        records: Block,
+    },
+    /// The forwarding node tells which protocol a bridge has logged in with. From feature level 8.
+    SetProtocol {
+        id: ResourceId,
+        protocol: Arc<str>,
+    },
 }
 
 impl IntegrationEdit {
@@ -67,12 +78,16 @@ impl IntegrationEdit {
             Self::PurgeDeadLetters { offsets, .. } => offsets.len() * 20,
             Self::ReplayDeadLetters {
                 offsets, records, ..
+            }
+            | Self::SkipMessages {
+                offsets, records, ..
             } => offsets.len() * 20 + records.data.len(),
+            Self::SetProtocol { protocol, .. } => protocol.len(),
             Self::SetPaused { .. } | Self::Delete { .. } | Self::DeleteConnection { .. } => 0,
         }
     }
 
-    /// An update is not refused on full disks: it may be what lets a backlog drain.
+    /// An update or a skip is not refused on full disks: it may be what lets a backlog drain.
     pub fn grows(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::ReplayDeadLetters { .. })
     }

@@ -21,6 +21,8 @@ pub struct Integrations {
     ids: OrdMap<ResourceId, SpoolId>,
     routes: IntegrationRoutes,
     connections: OrdMap<(FolderId, Arc<str>), Arc<StreamConnection>>,
+    /// Of the last login of each bridge.
+    protocols: OrdMap<SpoolId, Arc<str>>,
     /// The wall clock that a node told last. It dates the events, wills and presence changes of apply, and decides nothing.
     wall_clock: WallTime,
     /// How many were ever created.
@@ -34,9 +36,14 @@ pub struct IntegrationRoutes(OrdMap<SpaceId, Vec<Arc<Integration>>>);
 /// A record of a snapshot. New kinds go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Record {
-    Totals { created: u64, wall_clock: WallTime },
+    Totals {
+        created: u64,
+        wall_clock: WallTime,
+    },
     Connection(Arc<StreamConnection>),
     Integration(Arc<Integration>, IntegrationStatus),
+    /// From feature level 8.
+    Protocol(SpoolId, Arc<str>),
 }
 
 impl IntegrationRoutes {
@@ -85,6 +92,10 @@ impl Integrations {
 
     pub fn status(&self, spool: SpoolId) -> Option<&IntegrationStatus> {
         self.spools.get(&spool).map(|(_, status)| status)
+    }
+
+    pub fn protocol(&self, spool: SpoolId) -> Option<&str> {
+        self.protocols.get(&spool).map(|protocol| &**protocol)
     }
 
     /// Oldest first.
@@ -140,8 +151,16 @@ impl Integrations {
             Err(at) => own.insert(at, Arc::clone(&integration)),
         }
         self.ids.insert(integration.id, spool);
+        let present = self.of_spool(spool);
+        if present.is_some_and(|one| one.settings.target != integration.settings.target) {
+            self.protocols.remove(&spool);
+        }
         let status = self.status(spool).cloned().unwrap_or_default();
         self.spools.insert(spool, (integration, status));
+    }
+
+    pub fn set_protocol(&mut self, spool: SpoolId, protocol: Arc<str>) {
+        self.protocols.insert(spool, protocol);
     }
 
     pub fn update_status(&mut self, spool: SpoolId, change: impl FnOnce(&mut IntegrationStatus)) {
@@ -155,6 +174,7 @@ impl Integrations {
             return;
         };
         self.ids.remove(&integration.id);
+        self.protocols.remove(&spool);
         let own = self.routes.0.entry(integration.space).or_default();
         own.retain(|one| one.spool != spool);
         if own.is_empty() {
@@ -184,7 +204,13 @@ impl Integrations {
         let integrations = self.spools.values().cloned();
         let integrations =
             integrations.map(|(integration, status)| Record::Integration(integration, status));
-        totals.into_iter().chain(connections).chain(integrations)
+        let protocols = self.protocols.iter();
+        let protocols = protocols.map(|(spool, text)| Record::Protocol(*spool, Arc::clone(text)));
+        totals
+            .into_iter()
+            .chain(connections)
+            .chain(integrations)
+            .chain(protocols)
     }
 
     /// # Errors
@@ -203,6 +229,11 @@ impl Integrations {
                 }
                 self.set(integration);
                 self.update_status(spool, |own| *own = status);
+            }
+            Record::Protocol(spool, protocol) => {
+                self.of_spool(spool)
+                    .ok_or("a protocol follows its integration")?;
+                self.set_protocol(spool, protocol);
             }
         }
         Ok(())

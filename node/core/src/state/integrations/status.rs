@@ -44,6 +44,18 @@ pub struct ForwardingReport {
     pub health: Option<Health>,
 }
 
+impl Health {
+    /// The last error without what the target has said, which may quote a payload.
+    ///
+    /// Targets put that after a `": "`. The reason why there is no connection is the node's own text.
+    pub fn public_error(&self) -> Option<&str> {
+        let (_, error) = self.last_error.as_ref()?;
+        let own_parts = usize::from(error.starts_with("cannot connect to "));
+        let end = error.match_indices(": ").nth(own_parts);
+        Some(&error[..end.map_or(error.len(), |(at, _)| at)])
+    }
+}
+
 impl ForwardingReport {
     /// About how many bytes it takes in an entry.
     pub fn bytes(&self) -> usize {
@@ -57,5 +69,28 @@ impl ForwardingReport {
                 .as_ref()
                 .map_or(0, |block| block.data.len())
             + error.map_or(0, |(_, text)| text.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_public_error_has_no_text_of_the_target() {
+        for (own, quoted) in [
+            ("HTTP 422 Unprocessable Entity", ": cannot parse: 4711"),
+            ("PostgreSQL refused the insert", ": 4711 (SQLSTATE P0001)"),
+            ("Kafka failed", ": invalid record 4711"),
+            ("the broker closed the connection", ": 4711"),
+            ("cannot connect to http://h:1: nothing listens there", ""),
+            ("cannot connect to mqtt://h:1: the broker refused", ": 4711"),
+        ] {
+            let health = Health {
+                is_failing: true,
+                last_error: Some((WallTime(0), format!("{own}{quoted}").into())),
+            };
+            assert_eq!(health.public_error(), Some(own));
+        }
     }
 }

@@ -569,6 +569,24 @@ fn dead_letters_are_replayed_once_and_not_after_a_purge() {
 }
 
 #[test]
+fn a_protocol_is_in_snapshots_until_the_target_changes() {
+    let mut scenario = Scenario::new();
+    let level = FeatureLevel::RELEASE_0_4;
+    scenario.run(Command::RaiseLevel { level });
+    let spool = scenario.plain("hook");
+    let (id, protocol) = (id("hook"), "MQTT 5".into());
+    scenario.edit(IntegrationEdit::SetProtocol { id, protocol });
+    scenario.edit(scenario.update("hook", integration_settings("hook", "#")));
+    let read = Replica::read_snapshot(&scenario.log.replica.write_snapshot()).unwrap();
+    assert_eq!(read.integrations().protocol(spool), Some("MQTT 5"));
+
+    let mut settings = integration_settings("hook", "#");
+    settings.target = EncodedTarget(Bytes::from_static(b"another"));
+    scenario.edit(scenario.update("hook", settings));
+    assert_eq!(scenario.log.replica.integrations().protocol(spool), None);
+}
+
+#[test]
 fn events_have_their_client_time_peer_and_reason() {
     let mut scenario = Scenario::new();
     let (spool, without) = (

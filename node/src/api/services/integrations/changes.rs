@@ -170,6 +170,7 @@ pub(super) fn rules(context: &ApiContext, is_trusted: bool) -> SettingsRules {
         is_trusted,
         policy: context.options().targets.policy(is_trusted),
         max_backlog_bytes: context.options().spool_bytes,
+        level: context.cluster().newest().level(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lists, replays and purges the dead letters of an integration.
+//! Lists and purges the dead letters of an integration, and moves messages between them and the backlog.
 //!
 //! A dead letter's number is its offset plus one, since JSON leaves out a zero.
 
@@ -8,11 +8,13 @@ use bytes::Bytes;
 use mainstay_core::{
     state::{
         catalog::{Change, Conflict, Edit},
-        integrations::{ConnectionChange, Integration, IntegrationEdit, IntegrationRecord},
+        integrations::{
+            ConnectionChange, Failure, Integration, IntegrationEdit, IntegrationRecord,
+        },
         replica::{Outcome, Refusal, Replica},
-        spools::{AtLimit, Block, ChunkReadError, Partition},
+        spools::{Block, ChunkReadError, Partition},
     },
-    time::ClusterTime,
+    time::{ClusterTime, WallTime},
 };
 use mainstay_proto::{
     mainstay::v1::{
@@ -42,8 +44,41 @@ use crate::{
 
 /// Of a payload in a list, so that a page has many dead letters.
 const SHOWN_PAYLOAD_BYTES: usize = 64 * 1024;
-/// Read at once, and replayed in one log entry. A larger entry would hold up Raft's heartbeats.
+/// Read at once, and moved in one log entry. A larger entry would hold up Raft's heartbeats.
 const BATCH_BYTES: usize = 1 << 20;
+const SKIPPED: &str = "skipped by an operator";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// From the dead letters to the backlog.
+    Replay,
+    /// From the backlog to the dead letters.
+    Skip,
+}
+
+impl Direction {
+    pub(super) fn source<'a>(
+        self,
+        state: &'a Replica,
+        integration: &Integration,
+    ) -> Result<&'a Partition, Status> {
+        let spool = match self {
+            Self::Replay => integration.spool.dead_letters(),
+            Self::Skip => integration.spool,
+        };
+        let found = state.spools().partition(spool.partition());
+        found
+            .map(Arc::as_ref)
+            .ok_or_else(|| lookup::not_found(integration.id.as_str()))
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Replay => "dead letter",
+            Self::Skip => "message in the backlog",
+        }
+    }
+}
 
 pub(super) async fn list(
     state: Arc<Replica>,
@@ -51,39 +86,49 @@ pub(super) async fn list(
     asked: ListDeadLettersRequest,
 ) -> Result<ListDeadLettersResponse, Status> {
     run_blocking(move || {
-        let partition = partition(&state, &integration)?;
+        let partition = Direction::Replay.source(&state, &integration)?;
         let page = PageRequest {
             list: "dead letters",
             of: &asked.integration_id,
             size: asked.page_size,
             token: &asked.page_token,
         };
-        let decode = |place: &[u8]| {
-            let number = place.try_into().map_err(|_| paging::invalid_token())?;
-            Ok(u64::from_be_bytes(number))
-        };
-        let mut failure = None;
-        let failed = &mut failure;
-        let entries = |after: Option<u64>| {
-            let all = records(partition, after.unwrap_or(0));
-            let letters = all.map(|read| message(&integration, read?));
-            letters.map_while(move |letter| letter.map_err(|error| *failed = Some(error)).ok())
-        };
-        let (dead_letters, next_page_token) = page.read(
-            decode,
-            entries,
-            |last| last.number.to_be_bytes().to_vec(),
-            Message::encoded_len,
-        )?;
-        match failure {
-            Some(error) => Err(unreadable(error)),
-            None => Ok(ListDeadLettersResponse {
-                dead_letters,
-                next_page_token,
-            }),
-        }
+        let (dead_letters, next_page_token) =
+            read_page(&integration, page, |from| records(partition, from))?;
+        Ok(ListDeadLettersResponse {
+            dead_letters,
+            next_page_token,
+        })
     })
     .await
+}
+
+/// A page, and the token of the next one. `records` returns those of the list from an offset on.
+pub(super) fn read_page<I: Iterator<Item = Result<(u64, Bytes), ChunkReadError>>>(
+    integration: &Integration,
+    page: PageRequest<'_>,
+    records: impl FnOnce(u64) -> I,
+) -> Result<(Vec<DeadLetter>, String), Status> {
+    let decode = |place: &[u8]| {
+        let number = place.try_into().map_err(|_| paging::invalid_token())?;
+        Ok(u64::from_be_bytes(number))
+    };
+    let mut failure = None;
+    let failed = &mut failure;
+    let entries = |after: Option<u64>| {
+        let letters = records(after.unwrap_or(0)).map(|read| message(integration, read?));
+        letters.map_while(move |letter| letter.map_err(|error| *failed = Some(error)).ok())
+    };
+    let read = page.read(
+        decode,
+        entries,
+        |last| last.number.to_be_bytes().to_vec(),
+        Message::encoded_len,
+    )?;
+    match failure {
+        Some(error) => Err(unreadable(error)),
+        None => Ok(read),
+    }
 }
 
 pub(super) async fn purge(
@@ -92,8 +137,8 @@ pub(super) async fn purge(
     asked: &PurgeDeadLettersRequest,
 ) -> Result<Operation, Status> {
     let plan = |state: &Replica, stored: &Integration| {
-        let partition = partition(state, stored)?;
-        let offsets = select(partition, &asked.numbers)?;
+        let partition = Direction::Replay.source(state, stored)?;
+        let offsets = select(partition, Direction::Replay, &asked.numbers)?;
         let response = count(partition.pending_in(&offsets));
         Ok((
             IntegrationEdit::PurgeDeadLetters {
@@ -106,75 +151,98 @@ pub(super) async fn purge(
     changes::change(context, caller, &asked.integration_id, by_id_alone, plan).await
 }
 
-/// Takes many log entries, so a replay that fails may have moved some dead letters.
 pub(super) async fn replay(
     context: &ApiContext,
     caller: &AuthenticatedRequest,
     asked: &ReplayDeadLettersRequest,
 ) -> Result<Operation, Status> {
+    let (id, numbers) = (&asked.integration_id, &asked.numbers);
+    transfer(context, caller, Direction::Replay, id, numbers, |_| Ok(())).await
+}
+
+/// Takes many log entries, so it may have moved some messages when it fails. `check` runs once the caller is authorized.
+pub(super) async fn transfer(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    direction: Direction,
+    id: &str,
+    numbers: &[i64],
+    check: impl FnOnce(&Replica) -> Result<(), Status> + Send,
+) -> Result<Operation, Status> {
     caller.check_precondition()?;
     let state = context.cluster().read().await?;
-    let mut replayed = 0;
+    let mut moved = 0;
     if caller.kept(&state, None)?.is_none() {
-        let (stored, _) = lookup::find(caller, &state, Action::Change, &asked.integration_id)?;
-        let selection = select(partition(&state, stored)?, &asked.numbers)?;
-        replayed = replay_batches(context, stored, selection.into()).await?;
+        let (stored, _) = lookup::find(caller, &state, Action::Change, id)?;
+        check(&state)?;
+        let selection = select(direction.source(&state, stored)?, direction, numbers)?;
+        moved = move_batches(context, stored, direction, selection.into()).await?;
     }
     // The operation is stored with an edit that changes nothing.
     let plan = |_: &Replica, stored: &Integration| {
         let (id, offsets) = (stored.id, Vec::new());
         Ok((
             IntegrationEdit::PurgeDeadLetters { id, offsets },
-            count(replayed),
+            count(moved),
         ))
     };
-    changes::change(context, caller, &asked.integration_id, by_id_alone, plan).await
+    changes::change(context, caller, id, by_id_alone, plan).await
 }
 
-/// Returns how many were replayed. Those that others replay or purge meanwhile are skipped.
-async fn replay_batches(
+/// Returns how many were moved. Those that leave their spool meanwhile are left out.
+async fn move_batches(
     context: &ApiContext,
     integration: &Arc<Integration>,
+    direction: Direction,
     selection: Arc<[Range<u64>]>,
 ) -> Result<u64, Status> {
-    let (cluster, mut replayed) = (context.cluster(), 0);
+    let (cluster, mut moved) = (context.cluster(), 0);
     loop {
-        let state = cluster.read().await?;
+        let (state, at) = (cluster.read().await?, cluster.now());
         let (id, integration, selection) = (
             integration.id,
             Arc::clone(integration),
             Arc::clone(&selection),
         );
         let batch = run_blocking(move || {
-            let batch = next_batch(&state, &integration, &selection)?;
-            if batch
-                .as_ref()
-                .is_some_and(|(_, block)| !fits(&state, &integration, block))
+            let source = direction.source(&state, &integration)?;
+            let skipped_at = (direction == Direction::Skip).then_some(at);
+            let batch = next_batch(&state, source, &selection, skipped_at)?;
+            if direction == Direction::Replay
+                && let Some((offsets, block)) = &batch
+                && !state.can_replay(integration.spool, offsets, block)
             {
-                let left = partition(&state, &integration)?.pending_in(&selection);
+                let left = source.pending_in(&selection);
                 return Err(Status::failed_precondition(format!(
-                    "the backlog is full: {replayed} dead letters were replayed and {left} remain; \
+                    "the backlog is full: {moved} dead letters were replayed and {left} remain; \
                      replay them when it has drained"
                 )));
             }
             Ok(batch)
         });
         let Some((offsets, records)) = batch.await? else {
-            return Ok(replayed);
+            return Ok(moved);
         };
         let count = u64::from(records.records);
-        let edit = IntegrationEdit::ReplayDeadLetters {
-            id,
-            offsets,
-            records,
+        let edit = match direction {
+            Direction::Replay => IntegrationEdit::ReplayDeadLetters {
+                id,
+                offsets,
+                records,
+            },
+            Direction::Skip => IntegrationEdit::SkipMessages {
+                id,
+                offsets,
+                records,
+            },
         };
         let change = Change {
-            at: cluster.now(),
+            at,
             edit: Edit::Integration(Box::new(edit)),
             operation: None,
         };
         match cluster.propose(change).await? {
-            Outcome::Done(_) | Outcome::Unchanged => replayed += count,
+            Outcome::Done(_) | Outcome::Unchanged => moved += count,
             // The next state tells what is gone.
             Outcome::Refused(Refusal::Conflict(Conflict::Stale | Conflict::NotFound)) => {}
             Outcome::Refused(refusal) => return Err(Status::unavailable(refusal.to_string())),
@@ -182,16 +250,16 @@ async fn replay_batches(
     }
 }
 
-/// Dead letters with their offsets.
-type ReplayBatch = (Vec<Range<u64>>, Block);
+/// Records with their offsets.
+type Batch = (Vec<Range<u64>>, Block);
 
-/// The oldest of the selected dead letters.
+/// The oldest of the selected records. `skipped_at` makes dead letters of them.
 fn next_batch(
     state: &Replica,
-    integration: &Integration,
+    partition: &Partition,
     selection: &[Range<u64>],
-) -> Result<Option<ReplayBatch>, Status> {
-    let partition = partition(state, integration)?;
+    skipped_at: Option<WallTime>,
+) -> Result<Option<Batch>, Status> {
     let first = selection.iter().find_map(|range| {
         Some(partition.next_pending(range.start)).filter(|offset| range.contains(offset))
     });
@@ -212,7 +280,10 @@ fn next_batch(
             .is_some_and(|range| range.contains(&offset))
         {
             push_offset(&mut offsets, offset);
-            data.extend_from_slice(&record);
+            match skipped_at {
+                Some(at) => encode_skipped(&record, offset, at, &mut data).map_err(unreadable)?,
+                None => data.extend_from_slice(&record),
+            }
             records += 1;
         }
     }
@@ -225,18 +296,28 @@ fn next_batch(
     Ok((records > 0).then_some((offsets, block)))
 }
 
-/// Appends to a copy of the spools, since the limits of the space and of the cluster count too.
-fn fits(state: &Replica, integration: &Integration, block: &Block) -> bool {
-    let (mut spools, backlog) = (state.spools().clone(), integration.spool.partition());
-    let is_empty = spools
-        .partition(backlog)
-        .is_some_and(|own| own.pending() == 0);
-    spools.append(backlog, block, AtLimit::HoldPublishers);
-    is_empty || !spools.held().contains(&backlog)
+fn encode_skipped(
+    record: &[u8],
+    offset: u64,
+    at: WallTime,
+    out: &mut Vec<u8>,
+) -> Result<(), ChunkReadError> {
+    let record = IntegrationRecord::decode(record).ok_or(ChunkReadError)?;
+    let failure = Some(Failure {
+        offset: record.failure.map_or(offset, |earlier| earlier.offset),
+        at,
+        error: SKIPPED,
+    });
+    IntegrationRecord { failure, ..record }.encode(out);
+    Ok(())
 }
 
 /// Ascending ranges of offsets. Without numbers, all dead letters that exist now.
-fn select(partition: &Partition, numbers: &[i64]) -> Result<Vec<Range<u64>>, Status> {
+fn select(
+    partition: &Partition,
+    direction: Direction,
+    numbers: &[i64],
+) -> Result<Vec<Range<u64>>, Status> {
     if numbers.is_empty() {
         return Ok(std::iter::once(0..partition.next_offset()).collect());
     }
@@ -249,8 +330,8 @@ fn select(partition: &Partition, numbers: &[i64]) -> Result<Vec<Range<u64>>, Sta
             .ok()
             .and_then(|number| number.checked_sub(1));
         let offset = offset.filter(|at| *at < partition.next_offset() && !partition.is_done(*at));
-        let missing =
-            || Status::not_found(format!("numbers: no dead letter has the number {number}"));
+        let noun = direction.noun();
+        let missing = || Status::not_found(format!("numbers: no {noun} has the number {number}"));
         push_offset(&mut offsets, offset.ok_or_else(missing)?);
     }
     Ok(offsets)
@@ -264,7 +345,7 @@ fn push_offset(ranges: &mut Vec<Range<u64>>, offset: u64) {
 }
 
 /// The pending records from an offset on. Blocks while it reads files.
-fn records(
+pub(super) fn records(
     partition: &Partition,
     mut offset: u64,
 ) -> impl Iterator<Item = Result<(u64, Bytes), ChunkReadError>> {
@@ -311,15 +392,6 @@ fn message(
     })
 }
 
-fn partition<'a>(state: &'a Replica, integration: &Integration) -> Result<&'a Partition, Status> {
-    let found = state
-        .spools()
-        .partition(integration.spool.dead_letters().partition());
-    found
-        .map(Arc::as_ref)
-        .ok_or_else(|| lookup::not_found(integration.id.as_str()))
-}
-
 fn count(count: u64) -> Any {
     to_proto::any(&DeadLetterCount {
         count: signed(count),
@@ -328,11 +400,11 @@ fn count(count: u64) -> Any {
 
 fn unreadable(error: ChunkReadError) -> Status {
     Status::unavailable(format!(
-        "cannot read the dead letters: {error}; try again or ask another node"
+        "cannot read the messages: {error}; try again or ask another node"
     ))
 }
 
-async fn run_blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let done = blocking(work).await;

@@ -3,6 +3,7 @@
 //! Operations belong to the registry or broker, and name the integration in their metadata. Only `messages` builds
 //! responses from a stored target, and it removes the secrets.
 
+mod blocking;
 mod changes;
 mod connections;
 mod dead_letters;
@@ -21,10 +22,11 @@ use mainstay_proto::{
     mainstay::v1::{
         CreateIntegrationRequest, DeleteIntegrationRequest, DeleteStreamConnectionRequest,
         GetIntegrationRequest, GetIntegrationStatusRequest, Integration, IntegrationStatus,
-        ListDeadLettersRequest, ListDeadLettersResponse, ListIntegrationsRequest,
-        ListIntegrationsResponse, ListStreamConnectionsRequest, ListStreamConnectionsResponse,
-        PauseIntegrationRequest, PurgeDeadLettersRequest, ReplayDeadLettersRequest,
-        ResumeIntegrationRequest, SetStreamConnectionRequest, TestIntegrationRequest,
+        ListBlockingMessagesRequest, ListBlockingMessagesResponse, ListDeadLettersRequest,
+        ListDeadLettersResponse, ListIntegrationsRequest, ListIntegrationsResponse,
+        ListStreamConnectionsRequest, ListStreamConnectionsResponse, PauseIntegrationRequest,
+        PurgeDeadLettersRequest, ReplayDeadLettersRequest, ResumeIntegrationRequest,
+        SetStreamConnectionRequest, SkipMessagesRequest, TestIntegrationRequest,
         TestIntegrationResponse, UpdateIntegrationRequest,
         integration_service_server::IntegrationService,
     },
@@ -145,7 +147,8 @@ impl IntegrationService for IntegrationHandler {
         let id = &request.get_ref().integration_id;
         let (state, integration) = self.find(&caller, Action::Read, id).await?;
         let now = self.context.cluster().now();
-        status::read(&state, &integration, now)
+        let may_read_payloads = lookup::find(&caller, &state, Action::ReadPayloads, id).is_ok();
+        status::read(&state, &integration, now, may_read_payloads)
             .await
             .map(Response::new)
     }
@@ -157,6 +160,26 @@ impl IntegrationService for IntegrationHandler {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
         caller.answer(self.send_sample(&caller, id).await)
+    }
+
+    async fn list_blocking_messages(
+        &self,
+        request: Request<ListBlockingMessagesRequest>,
+    ) -> Answer<ListBlockingMessagesResponse> {
+        let caller = self.context.authenticate(&request).await?;
+        let asked = request.into_inner();
+        let listed = async {
+            let found = self.find(&caller, Action::Change, &asked.integration_id);
+            let (state, integration) = found.await?;
+            blocking::list(state, integration, asked).await
+        };
+        // Audited, since it shows payloads.
+        caller.answer(listed.await)
+    }
+
+    async fn skip_messages(&self, request: Request<SkipMessagesRequest>) -> Answer<Operation> {
+        let caller = self.context.authenticate(&request).await?;
+        caller.answer(blocking::skip(&self.context, &caller, request.get_ref()).await)
     }
 
     async fn list_dead_letters(

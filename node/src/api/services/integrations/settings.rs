@@ -37,6 +37,7 @@ pub(crate) struct SettingsRules {
     pub(crate) is_trusted: bool,
     pub(crate) policy: AddressPolicy,
     pub(crate) max_backlog_bytes: u64,
+    pub(crate) level: FeatureLevel,
 }
 
 impl SettingsRules {
@@ -98,6 +99,10 @@ impl SettingsRules {
         target: &Target,
         asked: Option<DeliveryPolicy>,
     ) -> Result<IntegrationSettings, Status> {
+        if let Some(field) = mainstay_targets::setting_of_0_4(target) {
+            let subject = format!("target.{field} needs");
+            require_level(self.level, FeatureLevel::RELEASE_0_4, &subject)?;
+        }
         let settings = with_defaults(target, asked)?;
         let allowed = MIN_BACKLOG_BYTES..=self.max_backlog_bytes;
         if let Some(bytes) = settings
@@ -140,14 +145,21 @@ impl SettingsRules {
 
 /// Refuses while a node of an earlier release may be in the cluster.
 pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
-    if state.level() >= FeatureLevel::MQTT5 {
+    require_level(state.level(), FeatureLevel::MQTT5, "integrations need")
+}
+
+/// `subject` begins the error, with its verb.
+pub(super) fn require_level(
+    level: FeatureLevel,
+    needed: FeatureLevel,
+    subject: &str,
+) -> Result<(), Status> {
+    if level >= needed {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "integrations need feature level {}, and the cluster is at {}: upgrade all nodes, then run \
-         `mainstay cluster finalize`",
-        FeatureLevel::MQTT5.0,
-        state.level().0
+        "{subject} feature level {needed}, and the cluster is at {level}: upgrade all nodes, then run \
+         `mainstay cluster finalize`"
     )))
 }
 

@@ -22,6 +22,7 @@ pub(super) async fn read(
     state: &Replica,
     integration: &Integration,
     now: WallTime,
+    may_read_payloads: bool,
 ) -> Result<IntegrationStatus, Status> {
     let (spool, spools) = (integration.spool, state.spools());
     let (Some(status), Some(backlog), Some(dead_letters)) = (
@@ -41,12 +42,18 @@ pub(super) async fn read(
         .find(|node| status.owner.is_some() && node.incarnation == status.owner);
     let node = owner.map(|node| node.name.to_string()).unwrap_or_default();
     let error = status.health.last_error.as_ref();
+    let last_error = match may_read_payloads {
+        true => error.map(|(_, text)| &**text),
+        false => status.health.public_error(),
+    };
+    let is_blocked = phase == State::Retrying && backlog.pending() > 0;
+    let blocking = is_blocked.then(|| backlog.next_pending(0) + 1);
     let oldest = oldest_time(Arc::clone(backlog)).await;
     Ok(IntegrationStatus {
         integration_id: integration.id.to_string(),
         state: phase.into(),
         node,
-        last_error: error.map(|(_, text)| text.to_string()).unwrap_or_default(),
+        last_error: last_error.unwrap_or_default().to_owned(),
         last_error_at: error.map(|(at, _)| to_proto::time(*at)),
         backlog_messages: signed(backlog.pending()),
         backlog_bytes: signed(backlog.bytes()),
@@ -57,6 +64,13 @@ pub(super) async fn read(
         dead_letters: signed(dead_letters.pending()),
         delivered: signed(status.delivered),
         dropped: signed(status.dropped),
+        blocking_message: signed(blocking.unwrap_or(0)),
+        dead_letters_full: state.are_dead_letters_full(spool),
+        protocol: state
+            .integrations()
+            .protocol(spool)
+            .unwrap_or_default()
+            .to_owned(),
     })
 }
 

@@ -11,13 +11,49 @@ use crate::{
     state::{
         catalog::{Conflict, ResourceParent, Status},
         integrations::{Integration, IntegrationEdit, IntegrationSettings},
-        replica::{Effect, Replica, apply::CommandContext},
+        replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
         spools::{AtLimit, Block, SpoolId},
     },
     time::WallTime,
 };
 
 impl Replica {
+    /// For a state that no node runs yet, such as a restored one.
+    pub fn pause_integrations(&mut self) {
+        for (integration, _) in self.integrations.clone().iter() {
+            self.integrations.set(Arc::new(Integration {
+                is_paused: true,
+                ..Integration::clone(integration)
+            }));
+        }
+    }
+
+    /// Whether the backlog takes these dead letters without reaching a limit. It tries that on a copy, since the limits
+    /// of the space and of the cluster count too.
+    pub fn can_replay(&self, spool: SpoolId, offsets: &[Range<u64>], records: &Block) -> bool {
+        let (backlog, mut spools) = (spool.partition(), self.spools.clone());
+        let is_empty = spools
+            .partition(backlog)
+            .is_some_and(|own| own.pending() == 0);
+        // Otherwise a full backlog and full dead letters would wait for each other.
+        if is_empty || self.are_dead_letters_full(spool) {
+            return true;
+        }
+        spools.complete(spool.dead_letters().partition(), offsets);
+        let changes = spools.append(backlog, records, AtLimit::HoldPublishers);
+        changes.evicted.is_empty() && !spools.held().contains(&backlog)
+    }
+
+    /// Whether the integration with this backlog forwards nothing, because it may drop no dead letter.
+    pub fn are_dead_letters_full(&self, spool: SpoolId) -> bool {
+        let integration = self.integrations.of_spool(spool);
+        integration.is_some_and(|one| one.settings.at_limit == AtLimit::HoldPublishers)
+            && self
+                .spools
+                .held()
+                .contains(&spool.dead_letters().partition())
+    }
+
     /// Returns whether anything has changed.
     pub(super) fn edit_integration(
         &mut self,
@@ -83,7 +119,25 @@ impl Replica {
                 offsets,
                 records,
             } => {
-                self.replay(step, self.integration(id)?.spool, offsets, records)?;
+                let spool = self.integration(id)?.spool;
+                // The backlog may have filled since the API has checked it.
+                if self.level >= FeatureLevel::RELEASE_0_4
+                    && !self.can_replay(spool, offsets, records)
+                {
+                    return Err(Conflict::Stale);
+                }
+                self.move_records(step, (spool.dead_letters(), spool), offsets, records)?;
+            }
+            IntegrationEdit::SkipMessages {
+                id,
+                offsets,
+                records,
+            } => {
+                self.skip_messages(step, self.integration(id)?, offsets, records)?;
+            }
+            IntegrationEdit::SetProtocol { id, protocol } => {
+                let spool = self.integration(id)?.spool;
+                self.integrations.set_protocol(spool, Arc::clone(protocol));
             }
             IntegrationEdit::SetConnection(connection) => {
                 self.integrations
@@ -262,31 +316,40 @@ impl Replica {
         step.effects.push(Effect::IntegrationChanged(spool));
     }
 
-    fn replay(
+    fn skip_messages(
         &mut self,
         step: &mut CommandContext<'_>,
-        spool: SpoolId,
+        integration: Integration,
         offsets: &[Range<u64>],
         records: &Block,
     ) -> Result<(), Conflict> {
-        let dead_letters = spool.dead_letters().partition();
-        let partition = self
-            .spools
-            .partition(dead_letters)
-            .ok_or(Conflict::NotFound)?;
-        if partition.pending_in(offsets) != u64::from(records.records) {
+        let spool = integration.spool;
+        self.move_records(step, (spool, spool.dead_letters()), offsets, records)?;
+        let count = u64::from(records.records);
+        self.integrations
+            .update_status(spool, |status| status.dead_lettered += count);
+        // A new version ends the forwarder's backoff.
+        self.store_integration(step, integration);
+        Ok(())
+    }
+
+    fn move_records(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        (from, to): (SpoolId, SpoolId),
+        offsets: &[Range<u64>],
+        records: &Block,
+    ) -> Result<(), Conflict> {
+        let source = self.spools.partition(from.partition());
+        if source.ok_or(Conflict::NotFound)?.pending_in(offsets) != u64::from(records.records) {
             return Err(Conflict::Stale);
         }
-        self.progress(step, dead_letters, offsets);
-        let time = self.clock.time;
-        self.append(
-            step,
-            spool.partition(),
-            &Block {
-                time,
-                ..records.clone()
-            },
-        );
+        self.progress(step, from.partition(), offsets);
+        let block = Block {
+            time: self.clock.time,
+            ..records.clone()
+        };
+        self.append(step, to.partition(), &block);
         Ok(())
     }
 

@@ -33,7 +33,8 @@ export function findings(integration, space, status) {
   const lastError = [code(status.lastError), " (", ago(status.lastErrorAt), ")"];
   const liveView = link(withQuery("#/topics", { space: space.id }), "live messages");
   const problems = [
-    isRetrying && finding("error", "The target fails, and messages wait in the backlog.", lastError),
+    status.deadLettersFull && finding("error", "The dead letters are full.", "Nothing is sent until you replay or delete some."),
+    isRetrying && !status.deadLettersFull && finding("error", "The target fails, and messages wait in the backlog.", lastError),
     status.holdsPublishers && finding("error", "The backlog is full.", "Publishers of matching messages are held until it shrinks."),
     status.state === "PAUSED" && finding("warning", "It is paused.", "Messages wait in the backlog until you resume it."),
     space.status === "DISABLED" && finding("warning", "Its registry is disabled.", "No client can connect and publish."),
@@ -51,7 +52,8 @@ export function findings(integration, space, status) {
         ". The target may still be unreachable: a test message shows that.",
       ]),
   ].filter(Boolean);
-  const healthy = finding("ok", "No problem found.", status.node && `Node ${status.node} forwards its messages.`);
+  const protocol = status.protocol ? `, using ${status.protocol}` : "";
+  const healthy = finding("ok", "No problem found.", status.node && `Node ${status.node} forwards its messages${protocol}.`);
   const earlier = !isRetrying && status.lastError && finding("info", "The last error was:", lastError);
   return [...(problems.length > 0 ? problems : [healthy]), earlier];
 }

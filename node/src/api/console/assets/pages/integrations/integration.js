@@ -13,6 +13,7 @@ import { live, POLL_MS } from "../../ui/live.js";
 import { notice } from "../../ui/states.js";
 import { tabs } from "../../ui/tabs.js";
 import { BROKER, href, loadSpace, nameOf, REGISTRY } from "../resources/kinds.js";
+import { blockingCard } from "./blocking.js";
 import { deadLettersCard } from "./dead-letters.js";
 import { deleteIntegration, editIntegration } from "./editing.js";
 import { findings, healthFigures } from "./health.js";
@@ -39,6 +40,7 @@ export async function integrationPage(page) {
   });
   const content = tabs(page, [
     { id: "overview", label: "Overview", render: (tab) => overview(tab, integration, space) },
+    can("change") && { id: "blocking", label: "Blocking messages", render: (tab) => blockingCard(tab, id) },
     can("change") && { id: "dead-letters", label: "Dead letters", render: (tab) => deadLettersCard(tab, id) },
   ]);
   return [header, content];

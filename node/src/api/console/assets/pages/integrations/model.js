@@ -34,6 +34,8 @@ import { badge } from "../../ui/layout.js";
  * @property {string} [deadLetters]
  * @property {string} [delivered]
  * @property {string} [dropped]
+ * @property {boolean} [deadLettersFull]
+ * @property {string} [protocol]
  */
 
 /** @type {Record<TargetKind, string>} */
