@@ -48,6 +48,12 @@ def payloads(webhook):
     return [message.payload for message in webhook.received()]
 
 
+def restore(cluster, backup, *flags):
+    """Returns the standard error."""
+    command = [cluster.program, "backup", "restore", backup, "--data", cluster.data / "n0", *flags]
+    return subprocess.run(command, check=True, timeout=WAIT, capture_output=True, text=True).stderr
+
+
 def seed(cluster, text):
     file = cluster.folder / "test-seed.toml"
     file.write_text(text)
@@ -111,13 +117,25 @@ def test_a_secret_is_in_no_response_log_or_export(cluster, broker, webhook, tmp_
         assert any(event in line and integration.id in line for line in log.splitlines()), event
 
 
+def test_only_roles_that_may_read_payloads_see_the_response_of_a_target(cluster, broker, webhook):
+    webhook.behave(reject=[b"door-code"])
+    integration = create(new_api(cluster), broker, webhook.url)
+    broker.publish("t", [b"door-code"])
+    integration.wait("the error is known", lambda status: status.last_error)
+    for role, quoted in ("viewer", ""), ("editor", ": invalid payload"):
+        status = tenant(cluster, cluster.folder_id, role).get(integration.path + "/status")
+        assert status["lastError"] == "HTTP 422 Unprocessable Entity" + quoted
+
+
 def test_a_tenant_sees_only_its_folder(cluster, broker, webhook):
     integration = create(tenant(cluster, cluster.folder_id), broker, "http://localhost:1/")
     viewer, stranger = tenant(cluster, cluster.folder_id, "viewer"), tenant(cluster, "elsewhere", "admin")
     assert viewer.get(integration.path + "/status")["integrationId"] == integration.id
     assert viewer.call("GET", integration.path + "/deadLetters")[0] == 403
+    assert viewer.call("GET", integration.path + "/blockingMessages")[0] == 403
+    assert viewer.call("POST", integration.path + "/blockingMessages:skip", {"numbers": [1]})[0] == 403
     assert stranger.get(INTEGRATIONS, folderId="elsewhere") == {}
-    for verb, suffix in ("GET", ""), ("GET", "/status"), ("GET", "/deadLetters"), ("DELETE", ""):
+    for verb, suffix in ("GET", ""), ("GET", "/status"), ("GET", "/deadLetters"), ("GET", "/blockingMessages"), ("DELETE", ""):
         code, body = stranger.call(verb, integration.path + suffix)
         assert code == 404 and broker.id not in body["message"]
     assert stranger.call("POST", INTEGRATIONS, request(broker, webhook.url))[0] == 404
@@ -245,7 +263,8 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
         cluster.local("backup", "create", backup)
         cluster.kill()
         shutil.rmtree(data)
-        subprocess.run([cluster.program, "backup", "restore", backup, "--data", data], check=True, timeout=WAIT)
+        said = restore(cluster, backup)
+        assert f"{integration.id}  {settings['name']}" in said and "--pause-integrations" in said
         cluster.start()
         assert (integration.get(""), integration.dead_letters()) == (settings, letters)
         assert integration.status().backlog_messages == len(queued)
@@ -258,3 +277,23 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
         replayed = {one.payload: one.id for one in webhook.received() if one.payload in rejected}
         assert replayed == {base64.b64decode(letter["payload"]): letter["eventId"] for letter in letters}
         assert webhook.requests()[-1].headers["authorization"] == f"Bearer {SECRET}"
+
+
+def test_a_restore_can_pause_the_integrations(webhook):
+    with Cluster(1) as cluster, Broker(cluster) as broker:
+        webhook.behave("error")
+        integration = create(new_api(cluster), broker, webhook.url)
+        broker.publish("t", [b"old"])
+        cluster.local("backup", "create", backup := cluster.folder / "backup")
+        cluster.kill()
+        shutil.rmtree(cluster.data / "n0")
+        webhook.behave()
+
+        assert integration.id in restore(cluster, backup, "--pause-integrations")
+        cluster.start()
+        # The former node is declared down first.
+        status = integration.wait("the node owns it", lambda now: now.node == cluster.nodes[0]["name"])
+        assert (status.state, status.backlog_messages, payloads(webhook)) == ("PAUSED", 1, [])
+        integration.cli("resume")
+        integration.wait_drained()
+        assert payloads(webhook) == [b"old"]

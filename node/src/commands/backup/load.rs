@@ -6,12 +6,16 @@ use std::{
     iter,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use mainstay_core::{
     ids::Index,
-    state::replica::{self, Replica},
+    state::{
+        integrations::Integration,
+        replica::{self, Replica},
+    },
 };
 use tokio::runtime;
 
@@ -63,6 +67,8 @@ pub struct RestoredBackup {
     pub loaded: BackupSummary,
     /// The ID of the new cluster.
     pub cluster_id: String,
+    /// The integrations that are not paused in the backup.
+    pub active_integrations: Vec<Arc<Integration>>,
 }
 
 /// Loads a backup and throws it away again. Spool chunks and most queued messages go to a temporary directory meanwhile.
@@ -103,6 +109,27 @@ pub fn restore(
     data: &Path,
     runtime: &runtime::Handle,
 ) -> Result<RestoredBackup, Error> {
+    restore_with(file, data, runtime, |_| {})
+}
+
+/// As [`restore`], and pauses all integrations, so that a copy of a cluster does not reach its targets.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_paused(
+    file: &Path,
+    data: &Path,
+    runtime: &runtime::Handle,
+) -> Result<RestoredBackup, Error> {
+    restore_with(file, data, runtime, Restore::pause_integrations)
+}
+
+fn restore_with(
+    file: &Path,
+    data: &Path,
+    runtime: &runtime::Handle,
+    prepare: fn(&mut Restore),
+) -> Result<RestoredBackup, Error> {
     let mut backup = Backup::open(file)?;
     create(data)?;
     if !Restore::is_unfinished(data) && !is_empty(data)? {
@@ -110,13 +137,16 @@ pub fn restore(
         return Err(Error::NotEmpty { path });
     }
     let lock = DataLock::acquire(data, Duration::ZERO, |_| {})?;
-    let restore = Restore::begin(data)?;
+    let mut restore = Restore::begin(data)?;
+    prepare(&mut restore);
     let (mut contents, tasks) = folder::contents(data, runtime)?;
     let index = Index(backup.reader.description().index);
     let state = restore.write(index, || backup.next(), &mut contents);
     let state = state.map_err(|error| backup.diagnose(error))?;
     backup.compare(&state)?;
     let loaded = BackupSummary::new(backup.reader.description().clone(), &state);
+    let integrations = state.integrations().iter().map(|(one, _)| one);
+    let active_integrations = integrations.filter(|one| !one.is_paused).cloned().collect();
     drop((state, contents));
     folder::remove_contents(data, &tasks, runtime)?;
     let cluster = restore.found()?;
@@ -126,6 +156,7 @@ pub fn restore(
     Ok(RestoredBackup {
         loaded,
         cluster_id: cluster.as_str().to_owned(),
+        active_integrations,
     })
 }
 

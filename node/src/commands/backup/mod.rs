@@ -13,6 +13,6 @@ mod stored;
 pub use create::{CreatedBackup, StateStream, create};
 pub use destination::Keep;
 pub use error::Error;
-pub use load::{BackupSummary, RestoredBackup, restore, verify};
+pub use load::{BackupSummary, RestoredBackup, restore, restore_paused, verify};
 pub use recover::{RecoveredNode, ask_others, check_all_gone, recover, resume_recovery};
 pub use stored::{StoredBackup, fetch, list};

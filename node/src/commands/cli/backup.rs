@@ -56,8 +56,16 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
             let loaded = backup::verify(&file, runtime.handle())?;
             show_loaded(&loaded, printer)
         }
-        BackupCommand::Restore { file, data } => {
-            let restored = backup::restore(&file, &data, runtime.handle())?;
+        BackupCommand::Restore {
+            file,
+            data,
+            pause_integrations,
+        } => {
+            let restored = match pause_integrations {
+                true => backup::restore_paused(&file, &data, runtime.handle())?,
+                false => backup::restore(&file, &data, runtime.handle())?,
+            };
+            note_integrations(&restored, pause_integrations);
             show_restored(&restored, &data, printer)
         }
     }
@@ -166,6 +174,28 @@ fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> R
         restored.cluster_id
     );
     Ok(printer.raw(text.as_bytes())?)
+}
+
+/// On standard error, so that it is seen in every output format.
+fn note_integrations(restored: &RestoredBackup, are_paused: bool) {
+    if restored.active_integrations.is_empty() {
+        return;
+    }
+    let mut text = String::from(match are_paused {
+        true => {
+            "note: these integrations were paused; `mainstay iot integration resume ID` starts one:"
+        }
+        false => {
+            "warning: these integrations start with the node. They send their backlogs to their targets, and a bridge \
+                  takes over its session at the other broker. For an inspection or a drill, empty the data directory and \
+                  restore again with --pause-integrations:"
+        }
+    });
+    for integration in &restored.active_integrations {
+        let name = escape::text(&integration.settings.name);
+        text += &format!("\n  {}  {name}", integration.id);
+    }
+    logging::plain_line(&text);
 }
 
 fn summary(loaded: &BackupSummary) -> String {

@@ -57,6 +57,9 @@ pub(super) enum BackupCommand {
         /// Empty data directory of a stopped node.
         #[arg(long)]
         data: PathBuf,
+        /// Pause all integrations; use it for an inspection or a drill, so that the copy does not reach their targets.
+        #[arg(long)]
+        pause_integrations: bool,
     },
 }
 

@@ -66,6 +66,7 @@ impl RestoreError {
 #[derive(Debug)]
 pub struct Restore {
     folder: PathBuf,
+    pauses_integrations: bool,
 }
 
 impl Restore {
@@ -87,7 +88,13 @@ impl Restore {
         }
         Ok(Self {
             folder: folder.to_owned(),
+            pauses_integrations: false,
         })
+    }
+
+    /// [`Self::write`] then pauses them in the snapshot. The state that it returns is still that of the backup.
+    pub fn pause_integrations(&mut self) {
+        self.pauses_integrations = true;
     }
 
     /// Loads the state of a backup, of which `next` gives one piece after the other, and writes it as a snapshot. Each spool
@@ -117,7 +124,11 @@ impl Restore {
             |chunk| chunks.keep(chunk).map(drop).map_err(failed),
         )?;
         let meta = only_member(file.node().0, index);
-        snapshot::write(&state, &meta, &snapshots, &chunks).map_err(RestoreError::Write)?;
+        let mut written = state.clone();
+        if self.pauses_integrations {
+            written.pause_integrations();
+        }
+        snapshot::write(&written, &meta, &snapshots, &chunks).map_err(RestoreError::Write)?;
         Ok(state)
     }
 
