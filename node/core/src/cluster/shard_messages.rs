@@ -188,6 +188,16 @@ pub enum ShardEvent {
         epoch: Epoch,
         why: CloseReason,
     },
+    /// Another connection has taken the session. The shard reads this one to its end and sends `Release`; `SessionLost`
+    /// follows.
+    TakenOver { conn: ConnId, epoch: Epoch },
+    /// Precedes `Claimed` if the session's former owner has not finished: the connection is accepted, but not read yet.
+    HandoverBegun { conn: ConnId },
+    /// The former owner has finished. `kept`: the ordinary subscriptions that it has left in a persistent session.
+    HandoverEnded {
+        conn: ConnId,
+        kept: Vec<TopicFilter>,
+    },
     /// The shard publishes the monitoring message of a device that has gone offline.
     DeviceOffline(Principal),
     /// The outcome of an `Append`. Only control refuses one, so a refusal comes before the answers to later requests.

@@ -31,6 +31,13 @@ impl Shard {
         })
     }
 
+    /// Whether the shard reads this connection now or after a pause.
+    pub fn will_read(&self, slot: u32) -> bool {
+        self.connections
+            .get(slot)
+            .is_some_and(|connection| connection.phase == Phase::Live)
+    }
+
     /// Handles the complete packets at the start of `bytes`; how many bytes those were. It stops early when reading
     /// pauses or the connection closes. The driver gives the rest again, with what comes after it.
     pub fn handle_input(&mut self, now: Moment, slot: u32, bytes: &[u8]) -> usize {

@@ -70,6 +70,10 @@ impl Shard {
             connection.outbound.writer.discard(&mut self.buffers);
             self.subscriptions.remove_connection(connection.space);
             self.access.remove(slot);
+            if self.cluster.is_draining() {
+                // The node ends itself after its last connection.
+                self.send_due_releases(now, Moment(u64::MAX));
+            }
             self.report_if_empty();
         }
     }
@@ -180,7 +184,7 @@ impl Shard {
             .then(|| self.requests.add(PendingRequest::Disconnect(of)));
         // Its last messages must reach their spools before its will.
         self.flush_appends();
-        self.request(ControlRequest::Release {
+        let release = ControlRequest::Release {
             id,
             key,
             epoch,
@@ -188,7 +192,8 @@ impl Shard {
             sent,
             terms,
             why,
-        });
+        };
+        self.send_release(now, slot, why, release);
         self.end_connection(now, slot, why);
         if id.is_some()
             && let Some(connection) = self.connections.get_mut(slot)

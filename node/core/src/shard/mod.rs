@@ -21,8 +21,10 @@ mod counters;
 mod deadlines;
 mod deferred_acks;
 mod delay;
+mod delayed_releases;
 mod delivery;
 mod groups;
+mod handover;
 mod inbound;
 mod incoming_batch;
 mod input;
@@ -72,6 +74,8 @@ mod delivery_path_test;
 mod exactly_once_test;
 #[cfg(test)]
 mod full_queue_test;
+#[cfg(test)]
+mod handover_test;
 #[cfg(test)]
 mod integrations_test;
 #[cfg(test)]
@@ -298,6 +302,11 @@ impl Shard {
             }
             ShardEvent::SessionLost { conn, epoch, why } => {
                 self.handle_session_lost(now, conn, epoch, why)
+            }
+            ShardEvent::TakenOver { conn, epoch } => self.handle_taken_over(now, conn, epoch),
+            ShardEvent::HandoverBegun { conn } => self.handle_handover_begun(conn),
+            ShardEvent::HandoverEnded { conn, kept } => {
+                self.handle_handover_ended(now, conn, &kept)
             }
             ShardEvent::DeviceOffline(principal) => {
                 self.outbox

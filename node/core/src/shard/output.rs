@@ -2,7 +2,10 @@
 
 use crate::{
     session::OutBuf,
-    shard::{Shard, connection::Flag},
+    shard::{
+        Shard,
+        connection::{Flag, ReadPause},
+    },
     time::Moment,
 };
 
@@ -11,6 +14,9 @@ impl Shard {
     pub fn output(&mut self, slot: u32) -> Option<&mut OutBuf> {
         let connection = self.connections.get_mut(slot)?;
         connection.set(Flag::Dirty, false);
+        if connection.has(Flag::TakenOver) && !connection.is_closing() {
+            connection.outbound.writer.discard(&mut self.buffers);
+        }
         Some(connection.outbound.writer.output())
     }
 
@@ -35,7 +41,7 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
-        if connection.is_closing() {
+        if connection.is_closing() || connection.has(Flag::TakenOver) {
             return;
         }
         let catalog = self.cluster.catalog();
@@ -60,11 +66,12 @@ impl Shard {
                 self.outbox.mark_dirty(slot, connection);
             }
         }
-        let (is_persistent, is_member) = (connection.persistent.is_some(), connection.is_member());
+        let has_queue = connection.persistent.is_some() && connection.pause != ReadPause::Handover;
+        let is_member = connection.is_member();
         if connection.slow.is_some() {
             self.update_slow(now, slot);
         }
-        if is_persistent {
+        if has_queue {
             self.fill_output_from_queue(now, slot);
         }
         if is_member {

@@ -71,7 +71,7 @@ impl Shard {
     }
 
     /// Sends a marker behind the messages of a client: who confirms it has all of them.
-    fn send_marker(&mut self, slot: u32, receivers: RemoteReceivers) {
+    pub(super) fn send_marker(&mut self, slot: u32, receivers: RemoteReceivers) {
         let Some(space) = self.connections.get(slot).map(Connection::space_id) else {
             return;
         };

@@ -450,6 +450,9 @@ impl Shard {
                 return outcome;
             }
             self.note_links(slot, topic, receivers);
+        } else if publish.qos == QoS::AtMostOnce {
+            // Its release waits for these receivers; see `delayed_releases`.
+            self.note_links(slot, topic, receivers);
         }
         let sent = LinkPublish {
             message: Message {

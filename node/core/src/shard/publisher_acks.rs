@@ -80,6 +80,7 @@ impl Shard {
                 }
             }
             Some(Requester::PathChange(of)) => {
+                self.send_delayed_release(now, of);
                 if let Some(connection) = self.connections.find(of) {
                     if let Some(paths) = &mut connection.paths {
                         paths.mark_taken();

@@ -7,7 +7,10 @@
 use std::{collections::VecDeque, time::Duration};
 
 use crate::{
-    shard::{connection::ConnectionRef, deferred_acks::DeferredAcks, timers::Timers},
+    shard::{
+        connection::ConnectionRef, deferred_acks::DeferredAcks, delayed_releases::DelayedReleases,
+        timers::Timers,
+    },
     time::Moment,
 };
 
@@ -19,6 +22,7 @@ pub(super) struct Schedule {
     pub(super) timers: Timers,
     pub(super) last_tick: Moment,
     pub(super) deferred_acks: DeferredAcks,
+    pub(super) delayed_releases: DelayedReleases,
     /// When a device's activity is to be reported, in order; at most one entry of each connection.
     pub(super) activity: VecDeque<(Moment, ConnectionRef)>,
     /// Connections that are to get more retained messages.
@@ -38,6 +42,7 @@ impl Schedule {
             timers: Timers::new(),
             last_tick: Moment::default(),
             deferred_acks: DeferredAcks::default(),
+            delayed_releases: DelayedReleases::default(),
             activity: VecDeque::new(),
             reading_retained: Vec::new(),
             waiting_for_link: Vec::new(),
@@ -58,6 +63,7 @@ impl Schedule {
             .into_iter()
             .chain(activity)
             .chain(self.deferred_acks.next_deadline())
+            .chain(self.delayed_releases.next_deadline())
             .chain(tick)
             .min()
     }
@@ -69,5 +75,6 @@ impl Schedule {
         self.waiting_for_link.clear();
         self.delayed_messages.clear();
         self.overfull.clear();
+        self.delayed_releases = DelayedReleases::default();
     }
 }

@@ -73,7 +73,8 @@ impl Driver {
                     return true;
                 }
                 // What the client sent before it went, a DISCONNECT perhaps, is read first; then reading fails.
-                Flush::Gone if self.core.wants_input(slot) => {
+                Flush::Gone if self.core.will_read(slot) => {
+                    conn.state.is_broken = true;
                     conn.state.blocked = true;
                     conn.state.read_closed = true;
                     conn.state.has_had_input = true;

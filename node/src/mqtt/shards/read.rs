@@ -69,6 +69,11 @@ impl Driver {
             match outcome {
                 ReadOutcome::More => self.relist(slot),
                 ReadOutcome::Drained if conn.state.read_closed => self.relist(slot),
+                // Reading opens the receive window, so only an empty read shows that the old client has sent no more.
+                ReadOutcome::Drained if bytes == 0 => {
+                    self.core.handle_input_drained(self.now, slot)
+                }
+                ReadOutcome::Drained if self.core.is_taken_over(slot) => self.relist(slot),
                 ReadOutcome::Drained => {}
                 ReadOutcome::Paused => {}
                 ReadOutcome::Lost(why) => {
@@ -129,7 +134,8 @@ impl Driver {
         let Some(Some(conn)) = self.conns.get_mut(slot as usize) else {
             return;
         };
-        if conn.state.has_had_input && !conn.state.listed {
+        // Epoll may not have reported the last bytes of a connection that was taken over.
+        if !conn.state.listed && (conn.state.has_had_input || self.core.is_taken_over(slot)) {
             conn.state.listed = true;
             self.ready.push_back(slot);
         }
@@ -179,7 +185,7 @@ fn read_socket(
     if !core.wants_input(slot) {
         // A registry or broker that holds its publishers may not read this client for days. If the client is gone,
         // there is no reason to wait.
-        if conn.state.is_broken && core.holds_publishers(slot) {
+        if conn.state.is_broken && core.holds_publishers(slot) && !core.awaits_handover(slot) {
             return (ReadOutcome::Lost(CloseReason::IoError), 0);
         }
         return (ReadOutcome::Paused, 0);

@@ -188,6 +188,55 @@ fn a_disconnect_is_answered_when_no_later_claim_finds_the_session_owned() {
 }
 
 #[test]
+fn a_handover_times_out_and_a_claim_that_waited_for_it_follows() {
+    let (mut world, claim) = with_broker();
+    for level in (2..=FeatureLevel::RELEASE_0_4.0).map(FeatureLevel) {
+        let raise = Command::RaiseLevel { level };
+        assert!(world.nodes[0].control.handle_command(world.now, 0, raise));
+        world.advance(10);
+    }
+    for slot in 1..=3 {
+        let mut claim = claim.clone();
+        claim.conn.slot = slot;
+        let peer = Default::default();
+        world.request(0, 1, ControlRequest::Claim { claim, peer });
+    }
+    let steps = |world: &mut TestCluster| {
+        let step = |(_, event)| match event {
+            ShardEvent::Claimed { conn, .. } => Some(("claimed", conn.slot)),
+            ShardEvent::TakenOver { conn, .. } => Some(("taken over", conn.slot)),
+            ShardEvent::HandoverBegun { conn } => Some(("waits", conn.slot)),
+            ShardEvent::HandoverEnded { conn, .. } => Some(("goes on", conn.slot)),
+            ShardEvent::SessionLost { conn, .. } => Some(("lost", conn.slot)),
+            _ => None,
+        };
+        let events = std::mem::take(&mut world.nodes[0].events);
+        events.into_iter().filter_map(step).collect::<Vec<_>>()
+    };
+    world.advance(u64::try_from(handovers::HANDOVER_TIMEOUT.as_millis()).unwrap() - 1);
+    assert_eq!(
+        steps(&mut world),
+        [
+            ("claimed", 1),
+            ("taken over", 1),
+            ("waits", 2),
+            ("claimed", 2)
+        ]
+    );
+    world.advance(10);
+    assert_eq!(
+        steps(&mut world),
+        [
+            ("lost", 1),
+            ("goes on", 2),
+            ("taken over", 2),
+            ("waits", 3),
+            ("claimed", 3)
+        ]
+    );
+}
+
+#[test]
 fn requests_that_are_handled_together_share_an_entry() {
     use crate::state::replica::{Entry, SessionUpdate};
 

@@ -422,16 +422,28 @@ impl Control {
                 conn,
                 epoch,
                 why,
-            } if *incarnation == own => {
-                running
-                    .blocked_publishes
-                    .remove_connection(&mut context, *epoch);
-                let event = ShardEvent::SessionLost {
-                    conn: *conn,
-                    epoch: *epoch,
-                    why: *why,
-                };
-                context.send_to_shard(conn.shard, event);
+            } => {
+                let (conn, epoch, why) = (*conn, *epoch, *why);
+                let is_own = *incarnation == own;
+                if let Some(key) = context.state.handed_over_session(*incarnation, epoch) {
+                    if is_own {
+                        running
+                            .claims
+                            .begin_handover(&mut context, key, conn, epoch);
+                    }
+                    return;
+                }
+                if is_own {
+                    running
+                        .blocked_publishes
+                        .remove_connection(&mut context, epoch);
+                    context.send_to_shard(conn.shard, ShardEvent::SessionLost { conn, epoch, why });
+                }
+                // The new owner needs the former one's acknowledgements before it sends from the queue.
+                if running.claims.is_watching(epoch) {
+                    running.changed_queues.send(&mut context);
+                    running.claims.end_handover(&mut context, epoch);
+                }
             }
             Effect::DeviceOffline {
                 incarnation,
@@ -493,10 +505,7 @@ impl Control {
                 running.handle_routes_changed(index);
             }
             // They are for another node.
-            Effect::Gap { .. }
-            | Effect::SessionLost { .. }
-            | Effect::DeviceOffline { .. }
-            | Effect::MessagesDropped { .. } => {}
+            Effect::Gap { .. } | Effect::DeviceOffline { .. } | Effect::MessagesDropped { .. } => {}
             // They were handled above.
             Effect::NodeUp { .. } | Effect::NodeDown { .. } => {}
             // They are for the storage of messages.

@@ -12,6 +12,7 @@ mod control_bug;
 mod countable_time;
 mod delayed_answers;
 mod dropped_messages;
+mod handovers;
 mod inputs;
 mod leader_duties;
 mod local_interest;

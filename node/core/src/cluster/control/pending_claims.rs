@@ -2,13 +2,13 @@
 //!
 //! Part of a running incarnation. A claim that has no answer after `fence_after` fails: the shard refuses the client
 //! with CONNACK 3. If the claim is applied after that, the session is given up again, since no client is there to own
-//! it.
+//! it. A claim that finds its session in a handover is proposed again when that has ended.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     cluster::{
-        control::{Context, reply_target::ReplyTarget},
+        control::{Context, handovers::Handovers, reply_target::ReplyTarget},
         proposer::ProposerFull,
         shard_messages::{ResumedSession, ShardEvent},
     },
@@ -27,52 +27,38 @@ pub(super) struct PendingClaims {
     waiting: BTreeMap<u64, WaitingClaim>,
     deadlines: VecDeque<(Moment, u64)>,
     next: u64,
+    handovers: Handovers,
 }
 
 #[derive(Debug)]
 struct WaitingClaim {
-    conn: ConnId,
-    key: SessionKey,
+    claim: Claim,
+    peer: ClientPeer,
     has_failed: bool,
 }
 
 impl PendingClaims {
     pub(super) fn add(&mut self, context: &mut Context<'_>, claim: Claim, peer: ClientPeer) {
-        let (conn, key) = (claim.conn, claim.key.clone());
-        let id = self.next;
+        let (conn, id) = (claim.conn, self.next);
         // On a full disk, clients may still come back to sessions that exist, to consume their messages.
         let is_new = claim.session.is_persistent()
-            && context.state.persistent_sessions().number(&key).is_none();
+            && context
+                .state
+                .persistent_sessions()
+                .number(&claim.key)
+                .is_none();
         if is_new && context.disks_full {
             let why = CloseReason::DiskFull;
             context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
             return;
         }
-        let command = match context.event_time(&key) {
-            Some(at) => {
-                let peer = context.has_integration(&key).then(|| Box::new(peer));
-                Command::ClaimAt { claim, at, peer }
-            }
-            None => Command::Claim(claim),
-        };
-        if context
-            .proposer
-            .submit(Lane::Work, command, ReplyTarget::Claim(id))
-            .is_err()
-        {
-            let why = CloseReason::NoQuorum;
-            context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
-            return;
-        }
         self.next += 1;
-        self.waiting.insert(
-            id,
-            WaitingClaim {
-                conn,
-                key,
-                has_failed: false,
-            },
-        );
+        let waiting = WaitingClaim {
+            claim,
+            peer,
+            has_failed: false,
+        };
+        self.propose(context, id, waiting);
         self.deadlines
             .push_back((context.now + context.config.timing.fence_after, id));
     }
@@ -87,14 +73,26 @@ impl PendingClaims {
         id: u64,
         outcome: Outcome,
     ) -> Result<(), ProposerFull> {
-        let Some(WaitingClaim {
-            conn,
-            key,
-            has_failed,
-        }) = self.waiting.remove(&id)
-        else {
+        let Some(waiting) = self.waiting.remove(&id) else {
             return Ok(());
         };
+        // The state may be newer than the outcome.
+        let former = context
+            .state
+            .former_owner(&waiting.claim.key)
+            .map(|former| former.epoch);
+        if outcome == Outcome::Unchanged {
+            match former {
+                Some(former) => {
+                    let handover = self.handovers.watch(context, &waiting.claim.key, former);
+                    handover.claims.push(id);
+                    self.waiting.insert(id, waiting);
+                }
+                None => self.propose(context, id, waiting),
+            }
+            return Ok(());
+        }
+        let (Claim { conn, key, .. }, has_failed) = (waiting.claim, waiting.has_failed);
         let why = match outcome {
             Outcome::Done(position) if has_failed => {
                 // The client was told that its CONNECT failed, so its will must not be published.
@@ -105,6 +103,10 @@ impl PendingClaims {
                 return context.propose_required(Lane::Work, command, ReplyTarget::Nobody);
             }
             Outcome::Done(position) => {
+                if let Some(former) = former.filter(|former| former.0 < position) {
+                    self.handovers.watch(context, &key, former).successor = Some(conn);
+                    context.send_to_shard(conn.shard, ShardEvent::HandoverBegun { conn });
+                }
                 let event = ShardEvent::Claimed {
                     conn,
                     epoch: Epoch(position),
@@ -123,19 +125,60 @@ impl PendingClaims {
         Ok(())
     }
 
-    /// The node stood still: no claim fails before `until`.
+    /// A connection of this node has become the former owner of its session.
+    pub(super) fn begin_handover(
+        &mut self,
+        context: &mut Context<'_>,
+        key: &SessionKey,
+        conn: ConnId,
+        epoch: Epoch,
+    ) {
+        self.handovers.watch(context, key, epoch);
+        context.send_to_shard(conn.shard, ShardEvent::TakenOver { conn, epoch });
+    }
+
+    /// Whether this node waits for the handover of this former owner.
+    pub(super) fn is_watching(&self, former: Epoch) -> bool {
+        self.handovers.contains(former)
+    }
+
+    pub(super) fn end_handover(&mut self, context: &mut Context<'_>, former: Epoch) {
+        let Some(handover) = self.handovers.remove(former) else {
+            return;
+        };
+        if let Some(conn) = handover.successor {
+            let sessions = context.state.persistent_sessions();
+            let session = sessions
+                .number(&handover.key)
+                .and_then(|number| sessions.get(number));
+            let kept = session
+                .into_iter()
+                .flat_map(|session| session.subscriptions.iter());
+            let kept = kept.map(|kept| kept.asked.clone()).collect();
+            context.send_to_shard(conn.shard, ShardEvent::HandoverEnded { conn, kept });
+        }
+        for id in handover.claims {
+            if let Some(waiting) = self.waiting.remove(&id) {
+                self.propose(context, id, waiting);
+            }
+        }
+    }
+
+    /// The node stood still: no claim fails, and no handover is ended, before `until`.
     pub(super) fn restart_timeouts(&mut self, until: Moment) {
+        self.handovers.restart_timeouts(until);
         for (at, _) in &mut self.deadlines {
             *at = until.max(*at);
         }
     }
 
-    /// Tells the shards of claims that have waited too long.
+    /// Tells the shards of claims that have waited too long, and ends late handovers.
     pub(super) fn fail_late(&mut self, context: &mut Context<'_>) {
+        self.handovers.end_late(context);
         while let Some((_, id)) = self.deadlines.pop_front_if(|(at, _)| *at <= context.now) {
             if let Some(waiting) = self.waiting.get_mut(&id) {
                 waiting.has_failed = true;
-                let (conn, why) = (waiting.conn, CloseReason::NoQuorum);
+                let (conn, why) = (waiting.claim.conn, CloseReason::NoQuorum);
                 context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
             }
         }
@@ -148,7 +191,37 @@ impl PendingClaims {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.deadlines.front().map(|(at, _)| *at)
+        let claim = self.deadlines.front().map(|(at, _)| *at);
+        claim
+            .into_iter()
+            .chain(self.handovers.next_deadline())
+            .min()
+    }
+
+    fn propose(&mut self, context: &mut Context<'_>, id: u64, waiting: WaitingClaim) {
+        if waiting.has_failed {
+            return;
+        }
+        let (claim, conn) = (waiting.claim.clone(), waiting.claim.conn);
+        let command = match context.event_time(&claim.key) {
+            Some(at) => {
+                let peer = context
+                    .has_integration(&claim.key)
+                    .then(|| Box::new(waiting.peer));
+                Command::ClaimAt { claim, at, peer }
+            }
+            None => Command::Claim(claim),
+        };
+        if context
+            .proposer
+            .submit(Lane::Work, command, ReplyTarget::Claim(id))
+            .is_ok()
+        {
+            self.waiting.insert(id, waiting);
+        } else {
+            let why = CloseReason::NoQuorum;
+            context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
+        }
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) struct RunningIncarnation {
     pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
     pub(super) spools: SpoolWork,
-    claims: PendingClaims,
+    pub(super) claims: PendingClaims,
     report_waiters: BTreeSet<(Index, ReportWaiter)>,
     pub(super) reports: Reports,
     /// The last applied index that changed routes.

@@ -74,6 +74,8 @@ pub(super) enum ReadPause {
     Subscribe,
     /// Its device or space has published as much as it may.
     Rate,
+    /// It has taken its session over, and the old connection has not finished; see [`super::handover`].
+    Handover,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +84,8 @@ pub(super) enum Flag {
     Dirty = 1,
     /// It is of a user that may not read all that it subscribes to; see [`super::client_access`].
     ChecksReads = 2,
+    /// Another connection has taken its session; see [`super::handover`].
+    TakenOver = 4,
 }
 
 /// One connection and its session.

@@ -56,6 +56,10 @@ impl PathHistory {
         }
     }
 
+    pub(in crate::shard) fn linked_to(&self) -> RemoteReceivers {
+        self.linked_to
+    }
+
     pub(in crate::shard) fn add_linked(&mut self, topic: u64, receivers: RemoteReceivers) {
         self.linked |= topic;
         self.linked_to.shards.0 |= receivers.shards.0;

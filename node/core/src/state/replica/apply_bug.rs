@@ -10,6 +10,8 @@ pub enum ApplyBug {
     WillTwice,
     /// A will is not published when another connection takes the session over.
     WillLostAtTakeover,
+    /// A takeover has no handover: it ignores what the old connection's node has not brought into the log yet.
+    TakeoverAtOnce,
     /// A message is stored although the credential of its publisher was revoked.
     StoreOfRevoked,
     /// A step of the cluster's clock counts whatever the clock shows.

@@ -13,6 +13,7 @@ mod delayed_wills;
 mod effect;
 mod encode;
 mod format;
+mod former_owners;
 mod hash;
 mod level;
 mod nodes;
@@ -45,6 +46,8 @@ mod full_queues_test;
 mod golden_test;
 #[cfg(test)]
 mod groups_test;
+#[cfg(test)]
+mod handover_test;
 #[cfg(test)]
 mod hash_test;
 #[cfg(test)]

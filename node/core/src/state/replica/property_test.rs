@@ -197,22 +197,31 @@ proptest! {
     }
 
     #[test]
-    fn only_the_current_owner_stores_and_releases(plan in plan()) {
+    fn only_the_current_and_the_former_owner_store_and_release(plan in plan()) {
         let run = PlanResult::of(&plan);
         let mut owners: BTreeMap<_, (Incarnation, Epoch)> = BTreeMap::new();
-        let mut down = Vec::new();
+        let mut formers: BTreeMap<_, (Incarnation, Epoch)> = BTreeMap::new();
+        let (mut down, mut level) = (Vec::new(), FeatureLevel::FIRST);
         for effect in run.effects.iter().flatten() {
             match effect {
                 Effect::NodeDown { incarnation, .. } => down.push(*incarnation),
                 Effect::Answer { incarnation, lane, sequence, outcome } => {
                     let command = &run.lanes[&(*incarnation, *lane)][*sequence as usize - 1];
-                    let owns = |epoch| owners.values().any(|o| *o == (*incarnation, epoch));
+                    let owns = |epoch| owners.values().chain(formers.values()).any(|o| *o == (*incarnation, epoch));
                     match command {
                         Command::Claim(claim) | Command::ClaimAt { claim, .. } => {
-                            if let Outcome::Done(position) = outcome {
-                                owners.insert(claim.key.clone(), (*incarnation, Epoch(*position)));
+                            if let Outcome::Done(position) = outcome
+                                && let Some(before) = owners.insert(claim.key.clone(), (*incarnation, Epoch(*position)))
+                                && level >= FeatureLevel::RELEASE_0_4
+                                && !down.contains(&before.0)
+                            {
+                                prop_assert_eq!(formers.insert(claim.key.clone(), before), None);
                             }
                         }
+                        Command::Sweep { incarnation } if matches!(outcome, Outcome::Done(_)) => {
+                            formers.retain(|_, former| former.0 != *incarnation);
+                        }
+                        Command::RaiseLevel { level: next } if matches!(outcome, Outcome::Done(_)) => level = *next,
                         Command::EndSession(end) => {
                             if let Outcome::Done(_) = outcome
                                 && let Some((owner, epoch)) = owners.remove(&end.key)
@@ -222,9 +231,12 @@ proptest! {
                         }
                         Command::Release { key, epoch, .. } | Command::ReleaseAt { key, epoch, .. } => {
                             let own = owners.get(key) == Some(&(*incarnation, *epoch));
-                            prop_assert_eq!(matches!(outcome, Outcome::Done(_)), own);
+                            let is_former = formers.get(key).is_some_and(|former| former.1 == *epoch);
+                            prop_assert_eq!(matches!(outcome, Outcome::Done(_)), own || is_former);
                             if own {
                                 owners.remove(key);
+                            } else if is_former {
+                                formers.remove(key);
                             }
                         }
                         Command::Publish(store) => {

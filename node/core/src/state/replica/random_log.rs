@@ -436,7 +436,8 @@ impl PlanResult {
     }
 
     fn push(&mut self, entry: Entry) {
-        let effects = self.log.push(entry);
+        let before = self.log.replica.clone();
+        let effects = self.log.push(entry.clone());
         for effect in &effects {
             match effect {
                 Effect::NodeUp {
@@ -463,7 +464,9 @@ impl PlanResult {
                     self.answered.insert((*incarnation, *lane), *sequence);
                     let lane = &self.lanes[&(*incarnation, *lane)];
                     let command = lane[*sequence as usize - 1].clone();
-                    self.applied(&command, *outcome);
+                    let is_resumed =
+                        |key: &SessionKey, at| resumes(&before, &entry, *sequence, key, at);
+                    self.applied(&command, *outcome, is_resumed);
                 }
                 _ => {}
             }
@@ -471,10 +474,16 @@ impl PlanResult {
         self.effects.push(effects);
     }
 
-    fn applied(&mut self, command: &Command, outcome: Outcome) {
+    fn applied(
+        &mut self,
+        command: &Command,
+        outcome: Outcome,
+        is_resumed: impl Fn(&SessionKey, Epoch) -> bool,
+    ) {
         match (command, outcome) {
             (Command::Claim(claim) | Command::ClaimAt { claim, .. }, Outcome::Done(position)) => {
-                self.note_claim(claim, Epoch(position))
+                let epoch = Epoch(position);
+                self.note_claim(claim, epoch, is_resumed(&claim.key, epoch));
             }
             (
                 Command::Release {
@@ -499,17 +508,13 @@ impl PlanResult {
         }
     }
 
-    fn note_claim(&mut self, claim: &Claim, epoch: Epoch) {
-        let may_resume = match &claim.session {
-            SessionRequest::Negotiated(terms) => !terms.clean_start,
-            other => other.is_persistent(),
-        };
+    fn note_claim(&mut self, claim: &Claim, epoch: Epoch, is_resumed: bool) {
         let before = self
             .claims
             .iter_mut()
             .rfind(|claimed| claimed.client == claim.key);
         if let Some(before) = before {
-            before.released_silently |= may_resume && before.is_will_delayed;
+            before.released_silently |= is_resumed && before.is_will_delayed;
         }
         self.claims.push(ClaimedSession {
             client: claim.key.clone(),
@@ -579,6 +584,20 @@ impl PlanResult {
             .map(|(n, entry)| replica.apply(Index(n as u64 + 1), entry).effects)
             .collect()
     }
+}
+
+/// Whether the claim with this sequence number in an entry resumes a persistent session.
+fn resumes(before: &Replica, entry: &Entry, sequence: u64, key: &SessionKey, epoch: Epoch) -> bool {
+    let (mut replica, mut entry) = (before.clone(), entry.clone());
+    if let Entry::Batch {
+        first, commands, ..
+    } = &mut entry
+    {
+        commands.truncate((sequence + 1 - *first) as usize);
+    }
+    replica.apply(epoch.0.index(), &entry);
+    let number = replica.persistent_sessions().number(key);
+    number.is_some_and(|number| number.0 != epoch.0)
 }
 
 fn with_metadata(body: &Body, (has_properties, expiry): PlannedMetadata, now: ClusterTime) -> Body {

@@ -22,7 +22,7 @@ use crate::{
         persistent_sessions::{self, SessionNumber},
         replica::{
             Departure, Error, FeatureLevel, Replica, SessionOwner, SpaceLimits, clock::Clock,
-            delayed_wills::DelayedWill, presence::PresenceChange,
+            delayed_wills::DelayedWill, former_owners::FormerOwner, presence::PresenceChange,
             session_limits::AgreedSessionLimits,
         },
         spools::{self, Chunk, ChunkData},
@@ -107,6 +107,8 @@ enum Record {
     Integration(integrations::Record),
     Access(AccessRecord),
     Presence(ResourceId, PresenceChange),
+    /// Absent before [`FeatureLevel::RELEASE_0_4`].
+    FormerOwner(FormerOwner),
 }
 
 impl Replica {
@@ -331,6 +333,7 @@ impl Replica {
             .chain(departures)
             .chain(ended)
             .chain(sessions)
+            .chain(self.former_owners.iter().cloned().map(Record::FormerOwner))
             .chain(presence)
             .chain(interest)
             .chain(values)

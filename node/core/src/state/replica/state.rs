@@ -24,6 +24,7 @@ use crate::{
             ApplyBug, FeatureLevel, SessionOwner, SpaceLimits,
             clock::{Clock, LegacyEnd},
             delayed_wills::DelayedWills,
+            former_owners::FormerOwners,
             nodes::{Departure, NodeInfo, Nodes},
             presence::{Presence, PresenceChange},
             session_limits::AgreedSessionLimits,
@@ -48,6 +49,7 @@ pub struct Replica {
     pub(super) tokens: Tokens,
     pub(super) nodes: Nodes,
     pub(super) owners: SessionOwners,
+    pub(super) former_owners: FormerOwners,
     /// The last change of each device in the catalog that has had one.
     pub(super) presence: OrdMap<ResourceId, PresenceChange>,
     pub(super) delayed_wills: DelayedWills,
@@ -198,6 +200,20 @@ impl Replica {
         self.owners.get(key)
     }
 
+    /// The connection that has lost a session to a takeover, until the handover ends.
+    pub fn former_owner(&self, key: &SessionKey) -> Option<&SessionOwner> {
+        self.former_owners.get(key).map(|former| &former.owner)
+    }
+
+    /// The session that a connection is handing over.
+    pub fn handed_over_session(
+        &self,
+        incarnation: Incarnation,
+        epoch: Epoch,
+    ) -> Option<&SessionKey> {
+        Some(&self.former_owners.find(incarnation, epoch)?.key)
+    }
+
     /// The owned sessions from this key on, in order. Their nodes may have ended.
     pub fn owners_from<'a>(
         &'a self,
@@ -243,9 +259,10 @@ impl Replica {
         self.owners.count(incarnation)
     }
 
-    /// Whether a connection of this incarnation still owns its session.
+    /// Whether a connection of this incarnation still owns its session, or is handing it over.
     pub fn owns(&self, incarnation: Incarnation, epoch: Epoch) -> bool {
         self.owners.owned(incarnation, epoch).is_some()
+            || self.former_owners.find(incarnation, epoch).is_some()
     }
 
     /// Whether the persistent session of a connection has all these subscriptions.

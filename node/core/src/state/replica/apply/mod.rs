@@ -11,6 +11,7 @@ mod end_session;
 mod ended_batches;
 mod forwarding;
 mod groups;
+mod handover;
 mod held_publishers;
 mod integrations;
 mod interest;
@@ -218,6 +219,12 @@ impl Replica {
                 self.remove_member(step, *node, *may_return)
             }
             Command::ForgetNode { node } => self.forget_node(step, *node),
+            // A refusal would close the connection before its last packets are read.
+            Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _)
+                if self.is_former_owner(step.incarnation, join.epoch) =>
+            {
+                Outcome::Unchanged
+            }
             Command::JoinGroup(join) => self.join_group(step, join, None),
             Command::JoinGroupWithMaxPacket(join, max) => self.join_group(step, join, Some(*max)),
             Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),

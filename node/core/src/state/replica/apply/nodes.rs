@@ -129,7 +129,7 @@ impl Replica {
         let Some(slot) = self.nodes.ended_slot(incarnation) else {
             return Outcome::Unchanged;
         };
-        let mut left = SWEEP_BATCH;
+        let mut left = SWEEP_BATCH - self.sweep_former_owners(step, incarnation, SWEEP_BATCH);
         while left > 0 {
             let Some((key, session)) = self.owners.remove_first(incarnation) else {
                 break;
@@ -163,9 +163,16 @@ impl Replica {
 
     /// Forgets an ended incarnation that has nothing left.
     pub(super) fn forget_if_empty(&mut self, incarnation: Incarnation) {
-        if !self.owners.has(incarnation) && !self.interest.has(incarnation) {
+        if !self.has_remains(incarnation) {
             self.nodes.forget_ended(incarnation);
         }
+    }
+
+    /// Whether a sweep would find something of an incarnation.
+    pub(in crate::state::replica) fn has_remains(&self, incarnation: Incarnation) -> bool {
+        self.owners.has(incarnation)
+            || self.interest.has(incarnation)
+            || self.former_owners.first(incarnation).is_some()
     }
 
     fn end(&mut self, id: NodeId, effects: &mut Vec<Effect>) {

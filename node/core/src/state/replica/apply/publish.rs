@@ -1,13 +1,13 @@
 //! Messages that go through the log: retained ones, and those for persistent sessions.
 //!
-//! A message is refused, and so never acknowledged, if its connection has lost its session or its credential was
-//! revoked. The connection may not know that yet.
+//! A message is refused, and so never acknowledged, if its connection has lost its session (and the handover has ended) or its
+//! credential was revoked. The connection may not know that yet.
 
 use std::sync::Arc;
 
 use crate::{
     ids::{Incarnation, SpaceId},
-    protocol::topic::TopicName,
+    protocol::{codec::PacketId, topic::TopicName},
     state::{
         persistent_sessions::SessionNumber,
         replica::{
@@ -25,6 +25,8 @@ pub(super) struct LastPublish<'a> {
     message: &'a LoggedPublish,
     /// The publisher's persistent session, if the message has a packet identifier.
     session: Option<SessionNumber>,
+    /// Identifiers that the publisher's session had received before a takeover ended it.
+    received: Vec<PacketId>,
     targets: QueueTargets,
 }
 
@@ -46,7 +48,10 @@ impl Replica {
         last: &mut Option<LastPublish<'a>>,
     ) -> Outcome {
         let LastPublish {
-            session, targets, ..
+            session,
+            received,
+            targets,
+            ..
         } = match last {
             Some(last) if last.covers(message) => last,
             _ => match self.admit_publish(step.incarnation, message) {
@@ -61,6 +66,9 @@ impl Replica {
             path,
             ..
         } = message;
+        if message.packet_id.is_some_and(|id| received.contains(&id)) {
+            return Outcome::Unchanged;
+        }
         let exactly_once = session.zip(message.packet_id);
         // From level 7 on, a repetition is never refused: the client would take the identifier for free.
         if self.level >= FeatureLevel::MQTT5
@@ -130,16 +138,21 @@ impl Replica {
             path,
             ..
         } = message;
+        let mut former = None;
         let key = match &message.publisher {
             Publisher::Session(epoch) => {
-                let key = self.owners.owned(incarnation, *epoch);
-                let key = key.filter(|key| key.principal.space == *space);
-                let key = key.ok_or(Refusal::StaleEpoch)?;
+                let owned = self.owners.owned(incarnation, *epoch);
+                let owner = owned.and_then(|key| Some((key, self.owners.get(key)?)));
+                let owner = owner.or_else(|| {
+                    former = self.former_owners.find(incarnation, *epoch);
+                    former.map(|former| (&*former.key, &former.owner))
+                });
+                let owner = owner.filter(|(key, _)| key.principal.space == *space);
+                let (key, owner) = owner.ok_or(Refusal::StaleEpoch)?;
                 // The node is closing the connection, and what it has sent may still be on its path.
                 let admitted = self
-                    .owners
-                    .get(key)
-                    .is_some_and(|s| self.catalog.is_login_allowed(&key.principal, s.credential));
+                    .catalog
+                    .is_login_allowed(&key.principal, owner.credential);
                 if !admitted && !self.bug.has(ApplyBug::StoreOfRevoked) {
                     return Err(Refusal::CredentialGone);
                 }
@@ -156,11 +169,17 @@ impl Replica {
             return Err(Refusal::CredentialGone);
         }
         let receivers = self.receivers(*space, topic, *qos, path.as_of(), key);
+        let session = message.packet_id.and_then(|_| match former {
+            Some(former) => self.session_of_former(former),
+            None => self.persistent_sessions.number(key?),
+        });
+        let ended = former.filter(|_| session.is_none());
         Ok(LastPublish {
             message,
-            session: message
-                .packet_id
-                .and_then(|_| self.persistent_sessions.number(key?)),
+            session,
+            received: ended
+                .map(|former| former.received.clone())
+                .unwrap_or_default(),
             targets: self.queue_targets(*space, receivers, (*qos, *path == DeliveryPath::Retain)),
         })
     }

@@ -48,19 +48,28 @@ impl Replica {
         epoch: Epoch,
         update: &SessionUpdate,
     ) -> Outcome {
-        let number = self
-            .owners
-            .owned(step.incarnation, epoch)
-            .and_then(|key| self.persistent_sessions.number(key));
-        let Some(number) = number else {
-            return Outcome::Refused(Refusal::StaleEpoch);
+        let former = self.former_owners.find(step.incarnation, epoch);
+        let number = match former {
+            Some(former) => self
+                .session_to_update(former, update)
+                .ok_or(Outcome::Unchanged),
+            None => (self.owners.owned(step.incarnation, epoch))
+                .and_then(|key| self.persistent_sessions.number(key))
+                .ok_or(Outcome::Refused(Refusal::StaleEpoch)),
+        };
+        let number = match number {
+            Ok(number) => number,
+            Err(outcome) => return outcome,
         };
         let mut routes = Vec::new();
         let mut changes_path = false;
-        if matches!(
-            update,
-            SessionUpdate::Subscribe(_) | SessionUpdate::Unsubscribe(_)
-        ) {
+        // The owner compares this count with that of its own changes.
+        if former.is_none()
+            && matches!(
+                update,
+                SessionUpdate::Subscribe(_) | SessionUpdate::Unsubscribe(_)
+            )
+        {
             self.persistent_sessions.answer(number);
             self.add_queue_effect(number, step.effects);
         }

@@ -16,12 +16,14 @@ use crate::{
             ApplyBug, Claim, Effect, FeatureLevel, Outcome, Refusal, ReleaseTerms, Replica,
             SessionExpiry, SessionOwner, SessionRequest, SessionTerms, SpaceLimits,
             apply::{CommandContext, queues::add_filter_effects},
+            former_owners::FormerOwner,
         },
     },
     time::{ClusterTime, WallTime},
 };
 
 impl Replica {
+    /// `Unchanged`: the session's previous handover has not ended, and the claim has to be proposed again.
     pub(super) fn claim(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -34,6 +36,11 @@ impl Replica {
         {
             return Outcome::Refused(Refusal::CredentialGone);
         }
+        let needs_handover = self.needs_handover(&claim.key);
+        if needs_handover && self.former_owners.get(&claim.key).is_some() {
+            return Outcome::Unchanged;
+        }
+        let received = needs_handover.then(|| self.received_ids(&claim.key));
         let key = self.owners.shared(&claim.key);
         let (terms, now) = match &claim.session {
             SessionRequest::Clean => (None, self.time_of(None)),
@@ -66,12 +73,18 @@ impl Replica {
             credential: claim.credential,
             will: claim.will.clone(),
         };
-        if let Some(before) = self.owners.insert(Arc::clone(&key), owner) {
+        if let Some(mut before) = self.owners.insert(Arc::clone(&key), owner) {
             // [MQTT-3.1.4-2]. The older connection may belong to a node that has ended.
-            if let Some(will) = &before.will
-                && !(is_resumed && will.delay_secs > 0)
-                && !self.bug.has(ApplyBug::WillLostAtTakeover)
-            {
+            before.will.take_if(|will| {
+                is_resumed && will.delay_secs > 0 || self.bug.has(ApplyBug::WillLostAtTakeover)
+            });
+            if let Some(received) = received {
+                self.former_owners.insert(FormerOwner {
+                    key: Arc::clone(&key),
+                    owner: before.clone(),
+                    received,
+                });
+            } else if let Some(will) = &before.will {
                 self.publish_will(step, &key, before.credential, will, now);
             }
             self.evict(step, &key, &before, CloseReason::Takeover, now);
@@ -181,6 +194,14 @@ impl Replica {
         terms: Option<ReleaseTerms>,
         cause: Option<(WallTime, CloseReason)>,
     ) -> Outcome {
+        if self
+            .former_owner(key)
+            .is_some_and(|former| former.epoch == epoch)
+        {
+            let now = self.time_of(terms.map(|terms| terms.at));
+            self.end_handover(step, key, publishes_will, now);
+            return Outcome::Done(step.position);
+        }
         if self.owners.owned(step.incarnation, epoch) != Some(key) {
             return Outcome::Refused(Refusal::StaleEpoch);
         }

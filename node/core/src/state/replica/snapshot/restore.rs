@@ -152,6 +152,13 @@ impl Replica {
                 let before = self.owners.insert(Arc::new(key), session);
                 check(before.is_none(), "a session has one owner")?;
             }
+            Record::FormerOwner(former) => check(
+                self.level >= FeatureLevel::RELEASE_0_4
+                    && self.slot(former.owner.incarnation).is_some()
+                    && former.owner.epoch.0.index() <= self.applied
+                    && self.former_owners.insert(former),
+                "a former owner is of a known incarnation, and the only one of its session",
+            )?,
             Record::Presence(device, change) => check(
                 self.level >= FeatureLevel::MQTT5
                     && self.catalog.device_registry(&device).is_some()
@@ -220,9 +227,7 @@ impl Replica {
                         .all(|spool| self.spools.space_of(spool.partition()) == Some(one.space))
                 });
                 check(has_spools, "an integration has a backlog and dead letters")?;
-                let left = |(incarnation, _)| {
-                    self.owners.has(incarnation) || self.interest.has(incarnation)
-                };
+                let left = |(incarnation, _)| self.has_remains(incarnation);
                 check(
                     self.nodes.ended().all(left),
                     "an ended incarnation has left something",

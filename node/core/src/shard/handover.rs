@@ -1,0 +1,104 @@
+//! The two connections of a takeover.
+//!
+//! The old one is sent nothing more, is read until its socket is empty, and then releases the session like any other. The
+//! new one gets its CONNACK at once. Its packets and its queue wait for that release, so they follow the old one's last
+//! messages, acknowledgements and will. Control bounds the wait; see `state/replica/apply/handover.rs`.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    ids::{ConnId, Epoch},
+    protocol::{reason::CloseReason, topic::TopicFilter},
+    shard::{
+        Shard,
+        connection::{Flag, Phase, ReadPause},
+    },
+    time::Moment,
+};
+
+impl Shard {
+    /// Whether the driver has to read the socket until it is empty, without waiting for an event, and then call
+    /// [`Self::handle_input_drained`].
+    #[inline]
+    pub fn is_taken_over(&self, slot: u32) -> bool {
+        self.connections
+            .get(slot)
+            .is_some_and(|connection| connection.has(Flag::TakenOver))
+    }
+
+    /// Handles that a read found nothing, and no complete packet is left.
+    pub fn handle_input_drained(&mut self, now: Moment, slot: u32) {
+        if self.is_taken_over(slot) && self.wants_input(slot) {
+            self.close_taken_over(now, slot);
+        }
+    }
+
+    /// Whether a connection is not read because its predecessor has not finished.
+    pub fn awaits_handover(&self, slot: u32) -> bool {
+        self.connections
+            .get(slot)
+            .is_some_and(|connection| connection.pause == ReadPause::Handover)
+    }
+
+    pub(super) fn handle_taken_over(&mut self, now: Moment, conn: ConnId, epoch: Epoch) {
+        let connection = self.connections.find(conn.into());
+        let Some(connection) = connection.filter(|connection| connection.epoch == epoch) else {
+            return;
+        };
+        match connection.phase {
+            Phase::Live => {
+                connection.set(Flag::TakenOver, true);
+                self.outbox.resume.push(conn.slot);
+            }
+            // These are not read.
+            Phase::Restoring | Phase::Draining | Phase::Rebalancing => {
+                self.close_taken_over(now, conn.slot);
+            }
+            Phase::Leaving | Phase::Closing(_) => self.close_without_output(conn.slot),
+            Phase::Claiming => {}
+        }
+    }
+
+    pub(super) fn handle_handover_begun(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connections.find(conn.into())
+            && connection.phase == Phase::Claiming
+        {
+            connection.pause = ReadPause::Handover;
+        }
+    }
+
+    /// `kept`: the ordinary subscriptions that the persistent session has now.
+    pub(super) fn handle_handover_ended(
+        &mut self,
+        now: Moment,
+        conn: ConnId,
+        kept: &[TopicFilter],
+    ) {
+        let connection = self.connections.find(conn.into());
+        let Some(connection) = connection.filter(|found| found.pause == ReadPause::Handover) else {
+            return;
+        };
+        let kept: BTreeSet<&str> = kept.iter().map(TopicFilter::as_str).collect();
+        let live = connection.subscriptions.iter().map(|live| &live.asked);
+        let asks = connection.subscribing.iter().flat_map(|one| &one.asks);
+        let restored = live.chain(asks.map(|ask| &ask.asked));
+        let is_ended =
+            |text: &str| !kept.contains(text) && !text.starts_with(TopicFilter::SHARE_PREFIX);
+        let ended: Vec<TopicFilter> = restored
+            .filter(|filter| is_ended(filter.as_str()))
+            .cloned()
+            .collect();
+        let mut released = Vec::new();
+        for filter in &ended {
+            self.unsubscribe_one(conn.slot, filter.as_str(), &mut released);
+        }
+        self.release_filters(conn.slot, released);
+        self.resume(now, conn.slot, ReadPause::Handover);
+        self.fill_output(now, conn.slot);
+    }
+
+    fn close_taken_over(&mut self, now: Moment, slot: u32) {
+        self.discard_output(slot);
+        self.release_and_end(now, slot, CloseReason::Takeover);
+    }
+}

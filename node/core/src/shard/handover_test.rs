@@ -1,0 +1,100 @@
+//! The old connection of a takeover is read to its end, and the new one waits for that.
+
+use super::{delayed_releases::RELEASE_DELAY, test_rig::*, *};
+use crate::{
+    cluster::routing_table::Routes,
+    ids::{ConnId, NodeSlot},
+    protocol::codec::{ConnackCode, QoS},
+};
+
+const DISCONNECT: [u8; 2] = [0xe0, 0];
+
+fn take_over(rig: &mut Rig, conn: ConnId) {
+    let epoch = rig.shard.epoch(conn.slot).unwrap();
+    rig.event(ShardEvent::TakenOver { conn, epoch });
+}
+
+/// For each release, whether it publishes the will.
+fn releases(rig: &mut Rig) -> Vec<bool> {
+    let publishes = |request| match request {
+        ControlRequest::Release { publishes_will, .. } => Some(publishes_will),
+        _ => None,
+    };
+    rig.requests().into_iter().filter_map(publishes).collect()
+}
+
+/// A client that has published to a subscriber on node 1, and has sent DISCONNECT.
+fn disconnected_publisher() -> Rig {
+    let mut routes = Routes::default();
+    routes.set_nodes(broker().space, &filter("t"), NodeSet(0b10));
+    let mut rig = Rig::new(1, Limits::default(), table(1, vec![peer(1, 5)], routes));
+    let conn = rig.client(broker(), "client");
+    rig.send(conn, &publish("t", b"last", 0, false));
+    rig.send(conn, &DISCONNECT);
+    assert!(releases(&mut rig).is_empty());
+    rig
+}
+
+#[test]
+fn the_old_connection_is_read_but_gets_nothing() {
+    let mut rig = Rig::alone();
+    let subscriber = rig.subscriber(broker(), "t", QoS::AtMostOnce);
+    let old = rig.client(broker(), "old");
+    take_over(&mut rig, old);
+    assert_eq!(rig.resumed(), [old.slot]);
+    rig.send(old, &publish("t", b"last", 1, false));
+    assert_eq!((rig.read(old).len(), rig.read(subscriber).len()), (0, 1));
+    rig.send(old, &DISCONNECT);
+    assert_eq!(releases(&mut rig), [false]);
+}
+
+#[test]
+fn an_empty_socket_without_a_disconnect_publishes_the_will() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    rig.shard.handle_input_drained(rig.now, old.slot);
+    assert_eq!(rig.is_closed(old), None);
+    take_over(&mut rig, old);
+    rig.shard.handle_input_drained(rig.now, old.slot);
+    assert_eq!(rig.is_closed(old), Some(CloseReason::Takeover));
+    assert_eq!(releases(&mut rig), [true]);
+}
+
+#[test]
+fn the_new_connection_is_accepted_at_once_and_read_after_the_handover() {
+    let mut rig = Rig::alone();
+    let conn = rig.start(rig.login(broker(), "new"));
+    rig.event(ShardEvent::HandoverBegun { conn });
+    rig.claim(conn);
+    assert_eq!(
+        rig.read(conn),
+        [ReceivedPacket::Connack(ConnackCode::Accepted)]
+    );
+    let first = publish("t", b"first", 1, false);
+    assert_eq!(rig.feed(conn, &first), 0);
+    rig.resumed();
+    rig.event(ShardEvent::HandoverEnded {
+        conn,
+        kept: Vec::new(),
+    });
+    assert_eq!(rig.resumed(), [conn.slot]);
+    rig.send(conn, &first);
+}
+
+#[test]
+fn a_release_follows_the_last_message_to_another_node() {
+    let mut rig = disconnected_publisher();
+    let marker = rig.node(1, 5).0.pop().unwrap().token.unwrap();
+    let from = Origin::Node(NodeSlot(1), incarnation(5));
+    rig.shard.handle_taken(rig.now, from, &[marker]);
+    assert_eq!(releases(&mut rig), [false]);
+    rig.pass(RELEASE_DELAY);
+    assert!(releases(&mut rig).is_empty());
+}
+
+#[test]
+fn a_release_does_not_wait_long_for_a_node_that_hangs() {
+    let mut rig = disconnected_publisher();
+    rig.pass(RELEASE_DELAY);
+    assert_eq!(releases(&mut rig), [false]);
+}
