@@ -5,7 +5,7 @@ use crate::{
     ids::{Incarnation, NodeId, NodeSlot},
     state::{
         persistent_sessions::SessionLimits,
-        replica::{Command, Departure, Entry, FeatureLevel, Outcome, Replica},
+        replica::{Command, Departure, Entry, FeatureLevel, Outcome, Refusal, Replica},
     },
 };
 
@@ -61,6 +61,20 @@ fn a_slot_is_given_again_once_nothing_of_its_former_node_is_left() {
     assert_eq!(slot(&log, 4), Some(NodeSlot(1)));
     let again = Replica::read_snapshot(&log.replica.write_snapshot()).unwrap();
     assert_eq!(again.hash(), log.replica.hash());
+}
+
+#[test]
+fn the_last_member_cannot_leave() {
+    let (mut log, one) = Log::start_at_newest_level();
+    let two = log.up(2, 1);
+    assert!(matches!(
+        log.one(one, remove_member(1, true)).1,
+        Outcome::Done(_)
+    ));
+    let refused = Outcome::Refused(Refusal::LastMember);
+    assert_eq!(log.one(two, remove_member(2, true)).1, refused);
+    assert_eq!(log.replica.departure(NodeId(2)), None);
+    assert_eq!(log.one(one, remove_member(1, true)).1, Outcome::Unchanged);
 }
 
 #[test]

@@ -49,6 +49,9 @@ pub enum Refusal {
     /// There are as many nodes as can be.
     #[error("the cluster is full")]
     ClusterFull,
+    /// All other members are leaving already.
+    #[error("it is the last member: a cluster cannot be without any")]
+    LastMember,
     /// The space has as many persistent sessions, or the queue as many messages, as it may.
     #[error("no room for persistent sessions or their messages")]
     NoRoom,

@@ -63,17 +63,18 @@ pub(super) async fn remove(
     Ok((member, is_gone.is_ok()))
 }
 
-/// Tells the process to leave the cluster and exit.
+/// Tells the process to leave the cluster and exit. Its drain cannot be undone, so the log has to record the departure first.
 pub(super) async fn begin_to_leave(
-    raft: &RaftHandle,
+    control: &control::Handle,
     end: &mpsc::Sender<EndRequest>,
 ) -> Result<(), Status> {
-    raft.check_removal(raft.node(), true)
-        .await
-        .map_err(|error| refused(&error))?;
     // It is full if the node ends already.
-    end.try_send(EndRequest::Leave)
-        .map_err(|_| Status::failed_precondition("this node is ending already"))
+    let request = end
+        .try_reserve()
+        .map_err(|_| Status::failed_precondition("this node is ending already"))?;
+    control.leave().await.map_err(|error| refused(&error))?;
+    request.send(EndRequest::Leave);
+    Ok(())
 }
 
 fn refused(error: &RemovalError) -> Status {

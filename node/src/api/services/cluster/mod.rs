@@ -184,7 +184,7 @@ impl ClusterService for ClusterHandler {
     ) -> Result<Response<LeaveClusterResponse>, Status> {
         let work = async {
             self.check_node(&request, &request.get_ref().node)?;
-            members::begin_to_leave(&self.node.raft, &self.node.end).await?;
+            members::begin_to_leave(&self.node.control, &self.node.end).await?;
             Ok(LeaveClusterResponse {})
         };
         let response = self.as_admin(&request, &self.node.name, work).await?;

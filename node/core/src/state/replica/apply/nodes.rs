@@ -12,7 +12,7 @@ use crate::{
     state::{
         integrations::{ConnectionChange, DisconnectReason},
         replica::{
-            ApplyBug, Departure, Effect, FeatureLevel, Outcome, Replica,
+            ApplyBug, Departure, Effect, FeatureLevel, Outcome, Refusal, Replica,
             apply::CommandContext,
             nodes::{Node, NodeIncarnation},
         },
@@ -96,6 +96,16 @@ impl Replica {
             || known == Some(Departure::Removed)
         {
             return Outcome::Unchanged;
+        }
+        // The leader checks this too, but a new leader does not know what its predecessor has allowed.
+        let is_last = || {
+            let nodes = self.nodes.iter().map(|(node, _)| node);
+            nodes
+                .filter(|node| self.nodes.departure(*node).is_none())
+                .eq([id])
+        };
+        if may_return && self.level >= FeatureLevel::RELEASE_0_4 && is_last() {
+            return Outcome::Refused(Refusal::LastMember);
         }
         self.nodes.depart(id, how);
         Outcome::Done(step.position)

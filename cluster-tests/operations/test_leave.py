@@ -1,0 +1,36 @@
+"""`mainstay node leave` on every member."""
+
+import os
+
+from support.client import Client
+from support.cluster import READY_SECONDS, Cluster
+from support.packets import Login
+from support.polling import until
+from support.processes import has_ended
+
+
+def test_the_last_member_stays_although_the_leader_changes_while_the_others_drain():
+    # Long enough that all three ask before the first has finished its drain.
+    with Cluster(3, environment=os.environ | {"MAINSTAY_DRAIN_DELAY_SECONDS": "3"}) as cluster:
+        def leave(node):
+            return cluster.run("node", "leave", f"n{node}", node=node)
+
+        def leader_seen_by(node):
+            return cluster.apis[node].get("/mainstay/v1/cluster").get("leader")
+
+        first = cluster.leader()
+        second, last = (node for node in range(3) if node != first)
+        until("the first may leave", lambda: leave(first)[0] == 0, READY_SECONDS, 0.1)
+        until("another node leads", lambda: leader_seen_by(last) in (f"n{second}", f"n{last}"), READY_SECONDS, 0.05)
+        until("the second may leave", lambda: leave(second)[0] == 0, READY_SECONDS, 0.1)
+        answer = until("the leader answers", lambda: "needs a quorum" not in (found := leave(last))[2] and found, READY_SECONDS, 0.1)
+        assert answer[0] == 1 and "the last member" in answer[2], answer
+
+        for node in (first, second):
+            until(f"n{node} has exited", lambda node=node: has_ended(cluster.nodes[node]["pid"]), 60, 0.1)
+        cluster.wait_ready(last)
+        broker = cluster.dev["broker"]
+        client = Client(cluster.nodes[last]["mqtt"], Login(broker["id"], broker["password"]))
+        client.connect("client")
+        client.publish("topic", b"stored", retain=True)
+        client.disconnect()
