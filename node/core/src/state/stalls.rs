@@ -10,7 +10,7 @@ use crate::{
         groups::Group,
         integrations::{Integration, IntegrationStatus},
         replica::Replica,
-        spools::{AtLimit, ChunkInfo, Partition, SpoolId},
+        spools::{ChunkInfo, Partition, SpoolId},
     },
     time::Moment,
 };
@@ -149,12 +149,9 @@ fn integration_cause(
     integration: &Integration,
     status: &IntegrationStatus,
 ) -> StallCause {
-    let dead_letters = integration.spool.dead_letters().partition();
     if integration.is_paused {
         StallCause::Paused
-    } else if integration.settings.at_limit == AtLimit::HoldPublishers
-        && state.spools().held().contains(&dead_letters)
-    {
+    } else if state.are_dead_letters_full(integration.spool) {
         StallCause::DeadLettersFull
     } else if status.health.is_failing {
         StallCause::Failing

@@ -87,7 +87,7 @@ fn advice(state: &Replica, spool: SpoolId, cause: StallCause) -> String {
         StallCause::Unacknowledged => "its members acknowledge nothing; check the workers, or set the label mainstay-group-ack-timeout if a message takes longer".to_owned(),
         StallCause::DamagedFile => "a spool file is damaged and no node has supplied it; start members that are down, or drop its messages with `mainstay cluster skip-damaged`".to_owned(),
         StallCause::Paused => format!("it is paused; resume it with {}", command("resume")),
-        StallCause::Failing => format!("it keeps failing; {} shows the error", command("status")),
+        StallCause::Failing => format!("it keeps failing; {} shows the error, and `skip` moves a blocking message to the dead letters", command("status")),
         StallCause::DeadLettersFull => format!("its dead letters are full; replay or purge them, see {}", command("dead-letters list")),
     }
 }

@@ -149,6 +149,7 @@ fn describe_status(status: &IntegrationStatus) -> String {
     }
     let lines = [
         ("state:", state),
+        ("warning:", status.stall.clone()),
         ("protocol:", status.protocol.clone()),
         ("last error:", error),
         ("blocked by:", describe_blocker(status)),

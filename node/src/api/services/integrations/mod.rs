@@ -148,7 +148,8 @@ impl IntegrationService for IntegrationHandler {
         let (state, integration) = self.find(&caller, Action::Read, id).await?;
         let now = self.context.cluster().now();
         let may_read_payloads = lookup::find(&caller, &state, Action::ReadPayloads, id).is_ok();
-        status::read(&state, &integration, now, may_read_payloads)
+        let stalls = self.context.cluster().stalls();
+        status::read(&state, &stalls, &integration, now, may_read_payloads)
             .await
             .map(Response::new)
     }

@@ -7,6 +7,7 @@ use mainstay_core::{
         integrations::{Integration, IntegrationRecord},
         replica::Replica,
         spools::{AtLimit, Partition},
+        stalls::Stalls,
     },
     time::WallTime,
 };
@@ -14,12 +15,16 @@ use mainstay_proto::mainstay::v1::{IntegrationStatus, integration_status::State}
 use tonic::Status;
 
 use crate::{
-    api::context::to_proto::{self, signed},
+    api::context::{
+        stalls,
+        to_proto::{self, signed},
+    },
     runtime::tasks::blocking,
 };
 
 pub(super) async fn read(
     state: &Replica,
+    stalls: &Stalls,
     integration: &Integration,
     now: WallTime,
     may_read_payloads: bool,
@@ -71,6 +76,7 @@ pub(super) async fn read(
             .protocol(spool)
             .unwrap_or_default()
             .to_owned(),
+        stall: stalls::text(state, stalls, spool),
     })
 }
 

@@ -34,6 +34,7 @@ export function findings(integration, space, status) {
   const liveView = link(withQuery("#/topics", { space: space.id }), "live messages");
   const problems = [
     status.deadLettersFull && finding("error", "The dead letters are full.", "Nothing is sent until you replay or delete some."),
+    status.state === "RUNNING" && status.stall && finding("error", "It makes no progress.", `It is ${status.stall}.`),
     isRetrying && !status.deadLettersFull && finding("error", "The target fails, and messages wait in the backlog.", lastError),
     status.holdsPublishers && finding("error", "The backlog is full.", "Publishers of matching messages are held until it shrinks."),
     status.state === "PAUSED" && finding("warning", "It is paused.", "Messages wait in the backlog until you resume it."),

@@ -36,6 +36,7 @@ import { badge } from "../../ui/layout.js";
  * @property {string} [dropped]
  * @property {boolean} [deadLettersFull]
  * @property {string} [protocol]
+ * @property {string} [stall]
  */
 
 /** @type {Record<TargetKind, string>} */
