@@ -46,14 +46,13 @@ impl Shard {
             return;
         };
         match connection.phase {
-            Phase::Live => {
+            // A drain has stopped reading it, and a DISCONNECT may be among the unread packets.
+            Phase::Live | Phase::Draining | Phase::Rebalancing => {
+                connection.phase = Phase::Live;
                 connection.set(Flag::TakenOver, true);
                 self.outbox.resume.push(conn.slot);
             }
-            // These are not read.
-            Phase::Restoring | Phase::Draining | Phase::Rebalancing => {
-                self.close_taken_over(now, conn.slot);
-            }
+            Phase::Restoring => self.close_taken_over(now, conn.slot),
             Phase::Leaving | Phase::Closing(_) => self.close_without_output(conn.slot),
             Phase::Claiming => {}
         }

@@ -61,6 +61,18 @@ fn an_empty_socket_without_a_disconnect_publishes_the_will() {
 }
 
 #[test]
+fn a_connection_that_is_being_drained_is_read_again() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    rig.send(old, &publish("t", b"unanswered", 1, true));
+    rig.event(ShardEvent::Drain);
+    assert_eq!(rig.feed(old, &DISCONNECT), 0);
+    take_over(&mut rig, old);
+    rig.send(old, &DISCONNECT);
+    assert_eq!(releases(&mut rig), [false]);
+}
+
+#[test]
 fn the_new_connection_is_accepted_at_once_and_read_after_the_handover() {
     let mut rig = Rig::alone();
     let conn = rig.start(rig.login(broker(), "new"));

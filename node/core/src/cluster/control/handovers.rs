@@ -11,8 +11,8 @@ use std::{
 use crate::{
     cluster::control::{Context, reply_target::ReplyTarget},
     ids::{ConnId, Epoch, SessionKey},
-    state::replica::{Command, Lane},
-    time::Moment,
+    state::replica::{Command, Lane, ReleaseTerms},
+    time::{ClockEstimate, Moment},
 };
 
 /// Ample for a busy node. If the old node hangs, the will and the new connection's packets wait this long.
@@ -68,7 +68,7 @@ impl Handovers {
     }
 
     /// Ends the handovers that have taken too long. No DISCONNECT was seen, so their wills are published.
-    pub(super) fn end_late(&mut self, context: &mut Context<'_>) {
+    pub(super) fn end_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
         let (now, watched) = (context.now, &self.watched);
         let is_due =
             |(at, former): &mut (Moment, Epoch)| *at <= now || !watched.contains_key(former);
@@ -76,7 +76,12 @@ impl Handovers {
             let Some(handover) = watched.get(&former) else {
                 continue;
             };
-            let command = Command::release(handover.key.clone(), former, true, 0, None, None);
+            // The will's Message Expiry Interval counts from this time.
+            let terms = clock.map(|clock| ReleaseTerms {
+                at: clock.read(now),
+                expiry_secs: None,
+            });
+            let command = Command::release(handover.key.clone(), former, true, 0, terms, None);
             let submitted = context
                 .proposer
                 .submit(Lane::Work, command, ReplyTarget::Nobody);

@@ -18,7 +18,7 @@ use crate::{
         integrations::ClientPeer,
         replica::{Claim, Command, Lane, Outcome, Refusal, Replica},
     },
-    time::Moment,
+    time::{ClockEstimate, Moment},
 };
 
 /// The claims without an answer, by the number of their [`ReplyTarget::Claim`]; the proposer's bounds are theirs too.
@@ -173,8 +173,8 @@ impl PendingClaims {
     }
 
     /// Tells the shards of claims that have waited too long, and ends late handovers.
-    pub(super) fn fail_late(&mut self, context: &mut Context<'_>) {
-        self.handovers.end_late(context);
+    pub(super) fn fail_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
+        self.handovers.end_late(context, clock);
         while let Some((_, id)) = self.deadlines.pop_front_if(|(at, _)| *at <= context.now) {
             if let Some(waiting) = self.waiting.get_mut(&id) {
                 waiting.has_failed = true;

@@ -365,7 +365,7 @@ impl RunningIncarnation {
         } else {
             self.blocked_publishes.refuse_all(context);
         }
-        self.claims.fail_late(context);
+        self.claims.fail_late(context, self.duties.estimate());
         self.propose_session_limits(context);
         if self.stage == IncarnationStage::Serving {
             self.spools.propose_limits(context);
