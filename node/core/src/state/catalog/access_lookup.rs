@@ -8,7 +8,7 @@ use crate::{
     ids::{Actor, Principal, ResourceId, SpaceId},
     state::catalog::{
         Catalog, IGNORE_DENIED, Identity, Issuance, Issuer, LoginRoute, ON_DENIED_LABEL, RouteKey,
-        SerialHash, UserRole,
+        SerialHash, UserLimits, UserRole,
     },
 };
 
@@ -46,6 +46,30 @@ impl Catalog {
         UserRole::built_in(space)
             .iter()
             .chain(own.flat_map(|own| own.roles.values()))
+    }
+
+    pub fn role_limits(&self, space: &SpaceId, role: &str) -> UserLimits {
+        let own = self.access.spaces.get(space);
+        let limits = own.and_then(|own| own.role_limits.get(role));
+        limits.copied().unwrap_or_default()
+    }
+
+    /// Each limit is that of the first role that sets it.
+    pub fn limits_of_roles(&self, space: &SpaceId, roles: &[impl AsRef<str>]) -> UserLimits {
+        let limits = roles
+            .iter()
+            .map(|role| self.role_limits(space, role.as_ref()));
+        limits.fold(UserLimits::default(), UserLimits::or)
+    }
+
+    /// Empty unless the principal is a user.
+    pub fn user_limits(&self, principal: &Principal) -> UserLimits {
+        let Actor::User(id) = &principal.actor else {
+            return UserLimits::default();
+        };
+        self.identity(id).map_or_else(UserLimits::default, |user| {
+            self.limits_of_roles(&principal.space, &user.settings.roles)
+        })
     }
 
     /// In the order of their IDs.
