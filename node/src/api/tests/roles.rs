@@ -203,6 +203,9 @@ impl Customer {
             .encode_to_vec();
         }
         let mut message = DynamicMessage::new(method.input.clone());
+        if method.name == "SkipMessages" {
+            message.set_field_by_name("numbers", Value::List(vec![Value::I64(1)]));
+        }
         for field in method.input.fields().filter(|field| !field.is_list()) {
             let in_registry = field.name() == "folder_id" && field.containing_oneof().is_some();
             let value = match field.kind() {
