@@ -401,7 +401,8 @@ def test_a_disabled_device_loses_its_messages_and_a_disabled_registry_none(clust
 
 
 def test_a_full_queue_under_hold_causes_no_copies_and_shows_in_the_status(mosquitto):
-    with Cluster(1, environment=os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES": "1000"}) as cluster, Broker(cluster) as broker:
+    environment = os.environ | {"MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES": "1000"}
+    with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
         cluster.iot("broker", "add-labels", broker.id, "--labels", "mainstay-full-queue=hold")
         subscribed(broker.client("offline", clean=False), "in/held").disconnect()
         broker.publish("in/held", numbered(1_000))
@@ -426,7 +427,8 @@ def test_a_full_queue_under_hold_causes_no_copies_and_shows_in_the_status(mosqui
 
 
 def test_a_message_beyond_the_retained_limit_reaches_a_group_once(mosquitto):
-    with Cluster(1, environment=os.environ | {"MAINSTAY_LIMITS_SPACE_RETAINED_TOPICS": "1"}) as cluster, Broker(cluster) as broker:
+    environment = os.environ | {"MAINSTAY_LIMITS_SPACE_RETAINED_TOPICS": "1"}
+    with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
         broker.client().publish("other", "retained", retain=True)
         subscribers = [subscribed(broker.client(), name) for name in ("in", "$share/g/in")]
         wait_subscribed(mosquitto, broker.integration(*mosquitto.flags(), "--inbound-topic", "in"), "in")
@@ -465,6 +467,7 @@ def test_a_closed_login_does_not_downgrade_the_protocol(broker, mosquitto, closi
     broker.publish("t", ["one"])
     integration.wait_drained()
     assert relay.levels[-1] == 5
+    until("the status shows it", lambda: integration.get("/status").get("protocol") == "MQTT 5", WAIT)
 
 
 def test_a_subscribe_has_at_most_8_filters(broker, mosquitto, closing):

@@ -186,7 +186,8 @@ def test_rows_that_the_synchronous_standby_lacks_stay_in_the_backlog(postgres, b
     until("the retry ends or waits", lambda: integration.status().delivered or backends(postgres, again), WAIT, 0.1)
     assert (integration.status().backlog_messages, payloads(postgres, table)) == (1, [b"1"])
 
-    postgres.sql(f"ALTER USER {user} RESET synchronous_commit; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {again}")
+    postgres.sql(f"ALTER USER {user} RESET synchronous_commit")
+    postgres.sql(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {again}")
     assert integration.wait_drained().delivered == 1
 
 

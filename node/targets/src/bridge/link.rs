@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mainstay_core::protocol::codec::{Kind, Packet, QoS};
-use mainstay_outbound::mqtt::{self, Connection, SkippedPublish};
+use mainstay_core::protocol::codec::{Kind, Packet, PacketId, QoS};
+use mainstay_outbound::mqtt::{self, BrokerReason, Connection, SkippedPublish};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
@@ -188,15 +188,9 @@ impl<'a> Link<'a> {
                 Some(topic) => self.inbox.push(topic, publish),
                 None => _ = self.inbox.discard(publish.packet_id),
             },
-            Packet::Puback(id) => {
-                let was_in_flight = self.outbox.handle_puback(*id, None);
-                if was_in_flight {
-                    self.backoff = FIRST_BACKOFF;
-                }
-            }
+            Packet::Puback(id) => self.handle_puback(*id, None),
             Packet::NegativeAck(ack) if ack.kind == Kind::Puback => {
-                self.outbox
-                    .handle_puback(ack.packet_id, Some(ack.reason.into()));
+                self.handle_puback(ack.packet_id, Some(ack.reason.into()));
             }
             Packet::Suback(suback) => {
                 self.subscriptions.handle_suback(suback);
@@ -207,6 +201,14 @@ impl<'a> Link<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A refusal resets the backoff too: the forwarder delays that message, and the others need the next connection.
+    fn handle_puback(&mut self, id: PacketId, refusal: Option<BrokerReason>) {
+        let was_in_flight = self.outbox.handle_puback(id, refusal);
+        if was_in_flight {
+            self.backoff = FIRST_BACKOFF;
+        }
     }
 
     fn set_error(&mut self, error: Option<String>) {

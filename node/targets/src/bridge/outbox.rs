@@ -38,6 +38,8 @@ pub(super) struct Outbox {
     singly: usize,
     /// The offset of the last message that was alone in flight at a close, and how often it was.
     suspect: Option<(u64, u32)>,
+    /// The last PUBACK was a refusal. Mosquitto 2.0.11 closes the connection after one, which the next message did not cause.
+    was_refused: bool,
 }
 
 struct Progress {
@@ -78,6 +80,7 @@ impl Outbox {
             current: None,
             singly: 0,
             suspect: None,
+            was_refused: false,
         }
     }
 
@@ -166,6 +169,7 @@ impl Outbox {
         };
         progress.deadline = Instant::now() + RESPONSE_TIMEOUT;
         self.singly = self.singly.saturating_sub(1);
+        self.was_refused = refusal.is_some();
         match refusal {
             None => progress.outcomes[index] = Outcome::Delivered,
             Some(reason) => {
@@ -182,10 +186,11 @@ impl Outbox {
     }
 
     pub(super) fn handle_disconnect(&mut self, error: &mqtt::Error) {
+        let was_refused = std::mem::take(&mut self.was_refused);
         let Some(mut progress) = self.current.take() else {
             return;
         };
-        if may_be_refusal(error) {
+        if may_be_refusal(error) && !was_refused {
             self.singly = self.singly.max(progress.in_flight.len());
             if let [(_, index)] = *progress.in_flight.make_contiguous() {
                 let offset = progress.request.messages[index].offset();
@@ -199,7 +204,7 @@ impl Outbox {
                 }
             }
         }
-        (progress.fault, progress.is_deferred) = (Some(error.to_string()), false);
+        progress.fault.get_or_insert_with(|| error.to_string());
         progress.respond();
     }
 }
