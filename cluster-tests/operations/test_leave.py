@@ -23,7 +23,7 @@ def test_the_last_member_stays_although_the_leader_changes_while_the_others_drai
         until("the first may leave", lambda: leave(first)[0] == 0, READY_SECONDS, 0.1)
         until("another node leads", lambda: leader_seen_by(last) in (f"n{second}", f"n{last}"), READY_SECONDS, 0.05)
         until("the second may leave", lambda: leave(second)[0] == 0, READY_SECONDS, 0.1)
-        answer = until("the leader answers", lambda: "needs a quorum" not in (found := leave(last))[2] and found, READY_SECONDS, 0.1)
+        answer = until("the leader answers", lambda: "quorum" not in (found := leave(last))[2] and found, READY_SECONDS, 0.1)
         assert answer[0] == 1 and "the last member" in answer[2], answer
 
         for node in (first, second):
