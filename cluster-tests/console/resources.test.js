@@ -186,6 +186,12 @@ test("a webhook, its secret and its dead letters", async (t) => {
   await tab.submit("Delete all", {});
   await tab.see("No dead letters");
 
+  hook.status = 500;
+  await publisher.publishAsync("sensors/stuck", "3", { qos: 1 });
+  await tab.selectTab("Blocking messages");
+  await tab.click("Skip message 4");
+  await tab.see("The backlog is empty");
+
   await tab.submit("Delete", {});
   await tab.seeHeading("Integrations");
   assert.deepEqual(await api("GET", `/mainstay/v1/integrations?brokerId=${broker.id}`), {});

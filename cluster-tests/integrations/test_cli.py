@@ -14,6 +14,7 @@ import subprocess
 import pytest
 
 from integration import WAIT, Integration
+from servers.mosquitto import Mosquitto
 from servers.webhook import Webhook
 from source import Broker, unique
 from support import admin, packets
@@ -361,6 +362,15 @@ def test_status_shows_the_error_and_the_backlog_until_the_target_recovers(cluste
     integration.wait("it recovers", lambda now: now.delivered == 3 and now.state == "RUNNING")
     assert payloads(hook) == [b"1", b"2", b"3"]
     assert "503" in status(integration)["last error"]
+
+
+def test_status_shows_the_protocol_of_a_bridge(broker, hook):
+    with contextlib.closing(Mosquitto()) as remote:
+        remote.start()
+        integration = broker.integration(*remote.flags())
+        until("the status has the protocol", lambda: status(integration).get("protocol") == "MQTT 5", WAIT)
+        integration.cli("update", *hook.flags())
+        assert "protocol" not in status(integration)
 
 
 def test_a_paused_integration_queues_until_it_is_resumed(broker, hook):
