@@ -13,14 +13,16 @@ use mainstay_core::{
     ids::{Epoch, Incarnation, Index},
     protocol::topic::TopicFilter,
     state::{
-        integrations::{ForwardingReport, Integration, IntegrationRecord, MessageId},
+        integrations::{
+            ForwardingReport, Integration, IntegrationEdit, IntegrationRecord, MessageId,
+        },
         spools::{AtLimit, Partition, SpoolId, SpoolRecord},
     },
 };
 
 use crate::{
     conn::{ConnNo, Pub, PubNo, pub_of},
-    integrations::Target,
+    integrations::{PERMANENT, Target},
     invariant::{Promise, connection_events::LastEvents},
     simulation::Simulation,
 };
@@ -28,8 +30,11 @@ use crate::{
 /// One integration, also after it was deleted.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// As it was created. Its filters, its events and what it does at a limit never change.
+    /// As it was created. Its filters and its events never change.
     pub(super) integration: Arc<Integration>,
+    has_always_held: bool,
+    /// Stands for the publisher of the messages that come in by it, and that it does not get.
+    inbound: Option<ConnNo>,
     pub(crate) target: Target,
     pub(crate) created: Index,
     /// The order from which all nodes route to it.
@@ -74,6 +79,8 @@ struct Record {
 impl History {
     fn new(integration: Arc<Integration>, target: Target, created: Index) -> Self {
         Self {
+            has_always_held: integration.settings.at_limit == AtLimit::HoldPublishers,
+            inbound: None,
             integration,
             target,
             created,
@@ -118,11 +125,19 @@ impl History {
         let matches =
             |filter: &TopicFilter| filter.as_str() == "#" || filter.matches(&message.topic);
         message.space == self.integration.space
+            && Some(message.conn) != self.inbound
             && self.integration.settings.filters.iter().any(matches)
     }
 
-    fn holds_publishers(&self) -> bool {
-        self.integration.settings.at_limit == AtLimit::HoldPublishers
+    /// A pending record that the target has not stored, and the other keys, for which it keeps failing one.
+    pub(super) fn find_delayed(&self) -> Option<(u64, BTreeSet<&str>)> {
+        let pending = || self.pending.iter().map(|at| (*at, &self.records[at]));
+        let fails = |content| matches!(content, Content::Message(no) if self.target.fails(no));
+        let failing = pending().filter(|(_, record)| fails(record.content));
+        let blocked: BTreeSet<&str> = failing.map(|(_, record)| &*record.key).collect();
+        let (offset, _) =
+            pending().find(|(_, one)| !one.is_stored && !blocked.contains(&*one.key))?;
+        (!blocked.is_empty()).then_some((offset, blocked))
     }
 
     /// Returns how many records have left the backlog without a report.
@@ -149,6 +164,16 @@ impl Simulation {
             .expect("the log has created it")
     }
 
+    /// The log has applied an edit.
+    pub(super) fn follow_integration_edit(&mut self, edit: &IntegrationEdit) {
+        if let IntegrationEdit::Update { id, settings, .. } = edit {
+            let mut all = self.integrations.iter_mut();
+            if let Some(history) = all.find(|history| history.integration.id == *id) {
+                history.has_always_held &= settings.at_limit == AtLimit::HoldPublishers;
+            }
+        }
+    }
+
     /// An entry was committed, and its reports were followed.
     pub(super) fn follow_integrations(&mut self, index: Index) {
         let integrations = self.truth().integrations().clone();
@@ -158,7 +183,10 @@ impl Simulation {
             if !known.any(|history| history.integration.spool == spool) {
                 self.counts.add("integration created");
                 let target = Target::draw(&mut self.rng);
-                let history = History::new(Arc::clone(integration), target, index);
+                let mut history = History::new(Arc::clone(integration), target, index);
+                if self.p.tenants.is_some() && *integration.settings.name == *PERMANENT {
+                    history.inbound = Some(self.add_bridge(integration));
+                }
                 self.integrations.push(history);
             }
             let drops = std::mem::replace(&mut self.history_of(spool).drops, status.dropped);
@@ -173,7 +201,7 @@ impl Simulation {
     fn follow_backlog(&mut self, spool: SpoolId, counted_drops: u64) {
         let backlog = self.truth().spools().partition(spool.partition());
         let backlog = Arc::clone(backlog.expect("an integration has a backlog"));
-        let has_shared_limits = self.p.groups.is_some();
+        let has_shared_limits = self.p.spool_bytes().is_some();
         let history = self.history_of(spool);
         let first = std::mem::replace(&mut history.next_offset, backlog.next_offset());
         if first == backlog.next_offset() && history.pending.len() as u64 == backlog.pending() {
@@ -185,7 +213,7 @@ impl Simulation {
         let unseen = backlog.next_offset() - first - appended.len() as u64;
         let dropped = history.follow_done(&backlog) + unseen;
         let has_limit = has_shared_limits || history.integration.settings.backlog_bytes.is_some();
-        let may_drop = has_limit && !history.holds_publishers();
+        let may_drop = has_limit && !history.has_always_held;
         if dropped > counted_drops || dropped > 0 && !may_drop {
             let text = format!("{spool:?} drops {dropped} records, and counts {counted_drops}");
             return self.violate(Promise::Integrations, &text);
@@ -228,7 +256,12 @@ impl Simulation {
             return self.violate(Promise::Integrations, &text);
         }
         match content {
-            Content::Message(message) => self.check_appended(spool, message, record),
+            Content::Message(message) => {
+                self.check_appended(spool, message, record);
+                if self.p.tenants.is_some() {
+                    self.note_copy(spool, message);
+                }
+            }
             Content::Connected(_) | Content::Disconnected(_) => self.check_event(spool, record),
         }
     }
@@ -335,23 +368,10 @@ impl Simulation {
 
     /// What the integrations still have to do before the run may end.
     pub(crate) fn find_unsettled_integration(&self) -> Option<String> {
-        if let Some(n) = self
+        let n = self
             .expected()
-            .find(|n| !self.nodes[*n].forwarders.is_idle())
-        {
-            return Some(format!("the forwarders of n{n} have work"));
-        }
-        let spools = self.truth().spools();
-        self.truth()
-            .integrations()
-            .iter()
-            .find_map(|(one, status)| {
-                let backlog = spools.partition(one.spool.partition())?;
-                let (messages, bytes) = (backlog.pending(), backlog.bytes());
-                (messages > 0 || bytes > 0).then(|| {
-                    format!("{one:?} has {messages} messages in {bytes} bytes: {status:?}")
-                })
-            })
+            .find(|n| !self.nodes[*n].forwarders.is_idle())?;
+        Some(format!("the forwarders of n{n} have work"))
     }
 
     /// At the end, when the backlogs are empty.
@@ -387,7 +407,7 @@ impl Simulation {
         let is_published =
             |content: &&Content| matches!(content, Content::Message(no) if !self.pubs[*no].is_will);
         if lost.len() as u64 > unseen_drops
-            || history.holds_publishers() && lost.iter().any(is_published)
+            || history.has_always_held && lost.iter().any(is_published)
         {
             let text = format!("{spool:?} lost {lost:?}; {unseen_drops} drops may explain that");
             return self.violate(Promise::Integrations, &text);

@@ -21,9 +21,11 @@ impl Simulation {
             note!(self, "index {}: effect {effect:?}", index.0);
         }
         self.follow_groups(effects);
+        self.follow_ledgers(effects);
         self.follow_integrations(index);
         let mut just_ended: Vec<Incarnation> = Vec::new();
         for (ordinal, effect) in effects.iter().enumerate() {
+            self.follow_reconnects(effect);
             match effect {
                 Effect::NodeUp {
                     node,

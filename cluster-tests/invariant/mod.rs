@@ -3,10 +3,13 @@
 
 use std::fmt;
 
+pub(crate) mod accounting;
 mod acknowledged_survives;
 pub(crate) mod clock_error;
 mod connection_events;
+mod discards;
 pub(crate) mod integrations;
+pub(crate) mod last_packets;
 mod log;
 mod members;
 mod memory_is_bounded;
@@ -15,6 +18,7 @@ mod negotiated;
 mod nothing_uncounted;
 mod one_owner;
 mod order;
+mod progress;
 mod puback_means_taken;
 mod retained_linearizable;
 pub(crate) mod revocation_complete;
@@ -46,6 +50,9 @@ pub(crate) enum Promise {
     Integrations,
     OneForwarder,
     ConnectionEvents,
+    Accounting,
+    Progress,
+    LastPackets,
 }
 
 impl fmt::Display for Promise {
@@ -71,6 +78,9 @@ impl fmt::Display for Promise {
             Self::Integrations => "an integration loses no acknowledged message",
             Self::OneForwarder => "one node advances an integration",
             Self::ConnectionEvents => "connection events are complete and in order",
+            Self::Accounting => "every acknowledged message is accounted for",
+            Self::Progress => "every backlog drains",
+            Self::LastPackets => "what a client sent before it closed counts",
         })
     }
 }

@@ -14,7 +14,7 @@ impl Simulation {
                 (record.node, record.life, record.shard) == (n, self.nodes[n].life, shard)
             })
             .collect();
-        let live = |conn: &usize| {
+        let live = |conn: &usize| -> u64 {
             let mut texts: Vec<&str> = self.conns[*conn]
                 .subs
                 .iter()
@@ -23,7 +23,11 @@ impl Simulation {
                 .collect();
             texts.sort_unstable();
             texts.dedup();
-            let is_worker = self.clients[self.conns[*conn].client].worker.is_some();
+            let client = &self.clients[self.conns[*conn].client];
+            let is_worker = client.worker.is_some();
+            if let Some(user) = client.user {
+                return user.ledger.is_some().into();
+            }
             // By now a worker is in all groups.
             (texts.len() + usize::from(is_worker) * self.groups.len()) as u64
         };

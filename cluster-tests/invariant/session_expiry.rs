@@ -6,7 +6,10 @@
 use mainstay_core::{
     ids::{Epoch, Incarnation},
     limits::CLOCK_STEP,
-    state::replica::{Claim, Command, Effect, Entry, Outcome, SessionRequest},
+    state::{
+        catalog::Edit,
+        replica::{Claim, Command, Effect, Entry, Outcome, SessionRequest},
+    },
 };
 
 use crate::{
@@ -47,7 +50,7 @@ impl Simulation {
         }
     }
 
-    fn claimant_of(&self, epoch: Epoch) -> Option<ConnNo> {
+    pub(super) fn claimant_of(&self, epoch: Epoch) -> Option<ConnNo> {
         self.claimants
             .values()
             .copied()
@@ -92,7 +95,15 @@ impl Simulation {
                     Command::Append { partition, block }
                         if !partition.spool.is_of_integration() =>
                     {
-                        self.follow_append(block)
+                        self.follow_append(partition.spool, block)
+                    }
+                    Command::Change(change) => match &change.edit {
+                        Edit::Access(edit) => self.follow_access_edit(position.index(), edit),
+                        Edit::Integration(edit) => self.follow_integration_edit(edit),
+                        _ => {}
+                    },
+                    Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _) => {
+                        self.follow_join(join.epoch)
                     }
                     Command::Forwarded(report) => self.follow_report(*incarnation, report),
                     _ => {}
@@ -148,6 +159,7 @@ impl Simulation {
     }
 
     fn follow_release(&mut self, epoch: Epoch, has_last_expiry: bool) {
+        self.note_released(epoch);
         let Some(conn) = self.claimant_of(epoch) else {
             return;
         };

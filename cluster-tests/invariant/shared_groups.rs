@@ -121,10 +121,11 @@ impl Simulation {
     }
 
     /// The log has appended a block.
-    pub(super) fn follow_append(&mut self, block: &Block) {
+    pub(super) fn follow_append(&mut self, spool: SpoolId, block: &Block) {
         let mut rest = &block.data[..];
         while let Some((record, after)) = SpoolRecord::split(rest) {
             match SpoolRecord::decode(record).and_then(|record| pub_of(record.body.payload)) {
+                Some(message) if self.p.tenants.is_some() => self.note_copy(spool, message),
                 Some(message) => self.note_append(message),
                 None => self.violate("codec", "a record that nobody sent"),
             }
@@ -328,13 +329,8 @@ impl Simulation {
     /// What the groups still have to do before the run may end.
     pub(crate) fn find_unsettled_group(&self) -> Option<String> {
         let is_outside = |c: &usize| !self.clients[*c].is_away && !self.has_joined_all(*c);
-        if let Some(c) = (0..self.clients.len()).find(is_outside) {
-            return Some(format!("client {c} has not joined its groups"));
-        }
-        let spools = self.truth().spools();
-        let backlog = spools.group_backlog(None);
-        (backlog.messages > 0 || backlog.bytes > 0 || !spools.held().is_empty())
-            .then(|| format!("the spools have {backlog:?}, and hold {:?}", spools.held()))
+        let c = (0..self.clients.len()).find(is_outside)?;
+        Some(format!("client {c} has not joined its groups"))
     }
 
     /// At the end, when the spools are empty.

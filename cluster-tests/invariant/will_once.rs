@@ -15,7 +15,7 @@ impl Simulation {
             self.counts.add("will fired");
         }
         let record = &self.pubs[message];
-        if record.fired > 1 {
+        if record.fired > 1 + record.unknown_outcomes {
             let promise = if record.is_will {
                 Promise::WillOnce
             } else {
@@ -35,6 +35,7 @@ impl Simulation {
             && (!record.sent_disconnect || record.keeps_will)
             && !record.is_will_cancelled()
             && !self.was_revoked(conn)
+            && !self.was_restricted(record.client, record.created)
     }
 
     /// At the end: every ownership that a client held and lost without a DISCONNECT has fired its will.

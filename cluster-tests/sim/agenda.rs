@@ -41,10 +41,16 @@ pub(crate) enum Ev {
     ToClient(ConnNo),
     /// A client does something.
     Client(ClientNo),
+    /// All that a client sent before it closed this connection is at the node, and it connects again.
+    Reconnect(ConnNo),
     /// The operator does something.
     Operator,
     /// The admin of integrations does something.
     Admin,
+    /// The operator of tenants does something.
+    Editor,
+    /// The inbound bridge and its remote do something.
+    Bridge,
     Fault,
     /// The membership takes its next step.
     Members,

@@ -50,6 +50,8 @@ pub(crate) struct Pub {
     pub(crate) is_acked: bool,
     /// A later connection of the session has sent it again.
     pub(crate) is_resent: bool,
+    /// How often the bridge has repeated it without knowing whether it was published.
+    pub(crate) unknown_outcomes: u32,
     pub(crate) metadata: Metadata,
     /// Its expiry starts no earlier, by [`Simulation::awake`].
     pub(crate) sent_at: u64,
@@ -104,6 +106,8 @@ pub(crate) struct Conn {
     pub(crate) terms: Terms,
     /// By [`Simulation::awake`].
     pub(crate) opened: u64,
+    /// The order of that.
+    pub(crate) created: u64,
     pub(crate) incarnation: Option<Incarnation>,
     pub(crate) tenure: Tenure,
     pub(crate) id: Option<ConnId>,
@@ -111,7 +115,7 @@ pub(crate) struct Conn {
     pub(crate) will: Option<PubNo>,
     /// Towards the node; an empty piece is the end.
     up: VecDeque<(u64, Vec<u8>)>,
-    up_last: u64,
+    pub(crate) up_last: u64,
     /// Towards the client; an empty piece is the end.
     down: VecDeque<(u64, Vec<u8>)>,
     down_last: u64,
@@ -140,6 +144,7 @@ pub(crate) struct Conn {
     pub(crate) in_flight: BTreeSet<u16>,
     pub(crate) closed_by_client: Option<u64>,
     pub(crate) closed_by_node: Option<u64>,
+    pub(crate) close_reason: Option<CloseReason>,
     pub(crate) has_end_arrived: bool,
     /// Its shard was told that the session has another owner.
     pub(crate) was_told_end: bool,
@@ -213,6 +218,7 @@ impl Conn {
             shard,
             terms,
             opened,
+            created: 0,
             incarnation: None,
             tenure: Tenure::default(),
             id: None,
@@ -238,6 +244,7 @@ impl Conn {
             in_flight: BTreeSet::new(),
             closed_by_client: None,
             closed_by_node: None,
+            close_reason: None,
             has_end_arrived: false,
             was_told_end: false,
             subs: Vec::new(),
@@ -440,6 +447,9 @@ impl Simulation {
             }
             // A repeated PUBLISH gets two PUBRECs, and the client answers both.
             Packet::NegativeAck(ack) if ack.kind == Kind::Pubcomp => {}
+            Packet::NegativeAck(ack)
+                if ack.reason.code == ReasonCode::NOT_AUTHORIZED
+                    && self.was_restricted(self.conns[conn].client, self.conns[conn].created) => {}
             Packet::Puback(id) => {
                 let acked = self.conns[conn].unacked.get(&id.value()).copied();
                 match acked {
@@ -466,6 +476,10 @@ impl Simulation {
                 let Some(message) = pub_of(publish.payload) else {
                     return self.violate("codec", "a message that nobody sent");
                 };
+                let user = self.clients[self.conns[conn].client].user;
+                if let Some(ledger) = user.and_then(|user| user.ledger) {
+                    return self.user_publish_left(conn, (ledger, message), publish);
+                }
                 if let Some(group) = self.delivering_group(conn, message) {
                     return self.shared_publish_left(conn, (group, message), publish);
                 }
@@ -495,6 +509,7 @@ impl Simulation {
             Some(why) => why.label(),
             None => "closed without a reason",
         });
+        self.conns[conn].close_reason = why;
         self.conns[conn].closed_by_node = Some(self.now);
         self.send_down(conn, Vec::new());
     }
@@ -585,6 +600,11 @@ impl Simulation {
             ShardEvent::Clock(estimate) => {
                 self.nodes[n].shards[shard].clock = Some(*estimate);
                 self.note_shard_clock(n, shard);
+            }
+            ShardEvent::HandoverEnded { conn: id, kept } => {
+                if let Some(conn) = self.conn_of(n, shard, *id) {
+                    self.keep_only(conn, kept);
+                }
             }
             ShardEvent::SessionLost { conn: id, .. } => {
                 if let Some(conn) = self.conn_of(n, shard, *id) {

@@ -155,6 +155,7 @@ impl Simulation {
                 Output::AllNodesReached { reply } => {
                     self.operator_reached(reply);
                     self.admin_reached(reply);
+                    self.editor_reached(reply);
                 }
                 Output::Forward { spool, assignment } => {
                     let input = ForwarderIn::Assigned(spool, assignment);

@@ -17,6 +17,7 @@ use crate::{
     node::{Node, NodeNo, Part},
     params::SHARDS,
     simulation::Simulation,
+    tenants::User,
     trace::note,
 };
 
@@ -40,6 +41,8 @@ pub(crate) struct Healing {
 enum Stage {
     #[default]
     Serving,
+    /// The last fault is that targets keep failing single messages.
+    Isolation,
     Clients,
     Quiet,
 }
@@ -127,23 +130,31 @@ impl Simulation {
                             self.violate("heal", &text);
                         }
                     }
-                    None if !self.has_all_credentials() => {
+                    None if !self.has_all_credentials() || !self.are_edits_undone() => {
                         if spent > SERVING {
-                            self.violate("heal", "a credential is not given back");
+                            self.violate("heal", "an edit is not undone");
                         }
                     }
-                    None => {
-                        for client in &mut self.clients {
-                            (client.has_suback, client.has_puback) = (false, false);
-                        }
-                        self.go_on(Stage::Clients);
-                    }
+                    None => self.go_on(Stage::Isolation),
                     Some(n) if spent > SERVING => {
                         self.violate("heal", &format!("n{n} does not serve"));
                     }
                     Some(_) => {}
                 }
             }
+            Stage::Isolation => match self.find_delayed_message() {
+                None => {
+                    for history in &mut self.integrations {
+                        history.target.repair();
+                    }
+                    for client in &mut self.clients {
+                        (client.has_suback, client.has_puback) = (false, false);
+                    }
+                    self.go_on(Stage::Clients);
+                }
+                Some(what) if spent > QUIET + stall => self.violate(Promise::Progress, &what),
+                Some(_) => {}
+            },
             Stage::Clients => {
                 let open = self
                     .clients
@@ -163,7 +174,7 @@ impl Simulation {
                             "client {c} gets no service: conn {:?}, SUBACK {}, PUBACK {}",
                             client.conn, client.has_suback, client.has_puback
                         );
-                        self.violate("heal", &text);
+                        self.violate(Promise::Progress, &text);
                     }
                     Some(_) => {}
                 }
@@ -174,7 +185,8 @@ impl Simulation {
                     self.is_done = true;
                 }
                 Some(what) if spent > QUIET + stall => {
-                    self.violate("heal", &format!("it does not settle: {what}"));
+                    let what = self.find_backlog().unwrap_or(what);
+                    self.violate(Promise::Progress, &what);
                 }
                 Some(_) => {}
             },
@@ -221,6 +233,9 @@ impl Simulation {
         if !self.conns[conn].is_accepted {
             return;
         }
+        if self.clients[c].user.is_some() {
+            return self.user_heals(c, conn, self.healing.stage == Stage::Clients);
+        }
         self.join_missing_groups(c, conn);
         if self.healing.stage != Stage::Clients {
             return;
@@ -239,6 +254,9 @@ impl Simulation {
         let last = self.raft.log.len() as u64;
         if !self.is_log_quiet() {
             return Some("proposals are on their way".to_owned());
+        }
+        if !self.are_edits_undone() {
+            return Some("an edit is not undone".to_owned());
         }
         if self.truth().ended().next().is_some() {
             return Some("an ended incarnation is not swept".to_owned());
@@ -279,7 +297,8 @@ impl Simulation {
             Some(conn) => {
                 let record = &self.conns[conn];
                 let is_answered = record.unacked.is_empty() && record.unreleased.is_empty();
-                !is_answered || !record.is_accepted || !record.is_quiet()
+                let is_subscribed = self.clients[*c].user.is_none_or(User::is_subscribed);
+                !is_answered || !is_subscribed || !record.is_accepted || !record.is_quiet()
             }
             None => !self.clients[*c].is_away,
         });
@@ -294,14 +313,11 @@ impl Simulation {
         if let Some(what) = self
             .find_unsettled_integration()
             .or_else(|| self.find_unsettled_group())
+            .or_else(|| self.find_backlog())
         {
             return Some(what);
         }
         self.excuse_all_expired();
-        let in_queues = self.truth().persistent_sessions().counts().present();
-        if in_queues > 0 {
-            return Some(format!("{in_queues} messages are in queues"));
-        }
         for (c, client) in self.clients.iter().enumerate() {
             if let Some(kept) = client.kept.as_ref().filter(|kept| !kept.owed.is_empty()) {
                 return Some(format!("client {c} never got {:?}", kept.owed));
@@ -349,11 +365,16 @@ impl Simulation {
         if hashes != BTreeSet::from([truth]) {
             self.violate(Promise::AcknowledgedSurvives, "the replicas differ");
         }
-        self.check_interest();
+        if self.p.tenants.is_some() {
+            self.check_ledgers();
+        } else {
+            self.check_interest();
+            self.check_groups();
+        }
         self.check_session_limits();
         self.check_sessions();
         self.check_wills();
-        self.check_groups();
+        self.check_last_packets();
         self.check_integrations();
         self.check_conservation();
         self.counts.add("run that healed");

@@ -30,6 +30,7 @@ mod shard;
 #[cfg(test)]
 mod sim_test;
 mod simulation;
+mod tenants;
 mod trace;
 
 use std::process::ExitCode;

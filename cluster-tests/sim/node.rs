@@ -310,6 +310,7 @@ impl Simulation {
         }
         note!(self, "n{n} crashes");
         self.counts.add("node crashed");
+        self.scrape_counters(n);
         let node = &mut self.nodes[n];
         node.is_alive = false;
         node.is_leader = false;

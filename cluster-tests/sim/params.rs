@@ -60,6 +60,17 @@ pub(crate) struct Params {
     pub(crate) groups: Option<GroupParams>,
     /// `None`: a run without integrations.
     pub(crate) integrations: Option<IntegrationParams>,
+    /// `None`: a run with one registry and one broker, and without users.
+    pub(crate) tenants: Option<TenantParams>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TenantParams {
+    /// Whether each tenant holds publishers, unless its label was edited.
+    pub(crate) holds: [bool; 2],
+    pub(crate) spool_bytes: u64,
+    /// Between two edits, at most.
+    pub(crate) edit_every: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +129,7 @@ impl Params {
             mqtt5: rng.chance(3, 4),
             groups: None,
             integrations: None,
+            tenants: None,
         };
         if calm && rng.chance(1, 2) {
             params.members_every = 0;
@@ -130,7 +142,17 @@ impl Params {
         }
         // A generator of its own, so that the runs without integrations do not depend on these draws.
         let mut own = Rng::new(rng.clone().next());
-        if params.is_finalized && own.chance(2, 5) {
+        let has_integrations = params.is_finalized && own.chance(2, 5);
+        if params.is_finalized && own.chance(1, 4) {
+            params.tenants = Some(TenantParams {
+                holds: [own.chance(1, 2), own.chance(1, 4)],
+                spool_bytes: own.pick(&[4, 8, 16]) * 1024,
+                edit_every: *own.pick(&[300, 1_000, 4_000]),
+            });
+            (params.groups, params.holds) = (None, false);
+            params.limits.queue_messages = 24;
+        }
+        if has_integrations || params.tenants.is_some() {
             let share = *own.pick(&[1_024, 16 * 1_024, usize::MAX]);
             params.integrations = Some(IntegrationParams { share });
         }
@@ -139,14 +161,26 @@ impl Params {
 
     /// `life`: some starts of a node are with changed settings.
     pub(crate) fn spool_limits(&self, life: u64) -> SpoolLimits {
-        self.groups.map_or_else(SpoolLimits::default, |groups| {
-            let spool_bytes = groups.spool_bytes * (1 + life / 2 % 2);
-            SpoolLimits {
-                spool_bytes,
-                space_bytes: spool_bytes * 3 / 2,
-                cluster_bytes: spool_bytes * 2,
-            }
-        })
+        self.spool_bytes()
+            .map_or_else(SpoolLimits::default, |bytes| {
+                let spool_bytes = bytes * (1 + life / 2 % 2);
+                SpoolLimits {
+                    spool_bytes,
+                    space_bytes: spool_bytes * 3 / 2,
+                    cluster_bytes: spool_bytes * 2,
+                }
+            })
+    }
+
+    /// `None`: no limit that spools share is reached.
+    pub(crate) fn spool_bytes(&self) -> Option<u64> {
+        let of_tenants = self.tenants.map(|tenants| tenants.spool_bytes);
+        of_tenants.or(self.groups.map(|groups| groups.spool_bytes))
+    }
+
+    /// Of a payload. Those of tenants are small, so that the size of a backlog says which one should lose messages.
+    pub(crate) fn max_padding(&self) -> usize {
+        if self.tenants.is_some() { 200 } else { 5_000 }
     }
 
     /// Whether nothing disturbs the cluster clock: no fault, no change of members, and quick commits.

@@ -65,10 +65,25 @@ pub(crate) enum Plant {
     ProgressBeforeConfirmation,
     /// Every node forwards an integration, and apply takes the progress of each.
     TwoNodesAdvance,
+    /// A member that loses its permission leaves its group, which ends with the last one.
+    DeniedMemberLeaves,
+    /// An inbound message reaches some receivers before a full queue refuses it, and again with each retry.
+    RefusedAfterDelivery,
+    /// At a shared limit, abandoned groups keep their backlogs while others lose theirs.
+    EvictsOnlyIntegrations,
+    /// A message that a target keeps failing stops the messages of other keys.
+    FailureBlocksOtherKeys,
+    /// A takeover ignores the last packets of the old connection.
+    TakeoverAtOnce,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 30] = [
+    pub(crate) const ALL: [(&'static str, Self); 35] = [
+        ("denied-member-leaves", Self::DeniedMemberLeaves),
+        ("refused-after-delivery", Self::RefusedAfterDelivery),
+        ("evicts-only-integrations", Self::EvictsOnlyIntegrations),
+        ("failure-blocks-other-keys", Self::FailureBlocksOtherKeys),
+        ("takeover-at-once", Self::TakeoverAtOnce),
         (
             "progress-before-confirmation",
             Self::ProgressBeforeConfirmation,
@@ -142,6 +157,7 @@ impl Plant {
             Self::ExpiredDelivered => Some(Core::ExpiredDelivered),
             Self::DepartedMemberLoses => Some(Core::DepartedMemberLoses),
             Self::ProgressPastUnacked => Some(Core::ProgressPastUnacked),
+            Self::RefusedAfterDelivery => Some(Core::RefusedAfterDelivery),
             _ => None,
         }
     }
@@ -150,7 +166,11 @@ impl Plant {
     #[cfg(feature = "plant")]
     pub(crate) fn of_forwarder(self) -> Option<mainstay_core::forwarding::ForwarderBug> {
         use mainstay_core::forwarding::ForwarderBug as Core;
-        (self == Self::ProgressBeforeConfirmation).then_some(Core::ProgressBeforeConfirmation)
+        match self {
+            Self::ProgressBeforeConfirmation => Some(Core::ProgressBeforeConfirmation),
+            Self::FailureBlocksOtherKeys => Some(Core::FailureBlocksOtherKeys),
+            _ => None,
+        }
     }
 
     /// The bug of apply that it stands for.
@@ -168,6 +188,9 @@ impl Plant {
             Self::SlotBeforeSweep => Some(Core::SlotBeforeSweep),
             Self::DelayedWillTwice => Some(Core::DelayedWillTwice),
             Self::TwoNodesAdvance => Some(Core::AnyNodeAdvances),
+            Self::DeniedMemberLeaves => Some(Core::DeniedMemberLeaves),
+            Self::EvictsOnlyIntegrations => Some(Core::EvictsOnlyIntegrations),
+            Self::TakeoverAtOnce => Some(Core::TakeoverAtOnce),
             _ => None,
         }
     }

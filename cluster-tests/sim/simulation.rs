@@ -18,18 +18,20 @@ use mainstay_core::{
             Resource,
         },
         replica::{Command, Entry, FeatureLevel, Lane, Replica},
+        spools::SpoolId,
     },
 };
 
 use crate::{
     agenda::{Agenda, Ev},
     client::Client,
-    conn::{Conn, ConnNo, Pub},
+    conn::{Conn, ConnNo, Pub, PubNo},
     counts::Counts,
     heal::Healing,
     invariant::{
-        clock_error::ClockError, integrations::History, revocation_complete::Revocation,
-        shared_groups::Group, time::Passed,
+        accounting::Ledger, clock_error::ClockError, integrations::History,
+        last_packets::PromptReconnect, revocation_complete::Revocation, shared_groups::Group,
+        time::Passed,
     },
     link::{Stream, StreamNo},
     net::Net,
@@ -39,6 +41,7 @@ use crate::{
     plant::Plant,
     raft::Raft,
     rng::Rng,
+    tenants::{Bridge, Tenants},
     trace::{Trace, note},
 };
 
@@ -67,8 +70,17 @@ pub(crate) struct Simulation {
     pub(crate) integrations: Vec<History>,
     /// Messages that the log has dropped at the limits of the groups' spools.
     pub(crate) spool_drops: u64,
+    pub(crate) tenants: Tenants,
+    pub(crate) bridge: Option<Bridge>,
+    /// One for each group and queue of the tenants.
+    pub(crate) ledgers: Vec<Ledger>,
+    /// How often each message of the tenants has entered a backlog.
+    pub(crate) copies: BTreeMap<(SpoolId, PubNo), u32>,
+    /// What ended processes have counted as dropped for a missing permission.
+    pub(crate) denied_drops: u64,
     /// The newest acknowledged version of each stored topic.
     pub(crate) acked: BTreeMap<(SpaceId, Rc<str>), u64>,
+    pub(crate) reconnects: Vec<PromptReconnect>,
     pub(crate) operator: Operator,
     /// An alias of the first device, and what it stands for.
     pub(crate) alias: (String, String),
@@ -144,7 +156,13 @@ impl Simulation {
             groups: Vec::new(),
             integrations: Vec::new(),
             spool_drops: 0,
+            tenants: Tenants::default(),
+            bridge: None,
+            ledgers: Vec::new(),
+            copies: BTreeMap::new(),
+            denied_drops: 0,
             acked: BTreeMap::new(),
+            reconnects: Vec::new(),
             operator: Operator::default(),
             alias: ("one/".to_owned(), String::new()),
             revocations: Vec::new(),
@@ -176,7 +194,11 @@ impl Simulation {
 
     /// The catalog, the nodes, the clients, and the first appointments.
     fn begin(&mut self) {
-        self.seed_catalog();
+        let resources = match self.p.tenants {
+            Some(params) => self.add_tenants(params),
+            None => self.add_registry_and_broker(),
+        };
+        self.seed_catalog(resources);
         for n in 0..self.nodes.len() {
             let at = self.rng.within(0, 300);
             self.agenda.put(at, Ev::Boot(n));
@@ -190,7 +212,10 @@ impl Simulation {
         let first = self.rng.within(1_500, 4_000);
         self.agenda.put(first, Ev::Fault);
         let first = self.rng.within(2_000, 5_000);
-        self.agenda.put(first, Ev::Operator);
+        match self.p.tenants {
+            Some(_) => self.agenda.put(first, Ev::Editor),
+            None => self.agenda.put(first, Ev::Operator),
+        }
         let first = self.rng.within(1_000, 4_000);
         self.agenda.put(first, Ev::MemberEvent);
         self.agenda.put(first, Ev::Members);
@@ -217,6 +242,9 @@ impl Simulation {
             Ev::ToNode(conn) => self.arrives_at_node(conn),
             Ev::ToClient(conn) => self.arrives_at_client(conn),
             Ev::Client(c) => self.client_turn(c),
+            Ev::Reconnect(conn) => self.reconnect(conn),
+            Ev::Editor => self.editor_turn(),
+            Ev::Bridge => self.bridge_turn(),
             Ev::Operator => self.operator_turn(),
             Ev::Admin => self.admin_turn(),
             Ev::Fault => self.fault(),
@@ -242,6 +270,7 @@ impl Simulation {
         self.look_at_leases();
         self.look_at_bounds();
         self.look_at_deadlines();
+        self.look_at_ledgers();
         self.tell_members();
         if self.is_healing {
             self.look_at_healing();
@@ -263,15 +292,40 @@ impl Simulation {
             .get_or_insert_with(|| format!("{promise} at {} ms: {what}", self.now));
     }
 
-    /// One registry with two devices, one broker; made by a node that ends itself.
-    fn seed_catalog(&mut self) {
+    /// The resources are made by a node that ends itself.
+    fn seed_catalog(&mut self, resources: Vec<Command>) {
+        let seeder = NodeId(1);
+        // The first entry says who the members are.
+        let incarnation = Incarnation(LogPosition::new(Index(2), 0));
+        let levels = (2..=FeatureLevel::NEWEST.0).filter(|_| self.p.is_finalized);
+        let levels = levels.map(|level| Command::RaiseLevel {
+            level: FeatureLevel(level),
+        });
+        let end = Command::EndNode {
+            node: seeder,
+            incarnation,
+        };
+        let commands = levels.chain(resources).chain([end]).collect();
+        let up = Entry::NodeUp {
+            node: seeder,
+            name: "seeder".into(),
+            nonce: 1,
+        };
+        let batch = Entry::Batch {
+            incarnation,
+            lane: Lane::Work,
+            first: 1,
+            commands,
+        };
+        self.bootstrap(vec![up, batch]);
+    }
+
+    /// Adds the clients of one registry with two devices and of one broker, and returns the commands that create these.
+    fn add_registry_and_broker(&mut self) -> Vec<Command> {
         let id = |n: u8| ResourceId::from_random([n; 17]);
         let (folder, registry, broker) = (id(1), id(2), id(3));
         let (first, second) = (id(4), id(5));
         let password = |n: u8| Password::new(id(n), "x");
-        let seeder = NodeId(1);
-        // The first entry says who the members are.
-        let incarnation = Incarnation(LogPosition::new(Index(2), 0));
         self.alias.1 = format!("$devices/{first}/");
         let mut one = Resource::device(first, registry, "one");
         one.settings.aliases.push(Alias {
@@ -296,33 +350,12 @@ impl Simulation {
             }
             Command::create(resource.with_password(password(n)))
         };
-        let levels = (2..=FeatureLevel::NEWEST.0).filter(|_| self.p.is_finalized);
-        let levels = levels.map(|level| Command::RaiseLevel {
-            level: FeatureLevel(level),
-        });
-        let resources = [
+        let resources = vec![
             create(Resource::registry(registry, folder.into(), "r"), 10),
             create(one, 11),
             create(Resource::device(second, registry, "two"), 12),
             create(Resource::broker(broker, folder.into(), "b"), 13),
         ];
-        let end = Command::EndNode {
-            node: seeder,
-            incarnation,
-        };
-        let commands = levels.chain(resources).chain([end]).collect();
-        let up = Entry::NodeUp {
-            node: seeder,
-            name: "seeder".into(),
-            nonce: 1,
-        };
-        let batch = Entry::Batch {
-            incarnation,
-            lane: Lane::Work,
-            first: 1,
-            commands,
-        };
-        self.bootstrap(vec![up, batch]);
         let space = SpaceId::Registry(registry);
         let back_end = Principal {
             space,
@@ -415,5 +448,6 @@ impl Simulation {
             Some(_) => self.add_workers(all, credential(13)),
             None => {}
         }
+        resources
     }
 }

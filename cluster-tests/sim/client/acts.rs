@@ -12,6 +12,7 @@ use mainstay_core::{
 };
 
 use crate::{
+    agenda::Ev,
     client::{ClientNo, canonical, mqtt5::publish_properties, payload},
     conn::{ConnNo, Pub, PubNo, Sub},
     params::LARGE_WINDOW,
@@ -20,13 +21,13 @@ use crate::{
 };
 
 impl Simulation {
-    pub(super) fn client_sends(&mut self, c: ClientNo, conn: ConnNo, bytes: Vec<u8>) {
+    pub(crate) fn client_sends(&mut self, c: ClientNo, conn: ConnNo, bytes: Vec<u8>) {
         self.clients[c].last_sent = self.now;
         self.send_up(conn, bytes);
     }
 
     /// Makes a message. Whether it stores follows from its topic, or in a broker's space from `retain`.
-    pub(super) fn new_pub(
+    pub(crate) fn new_pub(
         &mut self,
         conn: ConnNo,
         topic: &str,
@@ -56,6 +57,7 @@ impl Simulation {
             fired: 0,
             is_acked: false,
             is_resent: false,
+            unknown_outcomes: 0,
             metadata,
             sent_at: self.awake(),
             logged: None,
@@ -115,8 +117,8 @@ impl Simulation {
                 packet_id,
                 properties: publish_properties(version, &self.pubs[no].metadata.sent),
             };
-            let padding = if self.rng.chance(1, 20) {
-                self.rng.place(5_000)
+            let padding = if self.p.tenants.is_some() || self.rng.chance(1, 20) {
+                self.rng.place(self.p.max_padding())
             } else {
                 0
             };
@@ -280,7 +282,7 @@ impl Simulation {
     }
 
     /// A subscription ends at its client: what it alone is owed for is owed no more.
-    fn end_sub(&mut self, conn: ConnNo, text: &str, is_replaced: bool) {
+    pub(crate) fn end_sub(&mut self, conn: ConnNo, text: &str, is_replaced: bool) {
         let record = &mut self.conns[conn];
         let same = record.subs.iter_mut().filter(|sub| sub.text == text);
         for sub in same.filter(|sub| !sub.has_ended) {
@@ -340,6 +342,28 @@ impl Simulation {
         if client.kept.is_some() && self.rng.chance(1, one_in) {
             client.returns_at = self.now + self.rng.within(500, longest);
         }
+    }
+
+    /// Publishes, sends DISCONNECT and closes. It connects again as soon as all that has arrived, as over loopback.
+    pub(crate) fn client_reconnects(&mut self, c: ClientNo, conn: ConnNo) {
+        self.client_publishes(c, conn);
+        self.client_closes(c, conn, true);
+        self.agenda
+            .put(self.conns[conn].up_last, Ev::Reconnect(conn));
+    }
+
+    pub(crate) fn reconnect(&mut self, old: ConnNo) {
+        let c = self.conns[old].client;
+        if self.is_healing || self.clients[c].conn.is_some() {
+            return;
+        }
+        self.counts.add("client reconnects at once");
+        self.note_prompt_reconnect(old);
+        let n = match self.rng.chance(1, 2) {
+            true => self.conns[old].node,
+            false => self.some_address(),
+        };
+        self.client_connects(c, n);
     }
 
     /// The connection ended at the node.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use mainstay_core::{
-    protocol::codec::{self, PacketId, Publish, QoS, Version},
+    protocol::{
+        codec::{self, PacketId, Publish, QoS, Version},
+        topic::TopicFilter,
+    },
     state::persistent_sessions,
 };
 
@@ -113,6 +116,18 @@ impl Simulation {
             .collect();
         subs.extend(live);
         self.conns[conn].subs = subs;
+    }
+
+    /// The previous connection may have unsubscribed after this one took up the subscriptions.
+    pub(crate) fn keep_only(&mut self, conn: ConnNo, kept: &[TopicFilter]) {
+        let restored = self.conns[conn]
+            .subs
+            .iter()
+            .filter(|sub| sub.packet == 0 && !sub.has_ended);
+        let ended = restored.filter(|sub| kept.iter().all(|filter| filter.as_str() != sub.text));
+        for text in ended.map(|sub| sub.text.clone()).collect::<Vec<_>>() {
+            self.end_sub(conn, &text, false);
+        }
     }
 
     fn agreed_sub(&self, one: persistent_sessions::PersistentSubscription, old: &[Sub]) -> Sub {

@@ -31,6 +31,7 @@ use crate::{
     params::SHARDS,
     shard::Item,
     simulation::Simulation,
+    tenants::User,
     trace::note,
 };
 
@@ -52,10 +53,12 @@ pub(crate) struct Client {
     pub(crate) kept: Option<Box<Kept>>,
     /// There if it joins shared groups.
     pub(crate) worker: Option<Worker>,
+    /// There in a run with tenants.
+    pub(crate) user: Option<User>,
     /// In MQTT 5 its session expires within seconds, and it often stays away that long.
     pub(crate) is_brief: bool,
     /// It does not connect before this time.
-    returns_at: u64,
+    pub(crate) returns_at: u64,
     /// It does nothing any more but keep its connection.
     pub(crate) is_quiet: bool,
     pub(crate) is_away: bool,
@@ -86,6 +89,7 @@ impl Client {
             is_slow: false,
             kept: None,
             worker: None,
+            user: None,
             is_brief: false,
             returns_at: 0,
             is_quiet: false,
@@ -111,7 +115,7 @@ impl Client {
         self
     }
 
-    fn packet(&mut self) -> PacketId {
+    pub(crate) fn packet(&mut self) -> PacketId {
         self.next_packet = if self.next_packet == u16::MAX {
             1
         } else {
@@ -163,6 +167,19 @@ impl Simulation {
             }
             return;
         }
+        match self.clients[c].user {
+            Some(user) => self.user_turn(c, conn, user),
+            None => self.client_acts(c, conn),
+        }
+        if let Some(conn) = self.clients[c].conn {
+            if !self.clients[c].is_slow {
+                self.client_reads(conn);
+            }
+            self.client_pings(c);
+        }
+    }
+
+    fn client_acts(&mut self, c: ClientNo, conn: ConnNo) {
         match self.rng.below(100) {
             10..=57 if self.clients[c].worker.is_some() => self.worker_turn(c, conn),
             0..=57 => self.client_publishes(c, conn),
@@ -178,13 +195,8 @@ impl Simulation {
             85 => self.clients[c].is_lazy = !self.clients[c].is_lazy,
             86..=87 => self.client_repeats(c, conn),
             draw @ 88..=92 if self.clients[c].is_brief => self.client_closes(c, conn, draw > 90),
+            93 => self.client_reconnects(c, conn),
             _ => {}
-        }
-        if let Some(conn) = self.clients[c].conn {
-            if !self.clients[c].is_slow {
-                self.client_reads(conn);
-            }
-            self.client_pings(c);
         }
     }
 
@@ -219,7 +231,9 @@ impl Simulation {
         };
         self.conns
             .push(Conn::new(c, n, life, shard, terms, self.awake()));
-        if self.clients[c].is_brief || (self.rng.chance(1, 2) && !self.is_healing) {
+        self.conns[no].created = self.order();
+        let wants_will = self.clients[c].is_brief || (self.rng.chance(1, 2) && !self.is_healing);
+        if wants_will && !self.clients[c].topics.is_empty() {
             let qos = self.draw_qos(3);
             let retain = self.rng.chance(1, 4);
             let topic = self.rng.pick(&self.clients[c].topics).clone();
@@ -249,7 +263,8 @@ impl Simulation {
             "connect"
         });
         self.give(n, shard, Item::Login(no));
-        if self.rng.chance(1, 4) && self.clients[c].kept.is_none() {
+        let client = &self.clients[c];
+        if self.rng.chance(1, 4) && client.kept.is_none() && client.user.is_none() {
             // Not waiting for the CONNACK is allowed (section 3.1.4).
             self.client_subscribes(c, no);
         }
@@ -298,7 +313,7 @@ impl Simulation {
         }
     }
 
-    fn client_owes(
+    pub(crate) fn client_owes(
         &mut self,
         c: ClientNo,
         conn: ConnNo,
@@ -312,6 +327,9 @@ impl Simulation {
     }
 
     pub(crate) fn client_got(&mut self, c: ClientNo, conn: ConnNo, packet: &Packet<'_>) {
+        if self.user_got(c, conn, packet) {
+            return;
+        }
         match packet {
             Packet::Connack(_) | Packet::Connack5(_) => {
                 self.conns[conn].is_accepted = acceptance(packet).is_some();
@@ -402,7 +420,7 @@ impl Simulation {
     }
 
     fn client_got_ack(&mut self, c: ClientNo, no: PubNo) {
-        self.pubs[no].is_acked = true;
+        self.note_acknowledged(no);
         self.clients[c].has_puback = true;
         self.counts.add(match self.pubs[no].qos {
             QoS::ExactlyOnce => "pubrec received",

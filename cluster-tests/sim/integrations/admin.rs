@@ -20,7 +20,9 @@ use crate::{agenda::Ev, control::NO_REPLY, node::ControlIn, simulation::Simulati
 
 /// Plus the index of an integration's history, the reply number of the barrier after its creation.
 const BARRIER_REPLY: u64 = 2 << 40;
-const NAMES: [&str; 3] = ["first", "second", "third"];
+/// The integration that is never deleted.
+pub(crate) const PERMANENT: &str = "first";
+const NAMES: [&str; 3] = [PERMANENT, "second", "third"];
 
 impl Simulation {
     pub(crate) fn admin_turn(&mut self) {
@@ -34,6 +36,13 @@ impl Simulation {
             for paused in all.iter().filter(|one| one.is_paused) {
                 let (id, is_paused) = (paused.id, false);
                 self.edit_integration(IntegrationEdit::SetPaused { id, is_paused });
+            }
+            // Under `hold` they are never dropped, so they could keep a backlog from draining.
+            for holding in all
+                .iter()
+                .filter(|one| one.settings.at_limit == AtLimit::HoldPublishers)
+            {
+                self.purge_dead_letters(holding);
             }
             return;
         }
@@ -78,6 +87,7 @@ impl Simulation {
                 &["$devices/+/events/#", "$devices/+/state"],
                 &["$devices/+/commands/#", "$devices/+/+/x"],
             ],
+            SpaceId::Broker(_) if self.p.tenants.is_some() => [&["#"], &["jobs/#"], &["+/news"]],
             SpaceId::Broker(_) => [&["#"], &["b/+", "a"], &["c/#", "+/x/y", "k"]],
         };
         let filters = self.rng.pick(&choices).iter();
@@ -104,7 +114,14 @@ impl Simulation {
     /// Changes the settings that the invariants do not depend on.
     fn draw_tuning(&mut self, settings: IntegrationSettings) -> IntegrationSettings {
         let backlog_kib = *self.rng.pick(&[2, 8, 32]);
+        let at_limit = match self.p.tenants.is_some() && self.rng.chance(1, 3) {
+            true => *self
+                .rng
+                .pick(&[AtLimit::DropOldest, AtLimit::HoldPublishers]),
+            false => settings.at_limit,
+        };
         IntegrationSettings {
+            at_limit,
             batch_size: *self.rng.pick(&[1, 4, 50]),
             batch_cutoff_ms: *self.rng.pick(&[0, 0, 30, 400]),
             retry_attempts: *self.rng.pick(&[None, None, None, None, Some(0), Some(2)]),
@@ -131,7 +148,7 @@ impl Simulation {
                 settings: self.draw_tuning(present.settings.clone()),
             }),
             15..=22 => self.draw_dead_letter_edit(present),
-            23 if *present.settings.name != *NAMES[0] => Some(IntegrationEdit::Delete { id }),
+            23 if *present.settings.name != *PERMANENT => Some(IntegrationEdit::Delete { id }),
             _ => None,
         }
     }
@@ -163,12 +180,31 @@ impl Simulation {
         })
     }
 
+    fn purge_dead_letters(&mut self, integration: &Integration) {
+        let letters = self
+            .truth()
+            .spools()
+            .partition(integration.spool.dead_letters().partition());
+        if let Some(letters) = letters.filter(|letters| letters.pending() > 0) {
+            let (id, offsets) = (
+                integration.id,
+                Vec::from_iter(Some(0..letters.next_offset())),
+            );
+            self.edit_integration(IntegrationEdit::PurgeDeadLetters { id, offsets });
+        }
+    }
+
     fn edit_integration(&mut self, edit: IntegrationEdit) {
+        self.submit_edit(Edit::Integration(Box::new(edit)));
+    }
+
+    /// Through any node, without waiting for the response.
+    pub(crate) fn submit_edit(&mut self, edit: Edit) {
         let n = self.some_expected();
         note!(self, "the admin asks n{n}: {edit:?}");
         let change = Change {
             at: self.time_of_day(n),
-            edit: Edit::Integration(Box::new(edit)),
+            edit,
             operation: None,
         };
         let command = Box::new(Command::Change(Box::new(change)));

@@ -225,7 +225,10 @@ impl Simulation {
             .handle_response(now, wall, request, response.clone());
         note!(self, "n{n} gets {response:?} for {offsets:?}");
         if integration.settings.retry_attempts.is_some()
-            && matches!(response, Response::Failed(_) | Response::Partial { .. })
+            && matches!(
+                response,
+                Response::Failed(_) | Response::Deferred(_) | Response::Partial { .. }
+            )
         {
             let history = self.history_of(integration.spool);
             offsets.into_iter().for_each(|at| history.may_give_up(at));
@@ -235,6 +238,7 @@ impl Simulation {
     fn poll_forwarder(&mut self, n: NodeNo, spool: SpoolId, driver: &mut Driver) {
         let (now, process) = (Moment(self.now), (n, self.nodes[n].life));
         let has_lease = self.is_open(n);
+        driver.core.set_wall_clock(self.time_of_day(n));
         while has_lease && let Some(request) = driver.core.poll_request(now) {
             self.check_lease(n, "a request to a target");
             let number = self.nodes[n].forwarders.next_number();

@@ -6,5 +6,6 @@ mod admin;
 mod forwarders;
 mod target;
 
+pub(crate) use admin::PERMANENT;
 pub(crate) use forwarders::{ForwarderIn, Forwarders};
 pub(crate) use target::{Target, TargetRequest};

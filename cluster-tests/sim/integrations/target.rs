@@ -1,9 +1,10 @@
 //! The target of an integration, and the network to it.
 //!
-//! It is slow, down or hangs, stores messages and loses the response, rejects poison messages, and confirms only a part.
+//! It is slow, down or hangs, stores messages and loses the response, rejects poison messages, keeps failing single
+//! messages, and confirms only a part.
 //! A request may arrive after its sender has timed out, lost its lease or crashed.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use mainstay_core::{
     forwarding::{Message, Request, Response, TargetFault, TargetLimits},
@@ -11,8 +12,13 @@ use mainstay_core::{
 };
 
 use crate::{
-    agenda::Ev, conn::pub_of, integrations::ForwarderIn, node::NodeNo, rng::Rng,
-    simulation::Simulation, trace::note,
+    agenda::Ev,
+    conn::{PubNo, pub_of},
+    integrations::ForwarderIn,
+    node::NodeNo,
+    rng::Rng,
+    simulation::Simulation,
+    trace::note,
 };
 
 /// After which a sender gives a request up.
@@ -30,6 +36,10 @@ pub(crate) struct Target {
     /// The same clock. Requests fail or hang until then.
     down_until: u64,
     hangs: bool,
+    /// It fails every request with one of these messages, until it is repaired.
+    failing: BTreeSet<PubNo>,
+    /// How many more it will choose.
+    more_failing: u32,
 }
 
 /// A request on its way.
@@ -63,7 +73,17 @@ impl Target {
             rejects_until: *rng.pick(&[0, 8_000, u64::MAX]),
             down_until: 0,
             hangs: false,
+            failing: BTreeSet::new(),
+            more_failing: *rng.pick(&[0, 0, 0, 1, 3]),
         }
+    }
+
+    pub(crate) fn fails(&self, message: PubNo) -> bool {
+        self.failing.contains(&message)
+    }
+
+    pub(crate) fn repair(&mut self) {
+        self.failing.clear();
     }
 
     fn rejects(&self, message: &Message, now: u64) -> bool {
@@ -143,6 +163,12 @@ impl Simulation {
                 ..TargetFault::new("too many requests")
             }));
         }
+        if self.fails_one_of(spool, messages) {
+            self.counts
+                .add("request with a message that a target keeps failing");
+            return Some(Response::Deferred("internal server error".to_owned()));
+        }
+        let target = &self.history_of(spool).target;
         let responds_per_message = target.responds_per_message;
         let (mut rejected, mut delivered): (Vec<usize>, Vec<usize>) =
             (0..messages.len()).partition(|at| target.rejects(&messages[*at], now));
@@ -172,6 +198,21 @@ impl Simulation {
             },
         };
         (fault != Some(Fault::LostResponse)).then_some(response)
+    }
+
+    fn fails_one_of(&mut self, spool: SpoolId, messages: &[Message]) -> bool {
+        let number = |message: &Message| pub_of(message.record().body.payload);
+        let chosen = number(self.rng.pick(messages));
+        let chosen = chosen.filter(|_| !self.is_healing && self.rng.chance(1, 30));
+        let target = &mut self.history_of(spool).target;
+        if let Some(no) = chosen.filter(|_| target.more_failing > 0) {
+            target.more_failing -= 1;
+            target.failing.insert(no);
+        }
+        messages
+            .iter()
+            .filter_map(number)
+            .any(|no| target.fails(no))
     }
 
     fn draw_target_fault(&mut self, spool: SpoolId) -> Option<Fault> {

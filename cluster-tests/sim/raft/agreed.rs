@@ -125,6 +125,9 @@ impl Simulation {
         self.raft.states.push(state);
         self.note_entry(index, entry.as_deref());
         self.follow_sessions(entry.as_deref(), &applied.effects);
+        if let Some(entry) = &entry {
+            self.check_discards(index, entry, &applied.effects);
+        }
         self.raft.log.push(CommittedEntry {
             entry,
             committed_at: self.now,

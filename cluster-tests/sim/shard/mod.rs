@@ -18,7 +18,7 @@ use mainstay_core::{
         codec::{self, MAX_PACKET, Packet, Version},
         reason::CloseReason,
     },
-    shard::{Origin, Shard},
+    shard::{Origin, Shard, Submission},
     state::replica::FeatureLevel,
     time::{ClockEstimate, Moment},
 };
@@ -39,6 +39,8 @@ pub(crate) const MAILBOX: usize = 16 * 1024;
 #[derive(Debug)]
 pub(crate) enum Item {
     Login(ConnNo),
+    /// A message of the bridge, with the number of the attempt.
+    Submission(u64, Box<Submission>),
     Event(ShardEvent),
     Batch(Origin, Batch),
     Taken(Origin, Vec<ConfirmationToken>),
@@ -224,6 +226,7 @@ impl Simulation {
                     outbox.close_before_requests = false;
                     outbox.notes.clear();
                     self.send_requests(n, shard);
+                    self.send_replies(n, shard);
                     self.send_fetches(n, shard);
                     self.send_chunk_reads(n, shard);
                     self.collect_resumed(n, shard);
@@ -269,6 +272,9 @@ impl Simulation {
             let driver = &mut self.nodes[n].shards[shard];
             match item {
                 Item::Login(conn) => self.log_in(n, shard, conn),
+                Item::Submission(number, submission) => {
+                    driver.core.handle_submission(now, number, &submission);
+                }
                 Item::Event(event) => {
                     self.on_event(n, shard, &event);
                     self.nodes[n].shards[shard].core.handle_event(now, event);
@@ -318,16 +324,22 @@ impl Simulation {
             // One packet above the budget: all that is there.
             let used = driver.core.handle_input(now, slot, &socket.rest);
             socket.consume(used, |message| _ = driver.seen.insert(message, awake));
-            if used > 0 {
-                driver.list(slot);
+            match used {
+                0 => driver.core.handle_input_drained(now, slot),
+                _ => driver.list(slot),
             }
             return;
+        }
+        if used == 0 {
+            driver.core.handle_input_drained(now, slot);
         }
         if socket.has_ended && (socket.rest.is_empty() || is_stuck) && driver.core.wants_input(slot)
         {
             socket.lost = Some(CloseReason::IoError);
             driver.lost.push(slot);
-        } else if used > 0 && (!socket.rest.is_empty() || socket.has_ended) {
+        } else if used > 0
+            && (!socket.rest.is_empty() || socket.has_ended || driver.core.is_taken_over(slot))
+        {
             driver.list(slot);
         }
     }

@@ -4,7 +4,7 @@ use mainstay_core::{
     cluster::shard_messages::ControlRequest,
     ids::{NodeSet, ShardId},
     protocol::reason::CloseReason,
-    shard::{Origin, OutgoingBatch},
+    shard::{ApiPublishError, Origin, OutgoingBatch},
     time::Moment,
 };
 
@@ -38,6 +38,19 @@ impl Simulation {
                 self.note_release(epoch, self.nodes[n].shards[shard].outbox_since);
             }
             self.tell_control(n, ControlIn::Request(id, Box::new(request)));
+        }
+    }
+
+    /// That a message was published needs the lease, like a PUBACK.
+    pub(super) fn send_replies(&mut self, n: NodeNo, shard: usize) {
+        for (number, result) in
+            std::mem::take(&mut self.nodes[n].shards[shard].core.outbox().published)
+        {
+            let result = match result {
+                Ok(()) if !self.may_leave(n, shard) => Err(ApiPublishError::Unavailable),
+                result => result,
+            };
+            self.bridge_answered(number, result);
         }
     }
 

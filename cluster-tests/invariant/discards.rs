@@ -1,0 +1,331 @@
+//! A limit discards messages only when it is reached, never under `hold`, and from the largest backlog first: that
+//! of the largest space, and there of the login that has the most.
+//!
+//! Judges each command that counts such a drop, by the sizes and settings that an operator could read before and after it.
+//! Permitted drops are credited to the [ledgers](super::accounting).
+
+use std::{ops::Range, sync::Arc};
+
+use mainstay_core::{
+    ids::{Index, SpaceId},
+    protocol::reason::DropReason,
+    state::{
+        catalog::{Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS},
+        integrations::IntegrationEdit,
+        replica::{Command, Effect, Entry, Replica},
+        spools::{AtLimit, Partition, SpoolId, SpoolLimits, SpoolRecord},
+    },
+};
+
+use crate::{conn::pub_of, invariant::Promise, simulation::Simulation};
+
+/// What a block or a record takes at most beside its data or padding.
+const OVERHEAD: u64 = 512;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Limit {
+    Spool,
+    Space,
+    Cluster,
+}
+
+/// One spool, before and after a command.
+struct SpoolChange {
+    spool: SpoolId,
+    space: SpaceId,
+    /// The group of a user, who has only one. `None`: the space's own login, which has all other spools.
+    payer: Option<SpoolId>,
+    holds: bool,
+    own_limit: Option<u64>,
+    before: Arc<Partition>,
+    after: Arc<Partition>,
+    /// The most bytes that it can have had meanwhile.
+    peak: u64,
+    /// Messages that have left it, and that no consumer or operator has taken.
+    lost: u64,
+}
+
+impl SpoolChange {
+    /// Whether it could have lost more. The newest chunk or block always stays.
+    fn can_lose(&self) -> bool {
+        let oldest = self.after.segment(self.after.next_pending(0));
+        !self.holds && oldest.is_some_and(|one| one.offsets().end < self.after.next_offset())
+    }
+}
+
+pub(super) fn counted(effects: &[Effect], why: DropReason) -> u64 {
+    let copies = effects.iter().map(|effect| match effect {
+        Effect::MessagesDropped { reason, copies, .. } if *reason == why => *copies,
+        _ => 0,
+    });
+    copies.sum()
+}
+
+impl Simulation {
+    /// An entry was committed. The effects of each command precede its answer.
+    pub(crate) fn check_discards(&mut self, index: Index, entry: &Entry, effects: &[Effect]) {
+        let Entry::Batch {
+            first, commands, ..
+        } = entry
+        else {
+            return;
+        };
+        for effects in effects.split_inclusive(|effect| matches!(effect, Effect::Answer { .. })) {
+            let of_spools = counted(effects, DropReason::SpoolFull);
+            let of_queues = counted(effects, DropReason::QueueFull);
+            if let Some(Effect::Answer { sequence, .. }) = effects.last()
+                && (of_spools > 0 || of_queues > 0 && self.p.tenants.is_some())
+            {
+                let at = (sequence - first) as usize;
+                let states = [at, at + 1].map(|count| self.state_within(index, entry, count));
+                self.check_spool_drops(&commands[at], &states, of_spools);
+                self.check_queue_drops(&commands[at], effects, &states, of_queues);
+            }
+        }
+    }
+
+    /// The state after the first commands of an entry.
+    fn state_within(&self, index: Index, entry: &Entry, count: usize) -> Replica {
+        let mut state = self.raft.states[index.0 as usize - 1].clone();
+        let mut part = entry.clone();
+        if let Entry::Batch { commands, .. } = &mut part {
+            commands.truncate(count);
+        }
+        state.apply(index, &part);
+        state
+    }
+
+    fn check_spool_drops(&mut self, command: &Command, states: &[Replica; 2], counted: u64) {
+        let all = self.spool_changes(command, states);
+        let lost: u64 = all.iter().map(|one| one.lost).sum();
+        let limits = states[0].spools().limits();
+        // Wills and events cannot wait, so even under `hold` they are refused at twice a limit.
+        let is_overfull =
+            |one: &&SpoolChange| one.holds && exceeded(one, &all, limits, 2).is_some();
+        let overfull: Vec<SpoolId> = all
+            .iter()
+            .filter(is_overfull)
+            .map(|one| one.spool)
+            .collect();
+        let may_refuse = !overfull.is_empty() && !matches!(command, Command::Append { .. });
+        if lost > counted || lost < counted && !may_refuse {
+            let text = format!("spools lose {lost} stored messages, and count {counted} drops");
+            return self.violate(Promise::Accounting, &text);
+        }
+        self.counts
+            .add_many("will or event refused at twice a limit", counted - lost);
+        for ledger in &mut self.ledgers {
+            if overfull.iter().any(|spool| ledger.is_of(*spool)) {
+                ledger.unnamed_drops += counted - lost;
+            }
+        }
+        for victim in all.iter().filter(|one| one.lost > 0) {
+            match judge(victim, &all, limits) {
+                Ok(limit) => self.counts.add_many(limit, victim.lost),
+                Err(problem) => {
+                    let (spool, lost, peak) = (victim.spool, victim.lost, victim.peak);
+                    let text = format!("{spool:?} of {peak} bytes loses {lost} messages {problem}");
+                    return self.violate(Promise::Accounting, &text);
+                }
+            }
+            self.credit_drops(victim);
+        }
+    }
+
+    fn spool_changes(&self, command: &Command, [before, after]: &[Replica; 2]) -> Vec<SpoolChange> {
+        let groups = before.groups().iter();
+        let groups = groups.map(|(spool, one)| (spool, one.space, holds(before, one.space), None));
+        let integrations = before.integrations().iter().flat_map(|(one, _)| {
+            let holds = one.settings.at_limit == AtLimit::HoldPublishers;
+            [one.spool, one.spool.dead_letters()]
+                .map(|spool| (spool, one.space, holds, one.settings.backlog_bytes))
+        });
+        let taken = taken_by(command, before);
+        let is_of_user = |spool| {
+            let mut members = before
+                .groups()
+                .get(spool)
+                .into_iter()
+                .flat_map(|one| one.members.keys());
+            members.any(|key| key.principal.is_user())
+        };
+        let change = |(spool, space, holds, own_limit): (SpoolId, _, _, _)| {
+            let before = Arc::clone(before.spools().partition(spool.partition())?);
+            let after = Arc::clone(after.spools().partition(spool.partition())?);
+            let appended = after.next_offset() - before.next_offset();
+            let added = match command {
+                Command::Append { block, .. } if appended > 0 => block.data.len() as u64 + OVERHEAD,
+                _ => appended * (self.p.max_padding() as u64 + OVERHEAD),
+            };
+            let taken = taken.filter(|(of, _)| *of == spool);
+            let taken = taken.map_or(0, |(_, offsets)| before.pending_in(offsets));
+            Some(SpoolChange {
+                payer: Some(spool).filter(|spool| is_of_user(*spool)),
+                peak: before.bytes() + added,
+                lost: before.pending() + appended - taken - after.pending(),
+                spool,
+                space,
+                holds,
+                own_limit,
+                before,
+                after,
+            })
+        };
+        groups.chain(integrations).filter_map(change).collect()
+    }
+
+    fn credit_drops(&mut self, victim: &SpoolChange) {
+        let Some(ledger) = self.ledgers.iter_mut().find(|one| one.is_of(victim.spool)) else {
+            return;
+        };
+        // A spool drops its oldest messages.
+        let dropped = victim
+            .before
+            .read_pending(0, victim.lost as usize, usize::MAX);
+        let dropped = dropped.expect("the agreed state is in memory");
+        ledger.unnamed_drops += victim.lost - dropped.len() as u64;
+        for (_, record) in dropped {
+            let record = SpoolRecord::decode(&record);
+            if let Some(message) = record.and_then(|record| pub_of(record.body.payload)) {
+                ledger.settle(message);
+            }
+        }
+    }
+
+    fn check_queue_drops(
+        &mut self,
+        command: &Command,
+        effects: &[Effect],
+        states: &[Replica; 2],
+        counted: u64,
+    ) {
+        if counted == 0 || self.p.tenants.is_none() {
+            return;
+        }
+        let mut spaces: Vec<SpaceId> = Vec::new();
+        for effect in effects {
+            if let Effect::Deliver(delivery) = effect {
+                spaces.push(delivery.space);
+            }
+        }
+        let has_will = !spaces.is_empty() && !matches!(command, Command::Publish(_));
+        if let Command::Publish(message) = command {
+            spaces.push(message.space);
+        }
+        let may_drop = |no: &usize| {
+            let space = self.ledgers[*no].space;
+            let is_full = |state| {
+                self.queue_of(*no, state)
+                    .is_some_and(|queue| match holds(&states[0], space) {
+                        true => has_will && queue.messages >= 2 * queue.limits.messages,
+                        false => queue.is_full(),
+                    })
+            };
+            (spaces.is_empty() || spaces.contains(&space)) && states.iter().any(is_full)
+        };
+        let full: Vec<usize> = (0..self.ledgers.len()).filter(may_drop).collect();
+        if full.is_empty() {
+            let text =
+                format!("{counted} messages are dropped from a queue that holds or has room");
+            return self.violate(Promise::Accounting, &text);
+        }
+        self.counts
+            .add_many("dropped at the limit of a queue", counted);
+        for no in full {
+            self.ledgers[no].unnamed_drops += counted;
+        }
+    }
+}
+
+fn holds(state: &Replica, space: SpaceId) -> bool {
+    let owner = state.catalog().get(&space.id());
+    let label = owner.and_then(|owner| owner.settings.labels.get(FULL_QUEUE_LABEL));
+    label.is_some_and(|value| **value == *HOLD_PUBLISHERS)
+}
+
+/// The messages that a command takes out of one spool while it adds to another.
+fn taken_by<'a>(command: &'a Command, state: &Replica) -> Option<(SpoolId, &'a [Range<u64>])> {
+    match command {
+        Command::Forwarded(report) => Some((report.spool, &report.done)),
+        Command::Change(change) => {
+            let Edit::Integration(edit) = &change.edit else {
+                return None;
+            };
+            let IntegrationEdit::ReplayDeadLetters { id, offsets, .. } = &**edit else {
+                return None;
+            };
+            Some((state.integrations().get(id)?.spool.dead_letters(), offsets))
+        }
+        _ => None,
+    }
+}
+
+/// The narrowest limit of a spool that may have been exceeded so many times.
+fn exceeded(
+    own: &SpoolChange,
+    all: &[SpoolChange],
+    limits: SpoolLimits,
+    times: u64,
+) -> Option<Limit> {
+    let of_space = all.iter().filter(|one| one.space == own.space);
+    let own_limit = limits.spool_bytes.min(own.own_limit.unwrap_or(u64::MAX));
+    let sizes = [
+        (Limit::Spool, own.peak, own_limit),
+        (
+            Limit::Space,
+            of_space.map(|one| one.peak).sum(),
+            limits.space_bytes,
+        ),
+        (
+            Limit::Cluster,
+            all.iter().map(|one| one.peak).sum(),
+            limits.cluster_bytes,
+        ),
+    ];
+    let found = sizes
+        .into_iter()
+        .find(|(_, bytes, limit)| *bytes > times * limit);
+    found.map(|(limit, ..)| limit)
+}
+
+/// The limit that permits a loss, or what is wrong with it.
+fn judge(
+    victim: &SpoolChange,
+    all: &[SpoolChange],
+    limits: SpoolLimits,
+) -> Result<&'static str, String> {
+    if victim.holds {
+        return Err("under hold".to_owned());
+    }
+    let is_space_full = match exceeded(victim, all, limits, 1) {
+        None => return Err("below all limits".to_owned()),
+        Some(Limit::Spool) => return Ok("dropped at the limit of a spool"),
+        Some(limit) => limit == Limit::Space,
+    };
+    let of = |space: SpaceId| all.iter().filter(move |one| one.space == space);
+    let space_peak: u64 = of(victim.space).map(|one| one.peak).sum();
+    // Spools shrink by whole chunks, so sizes that are close prove nothing.
+    let is_clearly_larger = |bytes: u64, than: u64| bytes > than * 3 / 2 + limits.spool_bytes / 4;
+    let own = of(victim.space).filter(|one| one.payer == victim.payer);
+    let payer_peak: u64 = own.map(|one| one.peak).sum();
+    let should_pay = |other: &&SpoolChange| {
+        let bytes = other.after.bytes();
+        let is_larger = if other.space != victim.space {
+            !is_space_full && is_clearly_larger(bytes, space_peak)
+        } else if other.payer != victim.payer {
+            is_clearly_larger(bytes, payer_peak)
+        } else {
+            is_clearly_larger(bytes, victim.peak)
+        };
+        is_larger && other.can_lose()
+    };
+    match all.iter().find(should_pay) {
+        Some(other) => Err(format!(
+            "while {:?} keeps {} bytes",
+            other.spool,
+            other.after.bytes()
+        )),
+        None if is_space_full => Ok("dropped at the limit of a space"),
+        None => Ok("dropped at the limit of the cluster"),
+    }
+}

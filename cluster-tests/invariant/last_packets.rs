@@ -1,0 +1,104 @@
+//! What a client sent before it closed counts, even if it connects again at once: its messages are published, and its
+//! DISCONNECT discards its will.
+//!
+//! A takeover waits only for a limited time, so nothing is promised for a connection whose node is slower, or ends.
+
+use mainstay_core::{
+    ids::Epoch,
+    protocol::reason::CloseReason,
+    state::replica::{Effect, FeatureLevel},
+};
+
+use crate::{conn::ConnNo, invariant::Promise, simulation::Simulation};
+
+/// For which a takeover waits at least.
+const PATIENCE: u64 = 1_000;
+
+/// A connection whose client has connected again as soon as its DISCONNECT was at the node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PromptReconnect {
+    conn: ConnNo,
+    at: u64,
+    /// The log has the end of the connection from its own node.
+    is_released: bool,
+}
+
+impl Simulation {
+    pub(crate) fn note_prompt_reconnect(&mut self, conn: ConnNo) {
+        let record = &self.conns[conn];
+        let runs = record
+            .incarnation
+            .is_some_and(|one| self.running.contains(&one));
+        let key = &self.clients[record.client].key;
+        let owner = self.truth().session(key).map(|owner| owner.epoch);
+        if runs && owner == record.epoch && self.truth().level() >= FeatureLevel::RELEASE_0_4 {
+            self.reconnects.push(PromptReconnect {
+                conn,
+                at: self.now,
+                is_released: false,
+            });
+        }
+    }
+
+    pub(super) fn note_released(&mut self, epoch: Epoch) {
+        for one in &mut self.reconnects {
+            one.is_released |= self.conns[one.conn].epoch == Some(epoch);
+        }
+    }
+
+    /// Forgets the connections for which the promise ends with this effect.
+    pub(super) fn follow_reconnects(&mut self, effect: &Effect) {
+        match effect {
+            Effect::SessionLost { epoch, .. } => self.reconnects.retain(|one| {
+                self.conns[one.conn].epoch != Some(*epoch) || self.now < one.at + PATIENCE
+            }),
+            Effect::NodeDown { incarnation, .. } => self.reconnects.retain(|one| {
+                one.is_released || self.conns[one.conn].incarnation != Some(*incarnation)
+            }),
+            _ => {}
+        }
+    }
+
+    /// At the end.
+    pub(crate) fn check_last_packets(&mut self) {
+        // A message that a full queue holds is given up with its connection, unacknowledged.
+        let may_hold = self.p.holds || self.p.tenants.is_some();
+        for PromptReconnect { conn, .. } in std::mem::take(&mut self.reconnects) {
+            let record = &self.conns[conn];
+            // The node may have closed it for a reason of its own before it read the DISCONNECT.
+            let is_orderly = matches!(
+                record.close_reason,
+                Some(CloseReason::ClientDisconnect | CloseReason::Takeover)
+            );
+            if !is_orderly
+                || self.was_revoked(conn)
+                || self.was_restricted(record.client, record.created)
+            {
+                continue;
+            }
+            let mut own = self
+                .pubs
+                .iter()
+                .enumerate()
+                .filter(|(_, one)| one.conn == conn);
+            let problem = own.find_map(|(no, one)| match one.is_will {
+                true if one.fired > 0 && !record.keeps_will => {
+                    Some(format!("its will p{no} is published"))
+                }
+                false if one.stores && one.fired == 0 && !may_hold => {
+                    Some(format!("its message p{no} is lost"))
+                }
+                _ => None,
+            });
+            match problem {
+                Some(problem) => {
+                    let text = format!("conn {conn} has sent DISCONNECT, and {problem}");
+                    return self.violate(Promise::LastPackets, &text);
+                }
+                None => self
+                    .counts
+                    .add("last packets before a prompt reconnect counted"),
+            }
+        }
+    }
+}

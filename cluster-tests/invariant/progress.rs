@@ -1,0 +1,50 @@
+//! Once faults end and edits are undone, every backlog drains. Before that, a message that a target keeps failing delays only
+//! its own key.
+//!
+//! [`crate::heal`] waits for both, each within a time limit.
+
+use mainstay_core::state::spools::SpoolId;
+
+use crate::simulation::Simulation;
+
+impl Simulation {
+    /// A message that waits although its target would take it, and all earlier ones of its key.
+    pub(crate) fn find_delayed_message(&self) -> Option<String> {
+        let present = self.truth().integrations();
+        self.integrations.iter().find_map(|history| {
+            let spool = present.of_spool(history.integration.spool)?.spool;
+            let (offset, blockers) = history.find_delayed()?;
+            Some(format!(
+                "{offset} of {spool:?} waits behind the keys {blockers:?}"
+            ))
+        })
+    }
+
+    /// A backlog that is not empty, or still holds publishers.
+    pub(crate) fn find_backlog(&self) -> Option<String> {
+        let (truth, spools) = (self.truth(), self.truth().spools());
+        let describe = |spool: SpoolId| {
+            let backlog = spools.partition(spool.partition())?;
+            let (messages, bytes) = (backlog.pending(), backlog.bytes());
+            (messages > 0 || bytes > 0).then(|| format!("{messages} messages in {bytes} bytes"))
+        };
+        for (spool, group) in truth.groups().iter() {
+            if let Some(backlog) = describe(spool) {
+                return Some(format!("{group:?} has {backlog}"));
+            }
+        }
+        for (integration, status) in truth.integrations().iter() {
+            if let Some(backlog) = describe(integration.spool) {
+                return Some(format!("{integration:?} has {backlog}: {status:?}"));
+            }
+        }
+        if !spools.held().is_empty() {
+            return Some(format!("{:?} hold publishers", spools.held()));
+        }
+        if let Some(message) = self.waiting_inbound() {
+            return Some(format!("the remote of the bridge still has p{message}"));
+        }
+        let queued = truth.persistent_sessions().counts().present();
+        (queued > 0).then(|| format!("{queued} messages are in queues"))
+    }
+}
