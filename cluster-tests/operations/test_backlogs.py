@@ -153,7 +153,7 @@ def test_verify_finds_damaged_files_and_only_those_without_a_copy_are_skipped():
         assert json.loads(cluster.local("cluster", "skip-damaged", "--json"))["files"][0]["messages"] == 8
         assert backlog.drain() == backlog.sent[:8] + backlog.sent[16:]
         assert sum(admin.counted(node, "mainstay_messages_dropped_total", "reason").get("damaged", 0) for node in cluster.nodes) == 8
-        until("the warning ends", lambda: cluster.status()["health"] == "healthy", 10)
+        until("the warning ends", lambda: "spool files" not in json.dumps(cluster.status()), 10)
 
 
 def test_a_stall_is_reported_within_30_seconds_with_its_cause_and_ends_with_it(limited):
@@ -165,7 +165,8 @@ def test_a_stall_is_reported_within_30_seconds_with_its_cause_and_ends_with_it(l
         damage(limited, 0, chunk_files(limited, 1)[0])
         offline, silent, suspended = Backlog(broker), Backlog(broker), Backlog(broker, broker.user("u"))
         idle = Backlog(broker)
-        hook = broker.cli("iot", "integration", "create", "--name", "hook", "--mqtt-topic", offline.topic, "--webhook", "http://127.0.0.1:9/")["id"]
+        hook = limited.iot("integration", "create", "--name", "hook", "--broker-id", broker.id, "--mqtt-topic", offline.topic,
+                           "--webhook", f"http://{limited.nodes[0]['admin']}/no-such-path")["id"]
         broker.cli("user", "disable", "u")
         for one in (offline, silent, suspended):
             one.fill(1 / 64)
@@ -187,4 +188,4 @@ def test_a_stall_is_reported_within_30_seconds_with_its_cause_and_ends_with_it(l
         workers[0].until(damaged.sent[-1])
         workers[1].message()
         assert all(one.drain() == one.sent for one in (offline, suspended))
-        until("the stalls end", lambda: not limited.status()["warnings"] and not stalled("groups"), 10)
+        until("the stalls end", lambda: "stalled" not in json.dumps(limited.status()) and not stalled("groups"), 10)

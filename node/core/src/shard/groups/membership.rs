@@ -75,10 +75,10 @@ impl Membership {
         self.last_number
     }
 
-    /// The number of a subscription, and whether it is suspended.
-    pub(super) fn state_of(&self, asked: &TopicFilter) -> Option<(u32, bool)> {
-        let known = self.subscriptions.iter().find(|one| one.asked == *asked)?;
-        Some((known.number, known.is_suspended))
+    /// Each subscription with its number, and whether it is suspended.
+    pub(super) fn states(&self) -> impl Iterator<Item = (&TopicFilter, u32, bool)> {
+        let subscriptions = self.subscriptions.iter();
+        subscriptions.map(|one| (&one.asked, one.number, one.is_suspended))
     }
 
     /// Returns the records that were not sent, and by a new number those that are still to come.

@@ -56,39 +56,34 @@ impl Shard {
         // The answer to a pending request calls this again.
         let may_rejoin = connection.phase == Phase::Live && connection.subscribing.is_empty();
         let (mut suspended, mut asks) = (Vec::new(), Vec::new());
-        for subscription in table.groups.subscriptions(&connection.key) {
-            let asked = &subscription.name.asked;
-            let Some((number, is_suspended)) = membership.state_of(asked) else {
+        let key = &connection.key;
+        for (asked, number, is_suspended) in membership.states() {
+            let spool = table.groups.membership(key, asked);
+            let group = spool.and_then(|spool| table.groups.get(spool));
+            let Some((group, member)) =
+                group.and_then(|group| Some((group, group.members.get(key)?)))
+            else {
                 continue;
             };
-            let group = table.groups.membership(&connection.key, asked);
-            let member = group.and_then(|spool| {
-                table
-                    .groups
-                    .get(spool)?
-                    .members
-                    .get(&connection.key)?
-                    .connection
-            });
-            let is_listed = member.is_some_and(|member| member.address.subscription == number);
-            if subscription
-                .name
-                .admit(&connection.key, &table.catalog)
-                .is_err()
-            {
-                if !is_suspended {
-                    membership.suspend(asked, &mut self.groups.receipts);
-                    suspended.push(asked.to_string());
-                }
-            } else if !is_listed && may_rejoin {
-                // The new number also ends what the consumer remembers of the former one.
-                membership.suspend(asked, &mut self.groups.receipts);
+            let listed = member.connection.map(|listed| listed.address.subscription);
+            if group.name.admit(key, &table.catalog).is_err() {
+                suspended.extend((!is_suspended).then(|| asked.clone()));
+            } else if listed != Some(number) && may_rejoin {
+                let subscription = GroupSubscription {
+                    name: Arc::clone(&group.name),
+                    qos: member.qos,
+                    options: member.options,
+                };
                 let ask = PendingFilter::of_group(subscription, asks.len());
                 asks.push(PendingFilter {
                     is_new: false,
                     ..ask
                 });
             }
+        }
+        // Also before a rejoin: the new number ends what the consumer remembers of the former one.
+        for asked in suspended.iter().chain(asks.iter().map(|ask| &ask.asked)) {
+            membership.suspend(asked, &mut self.groups.receipts);
         }
         if !asks.is_empty() {
             let codes = vec![SubackCode::Failure; asks.len()];
@@ -97,7 +92,7 @@ impl Shard {
         if suspended.is_empty() {
             return false;
         }
-        let filters = suspended;
+        let filters = suspended.iter().map(ToString::to_string).collect();
         self.outbox
             .notes
             .push(ClientActivity::SubscribeRefused { slot, filters });

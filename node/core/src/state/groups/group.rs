@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{ConnId, Incarnation, NodeSlot, Principal, SessionKey, SpaceId},
+    ids::{ConnId, Incarnation, NodeSlot, SessionKey, SpaceId},
     protocol::{
         codec::{QoS, SubscriptionOptions},
         topic::TopicFilter,
@@ -56,12 +56,6 @@ impl Group {
     pub fn connections(&self) -> impl Iterator<Item = &MemberConnection> {
         let members = self.members.values();
         members.filter_map(|member| member.connection.as_ref())
-    }
-
-    pub fn has_member_of(&self, principal: &Principal) -> bool {
-        let from = SessionKey::first_of(principal.space, Some(*principal));
-        let first = self.members.range(from..).next();
-        first.is_some_and(|(key, _)| key.principal == *principal)
     }
 }
 

@@ -1,12 +1,12 @@
 //! All groups, by their spool, name, members and filters.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{Incarnation, SessionKey, SpaceId},
+    ids::{Incarnation, Principal, SessionKey, SpaceId},
     limits::SPACE_GROUPS,
     protocol::topic::{TopicFilter, Trie},
     state::{
@@ -120,6 +120,15 @@ impl Groups {
     pub fn memberships(&self, key: &SessionKey) -> Vec<SpoolId> {
         let own = self.memberships.get(key);
         own.map_or_else(Vec::new, |own| own.values().copied().collect())
+    }
+
+    /// Whether the sessions of a login are in at least `count` groups.
+    pub fn has_groups(&self, login: &Principal, count: usize) -> bool {
+        let from = SessionKey::first_of(login.space, Some(*login));
+        let own = self.memberships.range(from..);
+        let own = own.take_while(|(key, _)| key.principal == *login);
+        let (mut spools, mut seen) = (own.flat_map(|(_, own)| own.values()), BTreeSet::new());
+        count == 0 || spools.any(|spool| seen.insert(spool) && seen.len() == count)
     }
 
     pub fn subscriptions(&self, key: &SessionKey) -> Vec<GroupSubscription> {

@@ -86,11 +86,7 @@ impl Replica {
             (Actor::Device(_), _) | (_, LoginKind::Anonymous) => used >= DEVICE_GROUPS,
             (Actor::User(_), _) if self.level >= FeatureLevel::RELEASE_0_4 => {
                 is_user_share_used(SPACE_GROUPS, used, |count| {
-                    let groups = self.groups.of_space(&login.space);
-                    groups
-                        .filter(|(_, group)| group.has_member_of(login))
-                        .count()
-                        >= count
+                    self.groups.has_groups(login, count)
                 })
             }
             _ => false,
