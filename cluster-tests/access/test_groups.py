@@ -125,7 +125,8 @@ def test_a_command_that_discards_a_backlog_says_how_many_messages(broker):
     publish(broker, 7)
     assert "7 messages of its groups" in broker.run("iot", "client", "delete-session", client_id, "--user", "a")[1]
     assert "7 messages of persistent sessions and 7 messages of shared" in broker.run("user", "delete", "b")[2]
-    assert "0 messages of persistent sessions and 7 messages of shared" in broker.cluster.run("iot", "broker", "delete", broker.id)[2]
+    warning = broker.cluster.run("iot", "broker", "delete", broker.id)[2]
+    assert "0 messages of persistent sessions and 7 messages of shared" in warning
 
 
 def test_a_join_rule_reserves_a_group_until_the_last_one_is_removed(broker):
@@ -176,7 +177,8 @@ def test_a_device_takes_nothing_from_the_group_of_its_registry(registry):
 def test_no_user_takes_all_groups_of_a_broker(broker):
     def granted(login, name):
         client = broker.client5(login)
-        return sum(client.subscribe(*(f"$share/{name}/{topic}" for topic in range(first, first + 250))).count(1) for first in range(0, 1000, 250))
+        filters = [f"$share/{name}/{topic}" for topic in range(1000)]
+        return sum(client.subscribe(*filters[first:first + 100]).count(1) for first in range(0, 1000, 100))
 
     assert granted(None, "anonymous") == 500
     assert granted(broker.user("greedy"), "greedy") == 400

@@ -33,7 +33,8 @@ class Backlog:
     """An offline subscriber, by default of a group, and what was published for it."""
 
     def __init__(self, space, login=None, prefix="$share/g/", topic=None):
-        self.space, self.login, self.topic, self.id, self.sent = space, login or space.own, topic or unique("jobs"), unique("member"), []
+        self.space, self.login, self.topic = space, login or space.own, topic or unique("jobs")
+        self.id, self.sent = unique("member"), []
         self.filter = prefix + self.topic
         member = space.client(self.login, self.id, clean=False)
         assert member.subscribe(self.filter) == [1]
@@ -97,7 +98,10 @@ def test_a_user_with_many_sessions_leaves_others_their_sessions_and_queues(limit
         assert healthy.drain() == healthy.sent
 
 
-@pytest.mark.parametrize(("label", "expected"), [("mainstay-full-queue=holds", "hold or drop"), ("mainstay-group-ack-timeout=5ms", "1s to 24h")])
+@pytest.mark.parametrize(("label", "expected"), [
+    ("mainstay-full-queue=holds", "hold or drop"),
+    ("mainstay-group-ack-timeout=5ms", "1s to 24h"),
+])
 def test_a_mistyped_label_is_refused(three_nodes, label, expected):
     code, _, err = three_nodes.run("iot", "broker", "add-labels", Space(three_nodes).id, "--labels", label)
     assert code != 0 and expected in err
@@ -122,14 +126,16 @@ def damage(cluster, node, name):
 def chunk_files(cluster, count):
     """Their names in the order of their offsets, once every node has them."""
     def names(node):
-        return sorted(path.name for path in (cluster.data / f"n{node}" / "spools").glob("*.chunk") if path.stat().st_size > MIB / 8)
+        files = (cluster.data / f"n{node}" / "spools").glob("*.chunk")
+        return sorted(path.name for path in files if path.stat().st_size > MIB / 8)
 
     until("the files are written", lambda: all(len(names(node)) >= count for node in range(cluster.count)), 10)
     return names(0)
 
 
 def run_local(cluster, *arguments):
-    done = subprocess.run([cluster.program, *arguments, "--data", cluster.data], capture_output=True, text=True, check=False, timeout=60)
+    command = [cluster.program, *arguments, "--data", cluster.data]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -152,7 +158,8 @@ def test_verify_finds_damaged_files_and_only_those_without_a_copy_are_skipped():
         assert "damaged spool files" in run_local(cluster, "cluster", "can-restart", "n2")[1]
         assert json.loads(cluster.local("cluster", "skip-damaged", "--json"))["files"][0]["messages"] == 8
         assert backlog.drain() == backlog.sent[:8] + backlog.sent[16:]
-        assert sum(admin.counted(node, "mainstay_messages_dropped_total", "reason").get("damaged", 0) for node in cluster.nodes) == 8
+        drops = [admin.counted(node, "mainstay_messages_dropped_total", "reason") for node in cluster.nodes]
+        assert sum(counts.get("damaged", 0) for counts in drops) == 8
         until("the warning ends", lambda: "spool files" not in json.dumps(cluster.status()), 10)
 
 

@@ -101,7 +101,7 @@ pub fn describe() {
     describe_counter!(
         RATE_LIMITED,
         Unit::Count,
-        "Times that reading from a client was paused by the rate limit of its device or space"
+        "Times that reading from a client was paused by the rate limit of its device, user or space"
     );
     describe_gauge!(INFLIGHT, Unit::Count, "Messages awaiting acknowledgement");
     latency::describe();

@@ -7,12 +7,16 @@ use imbl::OrdSet;
 use crate::{
     ids::{Actor, Principal, ResourceId, SpaceId},
     state::catalog::{
-        Catalog, IGNORE_DENIED, Identity, Issuance, Issuer, LoginRoute, ON_DENIED_LABEL, RouteKey,
-        SerialHash, UserLimits, UserRole,
+        Catalog, IGNORE_DENIED, Identity, Issuance, Issuer, LoginRoute, ON_DENIED_LABEL,
+        Reservations, RouteKey, SerialHash, UserLimits, UserRole,
     },
 };
 
 impl Catalog {
+    pub fn reservations(&self) -> &Reservations {
+        &self.access.reservations
+    }
+
     /// The registry or broker with this ID, unless it is being deleted.
     pub fn space(&self, id: &ResourceId) -> Option<SpaceId> {
         self.get(id)

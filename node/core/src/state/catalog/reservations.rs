@@ -6,18 +6,12 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use crate::{
     ids::SpaceId,
-    state::catalog::{Catalog, Rule, RuleAction},
+    state::catalog::{Rule, RuleAction},
 };
 
 /// An index of the rules of all users and roles: how many allow each group. A clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct Reservations(OrdMap<(SpaceId, Arc<str>), u32>);
-
-impl Catalog {
-    pub fn reservations(&self) -> &Reservations {
-        &self.access.reservations
-    }
-}
 
 impl Reservations {
     pub fn contains(&self, space: SpaceId, group: &str) -> bool {

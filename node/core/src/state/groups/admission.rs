@@ -1,20 +1,12 @@
 //! Which logins may be members of a group, and which may share one.
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     ids::{Actor, Principal, SessionKey},
-    state::{catalog::Catalog, groups::GroupName},
+    state::{
+        catalog::Catalog,
+        groups::{GroupName, LoginKind},
+    },
 };
-
-/// Each kind has groups of its own, so that a device or an anonymous client cannot take the messages of a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum LoginKind {
-    /// A named user, or the login of the registry or broker. Below feature level 8, every login.
-    Backend,
-    Device,
-    Anonymous,
-}
 
 impl LoginKind {
     pub fn of(principal: &Principal, catalog: &Catalog) -> Self {

@@ -11,7 +11,7 @@ use crate::{
         codec::{QoS, SubscriptionOptions},
         topic::TopicFilter,
     },
-    state::{catalog::TopicForm, groups::LoginKind},
+    state::catalog::TopicForm,
 };
 
 /// Names a group within its space. The granted filters are part of it: by the text alone, two devices on
@@ -34,6 +34,15 @@ pub struct GroupSubscription {
     pub name: Arc<GroupName>,
     pub qos: QoS,
     pub options: SubscriptionOptions,
+}
+
+/// Each kind has groups of its own, so that a device or an anonymous client cannot take the messages of a back end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LoginKind {
+    /// A named user, or the login of the registry or broker. Below feature level 8, every login.
+    Backend,
+    Device,
+    Anonymous,
 }
 
 #[derive(Clone, Debug)]

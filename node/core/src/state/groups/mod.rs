@@ -11,6 +11,8 @@ mod group;
 )]
 mod groups;
 
-pub use admission::{JoinDenial, LoginKind};
-pub use group::{Group, GroupName, GroupSubscription, Member, MemberAddress, MemberConnection};
+pub use admission::JoinDenial;
+pub use group::{
+    Group, GroupName, GroupSubscription, LoginKind, Member, MemberAddress, MemberConnection,
+};
 pub use groups::{GroupCounts, Groups, Record};

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use crate::{
     ids::{FolderId, ResourceId, SpaceId},
-    state::spools::{PartitionId, SpoolId, SpoolLimits, Spools},
+    state::spools::{
+        AtLimit, Block, Partition, PartitionId, SpoolChanges, SpoolId, SpoolLimits, Spools,
+    },
 };
 
 /// What eviction must know of the rest of the state.
@@ -38,8 +40,34 @@ struct Backlog {
 }
 
 impl Spools {
+    /// Appends a block. At a shared limit, the largest backlog pays.
+    pub fn append_evicting(
+        &mut self,
+        id: PartitionId,
+        block: &Block,
+        at_limit: AtLimit,
+        owners: &dyn SpoolOwners,
+    ) -> SpoolChanges {
+        let limits = self.limits();
+        let mut changes = self.store(id, block, limits);
+        while let Some(payer) = self.payer(id, limits, owners) {
+            if payer != id {
+                let dropped = self.update(payer, Partition::drop_oldest).unwrap_or(0);
+                changes.evicted.push((payer, dropped));
+            } else if at_limit == AtLimit::HoldPublishers {
+                self.hold(id);
+                break;
+            } else if self.has_older(id) {
+                changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
+            } else {
+                break;
+            }
+        }
+        changes
+    }
+
     /// The partition that drops messages or holds publishers after an append to `id`, if any must.
-    pub(super) fn payer(
+    fn payer(
         &self,
         id: PartitionId,
         limits: SpoolLimits,

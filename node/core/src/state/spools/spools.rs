@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{NodeId, SpaceId},
     limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
-    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits, SpoolOwners},
+    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits},
     time::ClusterTime,
 };
 
@@ -155,32 +155,6 @@ impl Spools {
         self.held.iter().copied().filter(|id| self.is_overfull(*id))
     }
 
-    /// Appends a block. At a shared limit, the largest backlog pays; see `eviction`.
-    pub fn append_evicting(
-        &mut self,
-        id: PartitionId,
-        block: &Block,
-        at_limit: AtLimit,
-        owners: &dyn SpoolOwners,
-    ) -> SpoolChanges {
-        let limits = self.limits();
-        let mut changes = self.store(id, block, limits);
-        while let Some(payer) = self.payer(id, limits, owners) {
-            if payer != id {
-                let dropped = self.update(payer, Partition::drop_oldest).unwrap_or(0);
-                changes.evicted.push((payer, dropped));
-            } else if at_limit == AtLimit::HoldPublishers {
-                self.hold(id);
-                break;
-            } else if self.has_older(id) {
-                changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
-            } else {
-                break;
-            }
-        }
-        changes
-    }
-
     /// Appends a block as below feature level 8, where only the spools of integrations are evicted.
     pub fn append(&mut self, id: PartitionId, block: &Block, at_limit: AtLimit) -> SpoolChanges {
         let limits = self.limits();
@@ -210,7 +184,12 @@ impl Spools {
         self.release_held();
     }
 
-    fn store(&mut self, id: PartitionId, block: &Block, limits: SpoolLimits) -> SpoolChanges {
+    pub(super) fn store(
+        &mut self,
+        id: PartitionId,
+        block: &Block,
+        limits: SpoolLimits,
+    ) -> SpoolChanges {
         let mut changes = SpoolChanges::default();
         self.update(id, |partition| {
             partition.append(block);
@@ -224,7 +203,7 @@ impl Spools {
         changes
     }
 
-    fn hold(&mut self, id: PartitionId) {
+    pub(super) fn hold(&mut self, id: PartitionId) {
         // Shards compare the set by its address.
         if !self.held.contains(&id) {
             self.held.insert(id);
@@ -232,7 +211,7 @@ impl Spools {
     }
 
     /// The newest message stays, even if it alone exceeds a limit.
-    fn has_older(&self, id: PartitionId) -> bool {
+    pub(super) fn has_older(&self, id: PartitionId) -> bool {
         self.partition(id)
             .is_some_and(|partition| partition.bytes_after_oldest() > 0)
     }

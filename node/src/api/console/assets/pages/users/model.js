@@ -62,7 +62,8 @@ export function ruleLines(rules = []) {
 export function parseRules(text) {
   return parseLines(text).map((line, index) => {
     const [, effect, action, filter] = /^(allow|deny)\s+(publish|read|all|join)\s+(.+)$/i.exec(line) ?? [];
-    if (!effect || !action) throw new Error(`Rule ${index + 1}: expected allow or deny, then publish, read or all, then a topic filter; or join and a group.`);
+    if (!effect || !action)
+      throw new Error(`Rule ${index + 1}: expected allow or deny, then publish, read or all, then a topic filter; or join and a group.`);
     return { effect: effect.toUpperCase(), action: action.toUpperCase(), filter };
   });
 }

@@ -77,7 +77,11 @@ function overview(page, space, user) {
 /** @param {User} user */
 function limitsText({ limits = {} }) {
   const [connections, messages, bytes] = [limits.maxConnections, limits.messagesPerSecond, limits.bytesPerSecond].map(Number);
-  const parts = [connections && plural(connections, "connection"), messages && `${plural(messages, "message")}/s`, bytes && byteRate(bytes)];
+  const parts = [
+    connections && plural(connections, "connection"),
+    messages && `${plural(messages, "message")}/s`,
+    bytes && byteRate(bytes),
+  ];
   return parts.filter(Boolean).join(", ");
 }
 
