@@ -149,6 +149,11 @@ def test_a_join_rule_reserves_a_group_until_the_last_one_is_removed(broker):
     assert receive(reader, 3) == jobs
 
 
+def test_a_new_user_that_reserves_a_group_warns_of_the_members_that_it_suspends(broker):
+    offline_member(broker, worker_login(broker))
+    assert "suspended 1 member" in broker.run("user", "add", "new", "--rule", WORKING, "--rule", "allow join g")[2]
+
+
 @pytest.mark.parametrize("group", ["a/b", "+", "#", "${username}"])
 def test_a_join_rule_names_one_group(broker, group):
     code, _, err = broker.run("role", "set", "r", "--rule", f"allow join {group}")

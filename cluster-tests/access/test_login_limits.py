@@ -98,7 +98,8 @@ def test_a_registration_in_another_folder_does_not_take_a_device_from_its_ca(clu
     registry.cli("issuer", "set", "factory", "--ca-cert", ca.file(), "--create", "--devices")
     foreign = api.device(api.registry("another-folder", "other")["id"], "meter")["id"]
     own = registry.device().user
-    for device, certificate in (foreign, meter), (own, spare):
+    namesake = pki.root(tmp_path)
+    for device, certificate in (foreign, meter), (own, spare), (foreign, namesake):
         cluster.iot("device", "certificate", "add", "--device-id", device, "--certificate-file", certificate.file())
 
     def connect(certificate, user=None):
@@ -120,6 +121,7 @@ def test_a_registration_in_another_folder_does_not_take_a_device_from_its_ca(clu
         assert is_device(connect(meter, "meter"), created), "the other tenant chooses the names of its devices"
         assert is_device(connect(meter, foreign), foreign), "the client asks for the registration"
         assert is_device(connect(spare), own), "a registration in the same folder wins"
+        assert is_device(connect(namesake), foreign), "a self-signed certificate only has the name of the CA"
 
         crl = base64.b64encode(ca.crl(meter)).decode()
         api.good("POST", f"/mainstay/v1/spaces/{registry.id}/issuers/factory:revoke", {"crl": crl})

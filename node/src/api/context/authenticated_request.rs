@@ -29,6 +29,8 @@ use crate::api::{
 const KEY_BYTES: usize = 128;
 /// More than any valid name has.
 const NAME_CHARS: usize = 300;
+/// Response headers are small, so further warnings are only counted.
+const MAX_WARNINGS: usize = 5;
 /// In a warning, beside what is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -94,8 +96,12 @@ impl AuthenticatedRequest {
             .get_or_init(|| name.chars().take(NAME_CHARS).collect());
     }
 
-    /// For the metadata of [`Self::answer`].
-    pub(crate) fn set_warnings(&self, warnings: Vec<String>) {
+    /// For the metadata of [`Self::response`].
+    pub(crate) fn set_warnings(&self, mut warnings: Vec<String>) {
+        if warnings.len() > MAX_WARNINGS {
+            let more = warnings.drain(MAX_WARNINGS..).count();
+            warnings.push(format!("the same applies to {more} more"));
+        }
         self.warnings.get_or_init(|| warnings);
     }
 
@@ -227,13 +233,18 @@ impl AuthenticatedRequest {
             },
             code,
         );
-        let mut response = Response::new(result?);
+        result.map(|message| self.response(message))
+    }
+
+    /// With the warnings as its metadata.
+    pub(crate) fn response<T>(&self, message: T) -> Response<T> {
+        let mut response = Response::new(message);
         for warning in self.warnings.get().into_iter().flatten() {
             if let Ok(value) = utf8_percent_encode(warning, ESCAPED).to_string().parse() {
                 response.metadata_mut().append(WARNING_HEADER, value);
             }
         }
-        Ok(response)
+        response
     }
 }
 

@@ -13,9 +13,6 @@ use mainstay_core::{
 
 use super::stalls::name_of;
 
-/// Response headers are small, so further warnings are only counted.
-const LISTED: usize = 5;
-
 pub(crate) fn warnings(
     before: &Replica,
     after: &Replica,
@@ -23,7 +20,9 @@ pub(crate) fn warnings(
     operation: &Operation,
 ) -> Vec<String> {
     let catalog = before.catalog();
-    let resource = catalog.get(&operation.resource);
+    let resource = catalog
+        .get(&operation.resource)
+        .or_else(|| after.catalog().get(&operation.resource));
     let mut warnings = match (edit, resource) {
         (Edit::Delete { .. }, Some(resource)) => Vec::from_iter(discarded_with(before, resource)),
         (Edit::Access(_) | Edit::SetDisabled { .. }, Some(resource)) => {
@@ -47,10 +46,6 @@ pub(crate) fn warnings(
         Edit::Delete { .. } | Edit::Integration(_) | Edit::RemoveExport { .. }
     ) {
         warnings.extend(of_integrations(before, after, is_affected));
-    }
-    if warnings.len() > LISTED {
-        let more = warnings.drain(LISTED..).count();
-        warnings.push(format!("the same applies to {more} more"));
     }
     warnings
 }
@@ -102,7 +97,7 @@ fn discarded_with(state: &Replica, resource: &Resource) -> Option<String> {
     })
 }
 
-fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> Vec<String> {
+pub(crate) fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> Vec<String> {
     let warning = after.groups().of_space(space).filter_map(|(spool, group)| {
         let members = group.members.keys();
         let count = members

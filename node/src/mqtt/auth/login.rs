@@ -10,6 +10,7 @@ use mainstay_core::{
     state::catalog::{Catalog, Credential, SerialHash, Trust},
     time::Moment,
 };
+use mainstay_files::x509::Fields;
 
 use super::{
     attempt::Attempt,
@@ -261,10 +262,16 @@ impl Authenticator {
             return None;
         };
         let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Ca(_)))?;
-        // Certificates are public, so another tenant's registration counts only if the client asks for it by its ID.
+        // Certificates are public, so another tenant's registration counts only if the client asks for it by its ID, or no CA
+        // can have issued the certificate: one with the same name would otherwise refuse it.
+        let is_self_signed = || {
+            let leaf = attempt.chain.first().and_then(|der| Fields::of(der));
+            leaf.is_some_and(|leaf| leaf.issuer == leaf.subject)
+        };
         if let Some(owner) = catalog.certificate_owner(&proven.fingerprint())
             && (folder_of(catalog, owner.space) == folder_of(catalog, space)
-                || attempt.username() == Some(owner.resource_id().as_str()))
+                || attempt.username() == Some(owner.resource_id().as_str())
+                || is_self_signed())
         {
             return None;
         }

@@ -22,6 +22,7 @@ use crate::api::{
         api_context::ApiContext,
         audit::{self, ImportAudit},
         authenticated_request::AuthenticatedRequest,
+        consequences,
         to_proto::quoted,
     },
     identity::{passwords::Hasher, rights::Action},
@@ -82,7 +83,13 @@ async fn import(
     let unchanged = compared - users.len();
     if !request.dry_run {
         let ids: Vec<_> = users.iter().map(|user| user.id).collect();
+        let before = context.cluster().newest();
         propose(context, space, users, now).await?;
+        caller.set_warnings(consequences::suspended(
+            &before,
+            &context.cluster().newest(),
+            &space,
+        ));
         audit.changed.extend(ids);
         (audit.created, audit.unchanged) = (created, unchanged);
     }

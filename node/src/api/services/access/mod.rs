@@ -98,7 +98,7 @@ impl AccessService for AccessHandler {
         let caller = self.context.authenticate(&request).await?;
         import::run(&self.context, &caller, request.get_ref())
             .await
-            .map(Response::new)
+            .map(|imported| caller.response(imported))
     }
 
     async fn check_access(

@@ -70,11 +70,19 @@ pub(super) async fn begin_to_leave(
 ) -> Result<(), Status> {
     // It is full if the node ends already.
     let request = end
-        .try_reserve()
+        .clone()
+        .try_reserve_owned()
         .map_err(|_| Status::failed_precondition("this node is ending already"))?;
-    control.leave().await.map_err(|error| refused(&error))?;
-    request.send(EndRequest::Leave);
-    Ok(())
+    // In a task, so that a cancelled call cannot record the departure and leave the node running.
+    let control = control.clone();
+    let leaving = tokio::spawn(async move {
+        control.leave().await.map_err(|error| refused(&error))?;
+        request.send(EndRequest::Leave);
+        Ok(())
+    });
+    leaving
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
 }
 
 fn refused(error: &RemovalError) -> Status {

@@ -3,6 +3,8 @@
 //! Path validation ends at a trust anchor. But an anchor may be an intermediate CA, which a CRL lists itself or through a CA
 //! above it that another issuer trusts.
 
+use std::cell::{Cell, OnceCell};
+
 use mainstay_core::{
     ids::SpaceId,
     state::catalog::{Catalog, SerialHash, Trust},
@@ -16,11 +18,16 @@ use super::{
 
 /// How many CAs from an anchor upwards are checked. Cross-signed CAs form a cycle, and each step verifies a signature.
 const ANCHOR_DEPTH: usize = 6;
+/// Far more than a real hierarchy needs. Without a limit, many CAs with one name would take the thread for minutes.
+const MAX_VERIFICATIONS: usize = 32;
 
 pub(crate) struct RevocationCheck<'a> {
     is_revoked: Box<dyn Fn(&SerialHash) -> bool + 'a>,
     /// The CA certificates of all issuers.
     known: Vec<&'a [u8]>,
+    /// Those that are not roots, the unrevoked ones first. Most logins do not need them.
+    intermediates: OnceCell<Vec<(&'a [u8], Fields<'a>)>>,
+    verifications: Cell<usize>,
 }
 
 impl<'a> RevocationCheck<'a> {
@@ -42,6 +49,8 @@ impl<'a> RevocationCheck<'a> {
         Self {
             is_revoked: Box::new(is_revoked),
             known,
+            intermediates: OnceCell::new(),
+            verifications: Cell::new(0),
         }
     }
 
@@ -75,17 +84,23 @@ impl<'a> RevocationCheck<'a> {
     /// The intermediate CA that signed a certificate. One that was issued again for the same key replaces a revoked one.
     fn signer(&self, der: &[u8], certificate: &Fields<'_>) -> Option<&'a [u8]> {
         let signed = SignedData::of(der)?;
-        let known = self
-            .known
-            .iter()
-            .filter_map(|der| Some((*der, Fields::of(der)?)));
-        let signers = known.filter(|(_, ca)| {
-            ca.subject == certificate.issuer
-                && ca.issuer != ca.subject
-                && signed.is_signed_by(ca.key)
+        let intermediates = self.intermediates.get_or_init(|| {
+            let known = self
+                .known
+                .iter()
+                .filter_map(|der| Some((*der, Fields::of(der)?)));
+            let mut found: Vec<_> = known.filter(|(_, ca)| ca.issuer != ca.subject).collect();
+            found.sort_by_cached_key(|(_, ca)| self.check(ca).is_err());
+            found
         });
-        signers
-            .min_by_key(|(_, ca)| self.check(ca).is_err())
-            .map(|(der, _)| der)
+        let named = intermediates
+            .iter()
+            .filter(|(_, ca)| ca.subject == certificate.issuer);
+        let mut candidates = named.take(MAX_VERIFICATIONS - self.verifications.get());
+        let signer = candidates.find(|(_, ca)| {
+            self.verifications.update(|count| count + 1);
+            signed.is_signed_by(ca.key)
+        });
+        signer.map(|(der, _)| *der)
     }
 }
