@@ -91,6 +91,30 @@ def test_a_persistent_member_is_disconnected_once_and_resumes_without_subscribin
     assert receive(member, 20) == jobs
 
 
+def test_a_member_that_reconnects_with_clean_start_finds_its_backlog_after_the_undo(broker):
+    login = worker_login(broker)
+    member = broker.client5(login, "w", node=1, session_expiry=600)
+    assert member.subscribe(GROUP) == [1]
+    set_role(broker, MISTYPED)
+    member.expect_disconnect(Code.NOT_AUTHORIZED)
+    jobs = publish(broker, 5)
+    member = broker.client5(login, "w", node=2, session_expiry=600)
+    assert member.subscribe(GROUP) == [Code.NOT_AUTHORIZED]
+    set_role(broker, WORKING)
+    assert member.subscribe(GROUP) == [1] and receive(member, 5) == jobs
+
+
+def test_deleting_its_suspended_members_deletes_a_group(broker):
+    login = worker_login(broker)
+    client_id, _ = offline_member(broker, login), offline_member(broker, login, "$share/other/jobs/#")
+    publish(broker, 2)
+    set_role(broker, MISTYPED)
+    assert "2 messages of its groups" in broker.run("iot", "client", "delete-session", client_id, "--user", "worker")[1]
+    assert [group["name"] for group in groups(broker)] == ["other"]
+    assert "2 messages of shared" in broker.run("user", "delete", "worker")[2]
+    assert not groups(broker)
+
+
 def test_a_clean_member_stays_connected_and_resumes_each_time(broker):
     member = broker.client5(worker_login(broker), node=1)
     assert member.subscribe(GROUP) == [1]

@@ -216,6 +216,23 @@ def test_a_large_message_waits_for_a_member_that_can_take_it(case, order):
     assert case.drops("too_large") == 0
 
 
+@pytest.mark.parametrize("order", ["none", "device"])
+@pytest.mark.own_cluster("one")
+def test_large_messages_that_wait_for_an_offline_member_do_not_delay_small_ones(case, order):
+    """They exceed the 16 MiB that a group keeps in memory."""
+    login = case.space(labels={"mainstay-group-order": order})
+    group, bulky = Group(case, login=login), case.client(login=login)
+    large = group.disconnect(group.join(PERSISTENT_5))
+    group.join(maximum_packet_size=200)
+    jobs = [b"%04d" % number * 250_000 for number in range(20)]
+    group.publish(bulky, jobs)
+    group.expect_nothing_more(case.client(login=login))
+    group.resume(large)
+    received = payloads(group.receive(20))
+    assert (received if order == "device" else sorted(received)) == jobs
+    group.expect_nothing_more(bulky)
+
+
 def publish_until_held(case, group, publisher, qos):
     """The number of messages including the one that is held, and its packet ID."""
     for sent, payload in enumerate(LARGE, 1):

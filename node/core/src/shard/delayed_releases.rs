@@ -41,7 +41,9 @@ impl Shard {
     ) {
         let receivers = self.unconfirmed_receivers(slot);
         let may_return = matches!(why, CloseReason::ClientDisconnect | CloseReason::Takeover);
-        if receivers.is_empty() || !may_return || self.cluster.is_draining() {
+        // Without a handover, a late release would only let the next claim publish the will.
+        let may_wait = self.cluster.has_level_8() && !self.cluster.is_draining();
+        if receivers.is_empty() || !may_return || !may_wait {
             return self.request(release);
         }
         self.send_marker(slot, receivers);

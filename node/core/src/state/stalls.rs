@@ -102,7 +102,7 @@ impl StallDetector {
                 .group_ack_timeout(&group.space)
                 .filter(|_| group.connected > 0);
             if duration >= STALL_AFTER.max(allowed.unwrap_or_default()) {
-                report(spool, group_cause(state, spool, group), duration);
+                report(spool, group_cause(state, group), duration);
             }
         }
         for (integration, status) in state.integrations().iter() {
@@ -129,14 +129,13 @@ impl StallDetector {
     }
 }
 
-fn group_cause(state: &Replica, spool: SpoolId, group: &Group) -> StallCause {
+fn group_cause(state: &Replica, group: &Group) -> StallCause {
     if group.connected > 0 {
         StallCause::Unacknowledged
     } else if group
         .members
         .keys()
         .all(|key| state.is_suspended(group, key))
-        || state.groups().is_kept(spool)
     {
         StallCause::Suspended
     } else {

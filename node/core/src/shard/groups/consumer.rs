@@ -39,6 +39,8 @@ const PARKED_SHARES: usize = 4;
 const ENVELOPE_BYTES: usize = 64 * 1024;
 /// A PUBLISH is at most this much larger than its record.
 const PACKET_OVERHEAD: u32 = 16;
+/// Each run of records that is left behind costs memory, and time in apply. Beyond this many the group waits.
+const MAX_GAPS: usize = 65_536;
 
 #[derive(Debug)]
 pub(super) struct Consumer {
@@ -60,6 +62,8 @@ pub(super) struct Consumer {
     /// Like `returned` and `free_keys`, but only for members with the largest Maximum Packet Size.
     large: VecDeque<Entry>,
     large_keys: VecDeque<u64>,
+    /// Such records were left in the spool, so the reader has to start again when a member can take them.
+    has_skipped: bool,
     parked_bytes: usize,
     /// Offsets that the log has not been told of.
     done: Vec<u64>,
@@ -82,6 +86,8 @@ struct Key {
     holder: Option<(usize, u32)>,
     /// In the order of their offsets.
     parked: VecDeque<Entry>,
+    /// Its records stay in the spool, behind a large one.
+    is_skipped: bool,
 }
 
 #[derive(Debug)]
@@ -142,6 +148,7 @@ impl Consumer {
             free_keys: VecDeque::new(),
             large: VecDeque::new(),
             large_keys: VecDeque::new(),
+            has_skipped: false,
             parked_bytes: 0,
             done: Vec::new(),
             committing: None,
@@ -214,6 +221,13 @@ impl Consumer {
 
     /// Sends records until the members have no credit, or there are none that they may take.
     pub(super) fn dispatch(&mut self, run: &mut Dispatch<'_>) {
+        if self.has_skipped && self.members.iter().any(Recipient::takes_large) {
+            // Reading again would repeat what is outstanding.
+            if !self.is_settled() {
+                return;
+            }
+            self.forget_parked();
+        }
         for place in 0..self.members.len() {
             while self.members[place].has_credit(run.share)
                 && let Some(key) = self.members[place].blocked_keys.pop_front()
@@ -232,7 +246,7 @@ impl Consumer {
                 self.send(run, entry, place);
             } else if let Some(key) = self.free_keys.pop_front() {
                 self.send_parked(run, key, place);
-            } else if self.parked_bytes < PARKED_SHARES * run.share
+            } else if (self.parked_bytes < PARKED_SHARES * run.share || self.skip_large())
                 && let Some((offset, record)) = self.reader.read(run.now)
             {
                 self.route(run, offset, record, place);
@@ -341,6 +355,28 @@ impl Consumer {
         }
     }
 
+    /// Frees the memory of the large records that no connected member can take, so that they delay only themselves and their
+    /// keys. Returns whether there were any.
+    #[cold]
+    fn skip_large(&mut self) -> bool {
+        if self.large.is_empty() && self.large_keys.is_empty()
+            || self.members.iter().any(Recipient::takes_large)
+            || self.reader.partition.gaps() > MAX_GAPS
+        {
+            return false;
+        }
+        let mut skipped = std::mem::take(&mut self.large);
+        for key in std::mem::take(&mut self.large_keys) {
+            if let Some(state) = self.keys.get_mut(&key) {
+                state.is_skipped = true;
+                skipped.extend(std::mem::take(&mut state.parked));
+            }
+        }
+        self.parked_bytes -= skipped.iter().map(Entry::bytes).sum::<usize>();
+        self.has_skipped = true;
+        true
+    }
+
     /// Parks a record that is too large for the chosen member, before all others of its key.
     #[cold]
     fn park_large(&mut self, entry: Entry) {
@@ -390,6 +426,9 @@ impl Consumer {
         let Some((key, state)) = key.and_then(|key| Some((key, self.keys.get_mut(&key)?))) else {
             return self.send(run, entry, chosen);
         };
+        if state.is_skipped {
+            return;
+        }
         if let Some((holder, _)) = state.holder.filter(|_| state.parked.is_empty()) {
             if self.members[holder].has_credit(run.share) {
                 return self.send(run, entry, holder);
@@ -502,6 +541,7 @@ impl Consumer {
         self.free_keys = VecDeque::new();
         self.large = VecDeque::new();
         self.large_keys = VecDeque::new();
+        self.has_skipped = false;
         self.parked_bytes = 0;
         self.reader.rewind();
     }
@@ -550,6 +590,10 @@ impl Recipient {
 
     fn is_active(&self) -> bool {
         self.is_listed && self.is_reachable && !self.has_left
+    }
+
+    fn takes_large(&self) -> bool {
+        self.is_active() && self.max_record == usize::MAX
     }
 
     #[inline]

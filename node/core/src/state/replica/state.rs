@@ -108,8 +108,8 @@ impl Replica {
 
     /// How many messages are lost with these sessions of a space, in the groups that have no other member.
     pub fn group_backlog_of(&self, space: &SpaceId, is_among: impl Fn(&SessionKey) -> bool) -> u64 {
-        let ending = self.groups.of_space(space).filter(|(spool, group)| {
-            !self.groups.is_kept(*spool) && group.members.keys().all(|key| is_among(key))
+        let ending = self.groups.of_space(space).filter(|(_, group)| {
+            !group.members.is_empty() && group.members.keys().all(|key| is_among(key))
         });
         let backlogs = ending.filter_map(|(spool, _)| self.spools.partition(spool.partition()));
         backlogs.map(|backlog| backlog.pending()).sum()

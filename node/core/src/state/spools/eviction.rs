@@ -52,8 +52,20 @@ impl Spools {
         let mut changes = self.store(id, block, limits);
         while let Some(payer) = self.payer(id, limits, owners) {
             if payer != id {
-                let dropped = self.update(payer, Partition::drop_oldest).unwrap_or(0);
-                changes.evicted.push((payer, dropped));
+                // Choosing a payer looks at every partition, so one choice makes up for the whole block.
+                let dropped = self.update(payer, |victim| {
+                    let (kept, mut dropped) = (
+                        victim
+                            .bytes()
+                            .saturating_sub(block.data.len().max(1) as u64),
+                        0,
+                    );
+                    while victim.bytes() > kept {
+                        dropped += victim.drop_oldest();
+                    }
+                    dropped
+                });
+                changes.evicted.push((payer, dropped.unwrap_or(0)));
             } else if at_limit == AtLimit::HoldPublishers {
                 self.hold(id);
                 break;

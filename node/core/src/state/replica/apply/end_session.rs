@@ -33,6 +33,11 @@ impl Replica {
         }
         self.integrations.set_wall_clock(end.wall_time);
         let now = self.time_of(end.at);
+        if end.kind == SessionEndKind::Delete {
+            for spool in self.groups.memberships(key) {
+                self.stop_keeping_if_last(step, spool);
+            }
+        }
         if let Some(number) = deleted {
             self.end_session(step, number, now);
         }

@@ -66,8 +66,12 @@ impl Replica {
             }),
         };
         self.groups.set_max_packet(spool, &key, max_packet);
+        // A join may follow the edit that revokes its connection.
+        let ends_keeping = self.groups.is_kept(spool) && !self.is_revoked(&key);
         self.groups.set_member(spool, key, member);
-        self.stop_keeping(step, spool);
+        if ends_keeping {
+            self.stop_keeping(step, spool);
+        }
         if self
             .groups
             .get(spool)
@@ -105,6 +109,7 @@ impl Replica {
         let Some(spool) = self.groups.membership(&key, asked) else {
             return Outcome::Unchanged;
         };
+        self.stop_keeping_if_last(step, spool);
         self.remove_group_member(step, spool, &key);
         Outcome::Done(step.position)
     }

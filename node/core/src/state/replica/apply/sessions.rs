@@ -259,7 +259,7 @@ impl Replica {
         Some(number)
     }
 
-    pub(super) fn ends_with_connection(&self, number: SessionNumber) -> bool {
+    fn ends_with_connection(&self, number: SessionNumber) -> bool {
         let session = self.persistent_sessions.get(number);
         session.is_some_and(|session| session.expiry_secs == Some(0))
     }

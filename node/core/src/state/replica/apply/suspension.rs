@@ -128,28 +128,41 @@ impl Replica {
         }
     }
 
+    /// The last member of a group leaves on purpose, which deletes it even if it is kept.
+    pub(super) fn stop_keeping_if_last(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
+        if self
+            .groups
+            .get(spool)
+            .is_some_and(|group| group.members.len() == 1)
+        {
+            self.stop_keeping(step, spool);
+        }
+    }
+
+    /// Whether the credential of a session's connection is no longer valid.
+    pub(super) fn is_revoked(&self, key: &SessionKey) -> bool {
+        let owner = self.owners.get(key);
+        owner.is_some_and(|owner| {
+            !self
+                .catalog
+                .is_login_allowed(&key.principal, owner.credential)
+        })
+    }
+
     fn review_group(&mut self, step: &mut CommandContext<'_>, spool: SpoolId, group: &Group) {
-        let (mut has_active, mut has_clean) = (false, false);
+        let mut has_active = false;
         for (key, member) in &group.members {
-            let is_revoked = self.owners.get(key).is_some_and(|owner| {
-                !self
-                    .catalog
-                    .is_login_allowed(&key.principal, owner.credential)
-            });
-            if !is_revoked && !self.is_suspended(group, key) {
+            if !self.is_revoked(key) && !self.is_suspended(group, key) {
                 has_active = true;
-                continue;
-            }
-            if member.connection.is_some() {
+            } else if member.connection.is_some() {
                 self.groups.disconnect_member(spool, key);
                 step.effects.push(Effect::GroupChanged(spool));
             }
-            let session = self.persistent_sessions.number(key);
-            has_clean |= !self.is_deleted(key)
-                && session.is_none_or(|number| self.ends_with_connection(number));
         }
-        // A clean session may end because of the edit, and cannot return before it is undone.
-        if has_clean && !has_active && group.kind == LoginKind::Backend {
+        if group.members.keys().all(|key| self.is_deleted(key)) {
+            self.stop_keeping(step, spool);
+        } else if !has_active && group.kind == LoginKind::Backend {
+            // The edit may end the sessions: a clean one with its connection, and any by a reconnect with Clean Start.
             let limits = self.session_limits.current;
             let seconds = limits.map_or(DEFAULT_KEEP_SECS, |limits| limits.expiry_secs);
             self.groups.keep(
