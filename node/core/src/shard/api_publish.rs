@@ -6,71 +6,18 @@
 //! Its publisher repeats a refused message, so no receiver may have it by then. Only control knows whether queues and disks
 //! have capacity: a message that is stored in one of several steps is first admitted there, and then sent.
 
-use bytes::Bytes;
-
 use crate::{
     cluster::{link::Message, shard_messages::ControlRequest},
-    ids::Principal,
     limits::{PROPERTY_BYTES, TOPIC_BYTES},
-    protocol::{body::BodyRef, codec::QoS, topic::TopicName},
+    protocol::{codec::QoS, topic::TopicName},
     session::SessionBug,
     shard::{
-        Quota, Shard, cluster_view::GroupMatch, confirmations::Requester, groups::PublishSource,
-        pending_requests::PendingRequest, send_to_receivers::LinkPublish,
+        Shard, Submission, cluster_view::GroupMatch, confirmations::Requester,
+        groups::PublishSource, pending_requests::PendingRequest, send_to_receivers::LinkPublish,
     },
-    state::{
-        replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal},
-        spools::SpoolId,
-    },
+    state::replica::{DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal},
     time::Moment,
 };
-
-/// A message of a principal without a connection.
-#[derive(Clone, Debug)]
-pub struct Submission {
-    pub principal: Principal,
-    pub topic: String,
-    pub payload: Bytes,
-    /// Whether the answer waits until all receivers have the message (QoS 1).
-    pub confirmed: bool,
-    /// What the principal may publish on this node, together with its connections.
-    pub quota: Option<Quota>,
-    pub bridged: Option<Box<Bridged>>,
-}
-
-/// What a message has that comes in by the MQTT target of an integration.
-#[derive(Clone, Debug)]
-pub struct Bridged {
-    /// The backlog of that integration, which does not get the message.
-    pub spool: SpoolId,
-    pub retain: bool,
-    /// As in [`BodyRef`].
-    pub properties: Bytes,
-    pub expiry: Option<u32>,
-    /// Groups and integrations have it from an earlier attempt. Set by [`Submission::handle_refusal`].
-    pub is_spooled: bool,
-}
-
-impl Submission {
-    fn body(&self) -> BodyRef<'_> {
-        let bridged = self.bridged.as_deref();
-        BodyRef {
-            payload: &self.payload,
-            properties: bridged.map_or(&[], |bridged| &bridged.properties),
-            expiry: bridged.and_then(|bridged| bridged.expiry),
-        }
-    }
-
-    fn bridge(&self) -> Option<SpoolId> {
-        self.bridged.as_ref().map(|bridged| bridged.spool)
-    }
-
-    fn is_spooled(&self) -> bool {
-        self.bridged
-            .as_ref()
-            .is_some_and(|bridged| bridged.is_spooled)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApiPublishError {

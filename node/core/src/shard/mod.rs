@@ -49,6 +49,7 @@ mod send_to_receivers;
 mod serving;
 mod settings;
 mod slab;
+mod submission;
 mod subscribe;
 mod subscription_index;
 mod subscription_lookup;
@@ -123,7 +124,7 @@ use crate::{
     time::Moment,
 };
 
-pub use api_publish::{ApiPublishError, Bridged, Submission};
+pub use api_publish::ApiPublishError;
 pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;
@@ -136,6 +137,7 @@ pub use protocol_violation::ProtocolViolation;
 pub use publish_quota::{Buckets, Quota, Rates, Scope};
 
 pub use publisher_acks::PublishMark;
+pub use submission::{Bridged, Submission};
 pub use tap::MessageTap;
 pub use topic_subscribers::TopicSubscriber;
 pub use unread_output::NodeUnreadBytes;

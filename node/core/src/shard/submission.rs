@@ -1,0 +1,52 @@
+//! What the API and bridges hand to a shard to publish; [`super::api_publish`] handles it.
+
+use bytes::Bytes;
+
+use crate::{ids::Principal, protocol::body::BodyRef, shard::Quota, state::spools::SpoolId};
+
+/// A message of a principal without a connection.
+#[derive(Clone, Debug)]
+pub struct Submission {
+    pub principal: Principal,
+    pub topic: String,
+    pub payload: Bytes,
+    /// Whether the answer waits until all receivers have the message (QoS 1).
+    pub confirmed: bool,
+    /// What the principal may publish on this node, together with its connections.
+    pub quota: Option<Quota>,
+    pub bridged: Option<Box<Bridged>>,
+}
+
+/// What a message has that comes in by the MQTT target of an integration.
+#[derive(Clone, Debug)]
+pub struct Bridged {
+    /// The backlog of that integration, which does not get the message.
+    pub spool: SpoolId,
+    pub retain: bool,
+    /// As in [`BodyRef`].
+    pub properties: Bytes,
+    pub expiry: Option<u32>,
+    /// Groups and integrations have it from an earlier attempt. Set by [`Submission::handle_refusal`].
+    pub is_spooled: bool,
+}
+
+impl Submission {
+    pub(super) fn body(&self) -> BodyRef<'_> {
+        let bridged = self.bridged.as_deref();
+        BodyRef {
+            payload: &self.payload,
+            properties: bridged.map_or(&[], |bridged| &bridged.properties),
+            expiry: bridged.and_then(|bridged| bridged.expiry),
+        }
+    }
+
+    pub(super) fn bridge(&self) -> Option<SpoolId> {
+        self.bridged.as_ref().map(|bridged| bridged.spool)
+    }
+
+    pub(super) fn is_spooled(&self) -> bool {
+        self.bridged
+            .as_ref()
+            .is_some_and(|bridged| bridged.is_spooled)
+    }
+}
