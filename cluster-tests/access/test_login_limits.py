@@ -84,11 +84,11 @@ def test_past_the_limit_a_password_in_use_is_no_faster_than_a_wrong_one(broker):
     assert time.monotonic() - start > 1.9, "one attempt a second"
 
     # More at once than there are turns: the right password does not stand out.
-    clients = [begin_login(broker, right) for _ in range(20)]
+    clients = [begin_login(broker, right) for _ in range(30)]
     sockets = [client.socket for client in clients]
-    until("most have a response", lambda: len(select.select(sockets, [], [], 0)[0]) >= 14, 10)
+    until("most have a response", lambda: len(select.select(sockets, [], [], 0)[0]) >= 18, 10)
     codes = [code_of(client) for client in clients if select.select([client.socket], [], [], 0)[0]]
-    assert codes.count(BAD_CREDENTIAL) >= 10, codes
+    assert codes.count(BAD_CREDENTIAL) >= 14, codes
     broker.client(broker.own)
 
 

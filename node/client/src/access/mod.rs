@@ -20,10 +20,9 @@ mod user_import;
 pub use error::Error;
 pub(crate) use issuer::DEFAULT_CREATE_LIMIT;
 pub use issuer::IssuerCommand;
-pub use registry_rule::registry_warning;
 pub use role::RoleCommand;
 pub use route::RouteCommand;
-pub use rule::{parse_rule, rule_text};
+pub use rule::{parse_rule, registry_warning, rule_text};
 pub(crate) use space::{find_broker, find_or_create_broker};
 pub use user::UserCommand;
 

@@ -3,8 +3,6 @@
 use mainstay_core::ids::ResourceId;
 use mainstay_proto::mainstay::v1::{Rule, rule::Action};
 
-use super::rule_text;
-
 const KINDS: &[&str] = &["events", "state", "commands", "config"];
 
 /// What a level of a canonical topic can be.
@@ -16,16 +14,10 @@ enum Level<'a> {
     Subtopics,
 }
 
-/// The warning for a rule that can match no topic of a registry. `registry` is its ID, if that is known.
-pub fn registry_warning(rule: &Rule, registry: Option<&str>) -> Option<String> {
+/// Whether a rule can match no topic of a registry. `registry` is its ID, if that is known.
+pub(super) fn matches_nothing(rule: &Rule, registry: Option<&str>) -> bool {
     let is_for_topics = matches!(rule.action(), Action::Publish | Action::Read | Action::All);
-    (is_for_topics && !matches_any_topic(&rule.filter, registry)).then(|| {
-        format!(
-            "the rule '{}' matches no topic of a registry; its rules name canonical topics, such as $devices/#, \
-             $devices/DEVICE_ID/commands/# or $registries/#",
-            rule_text(rule)
-        )
-    })
+    is_for_topics && !matches_any_topic(&rule.filter, registry)
 }
 
 fn matches_any_topic(filter: &str, registry: Option<&str>) -> bool {

@@ -5,7 +5,7 @@ use mainstay_proto::mainstay::v1::{
     rule::{Action, Effect},
 };
 
-use super::registry_warning;
+use super::registry_rule::matches_nothing;
 use crate::{
     iot::{Kind, Space},
     output::note,
@@ -51,6 +51,17 @@ pub fn parse_rule(text: &str) -> Result<Rule, String> {
 pub fn rule_text(rule: &Rule) -> String {
     let words = [rule.effect().as_str_name(), rule.action().as_str_name()];
     format!("{} {}", words.join(" ").to_ascii_lowercase(), rule.filter)
+}
+
+/// The warning for a rule that can match no topic of a registry. `registry` is its ID, if that is known.
+pub fn registry_warning(rule: &Rule, registry: Option<&str>) -> Option<String> {
+    matches_nothing(rule, registry).then(|| {
+        format!(
+            "the rule '{}' matches no topic of a registry; its rules name canonical topics, such as $devices/#, \
+             $devices/DEVICE_ID/commands/# or $registries/#",
+            rule_text(rule)
+        )
+    })
 }
 
 /// Warns of valid rules that probably do not mean what was intended.

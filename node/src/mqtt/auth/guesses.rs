@@ -4,7 +4,8 @@
 //! or a more certain response than the others, each refusal would rule out a guess at no cost.
 //!
 //! A client that shares its name and address with a guesser (a NAT, or a balancer that sends no PROXY header) competes with it
-//! for those turns, since the two look alike. Other names and other addresses are not affected.
+//! for those turns. But a client retries the same password, which gains a guesser nothing, so retries have turns of their own.
+//! Other names and other addresses are not affected.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -14,7 +15,7 @@ use std::{
 
 use mainstay_core::time::Moment;
 
-use super::tag::Tag;
+use super::{cache::Cache, tag::Tag};
 
 /// Wrong passwords of one user from one address that are checked without delay in a [`WINDOW`]. A few hundred connections of a
 /// back end that all have another wrong one are below; at 10 ms a hash it is 2 s of one core.
@@ -28,10 +29,21 @@ pub(super) const MAX_DELAY: Duration = Duration::from_secs(5);
 /// Users and addresses with wrong passwords in the present minute: 1 MiB. Each costs whoever fills the table a hash;
 /// when it is full, the counts begin anew, which only lets more through.
 const SOURCES: usize = 16 * 1024;
+/// Refused attempts that are remembered, at most twice as many: 3 MiB. At a thousand guesses a second, a client has 50 s to retry.
+const REFUSED: usize = 50_000;
 
-#[derive(Default)]
 pub(super) struct FailedLogins {
     sources: Mutex<HashMap<Tag, Count>>,
+    refused: Cache,
+}
+
+impl Default for FailedLogins {
+    fn default() -> Self {
+        Self {
+            sources: Mutex::default(),
+            refused: Cache::new(REFUSED),
+        }
+    }
 }
 
 /// What one source did in its present minute.
@@ -40,6 +52,7 @@ struct Count {
     /// Checks in progress count as well, or a thousand at once would all be made.
     failures: u32,
     last_turn: Moment,
+    last_retry: Moment,
 }
 
 impl FailedLogins {
@@ -63,14 +76,32 @@ impl FailedLogins {
     /// Reserves the next turn of a source that is past the limit, and returns the time until then. `None` if all turns within
     /// [`MAX_DELAY`] are taken.
     pub(super) fn reserve_turn(&self, source: Tag, now: Moment) -> Option<Duration> {
+        self.reserve(source, now, |count| &mut count.last_turn)
+    }
+
+    /// For an attempt that got no turn. If it was refused before, it can have a turn for retries.
+    pub(super) fn reserve_retry(&self, source: Tag, attempt: Tag, now: Moment) -> Option<Duration> {
+        if !self.refused.contains(attempt) {
+            self.refused.insert(attempt);
+            return None;
+        }
+        self.reserve(source, now, |count| &mut count.last_retry)
+    }
+
+    fn reserve(
+        &self,
+        source: Tag,
+        now: Moment,
+        last: fn(&mut Count) -> &mut Moment,
+    ) -> Option<Duration> {
         let mut sources = self.lock();
-        let Some(count) = sources.get_mut(&source) else {
+        let Some(last) = sources.get_mut(&source).map(last) else {
             return Some(Duration::ZERO);
         };
-        let turn = now.max(count.last_turn + PACE);
+        let turn = now.max(*last + PACE);
         let delay = turn.since(now);
         (delay <= MAX_DELAY).then(|| {
-            count.last_turn = turn;
+            *last = turn;
             delay
         })
     }
@@ -89,6 +120,7 @@ impl FailedLogins {
             since: now,
             failures: 0,
             last_turn: now,
+            last_retry: now,
         });
         count.failures += 1;
         PendingCheck {

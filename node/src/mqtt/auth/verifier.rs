@@ -103,7 +103,11 @@ impl Verifier {
             if self.wrong.contains(attempt()) {
                 return PasswordCheck::Wrong;
             }
-            match self.guesses.reserve_turn(source(), clock::now()) {
+            let turn = self.guesses.reserve_turn(source(), clock::now());
+            match turn.or_else(|| {
+                self.guesses
+                    .reserve_retry(source(), attempt(), clock::now())
+            }) {
                 Some(delay) => tokio::time::sleep(delay).await,
                 None => return PasswordCheck::Unseen,
             }
