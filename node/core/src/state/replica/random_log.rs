@@ -87,7 +87,7 @@ impl PlanResult {
                 let nonce = self.nonces.entry(*node).or_default();
                 *nonce += u64::from(!repeat || *nonce == 0);
                 let nonce = *nonce;
-                self.push(Entry::NodeUp {
+                self.push(&Entry::NodeUp {
                     node: NodeId(*node),
                     name: "n".into(),
                     nonce,
@@ -149,7 +149,7 @@ impl PlanResult {
             .take(count)
             .cloned()
             .collect();
-        self.push(Entry::Batch {
+        self.push(&Entry::Batch {
             incarnation,
             lane,
             first,
@@ -435,7 +435,7 @@ impl PlanResult {
         }
     }
 
-    fn push(&mut self, entry: Entry) {
+    fn push(&mut self, entry: &Entry) {
         let before = self.log.replica.clone();
         let effects = self.log.push(entry.clone());
         for effect in &effects {
@@ -465,7 +465,7 @@ impl PlanResult {
                     let lane = &self.lanes[&(*incarnation, *lane)];
                     let command = lane[*sequence as usize - 1].clone();
                     let is_resumed =
-                        |key: &SessionKey, at| resumes(&before, &entry, *sequence, key, at);
+                        |key: &SessionKey, at| resumes(&before, entry, *sequence, key, at);
                     self.applied(&command, *outcome, is_resumed);
                 }
                 _ => {}
@@ -527,7 +527,7 @@ impl PlanResult {
 
     /// A last node ends all others and sweeps until nothing is left, and delayed wills become due.
     pub(super) fn finish(&mut self) {
-        self.push(Entry::NodeUp {
+        self.push(&Entry::NodeUp {
             node: NodeId(99),
             name: "n".into(),
             nonce: u64::MAX,
@@ -570,7 +570,7 @@ impl PlanResult {
         issued.push(command.clone());
         let first = issued.len() as u64;
         let commands = vec![command];
-        self.push(Entry::Batch {
+        self.push(&Entry::Batch {
             incarnation,
             lane: Lane::Liveness,
             first,

@@ -25,8 +25,8 @@ pub(crate) struct RevocationCheck<'a> {
     is_revoked: Box<dyn Fn(&SerialHash) -> bool + 'a>,
     /// The CA certificates of all issuers.
     known: Vec<&'a [u8]>,
-    /// Those that are not roots, the unrevoked ones first. Most logins do not need them.
-    intermediates: OnceCell<Vec<(&'a [u8], Fields<'a>)>>,
+    /// Index and subject of those that are not roots, the unrevoked ones first. Most logins do not need them.
+    intermediates: OnceCell<Vec<(usize, Vec<u8>)>>,
     verifications: Cell<usize>,
 }
 
@@ -85,22 +85,24 @@ impl<'a> RevocationCheck<'a> {
     fn signer(&self, der: &[u8], certificate: &Fields<'_>) -> Option<&'a [u8]> {
         let signed = SignedData::of(der)?;
         let intermediates = self.intermediates.get_or_init(|| {
-            let known = self
-                .known
-                .iter()
-                .filter_map(|der| Some((*der, Fields::of(der)?)));
+            let known = self.known.iter().enumerate();
+            let known = known.filter_map(|(index, der)| Some((index, Fields::of(der)?)));
             let mut found: Vec<_> = known.filter(|(_, ca)| ca.issuer != ca.subject).collect();
             found.sort_by_cached_key(|(_, ca)| self.check(ca).is_err());
             found
+                .iter()
+                .map(|(index, ca)| (*index, ca.subject.to_vec()))
+                .collect()
         });
         let named = intermediates
             .iter()
-            .filter(|(_, ca)| ca.subject == certificate.issuer);
-        let mut candidates = named.take(MAX_VERIFICATIONS - self.verifications.get());
-        let signer = candidates.find(|(_, ca)| {
-            self.verifications.update(|count| count + 1);
-            signed.is_signed_by(ca.key)
-        });
-        signer.map(|(der, _)| *der)
+            .filter(|(_, subject)| subject == certificate.issuer);
+        let named = named.map(|(index, _)| self.known[*index]);
+        named
+            .take(MAX_VERIFICATIONS - self.verifications.get())
+            .find(|der| {
+                self.verifications.update(|count| count + 1);
+                Fields::of(der).is_some_and(|ca| signed.is_signed_by(ca.key))
+            })
     }
 }

@@ -1,5 +1,6 @@
 // Calls the node's JSON API. Responses omit fields that have their default value, and give 64-bit integers as strings.
 
+import { toast } from "../ui/toast.js";
 import { signOut, token } from "./session.js";
 
 /** @typedef {Record<string, string | number | boolean | string[] | null | undefined>} Query */
@@ -85,6 +86,8 @@ export async function send(method, address, body, signal) {
     signal?.throwIfAborted();
     throw new ApiError(0, "The node did not respond. Check that it is running and reachable.");
   }
+  const warnings = response.headers.get("mainstay-warning");
+  if (warnings) toast(`Warning: ${decodeURIComponent(warnings)}.`, "warning");
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
   if (response.ok && isJson) return JSON.parse(text);
   const message = (isJson && JSON.parse(text).message) || `Unexpected response with HTTP status ${response.status}.`;

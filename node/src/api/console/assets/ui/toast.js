@@ -3,14 +3,14 @@
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 
-const VISIBLE_MS = { ok: 4000, error: 10_000 };
+const VISIBLE_MS = { ok: 4000, warning: 15_000, error: 10_000 };
 
 /** Screen readers announce only changes of a region that is already in the document. */
 export const toasts = h("div", { class: "toasts", role: "status" });
 
 /**
  * @param {string} text
- * @param {"ok" | "error"} [tone]
+ * @param {"ok" | "warning" | "error"} [tone]
  */
 export function toast(text, tone = "ok") {
   const element = h("div", { class: `toast ${tone}` }, icon(tone), h("span", {}, text));
