@@ -168,7 +168,7 @@ def test_a_join_rule_reserves_a_group_until_the_last_one_is_removed(broker):
     own = broker.client5(broker.own)
     assert own.subscribe(GROUP) == [1]
     own.unsubscribe(GROUP)
-    set_role(broker, WORKING)
+    assert "is no longer reserved" in set_role(broker, WORKING, "allow join mistyped")
     jobs = publish(broker, 3, 20)
     assert receive(reader, 3) == jobs
 
@@ -178,7 +178,7 @@ def test_a_new_user_that_reserves_a_group_warns_of_the_members_that_it_suspends(
     assert "suspended 1 member" in broker.run("user", "add", "new", "--rule", WORKING, "--rule", "allow join g")[2]
 
 
-@pytest.mark.parametrize("group", ["a/b", "+", "#", "${username}"])
+@pytest.mark.parametrize("group", ["a/b", "$share/g", "+", "#", "${username}"])
 def test_a_join_rule_names_one_group(broker, group):
     code, _, err = broker.run("role", "set", "r", "--rule", f"allow join {group}")
     assert code != 0 and "expected GROUP of $share/GROUP/FILTER" in err

@@ -178,7 +178,7 @@ def test_a_member_need_not_read_its_socket_while_it_works(case):
     group.publish(publisher, jobs)
     group.resume(member)
     (job,) = group.take(1)
-    case.outlast(12)
+    assert not publisher.fill(time.monotonic() + 12), "the job takes longer than a client may leave its socket unread"
     job.member.answer(job.message)
     assert payloads([job, *group.receive(99)]) == jobs
 
@@ -195,7 +195,7 @@ def test_a_label_sets_the_acknowledgement_timeout(case, timeout, is_closed):
     if is_closed:
         member.expect_disconnect(Code.QUOTA_EXCEEDED)
     else:
-        case.outlast(STALL_SECONDS + 1)
+        assert not member.fill(time.monotonic() + STALL_SECONDS + 1)
         member.expect_quiet()
 
 

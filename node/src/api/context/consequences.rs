@@ -1,4 +1,4 @@
-//! Warns the caller of a change that has discarded messages or suspended members of groups.
+//! Warns the caller of a change that has discarded messages, suspended members of groups or ended a reservation.
 //!
 //! The methods of the Yandex API cannot gain fields, so the warnings are metadata of the response.
 
@@ -112,7 +112,19 @@ pub(crate) fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> V
             )
         })
     });
-    warning.collect()
+    // A mistyped `join` rule suspends nobody, but lets every reader take the group's messages.
+    let is_reserved =
+        |state: &Replica, group: &str| state.catalog().reservations().contains(*space, group);
+    let opened = after.groups().of_space(space).filter(|(_, group)| {
+        is_reserved(before, group.name.group()) && !is_reserved(after, group.name.group())
+    });
+    let opened = opened.map(|(spool, _)| {
+        format!(
+            "{} is no longer reserved: any user that may read its topics can join it",
+            name_of(after, spool)
+        )
+    });
+    warning.chain(opened).collect()
 }
 
 fn pending(state: &Replica, spool: SpoolId) -> u64 {

@@ -202,8 +202,8 @@ fn summary(loaded: &BackupSummary) -> String {
     let description = &loaded.description;
     format!(
         "cluster {} as of {}: {} registries, devices and brokers, {} persistent sessions with {} \
-         queued messages, {} retained messages, {} shared subscription groups with {} spooled \
-         messages\n",
+         queued messages, {} retained messages, {} shared subscription groups, {} spooled \
+         messages of groups and integrations\n",
         description.cluster_id,
         description.made_at,
         loaded.resources,

@@ -88,7 +88,7 @@ fn summary(survivor: &Survivor) -> String {
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
          state: {} registries, devices and brokers, {} persistent sessions, {} retained messages, \
-         {} shared subscription groups with {} spooled messages\n{warnings}",
+         {} shared subscription groups, {} spooled messages of groups and integrations\n{warnings}",
         survivor.cluster,
         survivor.name,
         survivor.term,

@@ -141,7 +141,7 @@ fn describe_status(status: &IntegrationStatus) -> String {
         size::text(status.backlog_bytes as f64),
         size::text(status.backlog_limit_bytes as f64)
     );
-    if status.backlog_messages > 0 {
+    if status.backlog_age.is_some() {
         backlog += &format!(", the oldest is {} old", length(status.backlog_age));
     }
     if status.holds_publishers {

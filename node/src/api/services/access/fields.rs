@@ -74,15 +74,16 @@ fn rule(level: FeatureLevel, requested: &proto::Rule) -> Result<Rule, Status> {
             return Err(invalid("action", "expected PUBLISH, READ, ALL or JOIN"));
         }
     };
-    let filter = RuleFilter::new(&requested.filter)
-        .map_err(|error| invalid("filter", format!("{}: {error}", quoted(&requested.filter))))?;
-    if action == RuleAction::Join && !filter.is_group_name() {
+    let filter = RuleFilter::new(&requested.filter);
+    if action == RuleAction::Join && !filter.as_ref().is_ok_and(RuleFilter::is_group_name) {
         let problem = "expected GROUP of $share/GROUP/FILTER, without /, wildcards or placeholders";
         return Err(invalid(
             "filter",
             format!("{}: {problem}", quoted(&requested.filter)),
         ));
     }
+    let filter = filter
+        .map_err(|error| invalid("filter", format!("{}: {error}", quoted(&requested.filter))))?;
     Ok(Rule {
         is_allowed,
         action,

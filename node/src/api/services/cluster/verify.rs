@@ -56,7 +56,7 @@ fn file_warning(state: &Replica, check: &ChunkCheck) -> Option<String> {
         .count();
     (count > 0).then(|| {
         format!(
-            "{} has missing or damaged spool files ({count}) and fetches them from its peers: check its disk, and verify again; if no \
+            "{} has missing or damaged spool files ({count}), which its log names and any peer can supply: check its disk, and verify again; if no \
              node has the files, `mainstay cluster skip-damaged` drops their messages",
             check.name
         )

@@ -400,7 +400,7 @@ fn count(count: u64) -> Any {
 
 fn unreadable(error: ChunkReadError) -> Status {
     Status::unavailable(format!(
-        "cannot read the messages: {error}; try again or ask another node"
+        "cannot read the messages: {error}; see `mainstay cluster status`"
     ))
 }
 
