@@ -17,7 +17,11 @@ pub(super) async fn skip(
     raft: &RaftHandle,
     request: SkipDamagedRequest,
 ) -> Result<SkipDamagedResponse, Status> {
-    if let Some(objection) = raft.level_objection(FeatureLevel::RELEASE_0_4).await {
+    // Raft's copy of the level is up to a second old.
+    let needed = FeatureLevel::RELEASE_0_4;
+    if control.state().level() < needed
+        && let Some(objection) = raft.level_objection(needed).await
+    {
         return Err(Status::failed_precondition(objection));
     }
     let mut lost: Vec<Vec<ChunkInfo>> = Vec::new();
