@@ -15,7 +15,7 @@ from . import admin
 from .api import CALL_SECONDS, Api
 from .polling import until
 from .ports import free_base
-from .processes import STOP_SECONDS, Argument, ProcessGroup, has_ended
+from .processes import STOP_SECONDS, Argument, ProcessGroup, has_ended, is_stopped
 
 START_SECONDS = 90
 READY_SECONDS = 60
@@ -137,6 +137,9 @@ class Cluster:
 
     def signal(self, node: int, number: int) -> None:
         os.kill(self.nodes[node]["pid"], number)
+        if number == signal.SIGSTOP:
+            # On a busy machine the other threads run on until one of them has handled the signal.
+            self._wait(f"n{node} stops", lambda: is_stopped(self.nodes[node]["pid"]), STOP_SECONDS)
 
     def end_node(self, node: int, number: int, seconds: float = STOP_SECONDS) -> None:
         """Sends a signal and waits until the node has exited."""

@@ -104,3 +104,10 @@ def has_ended(pid: int) -> bool:
         is_zombie = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
         return is_zombie and len(os.listdir(f"/proc/{pid}/task")) == 1
     return True
+
+
+def is_stopped(pid: int) -> bool:
+    """Whether no thread of a process runs any more after SIGSTOP."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return all(stat.read_text().rpartition(")")[2].split()[0] in "Tt" for stat in Path(f"/proc/{pid}/task").glob("*/stat"))
+    return False
