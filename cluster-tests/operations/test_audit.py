@@ -129,6 +129,8 @@ def change_integrations(session, broker, target):
         session.call(f"{verb}Integration", "POST", f"{own}:{verb.lower()}")
     for verb in ("Replay", "Purge"):
         session.call(f"{verb}DeadLetters", "POST", f"{own}/deadLetters:{verb.lower()}")
+    # Its backlog is empty, and refusals are audited too.
+    session.call("SkipMessages", "POST", f"{own}/blockingMessages:skip", {"numbers": [1]}, status=404)
     session.call("DeleteIntegration", "DELETE", own)
     database = {"folderId": session.cluster.folder_id, "database": "unused"}
     session.call(
@@ -164,6 +166,7 @@ def change_tokens(session):
 def change_cluster(session, directory):
     session.call("FinalizeCluster", "POST", f"{V1}/cluster:finalize")
     session.call("VerifyCluster", "POST", f"{V1}/cluster:verify")
+    session.call("SkipDamaged", "POST", f"{V1}/cluster:skipDamaged")
     session.call("RebalanceCluster", "POST", f"{V1}/cluster:rebalance", {"perSecond": 1})
     session.call("SetLogLevel", "POST", f"{V1}/cluster:setLogLevel")
     session.call("DrainNode", "POST", f"{V1}/nodes/n0:drain")
