@@ -13,7 +13,7 @@ use mainstay_core::{
         catalog::{Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS},
         integrations::IntegrationEdit,
         replica::{Command, Effect, Entry, Replica},
-        spools::{AtLimit, Partition, SpoolId, SpoolLimits, SpoolRecord},
+        spools::{AtLimit, Partition, Segment, SpoolId, SpoolLimits, SpoolRecord},
     },
 };
 
@@ -43,6 +43,8 @@ struct SpoolChange {
     peak: u64,
     /// Messages that have left it, and that no consumer or operator has taken.
     lost: u64,
+    /// The command ended it, so `after` is `before`.
+    has_ended: bool,
 }
 
 impl SpoolChange {
@@ -50,6 +52,15 @@ impl SpoolChange {
     fn can_lose(&self) -> bool {
         let oldest = self.after.segment(self.after.next_pending(0));
         !self.holds && oldest.is_some_and(|one| one.offsets().end < self.after.next_offset())
+    }
+
+    /// Whether it has less than the one chunk, beside its oldest, that the cluster's limit leaves to each spool.
+    fn is_within_allowance(&self, limits: SpoolLimits) -> bool {
+        let oldest = match self.after.segment(self.after.next_pending(0)) {
+            Some(Segment::Chunk(chunk)) => chunk.info().bytes.into(),
+            _ => 0,
+        };
+        self.after.bytes() - oldest < limits.chunk_bytes()
     }
 }
 
@@ -100,14 +111,11 @@ impl Simulation {
         let lost: u64 = all.iter().map(|one| one.lost).sum();
         let limits = states[0].spools().limits();
         // Wills and events cannot wait, so even under `hold` they are refused at twice a limit.
-        let is_overfull =
-            |one: &&SpoolChange| one.holds && exceeded(one, &all, limits, 2).is_some();
-        let overfull: Vec<SpoolId> = all
-            .iter()
-            .filter(is_overfull)
-            .map(|one| one.spool)
-            .collect();
-        let may_refuse = !overfull.is_empty() && !matches!(command, Command::Append { .. });
+        let is_overfull = |one: &SpoolChange| one.holds && exceeded(one, &all, limits, 2).is_some();
+        // A sweep can also fill a group with wills and then end it. Its ledger checks the sum of both losses.
+        let unseen = all.iter().filter(|one| is_overfull(one) || one.has_ended);
+        let unseen: Vec<SpoolId> = unseen.map(|one| one.spool).collect();
+        let may_refuse = !unseen.is_empty() && !matches!(command, Command::Append { .. });
         if lost > counted || lost < counted && !may_refuse {
             let text = format!("spools lose {lost} stored messages, and count {counted} drops");
             return self.violate(Promise::Accounting, &text);
@@ -115,7 +123,7 @@ impl Simulation {
         self.counts
             .add_many("will or event refused at twice a limit", counted - lost);
         for ledger in &mut self.ledgers {
-            if overfull.iter().any(|spool| ledger.is_of(*spool)) {
+            if unseen.iter().any(|spool| ledger.is_of(*spool)) {
                 ledger.unnamed_drops += counted - lost;
             }
         }
@@ -151,7 +159,9 @@ impl Simulation {
         };
         let change = |(spool, space, holds, own_limit): (SpoolId, _, _, _)| {
             let before = Arc::clone(before.spools().partition(spool.partition())?);
-            let after = Arc::clone(after.spools().partition(spool.partition())?);
+            let after = after.spools().partition(spool.partition());
+            let has_ended = after.is_none();
+            let after = Arc::clone(after.unwrap_or(&before));
             let appended = after.next_offset() - before.next_offset();
             let added = match command {
                 Command::Append { block, .. } if appended > 0 => block.data.len() as u64 + OVERHEAD,
@@ -163,6 +173,7 @@ impl Simulation {
                 payer: Some(spool).filter(|spool| is_of_user(*spool)),
                 peak: before.bytes() + added,
                 lost: before.pending() + appended - taken - after.pending(),
+                has_ended,
                 spool,
                 space,
                 holds,
@@ -308,6 +319,8 @@ fn judge(
     let is_clearly_larger = |bytes: u64, than: u64| bytes > than * 3 / 2 + limits.spool_bytes / 4;
     let own = of(victim.space).filter(|one| one.payer == victim.payer);
     let payer_peak: u64 = own.map(|one| one.peak).sum();
+    let is_filled_by_hold = all.iter().any(|one| one.holds && one.peak > 0)
+        && all.iter().map(|one| one.peak).sum::<u64>() > limits.cluster_bytes * 5 / 4;
     let should_pay = |other: &&SpoolChange| {
         let bytes = other.after.bytes();
         let is_larger = if other.space != victim.space {
@@ -317,7 +330,9 @@ fn judge(
         } else {
             is_clearly_larger(bytes, victim.peak)
         };
-        is_larger && other.can_lose()
+        // The allowance counts only once a spool that cannot be evicted has filled the cluster.
+        let is_exempt = !is_space_full && is_filled_by_hold && other.is_within_allowance(limits);
+        is_larger && other.can_lose() && !is_exempt
     };
     match all.iter().find(should_pay) {
         Some(other) => Err(format!(

@@ -33,7 +33,11 @@ impl Simulation {
         };
         let (connections, subscriptions) = (own.len() as u64, own.iter().map(live).sum::<u64>());
         let counters = self.nodes[n].shards[shard].core.counters().clone();
-        let held = (connections, subscriptions, 0, 0);
+        // A stalled worker that has left its group keeps its connection, and never acknowledges what it got before.
+        let records = own.iter().map(|conn| &self.conns[*conn]);
+        let stalled = records.filter(|record| record.shared.is_stalled);
+        let withheld: usize = stalled.map(|record| record.in_flight.len()).sum();
+        let held = (connections, subscriptions, 0, withheld as u64);
         let counted = (
             counters.connections,
             counters.subscriptions,
