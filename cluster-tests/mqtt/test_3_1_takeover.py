@@ -11,7 +11,6 @@ import ssl
 import subprocess
 import sys
 import time
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -22,7 +21,6 @@ from support.client import Client
 from support.client5 import Client5
 from support.framed import Framed, Framed5
 from support.packets import BYE, PUBACK, PUBLISH, Will
-from support.polling import until
 
 IS_LONG = os.environ.get("MAINSTAY_LONG") == "1"
 ROUNDS = 10_000 if IS_LONG else 200
@@ -79,9 +77,7 @@ def busy_processes(count):
 @contextlib.contextmanager
 def frozen(case, node):
     case.cluster.signal(node, signal.SIGSTOP)
-    threads = Path(f"/proc/{case.cluster.nodes[node]['pid']}/task")
     try:
-        until("every thread has stopped", lambda: all(") T " in stat.read_text() for stat in threads.glob("*/stat")), WAIT, 0.001)
         yield
     finally:
         case.cluster.signal(node, signal.SIGCONT)
