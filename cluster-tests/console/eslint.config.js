@@ -29,7 +29,7 @@ export default [
     },
   },
   {
-    files: ["node/src/api/console/assets/**"],
+    files: ["node/api/src/console/assets/**"],
     languageOptions: { globals: globals.browser },
     rules: {
       "no-alert": "error",

@@ -17,7 +17,7 @@ from support.cluster import READY_SECONDS, binary
 from support.polling import until
 from support.processes import ProcessGroup
 
-ASSETS = Path(__file__).parents[2] / "node/src/api/console/assets"
+ASSETS = Path(__file__).parents[2] / "node/api/src/console/assets"
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 POLICY = {
     "default-src 'none'",

@@ -1,6 +1,6 @@
 //! A stand-in for Raft: one agreed log, and the faults that control can observe around it.
 //!
-//! Nodes have no logs of their own, so consensus holds by construction; the Raft simulation in `node/src/cluster/raft`
+//! Nodes have no logs of their own, so consensus holds by construction; the Raft simulation in `node/server/src/cluster/raft`
 //! tests the real one. This file carries requests to the leader and their responses, which are lost, delayed, reordered
 //! and duplicated, also across a change of leader.
 

@@ -41,7 +41,7 @@ with it.
 {{- end -}}
 {{- end }}
 
-{{/* Seconds that a node may take to drain, without leaving the cluster: `longest` of node/src/drain, and what follows it. */}}
+{{/* Seconds that a node may take to drain, without leaving the cluster: `longest` of node/server/src/drain, and what follows it. */}}
 {{- define "mainstay.drainSeconds" -}}
 {{- $drain := dig "drain" dict .Values.config -}}
 {{- $delay := kindIs "invalid" $drain.delay_seconds | ternary 3 $drain.delay_seconds | int -}}

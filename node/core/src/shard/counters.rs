@@ -38,7 +38,7 @@ pub struct Counters {
     /// Messages that had to wait for a quota, in the order of [`Scope::ALL`].
     pub rate_limited: [u64; Scope::ALL.len()],
     /// How many there are now, those that wait for their session included; read by tests. The metric is counted by `Meter` in
-    /// `node/src/mqtt/shards/metrics.rs`.
+    /// `node/server/src/mqtt/shards/metrics.rs`.
     pub connections: u64,
     /// How many there are now; read by tests.
     pub subscriptions: u64,
