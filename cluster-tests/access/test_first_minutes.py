@@ -173,7 +173,7 @@ def test_serve_says_what_is_missing(machine, arguments, status, said):
 
 @pytest.mark.parametrize("is_restricted", [False, True])
 def test_home_assistant_and_zigbee2mqtt(machine, is_restricted):
-    page = "node/docs/home-assistant.md"
+    page = "node/docs/install/home-assistant.md"
     machine.serve()
     (adds,) = commands(page, "Create the users")
     first, second = map(machine.add_user, adds)

@@ -20,7 +20,7 @@ from support.packets import CONNACK, PUBACK, Login, Will
 from support.ports import free_port
 from support.spaces import unique
 
-PAGE = Path(__file__).parents[2] / "node/docs/mosquitto.md"
+PAGE = Path(__file__).parents[2] / "node/docs/migrate/mosquitto.md"
 SENTINEL = "sentinel"
 ROUTES = ["--default", "--anonymous-on", "mqtt"]
 

@@ -17,7 +17,7 @@ from support.client import Mqtt
 from support.ports import free_port
 from support.spaces import cli, unique
 
-MANUAL = Path(__file__).parents[2] / "node/docs/seed-file.md"
+MANUAL = Path(__file__).parents[2] / "node/docs/use/seed-file.md"
 SECRET = b"a secret of thirty-two bytes....."
 
 

@@ -13,7 +13,7 @@ import subprocess
 from support.cluster import Cluster, binary
 from support.ports import free_base
 
-PAGE = os.path.join(os.path.dirname(__file__), "..", "..", "node", "docs", "migration.md")
+PAGE = os.path.join(os.path.dirname(__file__), "..", "..", "node", "docs", "migrate", "migration.md")
 # The node of the rehearsal, which the page starts in a terminal of its own.
 START = "mainstay dev --data rehearsal\n"
 ALL_SECONDS = 120

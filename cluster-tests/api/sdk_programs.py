@@ -19,7 +19,7 @@ import pytest
 from support.cluster import binary
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "node" / "docs" / "api-and-sdks.md"
+PAGE = ROOT / "node" / "docs" / "use/api-and-sdks.md"
 START = "mainstay dev --data trial\n"
 ALL_SECONDS = 120
 # Brings up loopback, then becomes the command that follows.

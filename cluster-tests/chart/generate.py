@@ -1,4 +1,4 @@
-"""Generates the table of node/docs/chart-values.md from values.yaml, and the node's keys in the chart's schema.
+"""Generates the table of node/docs/reference/chart-values.md from values.yaml, and the node's keys in the chart's schema.
 
 Run with --write to renew both; the chart's tests only compare.
 """
@@ -12,7 +12,7 @@ import yaml
 
 CHART = pathlib.Path(__file__).parents[2] / "helm" / "mainstay"
 NODE_SCHEMA = CHART.parents[1] / "node" / "docs" / "configuration.schema.json"
-VALUES_PAGE = CHART.parents[1] / "node" / "docs" / "chart-values.md"
+VALUES_PAGE = CHART.parents[1] / "node" / "docs" / "reference/chart-values.md"
 # The sections of the node's configuration that are values as they are.
 SECTIONS = ["timing", "limits", "login", "drain", "tls", "integrations", "connection_log", "log"]
 BEGIN, END = "<!-- values -->\n", "<!-- /values -->\n"

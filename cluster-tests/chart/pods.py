@@ -30,7 +30,7 @@ def commands(text: str, first: str) -> list[list[str]]:
 
 def secrets_of(folder: pathlib.Path) -> dict[str, dict[str, bytes]]:
     """What the commands of the manual make: certificates, and Secrets with them."""
-    readme = (ROOT / "node" / "docs" / "kubernetes.md").read_text()
+    readme = (ROOT / "node" / "docs" / "install/kubernetes.md").read_text()
     (make,) = commands(readme, "mainstay config certs")
     subprocess.run([binary(), *make[1:]], check=True, capture_output=True, cwd=folder, timeout=30)
     made = {}

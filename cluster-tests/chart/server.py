@@ -1,4 +1,4 @@
-"""A server on which the commands of node/docs/single-node.md and docker.md run as they are written.
+"""A server on which the commands of node/docs/install/single-node.md and docker.md run as they are written.
 
 It is a folder with a network of its own. `mainstay` runs with that folder as its root, so that nothing of this machine
 helps it; other commands run outside, on the same paths below the folder. `systemctl` runs what the installed unit says,
@@ -19,7 +19,7 @@ import subprocess
 from support.polling import until
 
 ROOT = pathlib.Path(__file__).parents[2]
-PAGE = ROOT / "node" / "docs" / "single-node.md"
+PAGE = ROOT / "node" / "docs" / "install/single-node.md"
 WAIT = 60
 # Brings up loopback and what the system mounts, then lives as long as its standard input.
 SYSTEM = """

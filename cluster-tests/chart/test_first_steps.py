@@ -82,8 +82,8 @@ def start_chart(containers: Containers) -> tuple[pathlib.Path, pathlib.Path]:
 
 
 def follow_the_guide(folder: pathlib.Path, data: pathlib.Path, endpoint: str, ca: pathlib.Path) -> None:
-    """Runs what node/docs/migration.md says about files, tokens and the import, in this folder."""
-    text = (DEPLOY.parent / "node" / "docs" / "migration.md").read_text()
+    """Runs what node/docs/migrate/migration.md says about files, tokens and the import, in this folder."""
+    text = (DEPLOY.parent / "node" / "docs" / "migrate/migration.md").read_text()
     blocks = re.findall(r"```bash\n(.*?)```", text.split("\n## 5. ")[0], re.S)
     script = "".join(b for b in blocks if re.match("mkdir|cat|mainstay token|mainstay import", b))
     assert all(word in script for word in ["registries.json", "passwords.csv", "> key.json", "mainstay import fleet"]), script

@@ -1,4 +1,4 @@
-"""The Debian package and the archive, made of the binary that MAINSTAY_BIN names, and node/docs/single-node.md with each."""
+"""The Debian package and the archive, made of the binary that MAINSTAY_BIN names, and node/docs/install/single-node.md with each."""
 
 import os
 import pathlib
@@ -121,7 +121,7 @@ def test_a_debian_pre_release_sorts_before_its_release(packages: pathlib.Path) -
     version = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True).strip()
     release, _, pre_release = subprocess.check_output([BINARY, "-V"], text=True).split()[1].partition("-")
     subprocess.run(["dpkg", "--compare-versions", version, "lt" if pre_release else "eq", release], check=True)
-    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/single-node.md").read_text()
+    assert f"mainstay_{version}_amd64.deb" in (ROOT / "node/docs/install/single-node.md").read_text()
 
 
 @pytest.mark.parametrize("kind", ["deb", "archive"])
@@ -206,13 +206,13 @@ def test_an_upgrade_does_not_recreate_a_deleted_configuration(packages, server):
 
 
 def test_the_image_serves_a_user_without_a_configuration(packages, server):
-    prepare, _ = shell_blocks("With TLS and the API", ROOT / "node/docs/docker.md")
+    prepare, _ = shell_blocks("With TLS and the API", ROOT / "node/docs/install/docker.md")
     server.follow([line for line in prepare if "mainstay.toml" not in line], folder=ROOT)
-    first_user(server, *shell_blocks("Without TLS", ROOT / "node/docs/docker.md"))
+    first_user(server, *shell_blocks("Without TLS", ROOT / "node/docs/install/docker.md"))
 
 
 def test_the_page_leads_to_a_message_with_docker_too(packages, server):
-    prepare, run = shell_blocks("With TLS and the API", ROOT / "node/docs/docker.md")
+    prepare, run = shell_blocks("With TLS and the API", ROOT / "node/docs/install/docker.md")
     server.follow(prepare, folder=ROOT)
     server.follow(shell_blocks("From a CA of your own")[0])
     server.follow(run)

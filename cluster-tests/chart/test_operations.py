@@ -67,7 +67,7 @@ def test_only_certificates_that_nothing_else_provides_are_generated(tls, generat
 
 
 def test_the_example_of_a_public_issuer_asks_for_public_names_only():
-    (example,) = re.findall(r"```yaml\n(tls:.*?)```", (ROOT / "node/docs/kubernetes.md").read_text(), re.S)
+    (example,) = re.findall(r"```yaml\n(tls:.*?)```", (ROOT / "node/docs/install/kubernetes.md").read_text(), re.S)
     server = named(parse(render(yaml.safe_load(example))), "Certificate")["mainstay-server"]["spec"]
     assert server["issuerRef"]["name"] == "letsencrypt" and server["dnsNames"] == ["mqtt.example.org", "api.example.org"]
 

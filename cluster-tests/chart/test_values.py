@@ -155,7 +155,7 @@ def test_nodes_may_ask_dns_on_openshift_too():
 
 
 def test_the_values_of_the_manual_let_integrations_reach_their_targets(tmp_path):
-    page = (ROOT / "node/docs/kubernetes.md").read_text().split("## Targets of integrations")[1]
+    page = (ROOT / "node/docs/install/kubernetes.md").read_text().split("## Targets of integrations")[1]
     values = yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])
     objects = parse(render(values))
     policy = one(objects, "NetworkPolicy")
@@ -192,7 +192,7 @@ def test_certificates_can_be_files_of_somebody_else():
 def test_the_certificate_of_the_manual_has_the_names_that_the_notes_tell():
     notes = loaded(CHART).render({}, name="mainstay", namespace="NAMESPACE")["mainstay/templates/NOTES.txt"]
     told = set(re.findall(r"(?:\*\.)?[a-z0-9-]+\.NAMESPACE\.svc\.cluster\.local", notes))
-    (names,) = re.findall(r"--names '(\S+)'", (ROOT / "node" / "docs" / "kubernetes.md").read_text())
+    (names,) = re.findall(r"--names '(\S+)'", (ROOT / "node" / "docs" / "install/kubernetes.md").read_text())
     assert told == set(names.split(","))
 
 

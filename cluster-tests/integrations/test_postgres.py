@@ -18,7 +18,7 @@ from source import unique
 from support.polling import until
 from support.ports import free_port
 
-MANUAL = (Path(__file__).parents[2] / "node/docs/postgresql.md").read_text()
+MANUAL = (Path(__file__).parents[2] / "node/docs/integrate/postgresql.md").read_text()
 CREATE_TABLE = re.search(r"CREATE TABLE messages (\(.*?\n\));", MANUAL, re.DOTALL)[1]
 HBA = """
 local all all trust

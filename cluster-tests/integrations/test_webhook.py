@@ -22,7 +22,7 @@ from support.api import Api
 from support.cluster import Cluster
 from support.polling import until
 
-MANUAL = Path(__file__).parents[2] / "node/docs/webhooks.md"
+MANUAL = Path(__file__).parents[2] / "node/docs/integrate/webhooks.md"
 FAST_RETRIES = ["--retry-interval", "100ms"]
 
 

@@ -1,4 +1,4 @@
-//! What Mainstay promises (`node/docs/invariants.md`), looked at after each step of the simulation: a file
+//! What Mainstay promises (`node/docs/develop/invariants.md`), looked at after each step of the simulation: a file
 //! for each promise.
 
 use std::fmt;

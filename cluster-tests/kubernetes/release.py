@@ -68,7 +68,7 @@ class Release:
         self.run("(umask 077; kubectl config view --raw --flatten --minify > kubeconfig)")
         self._environment["KUBECONFIG"] = str(self.directory / "kubeconfig")
         assert self.run("helm version --short").startswith(f"v{helm}.")
-        (force,) = blocks(ROOT / "node/docs/kubernetes.md", "Helm 4 and kubectl scale")
+        (force,) = blocks(ROOT / "node/docs/install/kubernetes.md", "Helm 4 and kubectl scale")
         self._environment["FORCE"] = self.run(f"{force}echo $FORCE").strip()
 
     def __enter__(self) -> Self:

@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 RULE_FILE = ROOT / "deploy/prometheus-alerts.yml"
 CHART = ROOT / "helm/mainstay"
 DASHBOARD_DIRECTORY = CHART / "files/dashboards"
-PAGE = ROOT / "node/docs/alerts.md"
+PAGE = ROOT / "node/docs/operate/alerts.md"
 BEGIN, END = "<!-- alerts -->\n", "<!-- /alerts -->\n"
 
 
@@ -23,7 +23,7 @@ class Dumper(yaml.SafeDumper):
 
 
 def files() -> dict[Path, str]:
-    header = "# Generated from cluster-tests/monitoring/rules.py. See node/docs/alerts.md.\n"
+    header = "# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/alerts.md.\n"
     rules = header + yaml.dump(rule_file(), Dumper=Dumper, sort_keys=False, width=1000)
     dashboards = {
         DASHBOARD_DIRECTORY / f"{name}.json": json.dumps(build(), cls=JSONEncoder, indent=2, sort_keys=True) + "\n"

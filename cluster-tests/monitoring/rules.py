@@ -1,4 +1,4 @@
-"""The alert rules. Each needs an entry in node/docs/runbook.md and cases in test_rules.py."""
+"""The alert rules. Each needs an entry in node/docs/operate/runbook.md and cases in test_rules.py."""
 
 from dataclasses import dataclass
 from typing import Any, Literal

@@ -111,7 +111,7 @@ def test_the_metrics_of_the_manual_exist(prometheus, page):
 
 def test_the_commands_of_the_runbook_and_the_dashboards_exist():
     texts = [panel["description"] for name in DASHBOARDS for panel in panels(name)]
-    texts.append((ROOT / "node/docs/runbook.md").read_text())
+    texts.append((ROOT / "node/docs/operate/runbook.md").read_text())
     commands = set(re.findall(r"`mainstay ([^`]+)`", "\n".join(texts)))
     assert commands
     for command in sorted(commands):

@@ -26,8 +26,8 @@ class Standard(NamedTuple):
 
 
 STANDARDS = {
-    "3.1.1": Standard(HERE, DOCS / "conformance.md", statements.STATEMENTS, statements.UNTESTED),
-    "5": Standard(HERE / "v5", DOCS / "conformance-mqtt5.md", statements5.STATEMENTS, statements5.UNTESTED),
+    "3.1.1": Standard(HERE, DOCS / "reference/conformance.md", statements.STATEMENTS, statements.UNTESTED),
+    "5": Standard(HERE / "v5", DOCS / "reference/conformance-mqtt5.md", statements5.STATEMENTS, statements5.UNTESTED),
 }
 
 

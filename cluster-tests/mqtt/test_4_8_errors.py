@@ -71,7 +71,7 @@ def test_an_id_may_be_used_again_after_an_error(case):
 ], ids=["CONNECT", "flags", "length", "text", "topic", "filter", "unsubscribed filter", "UNSUBACK", "long topic",
         "long payload", "long packet", "no right", "DISCONNECT"])
 def test_a_close_has_its_reason(case, sent, reason):
-    """As the table in `node/docs/disconnect-reasons.md` says; the log of the login tells it."""
+    """As the table in `node/docs/reference/disconnect-reasons.md` says; the log of the login tells it."""
     login = case.space()
     client = case.client(login=login)
     client.send(sent)

@@ -1,4 +1,4 @@
-"""Each refusal and each close that `node/docs/disconnect-reasons.md` names counts its reason, and no other.
+"""Each refusal and each close that `node/docs/reference/disconnect-reasons.md` names counts its reason, and no other.
 
 One node of its own, and one client after the other: the counts are exact.
 """

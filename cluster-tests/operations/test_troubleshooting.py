@@ -12,7 +12,7 @@ from support.packets import Login
 from support.polling import until
 from support.spaces import PASSWORD, Space
 
-PAGE = Path(__file__).parents[2] / "node/docs/troubleshooting.md"
+PAGE = Path(__file__).parents[2] / "node/docs/operate/troubleshooting.md"
 WAIT = 30
 
 

@@ -65,13 +65,13 @@ fn all_that_is_released_has_one_version() {
         ),
         ("helm/mainstay/README.md", format!("mainstay:{version}"), 2),
         (
-            "node/docs/single-node.md",
+            "node/docs/install/single-node.md",
             // In a Debian version, `~` sorts a pre-release before its release.
             format!("mainstay_{}_amd64.deb", version.replacen('-', "~", 1)),
             1,
         ),
         (
-            "node/docs/single-node.md",
+            "node/docs/install/single-node.md",
             format!("mainstay-{version}-linux"),
             2,
         ),

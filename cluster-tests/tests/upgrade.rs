@@ -382,7 +382,7 @@ fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again(
     });
 }
 
-const PAGE: &str = "rolling-upgrade.md";
+const PAGE: &str = "operate/rolling-upgrade.md";
 const WAY_BACK: &str = "Roll back after finalization";
 
 async fn set_value(address: &str, login: &Login, value: &str) {

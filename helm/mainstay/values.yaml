@@ -1,5 +1,5 @@
 # A comment that begins with "# --" describes the value below it. cluster-tests/chart/generate.py --write
-# generates the table in node/docs/chart-values.md from these comments.
+# generates the table in node/docs/reference/chart-values.md from these comments.
 
 # -- Replaces the chart name in object names
 nameOverride: ""
@@ -20,11 +20,11 @@ scaling:
   createRole: true
 
 recovery:
-  # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/kubernetes-recovery.md#recover-in-kubernetes
+  # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/operate/kubernetes-recovery.md#recover-in-kubernetes
   enabled: false
 
 restore:
-  # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/kubernetes-backup.md#restore
+  # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/operate/kubernetes-backup.md#restore
   enabled: false
 
 image:
@@ -81,7 +81,7 @@ listeners:
     trustedNetworks: []
 
 tls:
-  # -- Generate CAs and the server and peer certificates, unless a value below or an existing Secret provides them, and keep them across upgrades. Not for Argo CD or `helm template`, which would generate new ones every time. See node/docs/kubernetes.md#certificates
+  # -- Generate CAs and the server and peer certificates, unless a value below or an existing Secret provides them, and keep them across upgrades. Not for Argo CD or `helm template`, which would generate new ones every time. See node/docs/install/kubernetes.md#certificates
   generate: false
   # -- Additional DNS names and IP addresses for the generated server certificate, which covers the Services, `localhost` and the host of `api.advertise`
   extraNames: []
@@ -159,7 +159,7 @@ backup:
   schedule: "17 2 * * *"
   # -- Number of backups to keep
   keep: 14
-  # -- Start the pod `<fullname>-backups`, in which you list and fetch backups. See node/docs/kubernetes-backup.md#list-and-fetch-backups
+  # -- Start the pod `<fullname>-backups`, in which you list and fetch backups. See node/docs/operate/kubernetes-backup.md#list-and-fetch-backups
   browse: false
   # -- PersistentVolumeClaim for backups. If empty, the chart creates one and keeps it when the release is deleted
   existingClaim: ""
@@ -168,14 +168,14 @@ backup:
   # -- Storage class of the created claim; see `persistence.storageClass`
   storageClass: ""
 
-# Sections and keys are those of the configuration file (node/docs/configuration.md); unset keys have their defaults.
+# Sections and keys are those of the configuration file (node/docs/reference/configuration.md); unset keys have their defaults.
 # The section `api` is generated from the top-level `api` values.
 config:
   node:
     # -- Threads that serve clients, at most 64; 0 means one per core available to the pod
     shards: 0
   cluster:
-    # -- `manual` keeps a rollback possible until you run `mainstay cluster finalize` (default: `auto`). See node/docs/kubernetes-upgrade.md
+    # -- `manual` keeps a rollback possible until you run `mainstay cluster finalize` (default: `auto`). See node/docs/operate/kubernetes-upgrade.md
     finalize: null
     # -- Maximum number of voters (odd). Additional nodes are learners: they hold the same data and serve clients, but do not vote
     max_voters: 3
@@ -300,7 +300,7 @@ extraServices: []
 persistence:
   # -- Use persistent volumes. `false` is only for evaluation: a replaced pod loses its data and copies it from the other nodes
   enabled: true
-  # -- Size of each node's volume. To change it, see node/docs/kubernetes.md#expand-volumes
+  # -- Size of each node's volume. To change it, see node/docs/install/kubernetes.md#expand-volumes
   size: 10Gi
   # -- Storage class. Empty selects the default class, `"-"` the empty class
   storageClass: ""
@@ -334,7 +334,7 @@ runtimeClassName: ""
 # -- Scheduler (default: that of Kubernetes)
 schedulerName: ""
 
-# -- Requests and limits; see node/docs/sizing.md#memory and node/docs/kubernetes.md#memory-limit
+# -- Requests and limits; see node/docs/install/sizing.md#memory and node/docs/install/kubernetes.md#memory-limit
 resources:
   requests:
     cpu: 500m
@@ -405,7 +405,7 @@ networkPolicy:
   scrapers: []
   # -- Additional ingress rules (NetworkPolicyIngressRule), for example for a sidecar
   ingress: []
-  # -- Additional egress rules (NetworkPolicyEgressRule). Each target of an integration needs one; see node/docs/kubernetes.md. Also for a sidecar, DNS on a port other than 53 and 5353, or an API server on a port other than 443 and 6443
+  # -- Additional egress rules (NetworkPolicyEgressRule). Each target of an integration needs one; see node/docs/install/kubernetes.md. Also for a sidecar, DNS on a port other than 53 and 5353, or an API server on a port other than 443 and 6443
   egress: []
 
 monitoring:
@@ -427,7 +427,7 @@ monitoring:
     # -- Sample relabelings
     metricRelabelings: []
   prometheusRule:
-    # -- Create a PrometheusRule with the alerts of node/docs/alerts.md (requires `serviceMonitor.enabled`)
+    # -- Create a PrometheusRule with the alerts of node/docs/operate/alerts.md (requires `serviceMonitor.enabled`)
     enabled: false
     # -- Labels by which Prometheus selects it
     labels: {}
@@ -440,7 +440,7 @@ monitoring:
     # -- URL of the directory that has the manual's runbook.md (default: the links are paths in the repository)
     runbookBaseUrl: ""
   dashboards:
-    # -- Create a ConfigMap for each Grafana dashboard of node/docs/dashboards.md
+    # -- Create a ConfigMap for each Grafana dashboard of node/docs/operate/dashboards.md
     enabled: false
     # -- Namespace of the ConfigMaps (default: that of the release)
     namespace: ""

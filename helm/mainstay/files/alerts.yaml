@@ -1,4 +1,4 @@
-# Generated from cluster-tests/monitoring/rules.py. See node/docs/alerts.md.
+# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/alerts.md.
 groups:
 - name: mainstay-availability
   rules:
@@ -12,7 +12,7 @@ groups:
     annotations:
       summary: A node is down
       description: '{{ if $labels.instance }}{{ or $labels.pod $labels.instance }} cannot be scraped.{{ else }}The cluster has {{ $value }} members, and Prometheus has no target for some of them.{{ end }}'
-      runbook_url: node/docs/runbook.md#mainstaynodedown
+      runbook_url: node/docs/operate/runbook.md#mainstaynodedown
   - alert: MainstayServesNobody
     expr: |-
       (count by (job, namespace, service) (last_over_time(up{job=~"mainstay.*"}[1h])) unless max by (job, namespace, service) (mainstay_raft_has_leader{job=~"mainstay.*"}) == 1)
@@ -25,7 +25,7 @@ groups:
     annotations:
       summary: The cluster serves no clients
       description: No node that Prometheus can scrape has a quorum, or the cluster commits nothing.
-      runbook_url: node/docs/runbook.md#mainstayservesnobody
+      runbook_url: node/docs/operate/runbook.md#mainstayservesnobody
   - alert: MainstayNodeWithoutQuorum
     expr: max without (group_kind) (mainstay_raft_has_leader{job=~"mainstay.*"}) == 0
     for: 1m
@@ -34,7 +34,7 @@ groups:
     annotations:
       summary: A node has no quorum
       description: '{{ or $labels.pod $labels.instance }} knows no leader with a quorum, and serves no clients.'
-      runbook_url: node/docs/runbook.md#mainstaynodewithoutquorum
+      runbook_url: node/docs/operate/runbook.md#mainstaynodewithoutquorum
   - alert: MainstayNodesRefuseEachOther
     expr: increase(mainstay_peer_refusals_total{job=~"mainstay.*", reason!="handshake"}[5m]) > 0
     for: 5m
@@ -43,7 +43,7 @@ groups:
     annotations:
       summary: Nodes refuse each other's connections
       description: '{{ or $labels.pod $labels.instance }} and a peer refuse each other: {{ $labels.reason }}.'
-      runbook_url: node/docs/runbook.md#mainstaynodesrefuseeachother
+      runbook_url: node/docs/operate/runbook.md#mainstaynodesrefuseeachother
   - alert: MainstayLeaderFlapping
     expr: max by (job, namespace, service) (increase(mainstay_raft_leader_changes_total{job=~"mainstay.*"}[15m])) > 7
     for: 5m
@@ -52,7 +52,7 @@ groups:
     annotations:
       summary: The leader changes often
       description: The leader changed {{ printf "%.0f" $value }} times in 15 minutes.
-      runbook_url: node/docs/runbook.md#mainstayleaderflapping
+      runbook_url: node/docs/operate/runbook.md#mainstayleaderflapping
   - alert: MainstayNodeLags
     expr: max by (job, namespace, service, peer) (mainstay_raft_replication_lag_entries{job=~"mainstay.*"}) > 10000
     for: 5m
@@ -61,7 +61,7 @@ groups:
     annotations:
       summary: A node is over 10,000 log entries behind
       description: '{{ $labels.peer }} is {{ $value | humanize }} log entries behind the leader.'
-      runbook_url: node/docs/runbook.md#mainstaynodelags
+      runbook_url: node/docs/operate/runbook.md#mainstaynodelags
   - alert: MainstayNodeDiverged
     expr: mainstay_consistency_diverged{job=~"mainstay.*"} == 1
     labels:
@@ -69,7 +69,7 @@ groups:
     annotations:
       summary: A node's state differs from the majority's
       description: '{{ or $labels.pod $labels.instance }} is out of service until it is replaced.'
-      runbook_url: node/docs/runbook.md#mainstaynodediverged
+      runbook_url: node/docs/operate/runbook.md#mainstaynodediverged
   - alert: MainstayStatesConflict
     expr: max by (job, namespace, service) (mainstay_consistency_conflict{job=~"mainstay.*"}) == 1
     labels:
@@ -77,7 +77,7 @@ groups:
     annotations:
       summary: The states of the nodes differ, and no majority agrees
       description: Clients may see different data on each node.
-      runbook_url: node/docs/runbook.md#mainstaystatesconflict
+      runbook_url: node/docs/operate/runbook.md#mainstaystatesconflict
   - alert: MainstayDrainStuck
     expr: mainstay_draining{job=~"mainstay.*"} == 1
     for: 30m
@@ -86,7 +86,7 @@ groups:
     annotations:
       summary: A node stays drained
       description: '{{ or $labels.pod $labels.instance }} has accepted no clients for 30 minutes because it is draining or drained.'
-      runbook_url: node/docs/runbook.md#mainstaydrainstuck
+      runbook_url: node/docs/operate/runbook.md#mainstaydrainstuck
   - alert: MainstayVersionsDiffer
     expr: count by (job, namespace, service) (count by (job, namespace, service, version) (mainstay_build_info{job=~"mainstay.*"})) > 1
     for: 1h
@@ -95,7 +95,7 @@ groups:
     annotations:
       summary: An upgrade is unfinished
       description: The nodes run {{ $value }} different versions.
-      runbook_url: node/docs/runbook.md#mainstayversionsdiffer
+      runbook_url: node/docs/operate/runbook.md#mainstayversionsdiffer
 - name: mainstay-resources
   rules:
   - alert: MainstayDiskNearlyFull
@@ -106,7 +106,7 @@ groups:
     annotations:
       summary: Free disk space is below 1.5 times what a node needs
       description: '{{ or $labels.pod $labels.instance }} has {{ $value | humanize1024 }}B free.'
-      runbook_url: node/docs/runbook.md#mainstaydisknearlyfull
+      runbook_url: node/docs/operate/runbook.md#mainstaydisknearlyfull
   - alert: MainstayStoresNothingMore
     expr: max by (job, namespace, service) (mainstay_disks_full{job=~"mainstay.*"}) == 1
     labels:
@@ -114,7 +114,7 @@ groups:
     annotations:
       summary: The cluster refuses writes for lack of disk space
       description: New retained messages, queued messages, sessions and resources are refused.
-      runbook_url: node/docs/runbook.md#mainstaystoresnothingmore
+      runbook_url: node/docs/operate/runbook.md#mainstaystoresnothingmore
   - alert: MainstayFsyncSlow
     expr: histogram_quantile(0.99, rate(mainstay_wal_fsync_duration_seconds_bucket{job=~"mainstay.*"}[5m])) > 0.5
     for: 10m
@@ -123,7 +123,7 @@ groups:
     annotations:
       summary: The 99th percentile of fsync is above 0.5 s
       description: On {{ or $labels.pod $labels.instance }} it is {{ $value | humanizeDuration }}.
-      runbook_url: node/docs/runbook.md#mainstayfsyncslow
+      runbook_url: node/docs/operate/runbook.md#mainstayfsyncslow
   - alert: MainstayMemoryNearlyFull
     expr: mainstay_memory_needed_bytes{job=~"mainstay.*"} / (mainstay_memory_limit_bytes{job=~"mainstay.*"} > 0) > 0.8
     for: 5m
@@ -132,7 +132,7 @@ groups:
     annotations:
       summary: A node needs over 80% of its memory limit
       description: '{{ or $labels.pod $labels.instance }} needs {{ $value | humanizePercentage }} of its limit.'
-      runbook_url: node/docs/runbook.md#mainstaymemorynearlyfull
+      runbook_url: node/docs/operate/runbook.md#mainstaymemorynearlyfull
   - alert: MainstayMemoryFull
     expr: max by (job, namespace, service) (mainstay_memory_full{job=~"mainstay.*"}) == 1
     labels:
@@ -140,7 +140,7 @@ groups:
     annotations:
       summary: The cluster refuses writes for lack of memory
       description: A node's memory limit is too low for the state to grow.
-      runbook_url: node/docs/runbook.md#mainstaymemoryfull
+      runbook_url: node/docs/operate/runbook.md#mainstaymemoryfull
   - alert: MainstayCertificateEnds
     expr: mainstay_tls_certificate_not_after_timestamp_seconds{job=~"mainstay.*"} - time() < 14 * 86400
     labels:
@@ -148,7 +148,7 @@ groups:
     annotations:
       summary: A certificate expires within 14 days
       description: The {{ $labels.listener }} certificate of {{ or $labels.pod $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.
-      runbook_url: node/docs/runbook.md#mainstaycertificateends
+      runbook_url: node/docs/operate/runbook.md#mainstaycertificateends
   - alert: MainstayCertificateUnusable
     expr: sum without (result) (increase(mainstay_tls_certificate_reloads_total{job=~"mainstay.*", result="failed"}[15m])) > 0
     labels:
@@ -156,7 +156,7 @@ groups:
     annotations:
       summary: A new certificate cannot be loaded
       description: '{{ or $labels.pod $labels.instance }} could not reload its {{ $labels.listener }} certificate, and kept the old one.'
-      runbook_url: node/docs/runbook.md#mainstaycertificateunusable
+      runbook_url: node/docs/operate/runbook.md#mainstaycertificateunusable
   - alert: MainstayClocksDiffer
     expr: mainstay_clock_difference_seconds{job=~"mainstay.*"} > 0.5
     for: 5m
@@ -165,7 +165,7 @@ groups:
     annotations:
       summary: A node's clock is over 0.5 s from the leader's
       description: The clocks of {{ or $labels.pod $labels.instance }} and the leader differ by {{ $value | humanizeDuration }}.
-      runbook_url: node/docs/runbook.md#mainstayclocksdiffer
+      runbook_url: node/docs/operate/runbook.md#mainstayclocksdiffer
 - name: mainstay-clients
   rules:
   - alert: MainstayConnectionsNearLimit
@@ -178,7 +178,7 @@ groups:
     annotations:
       summary: A node uses over 80% of its connections or open files
       description: '{{ or $labels.pod $labels.instance }} is at {{ $value | humanizePercentage }} of its limit.'
-      runbook_url: node/docs/runbook.md#mainstayconnectionsnearlimit
+      runbook_url: node/docs/operate/runbook.md#mainstayconnectionsnearlimit
   - alert: MainstayAuthFailures
     expr: |-
       (sum by (job, namespace, service, method) (rate(mainstay_authentications_total{job=~"mainstay.*", result!="ok"}[5m])) > 1)
@@ -189,7 +189,7 @@ groups:
     annotations:
       summary: Over 20% of logins fail, and more than one per second
       description: '{{ $value | humanizePercentage }} of the logins with the method {{ $labels.method }} fail.'
-      runbook_url: node/docs/runbook.md#mainstayauthfailures
+      runbook_url: node/docs/operate/runbook.md#mainstayauthfailures
   - alert: MainstayPublishSlow
     expr: histogram_quantile(0.99, rate(mainstay_publish_ack_duration_seconds_bucket{job=~"mainstay.*"}[5m])) > 1
     for: 10m
@@ -198,7 +198,7 @@ groups:
     annotations:
       summary: The 99th percentile from PUBLISH to PUBACK is above 1 s
       description: On {{ or $labels.pod $labels.instance }} it is {{ $value | humanizeDuration }}.
-      runbook_url: node/docs/runbook.md#mainstaypublishslow
+      runbook_url: node/docs/operate/runbook.md#mainstaypublishslow
   - alert: MainstayQueuesOverflow
     expr: sum by (job, namespace, service) (rate(mainstay_messages_dropped_total{job=~"mainstay.*", reason="queue_full"}[5m])) > 0
     for: 5m
@@ -207,7 +207,7 @@ groups:
     annotations:
       summary: Full session queues drop messages
       description: Queues of persistent sessions drop {{ printf "%.2f" $value }} messages per second.
-      runbook_url: node/docs/runbook.md#mainstayqueuesoverflow
+      runbook_url: node/docs/operate/runbook.md#mainstayqueuesoverflow
   - alert: MainstayGroupLags
     expr: max by (job, namespace, service) (mainstay_group_backlog_age_seconds{job=~"mainstay.*"}) > 900
     for: 5m
@@ -216,7 +216,7 @@ groups:
     annotations:
       summary: A shared subscription is over 15 minutes behind
       description: The slowest group is {{ $value | humanizeDuration }} behind.
-      runbook_url: node/docs/runbook.md#mainstaygrouplags
+      runbook_url: node/docs/operate/runbook.md#mainstaygrouplags
   - alert: MainstayGroupStalled
     expr: max by (job, namespace, service, cause) (mainstay_stalled_groups{job=~"mainstay.*"}) > 0
     labels:
@@ -224,7 +224,7 @@ groups:
     annotations:
       summary: A shared subscription has a backlog and makes no progress
       description: '{{ $value }} groups are stalled, with the cause {{ $labels.cause }}.'
-      runbook_url: node/docs/runbook.md#mainstaygroupstalled
+      runbook_url: node/docs/operate/runbook.md#mainstaygroupstalled
   - alert: MainstayIntegrationStalled
     expr: max by (job, namespace, service, cause) (mainstay_stalled_integrations{job=~"mainstay.*"}) > 0
     labels:
@@ -232,7 +232,7 @@ groups:
     annotations:
       summary: An integration makes no progress
       description: '{{ $value }} integrations are stalled, with the cause {{ $labels.cause }}.'
-      runbook_url: node/docs/runbook.md#mainstayintegrationstalled
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationstalled
   - alert: MainstaySpoolsOverflow
     expr: sum by (job, namespace, service) (increase(mainstay_messages_dropped_total{job=~"mainstay.*", reason="spool_full"}[15m])) > 0
     labels:
@@ -240,7 +240,7 @@ groups:
     annotations:
       summary: A full spool dropped messages
       description: Groups or integrations lost about {{ printf "%.0f" $value }} messages in 15 minutes.
-      runbook_url: node/docs/runbook.md#mainstayspoolsoverflow
+      runbook_url: node/docs/operate/runbook.md#mainstayspoolsoverflow
   - alert: MainstaySpoolFileMissing
     expr: mainstay_spool_chunks_missing{job=~"mainstay.*"} > 0
     for: 5m
@@ -249,7 +249,7 @@ groups:
     annotations:
       summary: A spool file is missing or damaged, and no peer supplies it
       description: '{{ or $labels.pod $labels.instance }} lacks {{ $value }} spool files. Delivery stops at the first one.'
-      runbook_url: node/docs/runbook.md#mainstayspoolfilemissing
+      runbook_url: node/docs/operate/runbook.md#mainstayspoolfilemissing
 - name: mainstay-integrations
   rules:
   - alert: MainstayIntegrationFails
@@ -260,7 +260,7 @@ groups:
     annotations:
       summary: The target of an integration fails
       description: The target of {{ $labels.name }} ({{ $labels.integration }}) is unreachable or returns errors.
-      runbook_url: node/docs/runbook.md#mainstayintegrationfails
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationfails
   - alert: MainstayIntegrationLags
     expr: |-
       max by (job, namespace, service, integration, name, resource) (mainstay_integration_backlog_age_seconds{job=~"mainstay.*"}) > 900
@@ -271,7 +271,7 @@ groups:
     annotations:
       summary: An integration that is not paused is over 15 minutes behind
       description: '{{ $labels.name }} ({{ $labels.integration }}) is {{ $value | humanizeDuration }} behind.'
-      runbook_url: node/docs/runbook.md#mainstayintegrationlags
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationlags
   - alert: MainstayIntegrationBacklogNearlyFull
     expr: max by (job, namespace, service, integration, name, resource) (mainstay_integration_backlog_bytes{job=~"mainstay.*"} / mainstay_integration_backlog_limit_bytes{job=~"mainstay.*"}) > 0.8
     for: 1m
@@ -280,7 +280,7 @@ groups:
     annotations:
       summary: The backlog of an integration is over 80% full
       description: The backlog of {{ $labels.name }} ({{ $labels.integration }}) is at {{ $value | humanizePercentage }} of its limit.
-      runbook_url: node/docs/runbook.md#mainstayintegrationbacklognearlyfull
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationbacklognearlyfull
   - alert: MainstayIntegrationDrops
     expr: increase((max by (job, namespace, service, integration, name, resource) (mainstay_integration_dropped_total{job=~"mainstay.*"}))[15m:1m]) > 0
     labels:
@@ -288,7 +288,7 @@ groups:
     annotations:
       summary: An integration dropped messages
       description: '{{ $labels.name }} ({{ $labels.integration }}) lost about {{ printf "%.0f" $value }} messages in 15 minutes.'
-      runbook_url: node/docs/runbook.md#mainstayintegrationdrops
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationdrops
   - alert: MainstayIntegrationHasDeadLetters
     expr: max by (job, namespace, service, integration, name, resource) (mainstay_integration_dead_letters{job=~"mainstay.*"}) > 0
     labels:
@@ -296,4 +296,4 @@ groups:
     annotations:
       summary: An integration has dead letters
       description: '{{ $labels.name }} ({{ $labels.integration }}) has {{ $value }} dead letters.'
-      runbook_url: node/docs/runbook.md#mainstayintegrationhasdeadletters
+      runbook_url: node/docs/operate/runbook.md#mainstayintegrationhasdeadletters

@@ -438,7 +438,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 */}}
 {{- define "mainstay.checkUpgrade" -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "mainstay.fullname" .) -}}
-{{- $advice := "Kubernetes does not change it in an existing StatefulSet. Set it back, or recreate the StatefulSet as described in node/docs/kubernetes.md#expand-volumes" -}}
+{{- $advice := "Kubernetes does not change it in an existing StatefulSet. Set it back, or recreate the StatefulSet as described in node/docs/install/kubernetes.md#expand-volumes" -}}
 {{- $selector := include "mainstay.selectorLabels" $ | fromYaml -}}
 {{- if ne (toJson $selector) (dig "spec" "selector" "matchLabels" dict . | toJson) -}}
 {{- fail (printf "nameOverride is another one than at the install (the pods have the labels %s): set it back" (dig "spec" "selector" "matchLabels" dict . | toJson)) -}}
@@ -456,7 +456,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- fail (printf "replicaCount is %d, and there are %d pods that do not all run this release yet: upgrade with %d first, and change the number when that is done" $wanted $had $had) -}}
 {{- end -}}
 {{- if and (not $canLeave) (lt $wanted (sub $had 1 | int)) -}}
-{{- fail (printf "replicaCount is %d, and there are %d pods that run without scaling.enabled: enable it first, and change the number when all are updated; or lower it by one at a time, and remove each node as described in node/docs/kubernetes.md#scaling" $wanted $had) -}}
+{{- fail (printf "replicaCount is %d, and there are %d pods that run without scaling.enabled: enable it first, and change the number when all are updated; or lower it by one at a time, and remove each node as described in node/docs/install/kubernetes.md#scaling" $wanted $had) -}}
 {{- end -}}
 {{- if and (not $canLeave) (eq $wanted 1) -}}
 {{- $config := lookup "v1" "ConfigMap" $.Release.Namespace (default (include "mainstay.fullname" $) $.Values.existingConfigMap) -}}

@@ -47,7 +47,7 @@ pub const LINK_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 pub const FRAME_BYTES: usize = 256 * 1024;
 
 // What follows, up to `TOPIC_BYTES`, decides what the replicated state becomes: every node must have the same value, so a
-// change needs a new feature level. See node/docs/adding-features.md#a-limit-that-apply-checks.
+// change needs a new feature level. See node/docs/develop/adding-features.md#a-limit-that-apply-checks.
 
 /// Passwords of one principal. Never lower this or the next three: snapshots are read through the same checks. A lower limit is
 /// a new constant, checked in `apply/catalog.rs`: `edit`.

@@ -166,7 +166,7 @@ impl ClockEstimate {
     }
 }
 
-/// The times after which nodes ask again, stop serving, or are ended. `node/docs/architecture.md` shows them in order.
+/// The times after which nodes ask again, stop serving, or are ended. `node/docs/develop/architecture.md` shows them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Between two renewals of a node's lease.

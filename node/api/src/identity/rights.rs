@@ -2,7 +2,7 @@
 //!
 //! Methods are not listed here: each passes its action when it looks for a resource
 //! (`ApiContext::find` in `api/context/api_context.rs`). `api/tests/roles.rs` writes the table of methods and roles
-//! into `node/docs/tokens-and-roles.md`.
+//! into `node/docs/operate/tokens-and-roles.md`.
 
 use mainstay_core::{
     ids::FolderId,

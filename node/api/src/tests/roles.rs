@@ -1,4 +1,4 @@
-//! What each role may do, tried with every method of the API. `node/docs/tokens-and-roles.md` has the result as a table.
+//! What each role may do, tried with every method of the API. `node/docs/operate/tokens-and-roles.md` has the result as a table.
 //!
 //! What a token does not reach must look as if it did not exist: the answer for a foreign ID is that for an unknown one.
 
@@ -356,7 +356,7 @@ async fn the_manual_has_what_each_role_may_do() {
             .or_default()
             .push(method.name.clone());
     }
-    compare("tokens-and-roles.md", |page| {
+    compare("operate/tokens-and-roles.md", |page| {
         let (before, rest) = page
             .split_once("| service | methods |")
             .expect("the table of roles");

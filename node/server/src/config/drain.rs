@@ -15,7 +15,7 @@ const MAX_REFERENCE_BYTES: usize = 1_024;
 #[serde(deny_unknown_fields, default)]
 pub struct Drain {
     /// How long a node that is shutting down keeps accepting clients after `/readyz` starts to fail. Set it to the time that the
-    /// [load balancer](load-balancer.md) needs to detect the failure. Default: 3.
+    /// [load balancer](../install/load-balancer.md) needs to detect the failure. Default: 3.
     #[schemars(range(max = LONGEST_DELAY))]
     pub delay_seconds: u64,
     /// Connections closed per second during a drain; 0 closes all of them within 3 s. Default: 0.

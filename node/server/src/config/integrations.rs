@@ -9,7 +9,7 @@ use crate::config::Network;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Integrations {
-    /// Private and loopback networks that tenants may name as the target of an [integration](integrations.md), such as
+    /// Private and loopback networks that tenants may name as the target of an [integration](../integrate/integrations.md), such as
     /// `["10.20.0.0/16"]`. An admin of all folders needs no entry. Link-local and metadata addresses are always refused. Set
     /// the same on all nodes. Default: none.
     #[schemars(with = "Vec<String>")]

@@ -1,4 +1,4 @@
-//! The tables of keys in `node/docs/configuration.md`: they are made from the comments and defaults of the model.
+//! The tables of keys in `node/docs/reference/configuration.md`: they are made from the comments and defaults of the model.
 //!
 //! `MAINSTAY_WRITE=1 cargo test -p mainstay --lib config::manual` renews them, and the schema from which editors and the chart know the keys.
 
@@ -213,7 +213,7 @@ fn expected(page: &str) -> String {
 
 #[test]
 fn the_manual_has_every_key_as_the_model_has_it() {
-    compare("configuration.md", expected);
+    compare("reference/configuration.md", expected);
 }
 
 #[test]

@@ -141,7 +141,7 @@ pub struct Listener {
     /// accepted too. Default: /mqtt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Whether to accept a PROXY protocol header (version 1 or 2) from a [load balancer](load-balancer.md). `"optional"`:
+    /// Whether to accept a PROXY protocol header (version 1 or 2) from a [load balancer](../install/load-balancer.md). `"optional"`:
     /// connections from `trusted_networks` may send one. `"required"`: connections without one, or from other networks, are
     /// closed. Default: off.
     #[serde(default)]
@@ -152,7 +152,7 @@ pub struct Listener {
     #[schemars(with = "Vec<String>")]
     pub trusted_networks: Vec<Network>,
     /// Trust the unique ID (TLV type 5) of a PROXY version 2 header as the SHA-256 fingerprint of the client certificate:
-    /// hexadecimal, or empty if the client has none. For a proxy that terminates [legacy TLS](legacy-tls.md). Any host in
+    /// hexadecimal, or empty if the client has none. For a proxy that terminates [legacy TLS](../migrate/legacy-tls.md). Any host in
     /// `trusted_networks` can then authenticate as the owner of any certificate. Default: false.
     #[serde(default)]
     pub proxy_client_certificates: bool,
@@ -290,18 +290,18 @@ pub struct Cluster {
     #[serde(default = "default_forget_after")]
     pub forget_after_seconds: u64,
     /// CA of the peer certificates (PEM). The file holds several CAs during a
-    /// [rotation](tls-and-rotation.md#certificate-rotation).
+    /// [rotation](../operate/tls-and-rotation.md#certificate-rotation).
     pub ca_file: PathBuf,
     /// Peer certificate of this node (PEM). It must be valid for `node.name`.
     pub certificate_file: PathBuf,
     /// Private key of the certificate (PEM).
     pub key_file: PathBuf,
     /// Treat a refused connection to another node as proof that its process has exited, which speeds up
-    /// [failover](high-availability.md#failover). Enable it only if there is no proxy or load balancer between the nodes. Always
+    /// [failover](../operate/high-availability.md#failover). Enable it only if there is no proxy or load balancer between the nodes. Always
     /// enabled on loopback. Default: false.
     #[serde(default)]
     pub trust_refused: bool,
-    /// How the [feature level](rolling-upgrade.md#feature-level) is raised after a rolling upgrade: `"auto"` once all nodes run
+    /// How the [feature level](../operate/rolling-upgrade.md#feature-level) is raised after a rolling upgrade: `"auto"` once all nodes run
     /// the new release, or `"manual"` by `mainstay cluster finalize`. Until then nodes can be rolled back. One node set to
     /// `"manual"` holds the level for the whole cluster. Default: auto.
     #[serde(default)]
@@ -342,7 +342,7 @@ pub struct Timing {
     /// How long a node may be unreachable before the leader declares it down, at least 1.5 times `timing.fence_after_ms`.
     /// Default: 4,500.
     pub down_after_ms: u64,
-    /// Multiplies the times in this section and Raft's heartbeat and election timeouts, for [slow networks](slow-networks.md) and
+    /// Multiplies the times in this section and Raft's heartbeat and election timeouts, for [slow networks](../operate/slow-networks.md) and
     /// disks. Failover takes longer by the same factor. Use the same value on all nodes. Default: 1.
     #[schemars(range(min = 1, max = MAX_TIMING_SCALE))]
     pub scale: u32,
@@ -405,7 +405,7 @@ pub struct Limits {
     /// Rate limit on the payload bytes published in one space on this node; 0 means no limit. Default: 0.
     #[schemars(range(max = MAX_RATE))]
     pub space_bytes_per_second: u64,
-    /// Time without a connection after which a [persistent session](persistent-sessions.md) expires. Default: 604,800, a week.
+    /// Time without a connection after which a [persistent session](../use/persistent-sessions.md) expires. Default: 604,800, a week.
     #[schemars(range(min = 60, max = 315_360_000))]
     pub session_expiry_seconds: u32,
     /// Maximum messages in the queue of one persistent session. A change also applies to existing sessions. Default: 100,000.
@@ -424,7 +424,7 @@ pub struct Limits {
     pub device_sessions: u32,
     /// Maximum total size of the queues in one space, at least `limits.session_queue_bytes`. Default: 1,073,741,824.
     pub space_queue_bytes: u64,
-    /// Maximum size of the [spool](spool.md#limits) that holds the backlog of one shared subscription group. A full spool drops
+    /// Maximum size of the [spool](../operate/spool.md#limits) that holds the backlog of one shared subscription group. A full spool drops
     /// its oldest messages, or holds publishers. The largest value among the nodes applies. Default: 1,073,741,824.
     #[schemars(range(min = LEAST_SPOOL))]
     pub spool_bytes: u64,
@@ -451,11 +451,11 @@ pub struct Limits {
     /// Maximum subscriptions per client. Further ones get the SUBACK return code 0x80; existing ones stay. Default: 1,000.
     #[schemars(range(min = 1, max = MAX_SUBSCRIPTIONS))]
     pub session_subscriptions: usize,
-    /// Maximum data buffered on this node for [slow consumers](slow-consumers.md). Above it, the client that has been stalled
+    /// Maximum data buffered on this node for [slow consumers](../use/slow-consumers.md). Above it, the client that has been stalled
     /// longest is disconnected. Default: 268,435,456.
     #[schemars(range(min = LEAST_UNREAD))]
     pub unread_bytes: usize,
-    /// [Disk space](disk-space.md) to keep free in the data directory, in addition to space for the next snapshot; capped at a
+    /// [Disk space](../operate/disk-space.md) to keep free in the data directory, in addition to space for the next snapshot; capped at a
     /// quarter of the disk. Below it, writes that grow the stored state are refused. The larger of this and
     /// `limits.min_free_disk_percent` applies. Default: 134,217,728.
     #[schemars(range(min = 16 * 1024 * 1024))]

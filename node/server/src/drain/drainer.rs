@@ -23,7 +23,7 @@ use crate::{
     runtime::tasks::clock,
 };
 
-/// Unless a rate is given, all clients are closed within this. `node/docs/drain-and-restart.md` and the comment of `drain.rate`
+/// Unless a rate is given, all clients are closed within this. `node/docs/operate/drain-and-restart.md` and the comment of `drain.rate`
 /// have it too.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
 /// Unless a rate is given, so many are closed per second at least: fewer are no storm for the other nodes.

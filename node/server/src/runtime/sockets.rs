@@ -1,7 +1,7 @@
 //! Opens the listening sockets of all listeners by one rule, and sets the options of every accepted socket: when a peer that is
 //! gone without a word is noticed.
 //!
-//! `node/docs/process.md` and `node/docs/mqtt.md` state the times that follow from these options.
+//! `node/docs/operate/process.md` and `node/docs/use/mqtt.md` state the times that follow from these options.
 
 use std::{
     io,
@@ -193,8 +193,8 @@ mod tests {
         let idle = (KEEPALIVE_IDLE + KEEPALIVE_INTERVAL).as_secs();
         let sending = USER_TIMEOUT.as_secs();
         for text in [
-            include_str!("../../docs/mqtt.md"),
-            include_str!("../../docs/process.md"),
+            include_str!("../../docs/use/mqtt.md"),
+            include_str!("../../docs/operate/process.md"),
         ] {
             assert!(text.contains(&format!("{idle} s after its last packet")));
             assert!(text.contains(&format!("{sending} s after something was sent to it")));

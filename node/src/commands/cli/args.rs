@@ -680,6 +680,6 @@ mod tests {
         let end = SEED_HELP.find("\n\nfolder  ").unwrap();
         let example = &SEED_HELP[start..end];
         assert_eq!(SeedFile::parse(example).unwrap().broker.len(), 1);
-        assert!(include_str!("../../../docs/seed-file.md").contains(example));
+        assert!(include_str!("../../../docs/use/seed-file.md").contains(example));
     }
 }

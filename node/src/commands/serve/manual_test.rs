@@ -1,4 +1,4 @@
-//! The table in `node/docs/metrics.md`: it is made from the descriptions of the metrics, and from the labels with which they
+//! The table in `node/docs/reference/metrics.md`: it is made from the descriptions of the metrics, and from the labels with which they
 //! are recorded.
 //!
 //! `MAINSTAY_WRITE=1 cargo test -p mainstay --lib manual` renews it.
@@ -150,7 +150,7 @@ fn rows() -> String {
 
 #[test]
 fn the_manual_has_every_metric_as_it_is_described() {
-    compare("metrics.md", |page| {
+    compare("reference/metrics.md", |page| {
         let head = "| --- | --- | --- | --- |\n";
         let (text, _) = page.split_once(head).expect("the table is last");
         format!("{text}{head}{}", rows())

@@ -35,7 +35,7 @@ use crate::{
 };
 
 // SIGTERM promises an end within 10 s with the default settings of `[drain]`: these are the longest times of the stages
-// behind them. `node/docs/drain-and-restart.md` has their sum.
+// behind them. `node/docs/operate/drain-and-restart.md` has their sum.
 const LEADERSHIP: Duration = Duration::from_secs(1);
 /// Leadership, last answers to clients, and the node's own end: until so long after the signal, or as long as follows.
 const OWN_END_BY: Duration = Duration::from_secs(8);

@@ -182,7 +182,7 @@ fn a_table_name_is_quoted_or_refused() {
 fn the_manual_shows_the_definition_of_the_table() {
     let page = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../docs/postgresql.md"
+        "/../docs/integrate/postgresql.md"
     ));
     assert!(page.unwrap().contains(table::COLUMNS));
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 // Apply decides by these two, and snapshots are read through the same checks. So a change needs a new feature level, see
-// node/docs/adding-features.md#a-limit-that-apply-checks.
+// node/docs/develop/adding-features.md#a-limit-that-apply-checks.
 
 /// Tokens of the cluster: each client of the API holds one or two at a time.
 const MAX_TOKENS: usize = 100_000;

@@ -17,7 +17,7 @@ use crate::runtime::cgroup::{MemoryCgroup, MemoryUse};
 const RESERVE_SHARE: u64 = 8;
 const MAX_RESERVE: u64 = 1 << 30;
 
-// Memory per item, without topics and payloads. `node/docs/memory-limit.md` lists them.
+// Memory per item, without topics and payloads. `node/docs/operate/memory-limit.md` lists them.
 const RESOURCE_BYTES: u64 = 3_000;
 const SESSION_BYTES: u64 = 2_000;
 const RETAINED_BYTES: u64 = 300;

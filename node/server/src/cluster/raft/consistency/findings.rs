@@ -122,7 +122,7 @@ impl Findings {
             format!(
                 "the states of {} differ and no majority of the voters agrees, so finalization and new members are blocked; \
                  start or upgrade the voters that are unchecked, or follow \"Repair a forked cluster\" in \
-                 node/docs/consistency.md",
+                 node/docs/operate/consistency.md",
                 names.join(", ")
             )
         })

@@ -1,7 +1,7 @@
 //! Problems of the membership that an operator should fix, in words for `cluster status` and the log.
 //!
 //! Each node reports what it sees in its probe responses. The leader repeats the reports of the others, so that a node also
-//! shows those of a member that it cannot reach. `node/docs/cluster-warnings.md` explains every warning.
+//! shows those of a member that it cannot reach. `node/docs/reference/cluster-warnings.md` explains every warning.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
