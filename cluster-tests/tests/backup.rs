@@ -483,7 +483,11 @@ fn the_documented_pipelines_fail_and_keep_the_last_backup_while_the_node_is_down
         let (node, mut process) = single_node("backup-manual").await;
         let recipient = shell(&node, "age-keygen -o KEY; age-keygen -y KEY");
         let find = |words| {
-            ManualCommands::find("operate/backup-and-restore.md", "Stream or encrypt a backup", words)
+            ManualCommands::find(
+                "operate/backup-and-restore.md",
+                "Stream or encrypt a backup",
+                words,
+            )
         };
         let encrypt = find("age -r").with("RECIPIENT", recipient.trim());
         let decrypt = find("age -d");

@@ -1,4 +1,4 @@
-//! Lists the console's files for `src/api/console`, which embeds them.
+//! Lists the console's files for `src/console`, which embeds them.
 
 use std::{
     env,
@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const ASSETS: &str = "src/api/console/assets";
+const ASSETS: &str = "src/console/assets";
 
 /// Files with other extensions, such as type declarations, are not embedded.
 const CONTENT_TYPES: [(&str, &str); 7] = [

@@ -1,27 +1,11 @@
-//! The broker: input and output around `mainstay-core`, which decides.
+//! The commands of the `mainstay` program, which assemble a node from `mainstay-server` and `mainstay-api`.
 //!
-//! A module imports only modules that are listed above it, here and inside each group; `cluster-tests/repository/imports`
-//! checks that.
+//! The modules of both crates are re-exported under their released paths.
 
 // Both macros panic when nobody reads what they write.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod config;
-
-pub mod runtime;
-
-pub mod storage;
-
-pub mod cluster;
-
-pub mod mqtt;
-
-pub mod integrations;
-
-pub mod admin;
-
-pub mod drain;
-
-pub mod api;
+pub use mainstay_api as api;
+pub use mainstay_server::{admin, cluster, config, drain, integrations, mqtt, runtime, storage};
 
 pub mod commands;

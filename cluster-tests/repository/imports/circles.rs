@@ -11,7 +11,14 @@ use super::parse::{ModulePath, files, imports, module_of, tree};
 
 #[test]
 fn no_files_import_each_other_in_a_circle() {
-    for folder in ["core/src", "src", "client/src", "files/src"] {
+    for folder in [
+        "core/src",
+        "server/src",
+        "api/src",
+        "src",
+        "client/src",
+        "files/src",
+    ] {
         let root = crate::root().join("node").join(folder);
         let sources = files(&root).into_iter().map(|file| {
             let module = module_of(file.strip_prefix(&root).unwrap());

@@ -15,7 +15,8 @@ fn the_core_imports_downward() {
 
 #[test]
 fn the_node_imports_downward() {
-    check("src");
+    check("server/src");
+    check("api/src");
 }
 
 #[test]

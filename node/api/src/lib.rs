@@ -3,6 +3,11 @@
 //! `mainstay serve` adds the services of an [`ApiContext`] to an [`ApiBuilder`], builds an [`ApiBindings`] and hands it to a
 //! [`Server`].
 
+// Both macros panic when nobody reads what they write.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+use mainstay_server::{cluster, config, drain, mqtt, runtime, storage};
+
 pub mod console;
 
 pub mod transport;

@@ -9,9 +9,9 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
-pub(crate) fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Status {
+pub fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Status {
     let limit = |what: String| Status::failed_precondition(format!("limit reached: {what}"));
     match (conflict, edit) {
         (Conflict::LoginTaken { by }, _) => login_taken(catalog, by),

@@ -22,26 +22,24 @@ use prost::Name;
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use crate::{
-    api::{
-        context::{
-            authenticated_request::AuthenticatedRequest,
-            change_method::ChangeMethod,
-            conflict, consequences,
-            node_services::{ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring},
-            repeated_request::Comparison,
-            resource_kind::ResourceKind,
-            to_proto,
-        },
-        identity::{
-            caller::TokenIdentity,
-            cluster_state::ClusterState,
-            passwords::{Hasher, check_password},
-            rights::Action,
-        },
-        transport::call::Origin,
-    },
     cluster::monitoring::{QueueTimes, TokenUses},
+    context::{
+        authenticated_request::AuthenticatedRequest,
+        change_method::ChangeMethod,
+        conflict, consequences,
+        node_services::{ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring},
+        repeated_request::Comparison,
+        resource_kind::ResourceKind,
+        to_proto,
+    },
+    identity::{
+        caller::TokenIdentity,
+        cluster_state::ClusterState,
+        passwords::{Hasher, check_password},
+        rights::Action,
+    },
     runtime::random,
+    transport::call::Origin,
 };
 
 /// How often an update is tried anew when others change the same resource at once.
@@ -369,6 +367,6 @@ fn behind_others(state: &Replica, resource: ResourceId, now: WallTime) -> WallTi
     }
 }
 
-pub(crate) fn new_id() -> Result<ResourceId, Status> {
+pub fn new_id() -> Result<ResourceId, Status> {
     random::resource_id().map_err(|error: io::Error| Status::internal(error.to_string()))
 }

@@ -9,7 +9,7 @@ use mainstay_core::ids::{FolderId, ResourceId};
 use tonic::Code;
 use tracing::{Value, field};
 
-use crate::{api::identity::caller::Subject, runtime::logging};
+use crate::{identity::caller::Subject, runtime::logging};
 
 /// What the service's own events begin with.
 const PREFIX: &str = "yandex.cloud.audit";
@@ -68,7 +68,7 @@ pub(crate) fn token(event: &str, subject: Subject, of: &str, request: &str, code
 }
 
 /// A call that concerns no folder. `event` is `mainstay.DrainNode` and the like, and `of` what it affects.
-pub(crate) fn cluster(event: &str, subject: Subject, of: &str, request: &str, code: Code) {
+pub fn cluster(event: &str, subject: Subject, of: &str, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };
@@ -101,7 +101,7 @@ pub(crate) fn log_level(subject: Subject, node: &str, filter: &str, request: &st
 }
 
 /// Somebody asked for the state of the whole cluster. `request` is the ID of the request.
-pub(crate) fn backup(subject: Subject, request: &str, code: Code) {
+pub fn backup(subject: Subject, request: &str, code: Code) {
     let Some(left_out) = left_out(code) else {
         return;
     };

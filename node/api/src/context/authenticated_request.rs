@@ -13,7 +13,7 @@ use mainstay_proto::WARNING_HEADER;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 
-use crate::api::{
+use crate::{
     context::{
         audit,
         change_method::ChangeMethod,

@@ -91,7 +91,7 @@ mod tests {
     use prost_reflect::Kind;
 
     use super::*;
-    use crate::api::transport::descriptors::Descriptors;
+    use crate::transport::descriptors::Descriptors;
 
     #[test]
     fn a_method_is_described_by_its_name() {

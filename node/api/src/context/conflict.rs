@@ -16,7 +16,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{access_conflict, to_proto::quoted},
     identity::caller::TokenIdentity,
 };

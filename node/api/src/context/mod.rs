@@ -2,8 +2,8 @@
 //! all of them use. It imports no service.
 
 pub(crate) mod access_conflict;
-pub(crate) mod api_context;
-pub(crate) mod audit;
+pub mod api_context;
+pub mod audit;
 pub(crate) mod authenticated_request;
 pub(crate) mod change_method;
 pub(crate) mod conflict;

@@ -19,6 +19,7 @@ use mainstay_proto::{
     mainstay::v1::{ListLogRequest, ListLogResponse},
     yandex::cloud::iot::devices::v1::DeviceMonitoringData,
 };
+use mainstay_server::integrations::Forwarding;
 use tonic::Status;
 
 use crate::cluster::monitoring::{
@@ -78,6 +79,17 @@ pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
 
     /// Sends one sample. Both texts describe the response, without secrets.
     async fn test(&self, integration: Arc<Integration>) -> Result<String, String>;
+}
+
+#[tonic::async_trait]
+impl IntegrationTargets for Forwarding {
+    fn policy(&self, is_trusted: bool) -> AddressPolicy {
+        Forwarding::policy(self, is_trusted)
+    }
+
+    async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
+        Forwarding::test(self, integration).await
+    }
 }
 
 /// Reads connection logs from all nodes.

@@ -11,7 +11,7 @@ use prost::Message;
 use prost_types::Any;
 use tonic::Status;
 
-use crate::api::context::change_method::part_of;
+use crate::context::change_method::part_of;
 
 /// The request beside the one that was done.
 pub(crate) enum Comparison<'a> {

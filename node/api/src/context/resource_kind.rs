@@ -8,7 +8,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResourceKind {

@@ -9,7 +9,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
 /// The field `topic`.
 pub(crate) fn topic(catalog: &Catalog, space: SpaceId, text: &str) -> Result<TopicName, Status> {

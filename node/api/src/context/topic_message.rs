@@ -9,7 +9,7 @@ use mainstay_core::protocol::{
 };
 use mainstay_proto::mainstay::v1::{TopicMessage, topic_message::UserProperty};
 
-use crate::api::identity::rights::Action;
+use crate::identity::rights::Action;
 
 /// Of the payload in a list or tail, and of its properties. Most telemetry fits, and a page holds hundreds of messages.
 pub(crate) const PREVIEW_BYTES: usize = 4 * 1024;

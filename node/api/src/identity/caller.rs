@@ -14,12 +14,12 @@ use mainstay_core::{
 use tonic::{Status, metadata::MetadataMap};
 
 use crate::{
-    api::identity::{
+    cluster::monitoring::TokenUses,
+    identity::{
         cluster_state::ClusterState,
         rights::{self, Action},
         tokens,
     },
-    cluster::monitoring::TokenUses,
 };
 
 /// The owner of a valid token, or a caller on the local socket.
@@ -32,7 +32,7 @@ pub(crate) struct TokenIdentity {
 
 /// The caller, as the audit log and operations name it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// The token that all others of this caller come from, or its service account. It stays the same when the client
     /// gets a new token.
     Id(ResourceId),

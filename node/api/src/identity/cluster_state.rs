@@ -13,7 +13,6 @@ use mainstay_core::{
     time::{ClusterTime, WallTime},
 };
 use tokio::time::sleep;
-use tonic::Status;
 
 use crate::{
     cluster::control::{Handle, Unavailable},
@@ -109,15 +108,5 @@ impl ClusterState for Handle {
 
     async fn wait_for_all_nodes(&self) -> Result<(), Unavailable> {
         Handle::wait_for_all_nodes(self, self.state().applied()).await
-    }
-}
-
-impl From<Unavailable> for Status {
-    fn from(error: Unavailable) -> Self {
-        let message = error.to_string();
-        match error {
-            Unavailable::NoQuorum => Self::unavailable(message),
-            Unavailable::DisksFull => Self::resource_exhausted(message),
-        }
     }
 }

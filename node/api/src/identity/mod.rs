@@ -2,9 +2,9 @@
 //!
 //! Reads the cluster's state through [`cluster_state::ClusterState`], and knows nothing of single services.
 
-pub(crate) mod caller;
+pub mod caller;
 pub(crate) mod cluster_state;
 pub(crate) mod jwt;
-pub(crate) mod passwords;
+pub mod passwords;
 pub(crate) mod rights;
 pub mod tokens;

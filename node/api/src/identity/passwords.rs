@@ -47,7 +47,7 @@ pub fn check_password(password: &str) -> Result<(), WeakPassword> {
 }
 
 /// Checks a password that clients may already have, so that its strength cannot be a condition.
-pub(crate) fn check_existing_password(password: &[u8]) -> Result<(), String> {
+pub fn check_existing_password(password: &[u8]) -> Result<(), String> {
     use password_hash::Error::{Malformed, Unsupported};
     // The most that a CONNECT packet holds.
     let max = usize::from(u16::MAX);
@@ -67,13 +67,19 @@ pub(crate) fn check_existing_password(password: &[u8]) -> Result<(), String> {
 
 /// Hashes new passwords, as many at once as there are cores; a clone shares the bound.
 #[derive(Clone, Debug)]
-pub(crate) struct Hasher {
+pub struct Hasher {
     permits: Arc<Semaphore>,
     cores: usize,
 }
 
+impl Default for Hasher {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Hasher {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         Self {
             permits: Arc::new(Semaphore::new(cores)),
@@ -81,12 +87,12 @@ impl Hasher {
         }
     }
 
-    pub(crate) fn concurrency(&self) -> usize {
+    pub fn concurrency(&self) -> usize {
         self.cores
     }
 
     /// The PHC string of a password.
-    pub(crate) async fn hash(&self, password: &[u8]) -> Result<Arc<str>, Status> {
+    pub async fn hash(&self, password: &[u8]) -> Result<Arc<str>, Status> {
         let password = password.to_owned();
         let hashed = self.run(move || auth::hash_password(&password)).await?;
         match hashed {
@@ -96,7 +102,7 @@ impl Hasher {
     }
 
     /// The hash of the password, if it is one of these.
-    pub(crate) async fn find(
+    pub async fn find(
         &self,
         password: &[u8],
         kept: &[Password],

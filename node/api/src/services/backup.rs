@@ -28,7 +28,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{api_context::ApiContext, audit},
     identity::{
         cluster_state::ClusterState,

@@ -9,7 +9,7 @@ use mainstay_proto::yandex::cloud::endpoint::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::api::transport::{call::Origin, validate::shown};
+use crate::transport::{call::Origin, validate::shown};
 
 /// The services that clients look for, by the IDs under which they look. The Go SDKs publish by `broker-data`, and older
 /// versions of v2 manage brokers by `iotbroker`.

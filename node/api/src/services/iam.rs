@@ -17,7 +17,7 @@ use mainstay_proto::yandex::cloud::iam::v1::{
 };
 use tonic::{Code, Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext,
         audit,

@@ -1,17 +1,17 @@
 //! The services of the API, each over the same [`ApiContext`]. Nothing imports them but tests.
 
-pub(crate) mod access;
+pub mod access;
 pub mod backup;
 pub(crate) mod clients;
 pub mod cluster;
 pub(crate) mod endpoint;
 pub(crate) mod fleet;
 pub(crate) mod iam;
-pub(crate) mod integrations;
+pub mod integrations;
 pub(crate) mod monitoring;
 pub(crate) mod operations;
 pub(crate) mod publish;
-pub(crate) mod resources;
+pub mod resources;
 pub(crate) mod tokens;
 pub(crate) mod topics;
 
@@ -60,7 +60,7 @@ use self::{
     tokens::TokenHandler,
     topics::TopicHandler,
 };
-use crate::api::{
+use crate::{
     context::api_context::ApiContext,
     identity::caller::TokenIdentity,
     transport::{builder::ApiBuilder, token_check::TokenCheck},

@@ -18,13 +18,13 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use crate::{
-    api::context::{
-        node_services::{ConnectionLogReader, Monitoring},
-        to_proto,
-    },
     cluster::monitoring::{
         Activity, ClusterTraffic, ConnectedSubscribers, ListError, LogListing, NodeRecords,
         Observer, Request, SubscriberQuery, TailBatch, TailSpec, TooManyTails,
+    },
+    context::{
+        node_services::{ConnectionLogReader, Monitoring},
+        to_proto,
     },
     storage::connection_log::{Levels, Order},
 };

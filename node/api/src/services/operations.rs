@@ -8,7 +8,7 @@ use mainstay_proto::yandex::cloud::operation::{
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, FoundResource},
         paging::{self, PageRequest},

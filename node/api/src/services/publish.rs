@@ -1,6 +1,6 @@
 //! Publishing in the name of a registry, device or broker.
 //!
-//! Rights, limits and the answer are those of MQTT at QoS 1. [`DataPublisher`](crate::api::DataPublisher) carries the
+//! Rights, limits and the answer are those of MQTT at QoS 1. [`DataPublisher`](crate::DataPublisher) carries the
 //! message.
 
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use mainstay_proto::yandex::cloud::iot::{
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext, node_services::NotPublished, resource_kind::ResourceKind,
         to_proto::quoted,

@@ -20,10 +20,8 @@ use mainstay_proto::mainstay::v1::{
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    api::{
-        context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest},
-        identity::{caller::Subject, cluster_state::ClusterState, tokens},
-    },
+    context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest},
+    identity::{caller::Subject, cluster_state::ClusterState, tokens},
     runtime::random,
 };
 

@@ -15,7 +15,7 @@ use mainstay_proto::mainstay::v1::{
 };
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     identity::cluster_state::ClusterState,
     services::access::AccessHandler,
     tests::{

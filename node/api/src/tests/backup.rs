@@ -14,7 +14,7 @@ use mainstay_proto::mainstay::v1::{
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     services::backup::Backups,
     tests::test_cluster::{CLUSTER, FOLDER, TestNode, refused, with},
     transport::test_services::{builder, origin, trailers},

@@ -14,7 +14,7 @@ use prost::Message;
 use serde_json::json;
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     services::endpoint::Endpoints,
     transport::{
         bindings::ApiBindings,

@@ -24,7 +24,7 @@ use mainstay_proto::yandex::cloud::iot::{
 use prost_types::FieldMask;
 use tonic::{Code, Request, Response};
 
-use crate::api::{
+use crate::{
     context::etag::{ETAG, IF_MATCH},
     identity::cluster_state::ClusterState,
     tests::{

@@ -11,7 +11,7 @@ use mainstay_proto::{
 };
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     services::fleet::Fleet,
     tests::{
         test_cluster::{FOLDER, refused, with},

@@ -14,7 +14,7 @@ use mainstay_proto::{
 use prost_types::Timestamp;
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     context::node_services::NotPublished,
     identity::cluster_state::ClusterState,
     services::{fleet::Fleet, publish::DataServices},

@@ -5,7 +5,7 @@ use mainstay_proto::mainstay::v1::{WebhookTarget, target::Kind};
 use serde_json::{Value as Json, json};
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     ClusterState,
     tests::{
         test_cluster::{FOLDER, refused},

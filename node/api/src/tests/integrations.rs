@@ -14,7 +14,7 @@ use mainstay_core::{
 use serde_json::{Value as Json, json};
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     ClusterState,
     tests::{
         test_cluster::{FOLDER, START, refused},

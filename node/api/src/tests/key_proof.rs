@@ -12,7 +12,7 @@ use mainstay_proto::{
 };
 use tonic::{Code, metadata::MetadataValue};
 
-use crate::api::{
+use crate::{
     services::fleet::Fleet,
     tests::{
         test_cluster::{TestNode, refused},
@@ -21,7 +21,7 @@ use crate::api::{
 };
 
 fn file(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/certificates");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/certificates");
     folder.join(name)
 }
 

@@ -16,7 +16,7 @@ use mainstay_proto::yandex::cloud::{
 use prost_types::FieldMask;
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     context::paging::PageRequest,
     tests::{
         test_cluster::{FOLDER, START, refused, with},

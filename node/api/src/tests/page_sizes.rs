@@ -19,11 +19,11 @@ use prost_types::FieldMask;
 use tonic::{Response, Status};
 
 use crate::{
-    api::tests::{
+    runtime::random,
+    tests::{
         test_cluster::{FOLDER, TestNode},
         test_resources::{response, services_of},
     },
-    runtime::random,
 };
 
 /// What clients of gRPC read unless told otherwise.

@@ -14,7 +14,7 @@ use mainstay_proto::yandex::cloud::{
 use prost_types::FieldMask;
 use tonic::{Code, Response, Status};
 
-use crate::api::{
+use crate::{
     identity::cluster_state::ClusterState,
     tests::{
         test_cluster::{START, keyed, refused},

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Body;
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     ApiBindings,
     tests::test_cluster::TestNode,
     transport::{

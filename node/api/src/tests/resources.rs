@@ -20,7 +20,7 @@ use mainstay_proto::yandex::cloud::{
 use prost_types::FieldMask;
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     identity::cluster_state::ClusterState,
     tests::{
         test_cluster::{FOLDER, START, keyed, refused, with},

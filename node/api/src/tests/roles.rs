@@ -31,19 +31,17 @@ use prost_reflect::{DynamicMessage, Kind, Value};
 use tonic::{Code, Status};
 
 use crate::{
-    api::{
-        ApiBindings,
-        tests::{
-            test_access::{jwt_issuer, user},
-            test_cluster::{START, TestNode},
-            test_resources::{PASSWORD, certificate},
-        },
-        transport::{
-            descriptors::{Descriptors, Method},
-            test_services::{builder, origin, trailers},
-        },
-    },
+    ApiBindings,
     config::manual_page::compare,
+    tests::{
+        test_access::{jwt_issuer, user},
+        test_cluster::{START, TestNode},
+        test_resources::{PASSWORD, certificate},
+    },
+    transport::{
+        descriptors::{Descriptors, Method},
+        test_services::{builder, origin, trailers},
+    },
 };
 
 /// From the one that may do least to the one that may do most, so that a refused call finds everything as it was.

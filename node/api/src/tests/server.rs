@@ -20,15 +20,13 @@ use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use tonic_reflection::pb::{v1, v1alpha};
 
 use crate::{
-    api::{
-        services::endpoint::Endpoints,
-        transport::{
-            builder::{ApiBuilder, Health},
-            server::{ServedPort, Server},
-            test_services::builder,
-        },
-    },
     runtime::{connection_slots::ConnectionSlots, open_files::Files, tasks::Tasks},
+    services::endpoint::Endpoints,
+    transport::{
+        builder::{ApiBuilder, Health},
+        server::{ServedPort, Server},
+        test_services::builder,
+    },
 };
 
 /// A node's API with a certificate for `localhost`.

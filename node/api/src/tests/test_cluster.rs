@@ -18,14 +18,12 @@ use mainstay_outbound::AddressPolicy;
 use tonic::{Request, Status};
 
 use crate::{
-    api::{
-        context::{
-            api_context::{ApiContext, Options},
-            node_services::{DataPublisher, IntegrationTargets, NoLog, NoMonitoring, NotPublished},
-        },
-        identity::{cluster_state::ClusterState, tokens},
-    },
     cluster::{control::Unavailable, monitoring::TokenUses},
+    context::{
+        api_context::{ApiContext, Options},
+        node_services::{DataPublisher, IntegrationTargets, NoLog, NoMonitoring, NotPublished},
+    },
+    identity::{cluster_state::ClusterState, tokens},
 };
 
 /// The folder of most tests.

@@ -10,7 +10,7 @@ use mainstay_core::state::{
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     ApiBindings, ClusterState,
     tests::test_cluster::{FOLDER, TestNode},
     transport::test_services::{builder, json_with},

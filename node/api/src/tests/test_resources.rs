@@ -11,7 +11,7 @@ use mainstay_proto::yandex::cloud::{
 };
 use prost::{Message, Name};
 
-use crate::api::{
+use crate::{
     services::{operations::OperationHandler, resources::ResourceService},
     tests::test_cluster::{FOLDER, TestNode},
 };

@@ -21,7 +21,7 @@ use rustls::pki_types::{PrivatePkcs8KeyDer, pem::PemObject};
 use serde_json::{Value, json};
 use tonic::{Code, Request};
 
-use crate::api::{
+use crate::{
     identity::tokens,
     services::{iam::IamTokens, resources::ResourceService},
     tests::test_cluster::{FOLDER, START, TestNode, refused, with},

@@ -9,7 +9,7 @@ use mainstay_proto::mainstay::v1::{
 };
 use tonic::Code;
 
-use crate::api::{
+use crate::{
     services::fleet::Fleet,
     tests::test_cluster::{TestNode, refused, with},
 };

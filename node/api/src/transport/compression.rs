@@ -77,7 +77,7 @@ mod tests {
     use flate2::write::{GzEncoder, ZlibEncoder};
 
     use super::*;
-    use crate::api::transport::body::MESSAGE_BYTES;
+    use crate::transport::body::MESSAGE_BYTES;
 
     fn body(bytes: Vec<u8>) -> WholeBody {
         WholeBody {

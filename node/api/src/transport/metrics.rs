@@ -96,11 +96,11 @@ fn code_name(code: Code) -> &'static str {
 }
 
 /// Describes and records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
-    let descriptors = Descriptors::public().unwrap();
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
+    let descriptors = Descriptors::public().expect("the descriptors are compiled in");
     describe(&descriptors);
-    let method = descriptors.methods().next().unwrap();
+    let method = descriptors.methods().next().expect("the API has methods");
     answered(method, Code::Ok, Duration::ZERO);
 }
 

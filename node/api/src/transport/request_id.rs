@@ -59,7 +59,7 @@ pub(super) fn add(headers: &mut HeaderMap, id: &HeaderValue) {
 }
 
 /// The ID of a request that a handler has got.
-pub(crate) fn of(metadata: &MetadataMap) -> &str {
+pub fn of(metadata: &MetadataMap) -> &str {
     let id = metadata.get(CLIENT);
     id.and_then(|id| id.to_str().ok()).unwrap_or_default()
 }

@@ -12,13 +12,13 @@ use super::{
 };
 
 #[derive(Debug)]
-pub(crate) struct RequestReader {
+pub struct RequestReader {
     descriptors: Descriptors,
     validator: Validator,
 }
 
 impl RequestReader {
-    pub(crate) fn new() -> Result<Self, Error> {
+    pub fn new() -> Result<Self, Error> {
         let descriptors = Descriptors::public()?;
         let validator = Validator::new(&descriptors)?;
         Ok(Self {
@@ -28,7 +28,7 @@ impl RequestReader {
     }
 
     /// Checks the names, types and limits of fields.
-    pub(crate) fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
+    pub fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
         let method = self.method_of::<T>()?;
         let mut message = DynamicMessage::new(method.input.clone());
         gateway::fill(&mut message, object, "").map_err(Violations::into_status)?;
@@ -38,7 +38,7 @@ impl RequestReader {
     }
 
     /// Checks the limits of fields.
-    pub(crate) fn check<T: Name>(&self, request: &T) -> Result<(), Status> {
+    pub fn check<T: Name>(&self, request: &T) -> Result<(), Status> {
         self.validator
             .check(self.method_of::<T>()?, &request.encode_to_vec())
     }

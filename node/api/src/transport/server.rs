@@ -19,11 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::{
-    api::{
-        console,
-        transport::{bindings::ApiBindings, call::Origin, metrics},
-    },
     config::ListenAddress,
+    console,
     runtime::{
         connection_slots::{ConnectionSlot, ConnectionSlots},
         http_server::{self, IdleLimits, Spawner},
@@ -32,6 +29,7 @@ use crate::{
         sockets,
         tasks::{Kind, Tasks},
     },
+    transport::{bindings::ApiBindings, call::Origin, metrics},
 };
 
 /// Connections at once. Management clients keep one each; above it the backlog of the socket waits.

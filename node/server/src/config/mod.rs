@@ -12,8 +12,8 @@ mod kubernetes;
 mod log_filter;
 mod log_format;
 mod login;
-#[cfg(test)]
-pub(crate) mod manual_page;
+#[cfg(any(test, feature = "testing"))]
+pub mod manual_page;
 #[cfg(test)]
 mod manual_test;
 mod model;

@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_defaults_are_those_of_a_new_package() {
-        let packaged = include_str!("../../../deploy/plain.toml");
+        let packaged = include_str!("../../../../deploy/plain.toml");
         let packaged = parse("plain.toml", packaged, &BTreeMap::new(), &[]);
         assert_eq!(read(&[]), packaged.unwrap());
     }

@@ -69,8 +69,10 @@ mod tests {
             }
         }
         let mut found = Vec::new();
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        look(&source, &mut found);
+        let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for source in ["server/src", "api/src", "src"] {
+            look(&node.join(source), &mut found);
+        }
         found.retain(|place| !place.contains("causes.rs"));
         assert!(found.is_empty(), "log these with WithCauses: {found:?}");
     }

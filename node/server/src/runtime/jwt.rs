@@ -10,27 +10,27 @@ use serde::{
 };
 
 /// The tolerated difference between the clocks of a token's issuer and this node, in seconds.
-pub(crate) const SKEW: i64 = 60;
+pub const SKEW: i64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum MalformedJwt {
+pub enum MalformedJwt {
     #[error("not of the form HEADER.CLAIMS.SIGNATURE in base64url without padding")]
     Form,
     #[error("the {0} is not a JSON object with the expected members")]
     Json(&'static str),
 }
 
-/// It has no `Debug`, since it is a credential.
-pub(crate) struct Jwt<'a, C> {
+#[expect(missing_debug_implementations, reason = "it is a credential")]
+pub struct Jwt<'a, C> {
     /// The text that the signature covers.
-    pub(crate) signed: &'a str,
-    pub(crate) signature: Vec<u8>,
-    pub(crate) header: Header,
-    pub(crate) claims: C,
+    pub signed: &'a str,
+    pub signature: Vec<u8>,
+    pub header: Header,
+    pub claims: C,
 }
 
 impl<'a, C: DeserializeOwned> Jwt<'a, C> {
-    pub(crate) fn parse(text: &'a str) -> Result<Self, MalformedJwt> {
+    pub fn parse(text: &'a str) -> Result<Self, MalformedJwt> {
         let (signed, signature) = text.rsplit_once('.').ok_or(MalformedJwt::Form)?;
         let (header, claims) = signed.split_once('.').ok_or(MalformedJwt::Form)?;
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| MalformedJwt::Form);
@@ -44,24 +44,24 @@ impl<'a, C: DeserializeOwned> Jwt<'a, C> {
     }
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Header {
-    pub(crate) alg: String,
-    pub(crate) kid: Option<String>,
+#[derive(Debug, Deserialize)]
+pub struct Header {
+    pub alg: String,
+    pub kid: Option<String>,
     /// Extensions that a verifier must understand.
-    pub(crate) crit: Option<IgnoredAny>,
+    pub crit: Option<IgnoredAny>,
 }
 
 /// The claim `aud`.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Audiences {
+pub enum Audiences {
     One(String),
     Many(Vec<String>),
 }
 
 impl Audiences {
-    pub(crate) fn as_slice(&self) -> &[String] {
+    pub fn as_slice(&self) -> &[String] {
         match self {
             Self::One(one) => std::slice::from_ref(one),
             Self::Many(many) => many,
@@ -70,17 +70,17 @@ impl Audiences {
 }
 
 /// A time in seconds since 1970. RFC 7519 allows fractions.
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Seconds(f64);
+pub struct Seconds(f64);
 
 #[expect(clippy::cast_possible_truncation, reason = "a cast from f64 saturates")]
 impl Seconds {
-    pub(crate) fn whole(self) -> i64 {
+    pub fn whole(self) -> i64 {
         self.0 as i64
     }
 
-    pub(crate) fn wall_time(self) -> WallTime {
+    pub fn wall_time(self) -> WallTime {
         WallTime(((self.0 * 1e3) as i64).saturating_mul(1_000_000))
     }
 }

@@ -193,8 +193,8 @@ mod tests {
         let idle = (KEEPALIVE_IDLE + KEEPALIVE_INTERVAL).as_secs();
         let sending = USER_TIMEOUT.as_secs();
         for text in [
-            include_str!("../../docs/use/mqtt.md"),
-            include_str!("../../docs/operate/process.md"),
+            include_str!("../../../docs/use/mqtt.md"),
+            include_str!("../../../docs/operate/process.md"),
         ] {
             assert!(text.contains(&format!("{idle} s after its last packet")));
             assert!(text.contains(&format!("{sending} s after something was sent to it")));

@@ -130,7 +130,6 @@ mod tests {
 
     use super::*;
     use crate::{
-        cluster::transport::testing::Ca,
         commands::authority::Authority,
         config::{self, parse},
     };
@@ -193,8 +192,9 @@ mod tests {
         assert!(unusable[0].starts_with("cluster.ca_file: "), "{unusable:?}");
 
         // Of another CA, of another node, and expired.
-        let stranger = Ca::new().pem();
-        let (unusable, doubtful) = found("ca.crt", &stranger);
+        let elsewhere = TempDir::new().unwrap();
+        let stranger = Authority::open_or_make(elsewhere.path()).unwrap();
+        let (unusable, doubtful) = found("ca.crt", stranger.certificate());
         assert_eq!(unusable.len(), 0, "{unusable:?}");
         assert!(doubtful[0].contains("is not of a CA in"), "{doubtful:?}");
         issue("n7").write(folder.path(), "peer").unwrap();

@@ -192,8 +192,6 @@ mod tests {
     use super::*;
     use tempfile::TempDir;
 
-    use crate::cluster::transport::testing::Ca;
-
     const OWN: [&str; 4] = ["ca.crt", "ca.key", "tls.crt", "tls.key"];
 
     fn config(limits: &str) -> Config {
@@ -294,10 +292,13 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let own = folder.path().join("identity");
         let before = start(&own);
-        let other = Ca::new().issue_until(folder.path(), "node", 2020);
-        fs::copy(&other.ca_file, own.join("ca.crt")).unwrap();
-        fs::copy(&other.certificate_file, own.join("tls.crt")).unwrap();
-        fs::copy(&other.key_file, own.join("tls.key")).unwrap();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["node".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        let expired = params.self_signed(&key).unwrap().pem();
+        fs::write(own.join("ca.crt"), &expired).unwrap();
+        fs::write(own.join("tls.crt"), &expired).unwrap();
+        fs::write(own.join("tls.key"), key.serialize_pem()).unwrap();
         assert_eq!(changed(&before, &start(&own)), OWN);
     }
 }

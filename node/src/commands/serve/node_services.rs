@@ -1,16 +1,12 @@
-//! What the API needs of the shards and of other nodes, put together: connection log, activity, publishing, targets.
+//! What the API needs of the shards and of other nodes, put together: connection log, activity, publishing.
 
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use mainstay_core::{
-    ids::Principal, protocol::topic::TopicName, shard::ApiPublishError,
-    state::integrations::Integration,
-};
-use mainstay_outbound::AddressPolicy;
+use mainstay_core::{ids::Principal, protocol::topic::TopicName, shard::ApiPublishError};
 
 use crate::{
-    api::{DataPublisher, IntegrationTargets, NotPublished},
+    api::{DataPublisher, NotPublished},
     cluster::{
         control,
         monitoring::{self, ActivitySource, ClientSource, Observer, TokenUses, TrafficSource},
@@ -19,7 +15,6 @@ use crate::{
     },
     commands::serve::Error,
     config::Config,
-    integrations::Forwarding,
     mqtt::shards::{self, PublishError},
     runtime::tasks::Tasks,
     storage::connection_log,
@@ -73,17 +68,6 @@ impl DataPublisher for ThroughShards {
                 NotPublished::Unavailable
             }
         })
-    }
-}
-
-#[tonic::async_trait]
-impl IntegrationTargets for Forwarding {
-    fn policy(&self, is_trusted: bool) -> AddressPolicy {
-        Forwarding::policy(self, is_trusted)
-    }
-
-    async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
-        Forwarding::test(self, integration).await
     }
 }
 

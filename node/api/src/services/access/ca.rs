@@ -22,22 +22,20 @@ use tonic::Status;
 
 use super::lookup;
 use crate::{
-    api::{
-        context::{
-            api_context::{ApiContext, PlannedChange},
-            authenticated_request::AuthenticatedRequest,
-            paging::{self, PageRequest},
-            repeated_request::Comparison,
-            to_proto,
-        },
-        identity::rights::Action,
+    context::{
+        api_context::{ApiContext, PlannedChange},
+        authenticated_request::AuthenticatedRequest,
+        paging::{self, PageRequest},
+        repeated_request::Comparison,
+        to_proto,
     },
+    identity::rights::Action,
     mqtt::auth::ca::{self, CertificateField, RevocationCheck, Revocations},
 };
 
 pub(super) const DEFAULT_LOGIN_FIELD: &str = "cn";
 /// 50 KB, which keeps an edit within one batch of the log.
-pub(crate) const SERIALS_PER_EDIT: usize = 5_000;
+pub const SERIALS_PER_EDIT: usize = 5_000;
 const HASH_DIGITS: usize = 2 * size_of::<SerialHash>();
 
 pub(super) fn check_field(field: &str) -> Result<(), String> {
@@ -225,7 +223,7 @@ async fn requested(
 }
 
 /// Each CRL repeats its predecessor, so only the new serial numbers go to the log.
-pub(crate) fn additions(
+pub fn additions(
     state: &Replica,
     space: SpaceId,
     issuer: &Issuer,

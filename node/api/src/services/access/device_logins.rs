@@ -21,7 +21,7 @@ use mainstay_proto::{
 use prost::Message;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange},
         authenticated_request::AuthenticatedRequest,

@@ -19,7 +19,7 @@ use mainstay_proto::mainstay::v1::{
 use prost_types::FieldMask;
 use tonic::Status;
 
-use crate::api::{context::to_proto::quoted, services::access::lookup};
+use crate::{context::to_proto::quoted, services::access::lookup};
 
 pub(super) fn invalid(field: impl Display, problem: impl Display) -> Status {
     Status::invalid_argument(format!("{field}: {problem}"))
@@ -36,7 +36,7 @@ pub(super) fn check_login_name(name: &str) -> Result<(), Status> {
 
 /// A login removes this prefix, so it would never find the name. The IDs of other spaces have the same effect, but
 /// refusing those would tell a tenant which IDs exist.
-pub(crate) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
+pub fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
     let id = space.id();
     match name.split_once('/') {
         Some((prefix, _)) if prefix == id.as_str() => Err(invalid(

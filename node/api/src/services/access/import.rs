@@ -16,7 +16,7 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::{ImportUsersRequest, ImportUsersResponse, UserSpec};
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     context::{
         access_conflict,
         api_context::ApiContext,

@@ -21,7 +21,7 @@ use mainstay_proto::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange, new_id},
         authenticated_request::AuthenticatedRequest,
@@ -39,7 +39,7 @@ use crate::api::{
 
 /// `stored` are the settings that these replace. `is_admin`: an admin of all folders sets them. `policy` returns the
 /// addresses that a JWKS URL may have, depending on whether it is trusted.
-pub(crate) fn issuer_settings(
+pub fn issuer_settings(
     space: SpaceId,
     spec: &IssuerSpec,
     stored: Option<&IssuerSettings>,
@@ -83,7 +83,7 @@ pub(crate) fn issuer_settings(
     })
 }
 
-pub(crate) fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
+pub fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
     let audience_claim = match &spec.trust {
         Some(issuer_spec::Trust::Jwt(requested)) => jwt::audience_claim(requested)?,
         _ => None,

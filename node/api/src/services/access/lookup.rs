@@ -13,7 +13,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         authenticated_request::AuthenticatedRequest, resource_kind::ResourceKind, to_proto::quoted,
     },
@@ -87,7 +87,7 @@ pub(super) fn check_release_0_4(level: FeatureLevel, field: &str) -> Result<(), 
     )))
 }
 
-pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
+pub fn check_level(state: &Replica) -> Result<(), Status> {
     if state.level() >= FeatureLevel::MQTT5 {
         return Ok(());
     }

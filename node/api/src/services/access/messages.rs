@@ -13,7 +13,7 @@ use mainstay_proto::mainstay::v1::{
     rule::{Action, Effect},
 };
 
-use crate::api::context::to_proto;
+use crate::context::to_proto;
 
 pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) -> proto::User {
     let passwords = resource.passwords.iter().map(|one| proto::UserPassword {

@@ -27,7 +27,7 @@ use mainstay_proto::{
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::{
+pub use self::{
     ca::{SERIALS_PER_EDIT, additions as new_revocations},
     fields::check_no_prefix,
     issuers::{issuer_options, issuer_settings},
@@ -36,8 +36,8 @@ pub(crate) use self::{
     roles::role,
     routes::route_key,
 };
-pub(crate) use crate::api::context::access_conflict::status as conflict_status;
-use crate::api::context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest};
+pub use crate::context::access_conflict::status as conflict_status;
+use crate::context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest};
 
 type Reply<T> = Result<Response<T>, Status>;
 

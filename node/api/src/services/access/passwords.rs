@@ -8,7 +8,7 @@ use mainstay_files::password_hash::PasswordHash;
 use mainstay_proto::mainstay::v1::{NewPassword, UserPassword, new_password::Value};
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{api_context::new_id, repeated_request::Comparison},
     identity::passwords::{Hasher, check_existing_password},
     services::access::fields::invalid,

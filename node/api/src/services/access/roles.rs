@@ -14,7 +14,7 @@ use mainstay_proto::{
 use prost::Message;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange},
         authenticated_request::AuthenticatedRequest,
@@ -27,10 +27,7 @@ use crate::api::{
     services::access::{fields, lookup, messages},
 };
 
-pub(crate) fn role(
-    state: &Replica,
-    request: &SetRoleRequest,
-) -> Result<(UserRole, UserLimits), Status> {
+pub fn role(state: &Replica, request: &SetRoleRequest) -> Result<(UserRole, UserLimits), Status> {
     let requested = request.limits.unwrap_or_default();
     let limit = |value: Option<i64>| {
         let value = value.map(u32::try_from).transpose();

@@ -13,22 +13,20 @@ use rustls::pki_types::DnsName;
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::{ApiContext, PlannedChange},
-            authenticated_request::AuthenticatedRequest,
-            change_method::part_of,
-            repeated_request::{self, Comparison, first_difference},
-            to_proto::{self, quoted},
-        },
-        identity::rights::Action,
-        services::access::{fields::invalid, lookup, messages},
+    context::{
+        api_context::{ApiContext, PlannedChange},
+        authenticated_request::AuthenticatedRequest,
+        change_method::part_of,
+        repeated_request::{self, Comparison, first_difference},
+        to_proto::{self, quoted},
     },
+    identity::rights::Action,
     mqtt::shards::ListenerKind,
     runtime::tls::canonical_server_name,
+    services::access::{fields::invalid, lookup, messages},
 };
 
-pub(crate) fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> {
+pub fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> {
     // Nodes may differ in their listeners, so one that is off here is accepted.
     let listeners = ListenerKind::ALL.map(ListenerKind::name);
     match (server_name, listener) {

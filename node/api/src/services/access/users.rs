@@ -24,7 +24,7 @@ use mainstay_proto::{
 use prost::Message;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange, new_id},
         authenticated_request::AuthenticatedRequest,

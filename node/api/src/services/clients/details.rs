@@ -13,16 +13,14 @@ use mainstay_proto::{
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext,
-            authenticated_request::AuthenticatedRequest,
-            to_proto::{self, signed},
-        },
-        identity::rights::Action,
-        services::clients::messages::{self, ask_owners, live_owner, not_found},
-    },
     cluster::monitoring::{CLIENT_DISCONNECTS, NodeRecords},
+    context::{
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        to_proto::{self, signed},
+    },
+    identity::rights::Action,
+    services::clients::messages::{self, ask_owners, live_owner, not_found},
 };
 
 /// The clients of one principal that Explain examines.

@@ -8,7 +8,7 @@ use mainstay_proto::mainstay::v1;
 use tonic::Status;
 
 use super::messages::{live_owner, not_found};
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext, authenticated_request::AuthenticatedRequest, to_proto::signed,
     },

@@ -12,15 +12,13 @@ use prost::Message;
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext, authenticated_request::AuthenticatedRequest,
-            paging::PageRequest, stalls, to_proto::signed,
-        },
-        identity::rights::Action,
-        services::clients::messages::principal_name,
+    context::{
+        api_context::ApiContext, authenticated_request::AuthenticatedRequest, paging::PageRequest,
+        stalls, to_proto::signed,
     },
+    identity::rights::Action,
     runtime::tasks::blocking,
+    services::clients::messages::principal_name,
 };
 
 const SHOWN_MEMBERS: usize = 100;

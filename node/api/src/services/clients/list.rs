@@ -10,20 +10,18 @@ use mainstay_proto::mainstay::v1::{ListClientsRequest, ListClientsResponse, clie
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext,
-            authenticated_request::AuthenticatedRequest,
-            paging::{PageRequest, invalid_token},
-            to_proto::quoted,
-        },
-        services::clients::{
-            messages::{self, ask_owners},
-            scan::{Filter, StateFilter, scan},
-            scope::{Scope, Selection},
-        },
+    context::{
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        paging::{PageRequest, invalid_token},
+        to_proto::quoted,
     },
     runtime::tasks::blocking,
+    services::clients::{
+        messages::{self, ask_owners},
+        scan::{Filter, StateFilter, scan},
+        scope::{Scope, Selection},
+    },
 };
 
 pub(super) async fn list(

@@ -18,7 +18,7 @@ use mainstay_proto::{
 use tonic::Status;
 
 use crate::{
-    api::context::{
+    context::{
         api_context::ApiContext,
         to_proto::{self, quoted, signed},
     },

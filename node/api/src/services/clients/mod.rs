@@ -19,7 +19,7 @@ use mainstay_proto::mainstay::v1::{self, client_service_server::ClientService};
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::messages::principal_name;
-use crate::api::context::api_context::ApiContext;
+use crate::context::api_context::ApiContext;
 
 type Reply<T> = Result<Response<T>, Status>;
 

@@ -9,7 +9,7 @@ use mainstay_core::state::{
 use mainstay_proto::mainstay::v1;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext,
         authenticated_request::AuthenticatedRequest,

@@ -9,17 +9,15 @@ use mainstay_proto::mainstay::v1::{ListQueuedMessagesRequest, ListQueuedMessages
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext,
-            authenticated_request::AuthenticatedRequest,
-            paging::{PageRequest, invalid_token},
-            to_proto,
-            topic_message::{PREVIEW_BYTES, Payloads, topic_message},
-        },
-        services::clients::messages::not_found,
+    context::{
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        paging::{PageRequest, invalid_token},
+        to_proto,
+        topic_message::{PREVIEW_BYTES, Payloads, topic_message},
     },
     runtime::tasks::blocking,
+    services::clients::messages::not_found,
 };
 
 /// What a message may take in a response beyond its stored size. Protobuf needs up to a fifth more for properties.

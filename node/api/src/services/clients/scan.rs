@@ -8,7 +8,7 @@ use mainstay_core::{
     state::replica::{Replica, SessionOwner},
 };
 
-use crate::api::services::clients::scope::Scope;
+use crate::services::clients::scope::Scope;
 
 /// The keys that one page may read.
 const SCAN_BUDGET: usize = 50_000;

@@ -9,7 +9,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::authenticated_request::AuthenticatedRequest,
     identity::rights::{self, Action},
 };

@@ -9,7 +9,7 @@ use mainstay_proto::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
     services::clients::{
         messages,

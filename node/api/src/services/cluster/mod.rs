@@ -30,13 +30,11 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    api::{
-        context::{api_context::ApiContext, audit, to_proto::quoted},
-        identity::rights::{self, Action},
-        transport::call::Origin,
-    },
     cluster::{control, monitoring::Observer, raft::RaftHandle},
+    context::{api_context::ApiContext, audit, to_proto::quoted},
     drain::{Drainer, EndRequest},
+    identity::rights::{self, Action},
+    transport::call::Origin,
 };
 
 /// The parts of the node that ClusterService operates.

@@ -8,8 +8,8 @@ use mainstay_proto::mainstay::v1::{SkipDamagedRequest, SkipDamagedResponse, Skip
 use tonic::Status;
 
 use crate::{
-    api::context::{stalls::name_of, to_proto::signed},
     cluster::{control, raft::RaftHandle},
+    context::{stalls::name_of, to_proto::signed},
 };
 
 pub(super) async fn skip(

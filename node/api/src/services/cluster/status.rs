@@ -10,11 +10,11 @@ use mainstay_proto::mainstay::v1::{AwaitedNode, ClusterMember, ClusterStatus, No
 
 use super::health::{self, USUAL_LAG};
 use crate::{
-    api::context::stalls,
     cluster::{
         control,
         raft::{self, MemberDetails, Verdict},
     },
+    context::stalls,
     runtime::tasks::clock,
 };
 

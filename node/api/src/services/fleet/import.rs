@@ -19,7 +19,7 @@ use mainstay_proto::mainstay::v1::{
 };
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, new_id},
         audit::{self, ImportAudit},

@@ -14,12 +14,10 @@ use mainstay_proto::{
 use prost_types::Timestamp;
 
 use crate::{
-    api::{
-        context::to_proto::{self, quoted},
-        identity::passwords::check_existing_password,
-        services::{fleet::rules, resources::RequestedSettings},
-    },
+    context::to_proto::{self, quoted},
+    identity::passwords::check_existing_password,
     mqtt::auth::new_certificate,
+    services::{fleet::rules, resources::RequestedSettings},
 };
 
 const DELETING: &str = "status: it is being deleted";

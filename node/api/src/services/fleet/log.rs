@@ -3,7 +3,7 @@
 use mainstay_proto::mainstay::v1::{ListLogRequest, ListLogResponse};
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext, authenticated_request::AuthenticatedRequest,
         resource_kind::ResourceKind, to_proto,

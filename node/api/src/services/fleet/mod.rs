@@ -14,7 +14,7 @@ use mainstay_proto::mainstay::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::api::context::api_context::ApiContext;
+use crate::context::api_context::ApiContext;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Fleet {

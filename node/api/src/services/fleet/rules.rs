@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
 const NAME: usize = 50;
 const DESCRIPTION: usize = 256;

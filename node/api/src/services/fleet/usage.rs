@@ -11,11 +11,9 @@ use mainstay_proto::mainstay::v1::{
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
-        identity::rights::{self, Action},
-    },
     cluster::monitoring::{self, ClusterTraffic, ClusterUsage, UsageOrder, UsageRequest},
+    context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
+    identity::rights::{self, Action},
 };
 
 /// Shown unless the request says how many.

@@ -16,7 +16,7 @@ use mainstay_proto::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext, authenticated_request::AuthenticatedRequest, paging::PageRequest,
     },

@@ -12,7 +12,7 @@ use mainstay_proto::{
 use prost_types::Any;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange, new_id},
         authenticated_request::AuthenticatedRequest,

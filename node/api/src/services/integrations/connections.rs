@@ -14,7 +14,7 @@ use mainstay_proto::{
 };
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, PlannedChange, new_id},
         authenticated_request::AuthenticatedRequest,

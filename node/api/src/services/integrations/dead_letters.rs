@@ -28,18 +28,16 @@ use prost_types::Any;
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext,
-            authenticated_request::AuthenticatedRequest,
-            paging::{self, PageRequest},
-            repeated_request::by_id_alone,
-            to_proto::{self, signed},
-        },
-        identity::rights::Action,
-        services::integrations::{changes, lookup},
+    context::{
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        paging::{self, PageRequest},
+        repeated_request::by_id_alone,
+        to_proto::{self, signed},
     },
+    identity::rights::Action,
     runtime::tasks::blocking,
+    services::integrations::{changes, lookup},
 };
 
 /// Of a payload in a list, so that a page has many dead letters.

@@ -10,7 +10,7 @@ use mainstay_proto::mainstay::v1::{ListIntegrationsRequest, ListIntegrationsResp
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::api::{
+use crate::{
     context::{
         authenticated_request::AuthenticatedRequest,
         paging::{self, PageRequest},

@@ -17,7 +17,7 @@ use mainstay_proto::mainstay::v1::{
 use mainstay_targets::secrets;
 use prost::Message;
 
-use crate::api::context::to_proto::{self, signed};
+use crate::context::to_proto::{self, signed};
 
 /// Without secrets, and with the values that are in effect.
 pub(super) fn integration(state: &Replica, stored: &Integration) -> proto::Integration {

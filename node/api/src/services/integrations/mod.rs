@@ -35,12 +35,10 @@ use mainstay_proto::{
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::settings::{SettingsRules, check_level};
+pub use self::settings::{SettingsRules, check_level};
 use crate::{
-    api::{
-        context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
-        identity::rights::Action,
-    },
+    context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
+    identity::rights::Action,
     runtime::tasks::clock,
 };
 

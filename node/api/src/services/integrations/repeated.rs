@@ -10,7 +10,7 @@ use mainstay_proto::mainstay::v1::{
 use mainstay_targets::secrets;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::repeated_request::{self, Comparison, first_difference, is_superseded},
     services::integrations::{messages, settings},
 };

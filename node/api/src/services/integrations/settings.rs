@@ -22,7 +22,7 @@ use mainstay_proto::mainstay::v1::{
 use mainstay_targets::{InvalidTarget, SinkContext, secrets};
 use tonic::Status;
 
-use crate::api::{context::to_proto::quoted, services::integrations::messages};
+use crate::{context::to_proto::quoted, services::integrations::messages};
 
 const BATCH_CUTOFF: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(60);
 const RETRY_INTERVAL: RangeInclusive<Duration> =
@@ -32,16 +32,16 @@ const MIN_BACKLOG_BYTES: u64 = 1 << 20;
 
 /// What depends on who sets the target, and on which node.
 #[derive(Debug)]
-pub(crate) struct SettingsRules {
+pub struct SettingsRules {
     /// An admin of all folders sets the target.
-    pub(crate) is_trusted: bool,
-    pub(crate) policy: AddressPolicy,
-    pub(crate) max_backlog_bytes: u64,
-    pub(crate) level: FeatureLevel,
+    pub is_trusted: bool,
+    pub policy: AddressPolicy,
+    pub max_backlog_bytes: u64,
+    pub level: FeatureLevel,
 }
 
 impl SettingsRules {
-    pub(crate) fn integration(
+    pub fn integration(
         &self,
         id: ResourceId,
         space: SpaceId,
@@ -72,7 +72,7 @@ impl SettingsRules {
         Ok(settings)
     }
 
-    pub(crate) fn connection(
+    pub fn connection(
         &self,
         id: ResourceId,
         asked: &SetStreamConnectionRequest,
@@ -144,7 +144,7 @@ impl SettingsRules {
 }
 
 /// Refuses while a node of an earlier release may be in the cluster.
-pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
+pub fn check_level(state: &Replica) -> Result<(), Status> {
     require_level(state.level(), FeatureLevel::MQTT5, "integrations need")
 }
 

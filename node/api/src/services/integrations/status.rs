@@ -15,7 +15,7 @@ use mainstay_proto::mainstay::v1::{IntegrationStatus, integration_status::State}
 use tonic::Status;
 
 use crate::{
-    api::context::{
+    context::{
         stalls,
         to_proto::{self, signed},
     },

@@ -14,7 +14,7 @@ use prost::Name;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::to_proto::quoted,
     services::integrations::field_mask::{self, UnknownField},
 };

@@ -7,7 +7,7 @@ use mainstay_core::{ids::ResourceId, state::catalog::Catalog};
 use ring::digest::{SHA256, digest};
 use tonic::Status;
 
-use crate::api::context::paging;
+use crate::context::paging;
 
 const ID: usize = 20;
 const HASH: usize = 8;

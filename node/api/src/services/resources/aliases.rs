@@ -9,7 +9,7 @@ use mainstay_core::{
 };
 use tonic::Status;
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
 /// The aliases of a device: `{id}` in a prefix stands for its ID, each stands for a topic of its own, no one is a
 /// prefix of another, and there are at most `max`.

@@ -10,7 +10,7 @@ use mainstay_proto::yandex::cloud::{
 };
 use tonic::{Request, Response};
 
-use crate::api::{
+use crate::{
     context::{
         paging::PageRequest,
         resource_kind::ResourceKind,

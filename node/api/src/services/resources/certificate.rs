@@ -11,7 +11,7 @@ use mainstay_proto::key_proof;
 use tonic::{Status, metadata::MetadataMap};
 
 use crate::{
-    api::context::api_context::ApiContext,
+    context::api_context::ApiContext,
     mqtt::auth::new_certificate::{self, InvalidCertificate},
     runtime::tls::proves_key,
 };

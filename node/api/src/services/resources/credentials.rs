@@ -8,7 +8,7 @@ use mainstay_proto::yandex::cloud::operation::Operation;
 use prost::Name;
 use tonic::{Request, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{FoundResource, PlannedChange},
         change_method::part_of,

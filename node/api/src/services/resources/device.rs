@@ -17,7 +17,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         etag,
         paging::{self, PageRequest},

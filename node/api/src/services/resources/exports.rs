@@ -11,7 +11,7 @@ use mainstay_proto::yandex::cloud::iot::devices::v1::{
 };
 use tonic::Status;
 
-use crate::api::context::{
+use crate::context::{
     api_context::{PlannedChange, new_id},
     change_method::part_of,
     repeated_request::{self, Comparison},

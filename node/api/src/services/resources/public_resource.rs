@@ -6,7 +6,7 @@ use mainstay_core::{
 };
 use prost::Name;
 
-use crate::api::{
+use crate::{
     context::resource_kind::ResourceKind, services::resources::settings::RequestedSettings,
 };
 

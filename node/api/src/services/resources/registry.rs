@@ -13,7 +13,7 @@ use mainstay_proto::yandex::cloud::{
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::PlannedChange,
         etag,

@@ -8,17 +8,15 @@ use prost_types::FieldMask;
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            change_method,
-            repeated_request::{self, Comparison},
-        },
-        services::resources::{
-            public_resource::PublicResource,
-            settings::{NewResource, RequestedSettings, paths_of},
-        },
+    context::{
+        change_method,
+        repeated_request::{self, Comparison},
     },
     mqtt::auth::new_certificate,
+    services::resources::{
+        public_resource::PublicResource,
+        settings::{NewResource, RequestedSettings, paths_of},
+    },
 };
 
 /// Compares with what the operation returned, which an update since has not changed.

@@ -17,7 +17,7 @@ use prost::Name;
 use prost_types::FieldMask;
 use tonic::{Request, Response, Status};
 
-use crate::api::{
+use crate::{
     context::{
         api_context::{ApiContext, FoundResource, PlannedChange, new_id},
         etag,

@@ -10,7 +10,7 @@ use mainstay_core::{
 use prost_types::FieldMask;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::to_proto::{Log, quoted},
     services::resources::aliases,
 };
@@ -29,20 +29,16 @@ pub(super) struct NewResource<'a> {
 /// Settings as a request names them. Names, descriptions and labels were checked by `api/transport/validate`; aliases and log
 /// options are checked here.
 #[derive(Debug)]
-pub(crate) struct RequestedSettings<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) description: &'a str,
-    pub(crate) labels: &'a BTreeMap<String, String>,
+pub struct RequestedSettings<'a> {
+    pub name: &'a str,
+    pub description: &'a str,
+    pub labels: &'a BTreeMap<String, String>,
     log: Option<Log>,
     aliases: Option<&'a BTreeMap<String, String>>,
 }
 
 impl<'a> RequestedSettings<'a> {
-    pub(crate) fn new(
-        name: &'a str,
-        description: &'a str,
-        labels: &'a BTreeMap<String, String>,
-    ) -> Self {
+    pub fn new(name: &'a str, description: &'a str, labels: &'a BTreeMap<String, String>) -> Self {
         Self {
             name,
             description,
@@ -62,13 +58,13 @@ impl<'a> RequestedSettings<'a> {
     }
 
     /// Only a device has aliases.
-    pub(crate) fn with_aliases(mut self, aliases: &'a BTreeMap<String, String>) -> Self {
+    pub fn with_aliases(mut self, aliases: &'a BTreeMap<String, String>) -> Self {
         self.aliases = Some(aliases);
         self
     }
 
     /// The settings of a new resource with this ID.
-    pub(crate) fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
+    pub fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
         self.check_labels(|_, _| false)?;
         self.settings(id, most_aliases)
     }

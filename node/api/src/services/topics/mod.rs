@@ -9,7 +9,7 @@ mod tail;
 use mainstay_proto::mainstay::v1::{self, topic_service_server::TopicService};
 use tonic::{Request, Response, Status};
 
-use crate::api::context::api_context::ApiContext;
+use crate::context::api_context::ApiContext;
 
 type Reply<T> = Result<Response<T>, Status>;
 

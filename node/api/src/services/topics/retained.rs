@@ -17,7 +17,7 @@ use mainstay_proto::mainstay::v1;
 use prost::Message;
 use tonic::Status;
 
-use crate::api::{
+use crate::{
     context::{
         api_context::ApiContext,
         authenticated_request::AuthenticatedRequest,

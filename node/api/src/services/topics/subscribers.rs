@@ -21,17 +21,15 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use crate::{
-    api::{
-        context::{
-            api_context::ApiContext,
-            authenticated_request::AuthenticatedRequest,
-            paging::{self, PageRequest},
-            topic_argument,
-        },
-        identity::rights::Action,
-        services::clients::principal_name,
-    },
     cluster::monitoring::SubscriberQuery,
+    context::{
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        paging::{self, PageRequest},
+        topic_argument,
+    },
+    identity::rights::Action,
+    services::clients::principal_name,
 };
 
 /// Persistent sessions that one page looks at; those that are connected are skipped.

@@ -14,17 +14,15 @@ use prost::Message;
 use tonic::{Request, Status};
 
 use crate::{
-    api::{
-        context::{
-            api_context::{ApiContext, new_id},
-            authenticated_request::AuthenticatedRequest,
-            paging::PAGE_BYTES,
-            to_proto, topic_argument,
-            topic_message::{PREVIEW_BYTES, Payloads, topic_message},
-        },
-        identity::rights::Action,
-    },
     cluster::monitoring::{TailBatch, TailSpec},
+    context::{
+        api_context::{ApiContext, new_id},
+        authenticated_request::AuthenticatedRequest,
+        paging::PAGE_BYTES,
+        to_proto, topic_argument,
+        topic_message::{PREVIEW_BYTES, Payloads, topic_message},
+    },
+    identity::rights::Action,
     runtime::tasks::clock,
 };
 

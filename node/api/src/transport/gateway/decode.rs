@@ -14,7 +14,7 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value as Json};
 
-use crate::api::transport::validate::{Violations, is_secret, shown};
+use crate::transport::validate::{Violations, is_secret, shown};
 
 /// Takes base64 with and without padding.
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
@@ -26,7 +26,7 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIEN
 type Outcome<T> = Result<T, Violations>;
 
 /// Sets the fields of `message` that `object` names; `path` leads to the message and ends with a dot, or is empty.
-pub(in crate::api::transport) fn fill(
+pub(in crate::transport) fn fill(
     message: &mut DynamicMessage,
     object: &Map<String, Json>,
     path: &str,

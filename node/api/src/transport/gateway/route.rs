@@ -9,7 +9,7 @@ use http::Method as Verb;
 use percent_encoding::percent_decode_str;
 use prost_reflect::FieldDescriptor;
 
-use crate::api::transport::descriptors::{Binding, Descriptors, Error, Method};
+use crate::transport::descriptors::{Binding, Descriptors, Error, Method};
 
 /// All routes. Some seventy, so that looking at each costs less than a message's first field.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use prost_reflect::{
 use regex::Regex;
 
 use super::{range::Range, violation::is_secret};
-use crate::api::transport::descriptors::{Error, extension};
+use crate::transport::descriptors::{Error, extension};
 
 /// The limits of all messages; index 0 and up.
 #[derive(Debug, Default)]

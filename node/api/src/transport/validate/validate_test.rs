@@ -17,7 +17,7 @@ use super::{
     rules::{Field, Shape, Table},
     violation::is_secret,
 };
-use crate::api::transport::{
+use crate::transport::{
     bindings::ApiBindings,
     descriptors::{Descriptors, Method, extension},
     test_services,

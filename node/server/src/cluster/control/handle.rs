@@ -42,6 +42,16 @@ pub enum Unavailable {
     DisksFull,
 }
 
+impl From<Unavailable> for tonic::Status {
+    fn from(error: Unavailable) -> Self {
+        let message = error.to_string();
+        match error {
+            Unavailable::NoQuorum => Self::unavailable(message),
+            Unavailable::DisksFull => Self::resource_exhausted(message),
+        }
+    }
+}
+
 /// A cheap handle of the node's control.
 #[derive(Clone, Debug)]
 pub struct Handle {

@@ -204,8 +204,8 @@ pub(super) fn record_stalls(stalls: &Stalls) {
 }
 
 /// Records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
     record(&Replica::default(), &mut QueueCounters::default());
     record_groups(&Replica::default(), None);
     record_stalls(&Stalls::new());

@@ -258,8 +258,8 @@ pub fn describe_metrics() {
 }
 
 /// Records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
     use crate::storage::raft_log::DiskSpace;
     snapshot(Direction::Built, true);
     proposal(Outcome::Committed, Duration::ZERO);

@@ -33,7 +33,7 @@ pub(super) fn rejected(listener: ListenerKind, why: Reject) {
 }
 
 /// Records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
     limit(ListenerKind::Plain, &Bounds::default());
 }

@@ -51,6 +51,8 @@ const PATHS: [(&str, &str); 32] = [
     ("websocket", "mqtt::websocket"),
 ];
 const CRATE: &str = "mainstay::";
+const SERVER_CRATE: &str = "mainstay_server::";
+const API_CRATE: &str = "mainstay_api::";
 
 /// The filter with the paths of the source.
 pub(super) fn filter_of_source(filter: &str) -> String {
@@ -63,10 +65,19 @@ pub(super) fn filter_of_source(filter: &str) -> String {
             true => &path["cluster::".len()..],
             false => path,
         });
-        let renamed = path.and_then(|path| replaced(path, PATHS.iter().copied()));
+        let renamed = path.map(|path| {
+            let moved = replaced(path, PATHS.iter().copied());
+            with_crate(moved.as_deref().unwrap_or(path))
+        });
         space.to_owned() + &renamed.unwrap_or_else(|| directive.to_owned())
     });
     directives.collect::<Vec<_>>().join(",")
+}
+
+/// Prefixes a path below `mainstay::` with the crate that defines it.
+fn with_crate(path: &str) -> String {
+    let other_crates = [("api", "mainstay_api"), ("commands", "mainstay::commands")];
+    replaced(path, other_crates).unwrap_or_else(|| format!("{SERVER_CRATE}{path}"))
 }
 
 /// The line with the released path of the module that wrote it; `None` if it stands there already.
@@ -76,11 +87,21 @@ pub(super) fn released_line(line: &str) -> Option<String> {
         let key = "\"target\":\"";
         line.rfind(key)? + key.len()
     } else {
-        line.find(CRATE)?
+        let crates = [CRATE, SERVER_CRATE, API_CRATE].into_iter();
+        crates.filter_map(|name| line.find(name)).min()?
     };
     let (before, line) = line.split_at(target);
     let paths = PATHS.iter().map(|(released, source)| (*source, *released));
-    Some(before.to_owned() + &replaced(line.strip_prefix(CRATE)?, paths)?)
+    let path = if let Some(path) = line.strip_prefix(CRATE) {
+        replaced(path, paths)?
+    } else {
+        let path = match line.strip_prefix(API_CRATE) {
+            Some(path) => format!("api::{path}"),
+            None => line.strip_prefix(SERVER_CRATE)?.to_owned(),
+        };
+        replaced(&path, paths).unwrap_or(path)
+    };
+    Some(format!("{before}{CRATE}{path}"))
 }
 
 /// The text with another path at its start.
@@ -88,7 +109,7 @@ fn replaced<'p>(text: &str, paths: impl IntoIterator<Item = (&'p str, &'p str)>)
     paths.into_iter().find_map(|(from, to)| {
         let rest = text.strip_prefix(from)?;
         let is_whole = !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_');
-        is_whole.then(|| format!("{CRATE}{to}{rest}"))
+        is_whole.then(|| format!("{to}{rest}"))
     })
 }
 
@@ -109,7 +130,7 @@ mod tests {
         let of_source = |filter| filter_of_source(filter);
         assert_eq!(
             of_source("info,mainstay::raft=debug, mainstay::store::log=trace,openraft=off"),
-            "info,mainstay::cluster::raft=debug, mainstay::storage::raft_log::log=trace,openraft=off"
+            "info,mainstay_server::cluster::raft=debug, mainstay_server::storage::raft_log::log=trace,openraft=off"
         );
         for released in [
             "mainstay::raft::probe=debug",
@@ -117,13 +138,22 @@ mod tests {
         ] {
             assert_eq!(
                 of_source(released),
-                "mainstay::cluster::raft::membership::probe=debug"
+                "mainstay_server::cluster::raft::membership::probe=debug"
             );
+        }
+        for (given, source) in [
+            ("mainstay::cluster=debug", "mainstay_server::cluster=debug"),
+            ("mainstay::rafts=debug", "mainstay_server::rafts=debug"),
+            ("mainstay::api=debug", "mainstay_api=debug"),
+            ("mainstay::api::server", "mainstay_api::transport::server"),
+            ("mainstay::app=debug", "mainstay::commands::serve=debug"),
+        ] {
+            assert_eq!(of_source(given), source);
         }
         for same in [
             "info",
-            "mainstay::cluster::raft=debug",
-            "mainstay::rafts=debug",
+            "mainstay::commands::serve=debug",
+            "mainstay_server::mqtt=debug",
             "mainstay=warn",
         ] {
             assert_eq!(of_source(same), same);
@@ -180,11 +210,15 @@ mod tests {
 
     #[test]
     fn a_released_filter_names_a_file_that_is_there() {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        let server = Path::new(env!("CARGO_MANIFEST_DIR"));
         for released in RELEASED_FILES {
             let filter = filter_of_source(&format!("mainstay::{released}=debug"));
-            let path = filter.trim_start_matches(CRATE).trim_end_matches("=debug");
-            let file = source.join(path.replace("::", "/"));
+            let path = filter
+                .trim_end_matches("=debug")
+                .replace(SERVER_CRATE, "src/")
+                .replace(API_CRATE, "../api/src/")
+                .replace(CRATE, "../src/");
+            let file = server.join(path.replace("::", "/"));
             let is_there = file.with_extension("rs").is_file() || file.join("mod.rs").is_file();
             assert!(is_there, "{released} is looked for in {path}");
         }
@@ -201,8 +235,8 @@ mod tests {
             let filter = EnvFilter::new(filter_of_source("warn,mainstay::raft=debug"));
             let registry = tracing_subscriber::registry().with(filter);
             let log = || {
-                tracing::debug!(target: "mainstay::cluster::raft::start", text = "\"target\":\"x", "one");
-                tracing::debug!(target: "mainstay::cluster::links", "not asked for");
+                tracing::debug!(target: "mainstay_server::cluster::raft::start", text = "\"target\":\"x", "one");
+                tracing::debug!(target: "mainstay_server::cluster::links", "not asked for");
             };
             if json {
                 tracing::subscriber::with_default(
@@ -218,6 +252,19 @@ mod tests {
             assert!(line.contains("mainstay::raft::start"), "{line}");
             assert!(!line.contains("cluster"), "{line}");
             assert!(released_line(&line).is_none());
+        }
+    }
+
+    #[test]
+    fn a_line_of_any_crate_has_the_released_crate() {
+        for (source, released) in [
+            ("mainstay_server::admin::http", "mainstay::admin::http"),
+            ("mainstay_api::context", "mainstay::api::context"),
+            ("mainstay_api::transport::server", "mainstay::api::server"),
+            ("mainstay::commands::serve::node", "mainstay::app::node"),
+        ] {
+            let line = |target| format!("INFO {target}: see mainstay::x");
+            assert_eq!(released_line(&line(source)), Some(line(released)));
         }
     }
 

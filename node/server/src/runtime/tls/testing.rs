@@ -19,7 +19,7 @@ use super::*;
 /// A file of the test data.
 pub(crate) fn data(name: &str) -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    folder.join("tests/data/certificates").join(name)
+    folder.join("../tests/data/certificates").join(name)
 }
 
 /// A certificate of the test data, DER.

@@ -65,7 +65,7 @@ pub(super) fn bytes() -> Gauge {
 }
 
 /// Records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
     bytes().set(0.0);
 }

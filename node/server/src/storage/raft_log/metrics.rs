@@ -25,8 +25,8 @@ pub fn describe_metrics() {
 }
 
 /// Records each once, for the page of all metrics.
-#[cfg(test)]
-pub(crate) fn record_each() {
+#[cfg(any(test, feature = "testing"))]
+pub fn record_each() {
     metrics::gauge!(WAL_BYTES).set(0.0);
     metrics::histogram!(WAL_FSYNC_DURATION).record(0.0);
 }

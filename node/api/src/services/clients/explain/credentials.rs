@@ -8,7 +8,7 @@ use mainstay_files::x509;
 use mainstay_proto::mainstay::v1::finding::Severity;
 
 use super::{finding::Finding, subject::Subject};
-use crate::api::context::to_proto;
+use crate::context::to_proto;
 
 pub(super) fn findings(subject: &Subject<'_>, online: bool, now: WallTime) -> Vec<Finding> {
     let (catalog, principal) = (subject.catalog, &subject.principal);

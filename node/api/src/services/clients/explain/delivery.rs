@@ -22,7 +22,7 @@ use super::{
     refusals,
     subject::Subject,
 };
-use crate::api::context::{to_proto::quoted, topic_argument::resolve_alias};
+use crate::context::{to_proto::quoted, topic_argument::resolve_alias};
 
 /// A connected client that keeps up acknowledges within a round trip.
 const SLOW_AGE: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use super::{
     subject::Subject,
 };
 use crate::{
-    api::context::to_proto::{self, quoted},
+    context::to_proto::{self, quoted},
     storage::connection_log::LineKind,
 };
 

@@ -6,7 +6,7 @@ use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::{self, finding::Severity};
 
 use super::subject::Subject;
-use crate::api::context::to_proto;
+use crate::context::to_proto;
 
 /// Times this close have no reliable order: they come from several nodes, and presence is recorded after the disconnect.
 const SIMULTANEOUS: Duration = Duration::from_secs(1);

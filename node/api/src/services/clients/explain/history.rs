@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::subject::Subject;
 use crate::{
-    api::context::{api_context::ApiContext, to_proto},
+    context::{api_context::ApiContext, to_proto},
     storage::connection_log::{self, Level, LineKind, LoggingPolicy, LoginFailure},
 };
 

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use self::{history::History, subject::Subject};
 use super::details;
-use crate::api::{
+use crate::{
     context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
     identity::rights::Action,
 };

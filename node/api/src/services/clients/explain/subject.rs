@@ -7,7 +7,7 @@ use mainstay_core::{
     state::catalog::{Catalog, Resource},
 };
 
-use crate::api::context::to_proto::quoted;
+use crate::context::to_proto::quoted;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {

@@ -19,5 +19,5 @@ pub use crl::{InvalidCrl, Revocations};
 pub use field::{CertificateField, UnknownField};
 pub use login::verify;
 pub use refusal::CaRefusal;
-pub(crate) use revocation::RevocationCheck;
+pub use revocation::RevocationCheck;
 pub use trusted::{InvalidCa, read_trusted};

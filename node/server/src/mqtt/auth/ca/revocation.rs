@@ -3,7 +3,10 @@
 //! Path validation ends at a trust anchor. But an anchor may be an intermediate CA, which a CRL lists itself or through a CA
 //! above it that another issuer trusts.
 
-use std::cell::{Cell, OnceCell};
+use std::{
+    cell::{Cell, OnceCell},
+    fmt,
+};
 
 use mainstay_core::{
     ids::SpaceId,
@@ -21,7 +24,7 @@ const ANCHOR_DEPTH: usize = 6;
 /// Far more than a real hierarchy needs. Without a limit, many CAs with one name would take the thread for minutes.
 const MAX_VERIFICATIONS: usize = 32;
 
-pub(crate) struct RevocationCheck<'a> {
+pub struct RevocationCheck<'a> {
     is_revoked: Box<dyn Fn(&SerialHash) -> bool + 'a>,
     /// The CA certificates of all issuers.
     known: Vec<&'a [u8]>,
@@ -30,8 +33,14 @@ pub(crate) struct RevocationCheck<'a> {
     verifications: Cell<usize>,
 }
 
+impl fmt::Debug for RevocationCheck<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RevocationCheck").finish_non_exhaustive()
+    }
+}
+
 impl<'a> RevocationCheck<'a> {
-    pub(crate) fn of_space(catalog: &'a Catalog, space: SpaceId) -> Self {
+    pub fn of_space(catalog: &'a Catalog, space: SpaceId) -> Self {
         let trusts = catalog
             .issuers(&space)
             .filter_map(|issuer| match &issuer.settings.trust {
@@ -55,7 +64,7 @@ impl<'a> RevocationCheck<'a> {
     }
 
     /// Whether a trusted CA, or a known one above it, is revoked.
-    pub(crate) fn refuses_ca(&self, der: &[u8]) -> bool {
+    pub fn refuses_ca(&self, der: &[u8]) -> bool {
         self.check_anchor(der).is_err()
     }
 
