@@ -1,4 +1,4 @@
-//! What the program can do. Only `cli` knows the client crate, and no other module imports this one.
+//! What the program can do. Only `cli` and `socket` know the client crate, and no other module imports this one.
 
 pub mod authority;
 

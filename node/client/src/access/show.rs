@@ -54,13 +54,9 @@ pub(super) fn list<T: Name, const N: usize>(
     headers: [&'static str; N],
     row: impl Fn(&T) -> [String; N],
 ) -> Result<(), Error> {
-    let mut table = Table::new(&headers);
-    let mut values = Vec::new();
-    for item in items {
-        table.push(row(item));
-        values.push(value(printer, item)?);
-    }
-    Ok(printer.list(&Value::List(values), &table)?)
+    let values = items.iter().map(|item| value(printer, item));
+    let values = Value::List(values.collect::<Result<_, _>>()?);
+    Ok(printer.list(&values, &Table::of(headers, items, row))?)
 }
 
 pub(super) fn rules_cell(rules: &[Rule]) -> String {

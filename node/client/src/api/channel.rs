@@ -4,10 +4,11 @@
 //! that is not of the server is a [`CallFault`].
 
 use std::{
-    convert::Infallible,
+    convert::{Infallible, identity},
     error::Error as StdError,
     future::{Future, ready},
-    path::PathBuf,
+    io,
+    path::{Path, PathBuf},
     pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
@@ -22,7 +23,9 @@ use hyper::{
     client::conn::http2::{self, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use mainstay_outbound::{AddressPolicy, Proxy, Stream, connect_within, handshake_within};
+use mainstay_outbound::{
+    AddressPolicy, Proxy, STEP_TIMEOUT, Stream, connect_within, handshake_within,
+};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::UnixStream,
@@ -41,9 +44,11 @@ const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_WITHIN: Duration = Duration::from_secs(20);
 /// What is given to the connection at once, so that it is seen how far a large request has gone.
 const PART: usize = 16 * 1024;
+const NO_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const AGENT: &str = concat!("mainstay/", env!("CARGO_PKG_VERSION"));
 
 type Cause = Box<dyn StdError + Send + Sync>;
+pub(super) type MapRequest = fn(Request<Body>) -> Request<Body>;
 
 /// How long a server may take.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +84,7 @@ pub struct ApiChannel {
     connection: Arc<tokio::sync::Mutex<Connection>>,
     /// Whether answers are given as they come.
     streams: bool,
+    map_request: MapRequest,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +101,19 @@ impl ApiChannel {
             limits,
             connection: Arc::default(),
             streams: false,
+            map_request: identity,
         }
+    }
+
+    /// Connects at once and sends no pings, because the caller sets the timeout: `leave` may take an hour.
+    pub(super) async fn local(socket: &Path, map_request: MapRequest) -> io::Result<Self> {
+        let stream = Box::new(UnixStream::connect(socket).await?);
+        let sender = handshake(stream, None).await.map_err(io::Error::other)?;
+        let (step, answer) = (STEP_TIMEOUT, NO_TIMEOUT);
+        let mut channel = Self::new(Route::LocalSocket(socket.into()), Limits { step, answer });
+        channel.connection.lock().await.sender = Some(sender);
+        channel.map_request = map_request;
+        Ok(channel.streaming())
     }
 
     /// The same for methods that answer with a stream, which may be of any length.
@@ -141,7 +159,7 @@ impl ApiChannel {
     }
 
     async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, Cause> {
-        let (mut head, body) = request.into_parts();
+        let (mut head, body) = (self.map_request)(request).into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let uri = match &*self.route {
             Route::Network(network) => format!("https://{}{path}", network.address),
@@ -214,18 +232,25 @@ impl Route {
                 Box::new(stream.map_err(|error| ConnectError::Other(error.to_string()))?)
             }
         };
-        let handshake = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_WITHIN)
-            .handshake(TokioIo::new(stream));
-        // It sends its settings, and waits for nothing.
-        let (sender, connection) = handshake
-            .await
-            .map_err(|error| ConnectError::Other(cause(&error)))?;
-        tokio::spawn(connection);
-        Ok(sender)
+        handshake(stream, Some(PING_EVERY)).await
     }
+}
+
+async fn handshake(
+    stream: Box<dyn Stream>,
+    ping_every: Option<Duration>,
+) -> Result<SendRequest<Upload>, ConnectError> {
+    let handshake = http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(ping_every)
+        .keep_alive_timeout(PING_WITHIN)
+        .handshake(TokioIo::new(stream));
+    // It sends its settings, and waits for nothing.
+    let (sender, connection) = handshake
+        .await
+        .map_err(|error| ConnectError::Other(cause(&error)))?;
+    tokio::spawn(connection);
+    Ok(sender)
 }
 
 impl NetworkRoute {

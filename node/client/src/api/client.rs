@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Write},
+    path::Path,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -27,7 +28,7 @@ use tonic::{
 use super::{
     API_PORT, Error, Retries, Settings,
     call_fault::{CallFault, MAX_ANSWER},
-    channel::{ApiChannel, Limits, NetworkRoute, Route},
+    channel::{ApiChannel, Limits, MapRequest, NetworkRoute, Route},
     codec::Codec,
     error::code_name,
     trust,
@@ -77,6 +78,20 @@ impl ApiClient {
     /// If address, CA, proxy or token are missing or unusable.
     pub fn connect(settings: &Settings) -> Result<Self, Error> {
         Self::with(settings, &ProxyVariables::of_environment(), LIMITS)
+    }
+
+    /// Connects to a node's local socket, for calls without retries whose timeout the caller sets.
+    /// `map_request` can redirect a method to the path under which an earlier release serves it.
+    ///
+    /// # Errors
+    /// If the socket does not accept the connection.
+    pub async fn local(socket: &Path, map_request: MapRequest) -> io::Result<Self> {
+        Ok(Self {
+            channel: ApiChannel::local(socket, map_request).await?,
+            authorization: None,
+            retries: Retries::Times(0),
+            debug: false,
+        })
     }
 
     pub(super) fn with(

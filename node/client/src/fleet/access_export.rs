@@ -12,10 +12,9 @@ use super::{
     access_reader::AccessReader,
     counted::counted,
     export_file::{ExportFile, json},
-    report::tell,
     source::{AccessItem, ItemKind},
 };
-use crate::api::ApiClient;
+use crate::{api::ApiClient, output::note};
 
 /// The IDs that the other files of the export have.
 #[derive(Debug, Default)]
@@ -76,7 +75,7 @@ pub(super) async fn write(
         }
         if entry.lacks_secret() {
             let (_, space, name) = entry.key();
-            tell(&format!(
+            note(&format!(
                 "note: HMAC secrets and secrets in JWKS URLs are not exported; set the issuer {name} of {space} again \
                  after an import"
             ));
@@ -86,7 +85,7 @@ pub(super) async fn write(
     }
     file.finish()?;
     if without_hashes > 0 {
-        tell(&format!(
+        note(&format!(
             "note: the password hashes of {} are not exported: that needs an admin of all folders, or --data",
             counted(without_hashes, "user")
         ));

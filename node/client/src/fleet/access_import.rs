@@ -17,10 +17,13 @@ use tonic::Code;
 use super::{
     Error,
     access_reader::AccessReader,
-    report::{Report, Summary, tell},
+    report::{Report, Summary},
     source::{AccessEntry, AccessItem, AccessKey, ItemKind, MissingItem, Position, Problem},
 };
-use crate::api::{self, ACCESS, ApiClient};
+use crate::{
+    api::{self, ACCESS, ApiClient},
+    output::note,
+};
 
 /// Each device login is a call of its own, and a fleet may have one per device.
 const IN_FLIGHT: usize = 32;
@@ -85,7 +88,7 @@ impl AccessPlan {
                 Comparison::Conflict => {
                     plan.summary.of(kind).skipped += 1;
                     plan.conflicts += 1;
-                    tell(&format!(
+                    note(&format!(
                         "conflict: {at}: the cluster has {} with other settings",
                         describe(&entry)
                     ));
@@ -228,7 +231,7 @@ fn warn_of_cas(entry: &AccessEntry, at: &Position) {
         && let Some(Trust::Ca(ca)) = issuer.spec.as_ref().and_then(|spec| spec.trust.as_ref())
     {
         for warning in ca_limits::warnings_of_pem(&ca.certificates) {
-            tell(&format!("warning: {at}: {}: {warning}", describe(entry)));
+            note(&format!("warning: {at}: {}: {warning}", describe(entry)));
         }
     }
 }
@@ -347,7 +350,7 @@ fn record(
             if first.kind() == ItemKind::Route && error.code() == Some(Code::PermissionDenied) =>
         {
             tally.skipped += count;
-            tell(&format!(
+            note(&format!(
                 "note: {at}: the route is skipped; only an admin of all folders can set it"
             ));
         }

@@ -6,9 +6,10 @@ use prost::Message;
 
 use super::{
     Error,
-    report::{Report, Summary, tell},
+    report::{Report, Summary},
     source::{Group, ItemKind, Position, Problem},
 };
+use crate::output::note;
 
 /// Items of one call. The API takes 2,000; smaller ones keep an answer within seconds, so that progress moves.
 const ITEMS: usize = 500;
@@ -163,7 +164,7 @@ impl Batch {
                         outcomes.conflicting.push(label.id);
                     }
                     if purpose == Purpose::DryRun {
-                        tell(&format!("conflict: {}: {}", label.at, result.reason));
+                        note(&format!("conflict: {}: {}", label.at, result.reason));
                     }
                 }
                 Outcome::Invalid | Outcome::Unspecified => {

@@ -22,12 +22,11 @@ use super::{
     exported_certificates::{CertificateOwner, ExportedCertificates},
     exported_names::ExportedNames,
     progress::Progress,
-    report::tell,
     source::{Folder, ItemKind},
 };
 use crate::{
     api::{ApiClient, Dynamic, Flags, Settings},
-    output::{Names, Printer, Table, Value, of_message},
+    output::{Names, Printer, Table, Value, note, of_message},
 };
 
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
@@ -110,7 +109,7 @@ impl Counts {
         } else {
             ""
         };
-        tell(&format!(
+        note(&format!(
             "passwords{which} are not exported: nobody can read them back"
         ));
         Ok(())

@@ -9,13 +9,13 @@ use super::{
     check::Check,
     export_folder::is_unfinished,
     missing,
-    report::{Report, Summary, tell},
+    report::{Report, Summary},
     send::SendPass,
     source::{AccessEntry, Folder, Passwords, Walk},
 };
 use crate::{
     api::{ApiClient, Flags, Settings},
-    output::Printer,
+    output::{Printer, note},
 };
 
 /// Moves a fleet in, and prints a summary.
@@ -81,7 +81,7 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     }
     if options.dry_run {
         tried.summary.add_missing(&report.missing);
-        tell("dry run: nothing was written; an import would come to this:");
+        note("dry run: nothing was written; an import would come to this:");
         tried.summary.print(printer)?;
     }
     if tried.conflicts > 0 && !options.skip_conflicts {
@@ -129,8 +129,8 @@ fn open(options: &Import, report: &mut Report) -> Result<(Folder, Passwords), Er
     for problem in problems.iter().chain(&told.problems) {
         report.problem(problem);
     }
-    for note in &told.notes {
-        tell(&format!("note: {note}"));
+    for text in &told.notes {
+        note(&format!("note: {text}"));
     }
     Ok((folder, passwords))
 }

@@ -6,7 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Error, Import, counted::counted, report::tell, source::MissingItem};
+use super::{Error, Import, counted::counted, source::MissingItem};
+use crate::output::note;
 
 /// Writes the list, and tells where it is. A list of an earlier import is emptied if nothing is missing any more.
 ///
@@ -20,7 +21,7 @@ pub(super) fn write(options: &Import, missing: &[MissingItem]) -> Result<(), Err
     }
     match write_to(path, missing) {
         Ok(()) if missing.is_empty() => {}
-        Ok(()) => tell(&format!(
+        Ok(()) => note(&format!(
             "missing: {} in all, listed in {}",
             counted(missing.len(), "entry"),
             path.display()
@@ -29,7 +30,7 @@ pub(super) fn write(options: &Import, missing: &[MissingItem]) -> Result<(), Err
             let path = path.clone();
             return Err(Error::File { path, source });
         }
-        Err(error) => tell(&format!(
+        Err(error) => note(&format!(
             "note: {} cannot be written ({error}); --missing-file names another place",
             path.display()
         )),

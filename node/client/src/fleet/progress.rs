@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{counted::counted, report::tell};
+use super::counted::counted;
+use crate::output::note;
 
 const EVERY: Duration = Duration::from_secs(1);
 
@@ -33,14 +34,14 @@ impl Progress {
             return;
         }
         self.told = now;
-        tell(&self.line(done, now.duration_since(self.started)));
+        note(&self.line(done, now.duration_since(self.started)));
     }
 
     pub(super) fn end(&self, done: u64) {
         let took = self.started.elapsed();
         let rate = rate(done, took);
         let seconds = took.as_millis() as f64 / 1_000.0;
-        tell(&format!(
+        note(&format!(
             "{}: {} in {seconds:.1} s, {rate}/s",
             self.what,
             counted(done, "item")

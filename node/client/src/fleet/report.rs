@@ -1,15 +1,12 @@
 //! Tells what is wrong, line by line to standard error, and counts; and the summary of an import.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::{self, Write},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use mainstay_core::ids::ResourceId;
 
 use crate::{
     fleet::source::{Findings, ItemKind, MAX_PROBLEMS, MissingItem, Position, Problem},
-    output::{Error, Printer, Table, Value, escape},
+    output::{Error, Printer, Table, Value, note},
 };
 
 /// Notes, and lines on what is missing, beyond these are counted: a whole fleet may have one a device.
@@ -36,9 +33,9 @@ impl Report {
     /// Tells a problem. Standard error may be closed; the count goes on.
     pub(super) fn problem(&mut self, problem: &Problem) {
         if self.problems < MAX_PROBLEMS as u64 {
-            tell(&format!("problem: {problem}"));
+            note(&format!("problem: {problem}"));
         } else if !self.has_too_many_problems() {
-            tell(&format!(
+            note(&format!(
                 "note: there are more than {MAX_PROBLEMS} problems, and the rest is not shown or fully counted; fix these first"
             ));
         }
@@ -53,7 +50,7 @@ impl Report {
     /// Tells and keeps what is missing.
     pub(super) fn missing(&mut self, missing: &MissingItem) {
         if (self.missing.len() as u64) < NOTES {
-            tell(&format!("missing: {}: {}", missing.at, missing.why));
+            note(&format!("missing: {}: {}", missing.at, missing.why));
         }
         self.missing.push(missing.clone());
     }
@@ -91,10 +88,10 @@ impl Report {
             let of = file.owner.map(|owner| (owner, file.clone()));
             self.without_certificates.extend(of);
         }
-        for note in &collected.notes {
+        for text in &collected.notes {
             self.notes += 1;
             if self.notes <= NOTES {
-                tell(&format!("note: {note}"));
+                note(&format!("note: {text}"));
             }
         }
         self.unknown_fields += collected.unknown_fields;
@@ -104,14 +101,14 @@ impl Report {
     /// As [`Report::finish`], of what the server has said.
     pub(super) fn finish_answers(&self) {
         if let Some(first) = self.without_certificates.values().next() {
-            tell(&format!(
+            note(&format!(
                 "note: files of certificates that are not there, and count as empty: {}; the first is {}",
                 self.without_certificates.len(),
                 first.at
             ));
         }
         if let Some((first, count)) = self.closed_spaces {
-            tell(&format!(
+            note(&format!(
                 "note: registries and brokers without a password or certificate, as which no back end can log in: \
                  {count}; the first is {first}"
             ));
@@ -121,29 +118,24 @@ impl Report {
     /// The counts that have no line of their own.
     pub(super) fn finish(&self) {
         if self.notes > NOTES {
-            tell(&format!(
+            note(&format!(
                 "note: further differences like these: {}",
                 self.notes - NOTES
             ));
         }
         if self.unknown_fields > 0 {
-            tell(&format!(
+            note(&format!(
                 "note: fields that are not known here and were left out: {}",
                 self.unknown_fields
             ));
         }
         if self.other_fingerprints > 0 {
-            tell(&format!(
+            note(&format!(
                 "note: certificates whose fingerprint is a SHA-256 there, and the SHA-1 here: {}",
                 self.other_fingerprints
             ));
         }
     }
-}
-
-/// A line for people. It may quote names of files and their contents.
-pub(super) fn tell(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escape::text(line));
 }
 
 /// What became of items, by kind.

@@ -7,9 +7,10 @@ use mainstay_proto::mainstay::v1::{NewPassword, new_password::Value};
 
 use super::{
     Error,
-    report::{Report, tell},
+    report::Report,
     source::{PasswordList, UserName},
 };
+use crate::output::note;
 
 /// Names and their passwords. Problems and notes go to standard error.
 pub(crate) fn read_user_list(path: &Path) -> Result<Vec<(String, Vec<NewPassword>)>, Error> {
@@ -21,8 +22,8 @@ pub(crate) fn read_user_list(path: &Path) -> Result<Vec<(String, Vec<NewPassword
     for problem in &findings.problems {
         report.problem(problem);
     }
-    for note in &findings.notes {
-        tell(&format!("note: {note}"));
+    for text in &findings.notes {
+        note(&format!("note: {text}"));
     }
     if report.problems > 0 {
         return Err(Error::Problems {

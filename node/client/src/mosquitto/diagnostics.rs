@@ -1,11 +1,8 @@
 //! The problems, warnings and notes of an import, which go to standard error.
 
-use std::{
-    fmt::Display,
-    io::{self, Write},
-};
+use std::fmt::Display;
 
-use crate::output::escape;
+use crate::output::note;
 
 /// Per kind. A file of the wrong kind would otherwise print each of its lines.
 const MAX_LINES: usize = 50;
@@ -42,18 +39,13 @@ impl Diagnostics {
         ];
         for (kind, lines) in kinds {
             for line in lines.iter().take(MAX_LINES) {
-                print_line(&format!("{kind}: {line}"));
+                note(&format!("{kind}: {line}"));
             }
             if lines.len() > MAX_LINES {
-                print_line(&format!("{kind}: and {} more", lines.len() - MAX_LINES));
+                note(&format!("{kind}: and {} more", lines.len() - MAX_LINES));
             }
         }
     }
-}
-
-pub(super) fn print_line(line: &str) {
-    // A closed standard error must not stop the import.
-    let _ = writeln!(io::stderr().lock(), "{}", escape::text(line));
 }
 
 /// `"a", "b" and 3 more`.

@@ -15,7 +15,7 @@ use tonic::Code;
 use super::{
     Error, Options,
     changes::{Changes, Existing},
-    diagnostics::{Diagnostics, print_line},
+    diagnostics::Diagnostics,
     plan::{DESCRIPTION, NAME, Plan},
     summary::Tally,
 };
@@ -24,7 +24,7 @@ use crate::{
     api::{self, ACCESS, ApiClient, Flags, Settings},
     fleet,
     iot::{Kind, Session},
-    output::Printer,
+    output::{Printer, note},
 };
 
 /// The label with which a broker handles denied publishes and subscriptions as Mosquitto does.
@@ -80,7 +80,7 @@ pub async fn run(
         },
     };
     if common.dry_run {
-        print_line("dry run: nothing was written");
+        note("dry run: nothing was written");
         record(&mut changes.summary.users, &expected);
         return Ok(changes.summary.print(broker_id, printer)?);
     }
@@ -92,7 +92,7 @@ pub async fn run(
         Ok(response) => record(&mut changes.summary.users, &response),
         Err(error) => return Err(roll_back(api, is_new.then_some(broker.id), error).await),
     }
-    print_line(&format!(
+    note(&format!(
         "imported into the broker {} ({})",
         broker.name, broker.id
     ));

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Error, Format, Names, Table, Value, escape, jq, yaml};
+use super::{Error, Format, Names, Table, Value, escape, jq, record, yaml};
 
 /// How this call prints; a clone prints to the same place.
 #[derive(Clone, Debug, Default)]
@@ -77,6 +77,20 @@ impl Printer {
             Format::Text | Format::Yaml => self.raw(yaml::of(value).as_bytes()),
             Format::Json | Format::JsonRest => self.json(&serde_json::to_string_pretty(value)?),
         }
+    }
+
+    /// Prints `text` for people, or else a value made of [`record!`](crate::record)s, with the format's field names.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn report(&self, mut value: Value, text: &str) -> Result<(), Error> {
+        if self.is_text() {
+            return self.raw(text.as_bytes());
+        }
+        if self.names() == Names::Rest {
+            record::use_camel_case(&mut value);
+        }
+        self.one(&value)
     }
 
     /// Prints a list; as text it is the table.

@@ -1,4 +1,4 @@
-//! A table drawn with `+---+` and `|`, upper-case headers in the middle of their columns.
+//! Tables: with borders for resources, and as plain columns for the operator commands.
 
 use std::fmt::Write;
 
@@ -27,14 +27,43 @@ impl Table {
         self.rows.push(row);
     }
 
-    /// The lines, each with its end.
+    /// A table with one row for each item.
+    pub fn of<T, const N: usize>(
+        headers: [&'static str; N],
+        items: impl IntoIterator<Item = T>,
+        mut row: impl FnMut(T) -> [String; N],
+    ) -> Self {
+        let mut table = Self::new(&headers);
+        items.into_iter().for_each(|item| table.push(row(item)));
+        table
+    }
+
+    fn widths(&self) -> Vec<usize> {
+        let width = |column: usize| {
+            let cells = self.rows.iter().map(|row| row[column].chars().count());
+            cells.max().unwrap_or(0).max(self.headers[column].len())
+        };
+        (0..self.headers.len()).map(width).collect()
+    }
+
+    /// The lines without borders, with two spaces between columns.
+    pub fn plain(&self) -> String {
+        let (widths, mut out) = (self.widths(), String::new());
+        let headers = self.headers.iter().map(|&header| header.into()).collect();
+        for row in std::iter::once(&headers).chain(&self.rows) {
+            if let Some((last, cells)) = row.split_last() {
+                for (cell, width) in cells.iter().zip(&widths) {
+                    let _ = write!(out, "{cell:width$}  ");
+                }
+                let _ = writeln!(out, "{last}");
+            }
+        }
+        out
+    }
+
+    /// The lines, drawn with `+---+` and `|`.
     pub fn drawn(&self) -> String {
-        let widths: Vec<usize> = (0..self.headers.len())
-            .map(|column| {
-                let cells = self.rows.iter().map(|row| row[column].chars().count());
-                cells.max().unwrap_or(0).max(self.headers[column].len())
-            })
-            .collect();
+        let widths = self.widths();
         let mut rule = String::from("+");
         for width in &widths {
             rule.extend(std::iter::repeat_n('-', width + 2));

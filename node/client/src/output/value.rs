@@ -23,6 +23,11 @@ pub enum Value {
 }
 
 impl Value {
+    /// A list with one value for each item.
+    pub fn list<T>(items: impl IntoIterator<Item = T>, value: impl FnMut(T) -> Self) -> Self {
+        Self::List(items.into_iter().map(value).collect())
+    }
+
     /// The value of a key, if this is a map that has it.
     pub fn field(&self, name: &str) -> Option<&Self> {
         let Self::Map(entries) = self else {

@@ -9,24 +9,19 @@ use std::{
 use mainstay_client::{
     api::{self, API_PORT, ApiClient, Settings},
     output::{Printer, Value, escape},
-    size,
+    record, size,
 };
 
 use crate::{
     commands::{
         backup::{self, BackupSummary, CreatedBackup, RestoredBackup, StateStream, StoredBackup},
-        cli::{Failure, backup_args::BackupCommand, output::map},
+        cli::{Failure, backup_args::BackupCommand, storage_runtime},
     },
     runtime::logging,
 };
 
 pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failure> {
-    // A thread beside this one reads and writes the contents of queued messages.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .map_err(Failure::Runtime)?;
+    let runtime = storage_runtime()?;
     let started = Instant::now();
     match command {
         BackupCommand::Create { file, keep, remote } => {
@@ -54,7 +49,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
         }
         BackupCommand::Verify { file } => {
             let loaded = backup::verify(&file, runtime.handle())?;
-            show_loaded(&loaded, printer)
+            Ok(printer.report(value(&loaded), &summary(&loaded))?)
         }
         BackupCommand::Restore {
             file,
@@ -98,33 +93,20 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
     };
     let file_bytes = file.metadata().map(|found| found.len()).unwrap_or_default();
     let file = file.display().to_string();
-    if printer.is_text() {
-        let packed = size::text(file_bytes as f64);
-        let mut text = format!(
-            "{file}\ncluster {cluster} as of {}: {size}, {packed} in the file, in {seconds:.1} s\n",
-            description.made_at
-        );
-        for removed in &made.removed {
-            text += &format!("removed {}\n", removed.display());
-        }
-        return Ok(printer.raw(text.as_bytes())?);
-    }
-    let removed = made.removed.iter();
-    let removed = removed.map(|path| path.display().to_string().into());
-    let entries = [
-        ("file", file.into()),
-        ("cluster_id", cluster.as_str().into()),
-        ("made_at", description.made_at.as_str().into()),
-        ("index", description.index.into()),
-        ("state_bytes", made.state_bytes.into()),
-        ("file_bytes", file_bytes.into()),
-        ("removed", Value::List(removed.collect())),
-    ];
-    Ok(printer.one(&map(printer, entries))?)
+    let packed = size::text(file_bytes as f64);
+    let mut text = format!(
+        "{file}\ncluster {cluster} as of {}: {size}, {packed} in the file, in {seconds:.1} s\n",
+        description.made_at
+    );
+    let removed = Vec::from_iter(made.removed.iter().map(|path| path.display().to_string()));
+    text.extend(removed.iter().map(|path| format!("removed {path}\n")));
+    let value = record!(description =>
+        file = file, cluster_id, made_at, index, state_bytes = made.state_bytes, file_bytes = file_bytes, removed = removed,
+    );
+    Ok(printer.report(value, &text)?)
 }
 
 fn show_stored(backups: &[StoredBackup], printer: &Printer) -> Result<(), Failure> {
-    if printer.is_text() {
         let line = |backup: &StoredBackup| {
             let (file, size) = (backup.file.display(), size::text(backup.file_bytes as f64));
             let line = match &backup.description {
@@ -136,35 +118,21 @@ fn show_stored(backups: &[StoredBackup], printer: &Printer) -> Result<(), Failur
             };
             escape::text(&line) + "\n"
         };
-        return Ok(printer.raw(backups.iter().map(line).collect::<String>().as_bytes())?);
-    }
-    let entry = |backup: &StoredBackup| {
-        let text = |text: Option<&String>| text.map_or(Value::Null, |text| text.as_str().into());
+    let value = Value::list(backups, |backup| {
         let found = backup.description.as_ref().ok();
-        let entries = [
-            ("file", backup.file.display().to_string().into()),
-            ("cluster_id", text(found.map(|found| &found.cluster_id))),
-            ("made_at", text(found.map(|found| &found.made_at))),
-            ("file_bytes", backup.file_bytes.into()),
-            ("error", text(backup.description.as_ref().err())),
-        ];
-        map(printer, entries)
-    };
-    Ok(printer.one(&Value::List(backups.iter().map(entry).collect()))?)
-}
-
-fn show_loaded(loaded: &BackupSummary, printer: &Printer) -> Result<(), Failure> {
-    if !printer.is_text() {
-        return Ok(printer.one(&map(printer, entries(loaded)))?);
-    }
-    Ok(printer.raw(summary(loaded).as_bytes())?)
+        record!(backup =>
+            file = backup.file.display().to_string(), cluster_id = found.map(|found| &found.cluster_id),
+            made_at = found.map(|found| &found.made_at), file_bytes, error = backup.description.as_ref().err(),
+        )
+    });
+    Ok(printer.report(value, &backups.iter().map(line).collect::<String>())?)
 }
 
 fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> Result<(), Failure> {
-    if !printer.is_text() {
-        let new = ("new_cluster_id", restored.cluster_id.as_str().into());
-        let [a, b, c, d, e, f, g, h, i] = entries(&restored.loaded);
-        return Ok(printer.one(&map(printer, [new, a, b, c, d, e, f, g, h, i]))?);
+    let mut value = value(&restored.loaded);
+    if let Value::Map(fields) = &mut value {
+        let id = restored.cluster_id.as_str();
+        fields.insert(0, ("new_cluster_id".to_owned(), id.into()));
     }
     let text = format!(
         "{}restored to {} as the first node of cluster {}\n\n\
@@ -173,7 +141,7 @@ fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> R
         data.display(),
         restored.cluster_id
     );
-    Ok(printer.raw(text.as_bytes())?)
+    Ok(printer.report(value, &text)?)
 }
 
 /// On standard error, so that it is seen in every output format.
@@ -215,20 +183,10 @@ fn summary(loaded: &BackupSummary) -> String {
     )
 }
 
-fn entries(loaded: &BackupSummary) -> [(&'static str, Value); 9] {
+fn value(loaded: &BackupSummary) -> Value {
     let description = &loaded.description;
-    [
-        ("cluster_id", description.cluster_id.as_str().into()),
-        ("made_at", description.made_at.as_str().into()),
-        ("index", description.index.into()),
-        ("resources", (loaded.resources as u64).into()),
-        ("sessions", (loaded.sessions as u64).into()),
-        ("queued_messages", loaded.queued_messages.into()),
-        (
-            "retained_messages",
-            (loaded.retained_messages as u64).into(),
-        ),
-        ("groups", loaded.groups.into()),
-        ("spooled_messages", loaded.spooled_messages.into()),
-    ]
+    record!(loaded =>
+        cluster_id = description.cluster_id, made_at = description.made_at, index = description.index,
+        resources, sessions, queued_messages, retained_messages, groups, spooled_messages,
+    )
 }

@@ -1,8 +1,8 @@
 //! `mainstay cluster can-restart`: whether a node can be restarted now.
 
-use mainstay_client::output::{Printer, Value};
+use mainstay_client::{output::Printer, record};
 
-use crate::commands::cli::{Failure, output::map, target::Target};
+use crate::commands::cli::{Failure, target::Target};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CanRestart {
@@ -35,20 +35,14 @@ pub(super) async fn run(options: &CanRestart, printer: &Printer) -> Result<(), F
     }
     let is_safe = named.iter().all(|member| member.can_restart);
     let risks = named.iter().flat_map(|member| &member.restart_risks);
-    if !printer.is_text() {
-        let risks = risks.map(|risk| risk.as_str().into());
-        let fields = [
-            ("node", node.as_str().into()),
-            ("can_restart", Value::Bool(is_safe)),
-            ("restart_risks", Value::List(risks.collect())),
-        ];
-        printer.one(&map(printer, fields))?;
-    } else if is_safe {
-        printer.raw(format!("{node} can be restarted now\n").as_bytes())?;
-    } else {
-        let risks: String = risks.map(|risk| format!("  {risk}\n")).collect();
-        printer.raw(format!("{node} cannot be restarted safely now:\n{risks}").as_bytes())?;
-    }
+    let risks: Vec<&String> = risks.collect();
+    let lines: String = risks.iter().map(|risk| format!("  {risk}\n")).collect();
+    let text = match is_safe {
+        true => format!("{node} can be restarted now\n"),
+        false => format!("{node} cannot be restarted safely now:\n{lines}"),
+    };
+    let value = record!(node = node, can_restart = is_safe, restart_risks = risks);
+    printer.report(value, &text)?;
     match is_safe {
         true => Ok(()),
         false => Err(Failure::Reported),

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use mainstay_client::{
     api::{self, ApiClient},
-    output::{Printer, Value},
+    output::Printer,
+    record,
 };
 use mainstay_proto::{
     mainstay::v1::{Caller, GetCallerRequest},
@@ -17,7 +18,7 @@ use tonic::Code;
 use crate::{
     api::console,
     commands::{
-        cli::{Failure, output::map, target::Target},
+        cli::{Failure, target::Target},
         console_proxy,
         serve::Signals,
         socket,
@@ -100,9 +101,5 @@ async fn short_lived(client: &ApiClient, token: &str) -> Result<String, api::Err
 }
 
 fn print(link: &str, printer: &Printer) -> Result<(), Failure> {
-    match printer.is_text() {
-        true => printer.raw(format!("{link}\n").as_bytes())?,
-        false => printer.one(&map(printer, [("url", Value::from(link))]))?,
-    }
-    Ok(())
+    Ok(printer.report(record!(url = link), &format!("{link}\n"))?)
 }

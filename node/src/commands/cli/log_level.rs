@@ -1,12 +1,11 @@
 //! `mainstay cluster log-level`: shows or changes the log filter of running nodes.
 
 use clap::builder::NonEmptyStringValueParser;
-use mainstay_client::output::{Error, Printer, Value, escape};
+use mainstay_client::{output::{Error, Printer, Table, Value}, record};
 use mainstay_proto::mainstay::v1::{GetLogLevelRequest, LogLevels, SetLogLevelRequest};
 
 use crate::commands::cli::{
     Failure,
-    output::{map, table},
     target::Target,
 };
 
@@ -47,31 +46,13 @@ pub(super) async fn run(options: LogLevel, printer: &Printer) -> Result<(), Fail
 }
 
 fn print(levels: &LogLevels, printer: &Printer) -> Result<(), Error> {
-    let (nodes, missing) = (levels.nodes.iter(), levels.missing_nodes.iter());
-    if !printer.is_text() {
-        let nodes = nodes.map(|node| {
-            let fields = [
-                ("name", node.name.as_str().into()),
-                ("filter", node.filter.as_str().into()),
-                ("configured", node.configured.as_str().into()),
-            ];
-            map(printer, fields)
-        });
-        let missing = missing.map(|name| name.as_str().into());
-        let fields = [
-            ("nodes", Value::List(nodes.collect())),
-            ("missing_nodes", Value::List(missing.collect())),
-        ];
-        return printer.one(&map(printer, fields));
+    let mut table = Table::of(["NAME", "FILTER", "CONFIGURED"], &levels.nodes, |node| {
+        [&node.name, &node.filter, &node.configured].map(String::clone)
+    });
+    for name in &levels.missing_nodes {
+        table.push([name, "(no response)", "-"].map(str::to_owned));
     }
-    let mut rows = vec![["NAME", "FILTER", "CONFIGURED"].map(String::from)];
-    rows.extend(
-        nodes.map(|node| {
-            [&node.name, &node.filter, &node.configured].map(|text| escape::text(text))
-        }),
-    );
-    rows.extend(missing.map(|name| [name.as_str(), "(no response)", "-"].map(String::from)));
-    let mut out = Vec::new();
-    table(&mut out, &rows)?;
-    printer.raw(&out)
+    let nodes = Value::list(&levels.nodes, |one| record!(one => name, filter, configured));
+    let value = record!(levels => nodes = nodes, missing_nodes);
+    printer.report(value, &table.plain())
 }

@@ -1,13 +1,15 @@
 //! `mainstay node leave` and `cluster remove`: take a member out of the cluster.
 
-use mainstay_client::output::Printer;
+use std::io::{self, Write};
+
+use mainstay_client::{output::Printer, record};
 use mainstay_proto::mainstay::v1::{
-    LeaveClusterRequest, LeaveClusterResponse, RemoveMemberRequest,
+    ClusterStatus, LeaveClusterRequest, LeaveClusterResponse, RemoveMemberRequest, RemoveMemberResponse,
 };
 
 use crate::commands::{
     cli::{
-        Failure, output,
+        Failure,
         target::{NodeTarget, SelectedNode, Target},
     },
     socket,
@@ -29,7 +31,7 @@ pub(super) async fn leave(options: &NodeTarget, printer: &Printer) -> Result<(),
             (Some(before), "is leaving")
         }
     };
-    before.iter().for_each(output::warn_of_lost_tolerance);
+    before.iter().for_each(warn_of_lost_tolerance);
     let text = format!(
         "the node {outcome} the cluster. Make sure that nothing restarts it, such as systemd at the next boot or Docker: it would join again\n"
     );
@@ -42,12 +44,40 @@ pub(super) async fn remove(
     printer: &Printer,
 ) -> Result<(), Failure> {
     let before = target.status().await;
-    let local = |client: socket::Client, request: RemoveMemberRequest| async move {
-        client.cluster().remove_member(request).await
-    };
     let request = RemoveMemberRequest { member };
-    let removed = target.call_released("RemoveMember", request, local).await?;
-    output::removed(&removed, printer)?;
-    before.iter().for_each(output::warn_of_lost_tolerance);
+    let removed: RemoveMemberResponse = target.call_released("RemoveMember", &request).await?;
+    let name = &removed.name;
+    let text = match removed.is_gone {
+        true => format!(
+            "{name} is removed. To use its machine again, start it with an empty data directory.\n"
+        ),
+        false => format!(
+            "{name} will be removed once it is no longer a voter: see mainstay cluster status\n"
+        ),
+    };
+    let value = record!(removed => name, id = format!("{:016x}", removed.id), is_gone);
+    printer.report(value, &text)?;
+    before.iter().for_each(warn_of_lost_tolerance);
     Ok(())
+}
+
+/// Warns after a member has gone, if no learner takes over its vote. `before` is the status with that member.
+fn warn_of_lost_tolerance(before: &ClusterStatus) {
+    if before.members.iter().any(|member| member.role == "learner") {
+        return;
+    }
+    let effect = match before.members.len().saturating_sub(1) {
+        0 => return,
+        1 => "1 member is left, so messages are acknowledged on one disk alone".to_owned(),
+        2 => "2 members are left, so the cluster tolerates no failure".to_owned(),
+        left => format!(
+            "{left} members are left, so the cluster tolerates the failure of only {}",
+            (left - 1) / 2
+        ),
+    };
+    // The removal has succeeded, whether this can be written or not.
+    let _ = writeln!(
+        io::stderr(),
+        "warning: {effect}; add a node to restore its fault tolerance"
+    );
 }

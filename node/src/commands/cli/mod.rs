@@ -14,9 +14,10 @@ mod invite;
 mod log_level;
 mod members;
 mod move_clients;
-mod output;
 mod recover;
+mod reports;
 mod skip_damaged;
+mod status;
 mod target;
 mod token;
 mod verify;
@@ -32,7 +33,7 @@ use std::{
 use clap::CommandFactory;
 use mainstay_client::{
     access, api, fleet, iot, mosquitto,
-    output::{self as formats, Printer},
+    output::{self, Printer},
 };
 use mainstay_proto::{
     internal::v1::MeasureLogRequest,
@@ -133,7 +134,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         } => watch::watch(&target, &printer),
         Command::Cluster {
             command: ClusterCommand::Status { target, .. },
-        } => Ok(output::status(&block_on(target.status())??, &printer)?),
+        } => Ok(status::print(&block_on(target.status())??, &printer)?),
         Command::Cluster {
             command: ClusterCommand::CanRestart(options),
         } => block_on(can_restart::run(&options, &printer))?,
@@ -149,12 +150,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Cluster {
             command: ClusterCommand::Finalize { target },
         } => {
-            let local = |client: socket::Client, request: FinalizeClusterRequest| async move {
-                client.cluster().finalize(request).await
-            };
-            let request = FinalizeClusterRequest {};
-            let done = block_on(target.call_released("Finalize", request, local))??;
-            output::finalized(&done, &printer)?;
+            let done = block_on(target.call_released("Finalize", &FinalizeClusterRequest {}))??;
+            reports::finalized(&done, &printer)?;
             if done.now >= done.newest {
                 // It has risen for good, whatever came after.
                 done.held_by
@@ -182,8 +179,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
                 order: UsageOrder::from(sort).into(),
             };
             let usage = block_on(target.usage(&request))??;
-            output::usage(&usage, &printer)?;
-            Ok(())
+            Ok(reports::usage(&usage, &printer)?)
         }
         Command::Cluster {
             command: ClusterCommand::Recover(options),
@@ -206,8 +202,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
                 let node = socket::running_node(&data).await?;
                 socket::measure_log(&node, request).await
             })??;
-            output::measured(&measured, request, &printer)?;
-            Ok(())
+            Ok(reports::measured(&measured, request, &printer)?)
         }
         Command::Cluster {
             command: ClusterCommand::Rebalance(options),
@@ -250,8 +245,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             for warning in warnings.concat() {
                 logging::plain_line(&format!("warning: {warning}"));
             }
-            output::seeded(&seeded, &printer)?;
-            Ok(())
+            Ok(reports::seeded(&seeded, &printer)?)
         }
         Command::User { remote, command } => {
             call_access(&access::Command::User(command), remote, &printer)
@@ -411,6 +405,13 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Failure> {
     Ok(done)
 }
 
+/// For backups and recovery, where a second thread reads and writes the contents of queued messages.
+fn storage_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(1).enable_all().build();
+    runtime.map_err(Failure::Runtime)
+}
+
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     /// A new node cannot be invited like this.
@@ -463,7 +464,7 @@ enum Failure {
     #[error("reading what is typed: {0}")]
     Typed(std::io::Error),
     #[error("{}", WithCauses(.0))]
-    Output(#[from] formats::Error),
+    Output(#[from] output::Error),
     #[error("{}", WithCauses(.0))]
     Api(#[from] api::Error),
     #[error("{}", WithCauses(.0))]

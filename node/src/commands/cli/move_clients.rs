@@ -1,14 +1,13 @@
 //! `mainstay node drain`, `node undrain` and `cluster rebalance`: moves clients to other nodes.
 
 use std::{
-    io::{self, Write},
     path::Path,
     time::Duration,
 };
 
-use mainstay_client::output::{Error, Printer, Value};
+use mainstay_client::{output::{Error, Printer, Table, Value}, record};
 use mainstay_proto::mainstay::v1::{
-    ClusterStatistics, DrainNodeRequest, GetClusterStatisticsRequest, RebalanceClusterRequest,
+    ClusterStatistics, DrainNodeRequest, DrainNodeResponse, GetClusterStatisticsRequest, RebalanceClusterRequest,
     RebalanceClusterResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
 
@@ -16,7 +15,6 @@ use crate::{
     commands::{
         cli::{
             Failure,
-            output::{map, table},
             target::{NodeTarget, SelectedNode, Target},
         },
         socket,
@@ -56,20 +54,9 @@ pub(super) struct Rebalance {
 pub(super) async fn drain(options: Drain, printer: &Printer) -> Result<(), Failure> {
     let Drain { node, rate, wait } = options;
     let (selected, target) = (node.node()?, &node.target);
-    let mut request = DrainNodeRequest {
-        per_second: rate.unwrap_or_default().into(),
-        node: String::new(),
-    };
-    let begun = match selected {
-        SelectedNode::Local(data) => {
-            let ask = |client: socket::Client| async move { client.cluster().drain(request).await };
-            socket::call(data, ask).await?
-        }
-        SelectedNode::Named(name) => {
-            name.clone_into(&mut request.node);
-            target.call("Drain", &request).await?
-        }
-    };
+    let per_second = rate.unwrap_or_default().into();
+    let request = |node| DrainNodeRequest { per_second, node };
+    let begun: DrainNodeResponse = node.call("Drain", request).await?;
     if !begun.others_ready {
         logging::plain_line(
             "warning: no other node accepts clients now; `mainstay node undrain` cancels the drain",
@@ -122,82 +109,41 @@ async fn connections_left_on(name: &str, target: &Target) -> Result<Option<u64>,
 }
 
 fn remaining(connections: u64, printer: &Printer) -> Result<(), Error> {
-    if printer.is_text() {
-        let text = format!("draining: {connections} connections left");
-        return Ok(writeln!(io::stdout().lock(), "{text}")?);
-    }
-    printer.one(&map(printer, [("connections", connections.into())]))
+    let text = format!("draining: {connections} connections left\n");
+    printer.report(record!(connections = connections), &text)
 }
 
 pub(super) async fn undrain(options: &NodeTarget) -> Result<(), Failure> {
-    let mut request = UndrainNodeRequest::default();
-    let UndrainNodeResponse {} = match options.node()? {
-        SelectedNode::Local(data) => {
-            let ask =
-                |client: socket::Client| async move { client.cluster().undrain(request).await };
-            socket::call(data, ask).await?
-        }
-        SelectedNode::Named(name) => {
-            name.clone_into(&mut request.node);
-            options.target.call("Undrain", &request).await?
-        }
-    };
+    let request = |node| UndrainNodeRequest { node };
+    let UndrainNodeResponse {} = options.call("Undrain", request).await?;
     Ok(())
 }
 
 pub(super) async fn rebalance(options: Rebalance, printer: &Printer) -> Result<(), Failure> {
-    let Rebalance {
-        target,
-        rate,
-        dry_run,
-    } = options;
     let request = RebalanceClusterRequest {
-        per_second: rate.into(),
-        dry_run,
+        per_second: options.rate.into(),
+        dry_run: options.dry_run,
     };
-    let local = |client: socket::Client, request: RebalanceClusterRequest| async move {
-        client.cluster().rebalance(request).await
-    };
-    let found = target.call_released("Rebalance", request, local).await?;
+    let found = options.target.call_released("Rebalance", &request).await?;
     Ok(shares(&found, printer)?)
 }
 
 fn shares(found: &RebalanceClusterResponse, printer: &Printer) -> Result<(), Error> {
-    if !printer.is_text() {
-        let nodes = found.nodes.iter().map(|node| {
-            map(
-                printer,
-                [
-                    ("name", node.name.as_str().into()),
-                    ("connections", node.connections.into()),
-                    ("ready", Value::Bool(node.ready)),
-                    ("closes", node.closes.into()),
-                ],
-            )
-        });
-        let missing = found.missing_nodes.iter().map(|name| name.as_str().into());
-        return printer.one(&map(
-            printer,
-            [
-                ("nodes", Value::List(nodes.collect())),
-                ("missing_nodes", Value::List(missing.collect())),
-            ],
-        ));
-    }
-    let mut rows = vec![["NAME", "CONNECTIONS", "READY", "CLOSES"].map(String::from)];
-    rows.extend(found.nodes.iter().map(|node| {
+    let headers = ["NAME", "CONNECTIONS", "READY", "CLOSES"];
+    let table = Table::of(headers, &found.nodes, |node| {
         [
             node.name.clone(),
             node.connections.to_string(),
             if node.ready { "yes" } else { "no" }.to_owned(),
             node.closes.to_string(),
         ]
-    }));
-    let mut out = io::stdout().lock();
-    table(&mut out, &rows)?;
+    });
+    let mut text = table.plain();
     if !found.missing_nodes.is_empty() {
         let missing = found.missing_nodes.join(", ");
-        writeln!(out, "not included: {missing} (no response)")?;
+        text += &format!("not included: {missing} (no response)\n");
     }
-    Ok(())
+    let nodes = found.nodes.iter();
+    let nodes = Value::list(nodes, |one| record!(one => name, connections, ready, closes));
+    printer.report(record!(found => nodes = nodes, missing_nodes), &text)
 }

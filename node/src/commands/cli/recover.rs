@@ -7,7 +7,7 @@ use std::{
 
 use mainstay_client::{
     output::{Printer, Value},
-    size,
+    record, size,
 };
 use mainstay_core::time::WallTime;
 
@@ -19,7 +19,7 @@ use crate::{
             Failure,
             backup_args::{CONFIGURATION, RecoverOptions},
             environment,
-            output::map,
+            storage_runtime,
         },
     },
     config,
@@ -29,12 +29,7 @@ use crate::{
 const SECOND: i64 = 1_000_000_000;
 
 pub(super) fn run(options: &RecoverOptions, printer: &Printer) -> Result<(), Failure> {
-    // Threads beside this one read and write the contents of queued messages.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .map_err(Failure::Runtime)?;
+    let runtime = storage_runtime()?;
     if !options.dry_run
         && let Some(recovered) = backup::resume_recovery(&options.data)?
     {
@@ -135,36 +130,21 @@ fn show_examined(
     options: &RecoverOptions,
     printer: &Printer,
 ) -> Result<(), Failure> {
-    if printer.is_text() {
-        let text = format!(
-            "\nNothing was changed. Next:\n\
-             1. Run the same command on each other node whose disk is left.\n\
-             2. Choose the node whose last entry has the highest term; of several, the one with the highest index.\n\
-             3. On that node alone:\n\n    {}\n",
-            command(options)
-        );
-        return Ok(printer.raw(text.as_bytes())?);
-    }
-    let members = members.iter().map(|member| {
-        let heard = heard.of(&member.node.name);
-        let entries = [
-            ("name", member.node.name.as_str().into()),
-            ("address", member.node.address.as_str().into()),
-            (
-                "last_heard",
-                heard.map_or(Value::Null, |time| rfc3339::text(time.0).into()),
-            ),
-        ];
-        map(printer, entries)
+    let text = format!(
+        "\nNothing was changed. Next:\n\
+         1. Run the same command on each other node whose disk is left.\n\
+         2. Choose the node whose last entry has the highest term; of several, the one with the highest index.\n\
+         3. On that node alone:\n\n    {}\n",
+        command(options)
+    );
+    let others = Value::list(members, |FormerMember { node, .. }| {
+        let last_heard = heard.of(&node.name).map(|time| rfc3339::text(time.0));
+        record!(name = node.name.as_str(), address = node.address.as_str(), last_heard = last_heard)
     });
-    let entries = [
-        ("cluster_id", survivor.cluster.as_str().into()),
-        ("node", survivor.name.as_str().into()),
-        ("term", survivor.term.into()),
-        ("index", survivor.index.0.into()),
-        ("others", Value::List(members.collect())),
-    ];
-    Ok(printer.one(&map(printer, entries))?)
+    let value = record!(survivor =>
+        cluster_id = survivor.cluster.as_str(), node = survivor.name.as_str(), term, index = survivor.index.0, others = others,
+    );
+    Ok(printer.report(value, &text)?)
 }
 
 /// The data folder without a slash at its end, so that another one beside it can be named after it.
@@ -216,14 +196,9 @@ fn show_recovered(
 ) -> Result<(), Failure> {
     let (data, former) = (data(options), recovered.former.display());
     let data = data.display();
-    if !printer.is_text() {
-        let entries = [
-            ("new_cluster_id", recovered.cluster_id.as_str().into()),
-            ("former_data", former.to_string().into()),
-            ("former_bytes", recovered.former_bytes.into()),
-        ];
-        return Ok(printer.one(&map(printer, entries))?);
-    }
+    let value = record!(recovered =>
+        new_cluster_id = recovered.cluster_id.as_str(), former_data = former.to_string(), former_bytes,
+    );
     let text = format!(
         "\nrecovered: this node is the first of the new cluster {}\n\
          Its former log and snapshots ({}) are kept in {former}. Delete that directory when all is well.\n\n\
@@ -232,7 +207,7 @@ fn show_recovered(
         size::text(recovered.former_bytes as f64),
         next_steps(&data.to_string(), kubernetes::is_pod()),
     );
-    Ok(printer.raw(text.as_bytes())?)
+    Ok(printer.report(value, &text)?)
 }
 
 /// What is left to do, which in a pod is done by Kubernetes.

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use mainstay_client::output::{Printer, Value};
+use mainstay_client::{output::{Printer, Value}, record};
 use mainstay_proto::mainstay::v1::{SkipDamagedRequest, SkippedFile};
 
 use crate::commands::{
-    cli::{Failure, block_on, output::map},
+    cli::{Failure, block_on},
     socket,
 };
 
@@ -17,20 +17,6 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let call = async { socket::skip_damaged(&socket::running_node(data).await?, request).await };
     let files = block_on(call)??.files;
-    if !printer.is_text() {
-        let value = |file: &SkippedFile| {
-            let messages = file.messages.unsigned_abs();
-            map(
-                printer,
-                [
-                    ("owner", file.owner.as_str().into()),
-                    ("messages", messages.into()),
-                ],
-            )
-        };
-        let files = Value::List(files.iter().map(value).collect());
-        return Ok(printer.one(&map(printer, [("files", files)]))?);
-    }
     let verb = if request.dry_run {
         "would drop"
     } else {
@@ -42,5 +28,6 @@ pub(super) fn run(
     if files.is_empty() {
         text.push_str("every spool file has an intact copy; nothing was dropped\n");
     }
-    Ok(printer.raw(text.as_bytes())?)
+    let files = Value::list(&files, |file| record!(file => owner, messages));
+    Ok(printer.report(record!(files = files), &text)?)
 }

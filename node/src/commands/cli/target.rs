@@ -69,21 +69,17 @@ impl Target {
         Ok(Box::pin(client.query(CLUSTER, method, request)).await?)
     }
 
-    /// As [`Self::call`], but with `--data` through `local`, which also works with those nodes.
-    pub(super) async fn call_released<Q: Name, R: Message + Default, F>(
+    /// As [`Self::call`], but with `--data` under its released name, which those nodes know too.
+    pub(super) async fn call_released<R: Message + Default>(
         &self,
         method: &str,
-        request: Q,
-        local: impl FnOnce(socket::Client, Q) -> F,
-    ) -> Result<R, Failure>
-    where
-        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
-    {
+        request: &impl Name,
+    ) -> Result<R, Failure> {
         let Some(data) = self.data()? else {
-            return self.call(method, &request).await;
+            return self.call(method, request).await;
         };
         let node = socket::running_node(data).await?;
-        Ok(socket::call(&node, |client| local(client, request)).await?)
+        Ok(socket::query(&node, CLUSTER, method, request).await?)
     }
 }
 
@@ -105,6 +101,20 @@ pub(super) enum SelectedNode<'a> {
 }
 
 impl NodeTarget {
+    /// `request` gets the node's name, which is empty for the node of `--data`.
+    pub(super) async fn call<Q: Name, R: Message + Default>(
+        &self,
+        method: &str,
+        request: impl FnOnce(String) -> Q,
+    ) -> Result<R, Failure> {
+        match self.node()? {
+            SelectedNode::Local(data) => {
+                Ok(socket::query(data, CLUSTER, method, &request(String::new())).await?)
+            }
+            SelectedNode::Named(name) => self.target.call(method, &request(name.into())).await,
+        }
+    }
+
     pub(super) fn node(&self) -> Result<SelectedNode<'_>, Failure> {
         match (self.node.as_deref(), self.target.data()?) {
             (None, Some(data)) => {

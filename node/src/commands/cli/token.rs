@@ -1,23 +1,23 @@
 //! `mainstay token …`: tokens and service accounts, by the local socket.
 
-use std::io::{self, Write};
+use std::path::Path;
 
-use mainstay_client::output::{Error, Printer, Value};
+use mainstay_client::{output::{Printer, Table, Value}, record};
 use mainstay_proto::mainstay::v1::{
     CreateServiceAccountRequest, CreateServiceAccountResponse, CreateTokenRequest,
     DeleteServiceAccountRequest, ListServiceAccountsRequest, ListTokensRequest, RevokeTokenRequest,
     ServiceAccountInfo, TokenGrant, TokenInfo,
 };
 use serde_json::json;
+use tonic::{Response, Status};
 
 use crate::{
     commands::{
         cli::{
             Failure,
             args::{AccountCommand, GrantOptions, TokenCommand},
-            output::{map, table},
         },
-        socket,
+        socket::{self, Client},
     },
     runtime::{logging, rfc3339},
 };
@@ -30,45 +30,31 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
             expires,
             data,
         } => {
-            let node = socket::running_node(&data).await?;
             let request = CreateTokenRequest {
                 grant: Some(wire(grant)),
                 name,
                 secret: String::new(),
                 expires_in_seconds: expires.unwrap_or_default().try_into().unwrap_or(i64::MAX),
             };
-            let ask = |client: socket::Client| async move { client.tokens().create(request).await };
-            let made = socket::call(&node, ask).await?;
+            let ask = async |client: Client| { client.tokens().create(request).await };
+            let made = call(&data, ask).await?;
             let token = made.token.unwrap_or_default();
-            if printer.is_text() {
-                let mut out = io::stdout().lock();
-                write_tokens(&mut out, &[token]).map_err(Error::from)?;
-                writeln!(out, "{}", made.secret).map_err(Error::from)?;
-            } else {
-                printer.one(&token_value(printer, &token, Some(&made.secret)))?;
-            }
+            let value = token_value(&token, Some(&made.secret));
+            let text = format!("{}{}\n", token_table(&[token]), made.secret);
+            printer.report(value, &text)?;
         }
         TokenCommand::List { all, data } => {
-            let node = socket::running_node(&data).await?;
             let request = ListTokensRequest { all };
-            let ask = |client: socket::Client| async move { client.tokens().list(request).await };
-            let list = socket::call(&node, ask).await?;
+            let ask = async |client: Client| { client.tokens().list(request).await };
+            let list = call(&data, ask).await?;
             warn_of_missing(&list.missing_nodes);
-            if printer.is_text() {
-                write_tokens(&mut io::stdout().lock(), &list.tokens).map_err(Error::from)?;
-            } else {
-                let all = list
-                    .tokens
-                    .iter()
-                    .map(|one| token_value(printer, one, None));
-                printer.one(&Value::List(all.collect()))?;
-            }
+            let value = Value::list(&list.tokens, |token| token_value(token, None));
+            printer.report(value, &token_table(&list.tokens))?;
         }
         TokenCommand::Revoke { id, data } => {
-            let node = socket::running_node(&data).await?;
             let request = RevokeTokenRequest { id };
-            let ask = |client: socket::Client| async move { client.tokens().revoke(request).await };
-            socket::call(&node, ask).await?;
+            let ask = async |client: Client| { client.tokens().revoke(request).await };
+            call(&data, ask).await?;
         }
         TokenCommand::ServiceAccount { command } => account(command, printer).await?,
     }
@@ -83,69 +69,40 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
                     "this account has access to all folders; --folder ID limits it to one",
                 );
             }
-            let node = socket::running_node(&data).await?;
             let request = CreateServiceAccountRequest {
                 grant: Some(wire(grant)),
                 name,
             };
-            let ask = |client: socket::Client| async move {
+            let ask = async |client: Client| {
                 client.tokens().create_service_account(request).await
             };
-            let made = socket::call(&node, ask).await?;
-            writeln!(io::stdout().lock(), "{:#}", key_file(made)).map_err(Error::from)?;
+            let made = call(&data, ask).await?;
+            printer.raw(format!("{:#}\n", key_file(made)).as_bytes())?;
         }
         AccountCommand::List { data } => {
-            let node = socket::running_node(&data).await?;
-            let ask = |client: socket::Client| async move {
-                client
-                    .tokens()
-                    .list_service_accounts(ListServiceAccountsRequest {})
-                    .await
-            };
-            let list = socket::call(&node, ask).await?;
+            let request = ListServiceAccountsRequest {};
+            let ask = async |client: Client| client.tokens().list_service_accounts(request).await;
+            let list = call(&data, ask).await?;
             warn_of_missing(&list.missing_nodes);
-            if !printer.is_text() {
-                let all = list.accounts.iter().map(|one| account_value(printer, one));
-                printer.one(&Value::List(all.collect()))?;
-            } else {
-                let mut rows = vec![
-                    [
-                        "ID",
-                        "NAME",
-                        "ROLE",
-                        "FOLDER",
-                        "KEY",
-                        "CREATED AT",
-                        "LAST USED",
-                    ]
-                    .map(String::from),
-                ];
-                rows.extend(list.accounts.iter().map(|account| {
-                    let [role, folder] = grant_cells(account.grant.as_ref());
-                    let created = rfc3339::text(account.created_at);
-                    [
-                        account.id.clone(),
-                        account.name.clone(),
-                        role,
-                        folder,
-                        account.key_id.clone(),
-                        created,
-                        last_used(account.last_used_at),
-                    ]
-                }));
-                table(&mut io::stdout().lock(), &rows).map_err(Error::from)?;
-            }
+            let value = Value::list(&list.accounts, account_value);
+            printer.report(value, &account_table(&list.accounts))?;
         }
         AccountCommand::Delete { id, data } => {
-            let node = socket::running_node(&data).await?;
             let request = DeleteServiceAccountRequest { id };
-            let ask = |client: socket::Client| async move {
+            let ask = async |client: Client| {
                 client.tokens().delete_service_account(request).await
             };
-            socket::call(&node, ask).await?;
+            call(&data, ask).await?;
         }
     }
     Ok(())
+}
+
+async fn call<T, F>(data: &Path, ask: impl FnOnce(Client) -> F) -> Result<T, socket::Error>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    socket::call(&socket::running_node(data).await?, ask).await
 }
 
 fn wire(grant: GrantOptions) -> TokenGrant {
@@ -168,36 +125,28 @@ fn key_file(made: CreateServiceAccountResponse) -> serde_json::Value {
     })
 }
 
-fn write_tokens(out: &mut impl Write, tokens: &[TokenInfo]) -> io::Result<()> {
-    let mut rows = vec![
-        [
-            "ID",
-            "NAME",
-            "ROLE",
-            "FOLDER",
-            "CREATED AT",
-            "EXPIRES AT",
-            "LAST USED",
-        ]
-        .map(String::from),
-    ];
-    rows.extend(tokens.iter().map(|token| {
+fn token_table(tokens: &[TokenInfo]) -> String {
+    let headers = ["ID","NAME","ROLE","FOLDER","CREATED AT","EXPIRES AT","LAST USED"];
+    let table = Table::of(headers, tokens, |token| {
         let [role, folder] = grant_cells(token.grant.as_ref());
-        let expires = match token.expires_at {
-            0 => "never".to_owned(),
-            at => rfc3339::text(at),
-        };
-        [
-            token.id.clone(),
-            token.name.clone(),
-            role,
-            folder,
-            rfc3339::text(token.created_at),
-            expires,
-            last_used(token.last_used_at),
-        ]
-    }));
-    table(out, &rows)
+        let (id, name) = (token.id.clone(), token.name.clone());
+        let created = rfc3339::text(token.created_at);
+        let [expires, used] = [token.expires_at, token.last_used_at].map(time_or_never);
+        [id, name, role, folder, created, expires, used]
+    });
+    table.plain()
+}
+
+fn account_table(accounts: &[ServiceAccountInfo]) -> String {
+    let headers = ["ID","NAME","ROLE","FOLDER","KEY","CREATED AT","LAST USED"];
+    let table = Table::of(headers, accounts, |account| {
+        let [role, folder] = grant_cells(account.grant.as_ref());
+        let [id, name, key] = [&account.id, &account.name, &account.key_id].map(String::clone);
+        let created = rfc3339::text(account.created_at);
+        let used = time_or_never(account.last_used_at);
+        [id, name, role, folder, key, created, used]
+    });
+    table.plain()
 }
 
 /// To standard error, since programs read the list.
@@ -210,12 +159,8 @@ fn warn_of_missing(nodes: &[String]) {
     }
 }
 
-/// "never" is what the nodes know that are up.
-fn last_used(at: i64) -> String {
-    match at {
-        0 => "never".to_owned(),
-        at => rfc3339::text(at),
-    }
+fn time_or_never(at: i64) -> String {
+    time_if_any(at).unwrap_or_else(|| "never".to_owned())
 }
 
 fn grant_cells(grant: Option<&TokenGrant>) -> [String; 2] {
@@ -228,43 +173,23 @@ fn grant_cells(grant: Option<&TokenGrant>) -> [String; 2] {
     [role, folder]
 }
 
-fn time_if_any(at: i64) -> Value {
-    match at {
-        0 => Value::Null,
-        at => rfc3339::text(at).into(),
-    }
+fn time_if_any(at: i64) -> Option<String> {
+    (at != 0).then(|| rfc3339::text(at))
 }
 
-fn token_value(printer: &Printer, token: &TokenInfo, secret: Option<&str>) -> Value {
-    let TokenGrant { role, folder_id } = token.grant.clone().unwrap_or_default();
-    map(
-        printer,
-        [
-            ("id", token.id.as_str().into()),
-            ("name", token.name.as_str().into()),
-            ("role", role.into()),
-            ("folder_id", folder_id.into()),
-            ("created_at", rfc3339::text(token.created_at).into()),
-            ("expires_at", time_if_any(token.expires_at)),
-            ("last_used_at", time_if_any(token.last_used_at)),
-            ("parent", token.parent.as_str().into()),
-            ("token", secret.map_or(Value::Null, Into::into)),
-        ],
+fn token_value(token: &TokenInfo, secret: Option<&str>) -> Value {
+    let grant = token.grant.clone().unwrap_or_default();
+    record!(token =>
+        id, name, role = grant.role, folder_id = grant.folder_id, created_at = rfc3339::text(token.created_at),
+        expires_at = time_if_any(token.expires_at), last_used_at = time_if_any(token.last_used_at),
+        parent, token = secret,
     )
 }
 
-fn account_value(printer: &Printer, account: &ServiceAccountInfo) -> Value {
-    let TokenGrant { role, folder_id } = account.grant.clone().unwrap_or_default();
-    map(
-        printer,
-        [
-            ("id", account.id.as_str().into()),
-            ("key_id", account.key_id.as_str().into()),
-            ("name", account.name.as_str().into()),
-            ("role", role.into()),
-            ("folder_id", folder_id.into()),
-            ("created_at", rfc3339::text(account.created_at).into()),
-            ("last_used_at", time_if_any(account.last_used_at)),
-        ],
+fn account_value(account: &ServiceAccountInfo) -> Value {
+    let grant = account.grant.clone().unwrap_or_default();
+    record!(account =>
+        id, key_id, name, role = grant.role, folder_id = grant.folder_id,
+        created_at = rfc3339::text(account.created_at), last_used_at = time_if_any(account.last_used_at),
     )
 }

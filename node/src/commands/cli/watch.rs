@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use mainstay_client::output::{Format, Printer, redrawn};
+use mainstay_client::output::{Printer, redrawn};
 use mainstay_proto::mainstay::v1::ClusterStatus;
 
 use crate::{
-    commands::cli::{Failure, block_on, output, target::Target},
+    commands::cli::{Failure, block_on, status, target::Target},
     runtime::logging,
 };
 
@@ -27,11 +27,9 @@ pub(super) fn watch(target: &Target, printer: &Printer) -> Result<(), Failure> {
                 fault.clear();
                 let steady = without_numbers(&status);
                 if redraws {
-                    let drawn = Printer::capturing(Format::Text, None);
-                    output::status(&status, &drawn)?;
-                    printer.raw(&redrawn(&drawn.captured()))?;
+                    printer.raw(&redrawn(status::text(&status).as_bytes()))?;
                 } else if shown.as_ref() != Some(&steady) {
-                    output::status(&status, printer)?;
+                    status::print(&status, printer)?;
                 }
                 shown = Some(steady);
             }

@@ -11,7 +11,7 @@ use tokio::net::UnixListener;
 use crate::{
     api::{ApiBindings, Origin},
     commands::socket::{
-        client::{Error as ClientError, socket_path},
+        calls::{Error as ClientError, socket_path},
         released_paths,
     },
     runtime::{

@@ -3,8 +3,9 @@
 //! [`status()`], [`seed()`] and [`call`] are its client side, used by `cli` and `dev`; [`serve`] is its server side, started by
 //! `commands::serve`, with the public API and [`Service`]. Access to the socket grants every permission, so there is no token.
 
-mod client;
+mod calls;
 mod diverged_state;
+mod find_node;
 mod listener;
 mod measure;
 mod released_paths;
@@ -15,10 +16,11 @@ mod seed_resources;
 mod seed_warnings;
 mod service;
 
-pub use client::{
-    Client, Error, call, leave, measure_log, refuse_dev_directory, running_node, seed, seed_any,
-    skip_damaged, socket_path, status, status_any, usage, verify,
+pub(crate) use calls::query;
+pub use calls::{
+    Client, Error, call, leave, measure_log, seed, skip_damaged, socket_path, status, usage, verify,
 };
+pub use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
 pub use listener::serve;
 pub use seed_file::{SeedError, SeedFile, name_warnings, route_warnings};
 pub use seed_warnings::access_warnings;
