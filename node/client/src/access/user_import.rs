@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use mainstay_proto::mainstay::v1::{ImportUsersRequest, ListUsersRequest, User, UserSpec};
+use mainstay_proto::mainstay::v1::{ImportUsersRequest, ListUsersRequest, UserSpec};
 
 use super::{
     Error,
@@ -13,7 +13,8 @@ use super::{
 use crate::{
     fleet,
     iot::{Session, SpaceFlags},
-    output::{Value, note},
+    output::note,
+    record,
 };
 
 #[derive(Debug, clap::Args)]
@@ -42,11 +43,24 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ..Default::default()
     };
     let present = session.api().users(all).await?.into_iter();
-    let mut present: BTreeMap<String, User> =
-        present.map(|user| (user.name.clone(), user)).collect();
-    let users = listed.into_iter().map(|(name, passwords)| UserSpec {
-        passwords,
-        ..settings(present.remove(&name), name, &flags.permissions)
+    let present = present.map(|user| (user.name.clone(), fleet::user_spec(user)));
+    let present = BTreeMap::from_iter(present);
+    let policy = fleet::OnConflict::Update {
+        roles: !flags.permissions.role.is_empty(),
+        rules: !flags.permissions.rule.is_empty(),
+    };
+    let users = listed.into_iter().map(|(name, passwords)| {
+        let mut user = UserSpec {
+            name,
+            passwords,
+            roles: flags.permissions.roles_of_new_user(),
+            rules: flags.permissions.rule.clone(),
+            ..Default::default()
+        };
+        if let Some(existing) = present.get(&user.name) {
+            policy.compare(&mut user, existing);
+        }
+        user
     });
     let request = ImportUsersRequest {
         space_id: space.id.clone(),
@@ -70,39 +84,10 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         ));
     }
     space.login_prefix(&space.routes(session).await?, "NAME");
-    let counts = [
-        ("created", response.created),
-        ("updated", response.updated),
-        ("unchanged", response.unchanged),
-    ];
-    let line = counts
-        .map(|(what, count)| format!("{count} {what}"))
-        .join(", ");
-    let fields = counts.map(|(what, count)| (what.to_owned(), Value::Number(count.into())));
-    show::result(
-        session.printer(),
-        &Value::Map(fields.into()),
-        &format!("users: {line}"),
-    )
-}
-
-/// `ImportUsers` replaces a user, so a password list must repeat what it does not change. It keeps a user disabled.
-fn settings(present: Option<User>, name: String, permissions: &PermissionFlags) -> UserSpec {
-    let roles = match &present {
-        Some(user) if permissions.role.is_empty() => user.roles.clone(),
-        _ => permissions.roles_of_new_user(),
-    };
-    let rules = match &present {
-        Some(user) if permissions.rule.is_empty() => user.rules.clone(),
-        _ => permissions.rule.clone(),
-    };
-    let present = present.unwrap_or_default();
-    UserSpec {
-        name,
-        description: present.description,
-        rules,
-        roles,
-        attributes: present.attributes,
-        ..Default::default()
-    }
+    let value = record!(response => created, updated, unchanged);
+    let line = format!(
+        "users: {} created, {} updated, {} unchanged",
+        response.created, response.updated, response.unchanged
+    );
+    show::result(session.printer(), &value, &line)
 }

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use mainstay_core::ids::ResourceId;
 use mainstay_files::ca_limits;
 use mainstay_proto::mainstay::v1::{
-    ImportUsersRequest, Issuer, NewPassword, RevokeCertificatesRequest, SetIssuerRequest,
-    SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UserSpec, issuer_spec::Trust,
-    new_password,
+    ImportUsersRequest, Issuer, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest,
+    SetRouteRequest, UpdateDeviceLoginRequest, issuer_spec::Trust,
 };
 use prost_types::FieldMask;
 use tokio::task::JoinSet;
@@ -19,6 +18,7 @@ use super::{
     access_reader::AccessReader,
     report::{Report, Summary},
     source::{AccessEntry, AccessItem, AccessKey, ItemKind, MissingItem, Position, Problem},
+    users::{Comparison, OnConflict},
 };
 use crate::{
     api::{self, ACCESS, ApiClient},
@@ -42,12 +42,6 @@ pub(super) struct AccessPlan {
 struct Present {
     entries: BTreeMap<AccessKey, AccessEntry>,
     revoked: BTreeMap<AccessKey, BTreeSet<String>>,
-}
-
-enum Comparison {
-    New,
-    Unchanged,
-    Conflict,
 }
 
 impl AccessPlan {
@@ -83,7 +77,7 @@ impl AccessPlan {
                     .retain(|serial| !known.contains(serial));
                 plan.summary.of(kind).unchanged += count - entry.count();
             }
-            match present.compare(&entry) {
+            match present.compare(&mut entry) {
                 Comparison::Unchanged => plan.summary.of(kind).unchanged += 1,
                 Comparison::Conflict => {
                     plan.summary.of(kind).skipped += 1;
@@ -93,14 +87,14 @@ impl AccessPlan {
                         describe(&entry)
                     ));
                 }
-                Comparison::New if entry.lacks_secret() => {
+                Comparison::Write if entry.lacks_secret() => {
                     report.missing(&missing_secret(&entry, at))
                 }
-                Comparison::New if entry.count() > 0 => {
+                Comparison::Write if entry.count() > 0 => {
                     warn_of_cas(&entry, &at);
                     plan.new.push((entry, at));
                 }
-                Comparison::New => {}
+                Comparison::Write => {}
             }
         }
         Ok(plan)
@@ -179,18 +173,23 @@ impl Present {
         Ok(present)
     }
 
-    fn compare(&self, entry: &AccessEntry) -> Comparison {
+    fn compare(&self, entry: &mut AccessEntry) -> Comparison {
         let Some(present) = self.entries.get(&entry.key()) else {
-            return Comparison::New;
+            return Comparison::Write;
         };
-        match (&entry.item, &present.item) {
-            (AccessItem::User(user), AccessItem::User(present)) => compare_users(user, present),
+        match (&mut entry.item, &present.item) {
+            (AccessItem::User(user), AccessItem::User(present)) => {
+                OnConflict::Refuse.compare(user, present)
+            }
             (AccessItem::Issuer(issuer), AccessItem::Issuer(present))
                 if restricted(issuer) == **present =>
             {
                 Comparison::Unchanged
             }
-            _ if entry == present => Comparison::Unchanged,
+            // A route is found by its name alone, and may lead to another space.
+            (item, stored) if item == stored && entry.space_id == present.space_id => {
+                Comparison::Unchanged
+            }
             _ => Comparison::Conflict,
         }
     }
@@ -203,27 +202,6 @@ fn restricted(issuer: &Issuer) -> Issuer {
         jwt.jwks_restricted = !jwt.jwks_url.is_empty();
     }
     issuer
-}
-
-/// Passwords can be compared only as hashes. A user who has none now may have lost them on purpose.
-fn compare_users(user: &UserSpec, present: &UserSpec) -> Comparison {
-    let settings = |user: &UserSpec| UserSpec {
-        passwords: Vec::new(),
-        ..user.clone()
-    };
-    let is_hash =
-        |password: &NewPassword| matches!(password.value, Some(new_password::Value::Hash(_)));
-    let is_other =
-        |password: &NewPassword| is_hash(password) && !present.passwords.contains(password);
-    let adds_password = match present.passwords.as_slice() {
-        [] => !user.passwords.is_empty(),
-        passwords => passwords.iter().any(is_hash) && user.passwords.iter().any(is_other),
-    };
-    if adds_password || settings(user) != settings(present) {
-        Comparison::Conflict
-    } else {
-        Comparison::Unchanged
-    }
 }
 
 fn warn_of_cas(entry: &AccessEntry, at: &Position) {

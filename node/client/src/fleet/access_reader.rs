@@ -2,12 +2,14 @@
 //! with them.
 
 use mainstay_proto::mainstay::v1::{
-    DeviceLogin, Issuer, ListUsersRequest, NewPassword, RevokeCertificatesRequest, Route, User,
-    UserSpec, new_password,
+    DeviceLogin, Issuer, ListUsersRequest, RevokeCertificatesRequest, Route, User,
 };
 use tonic::Code;
 
-use super::source::{AccessEntry, AccessItem};
+use super::{
+    source::{AccessEntry, AccessItem},
+    users::user_spec,
+};
 use crate::api::{ApiClient, Error};
 
 const SERIALS_PER_ENTRY: usize = 1_000;
@@ -55,7 +57,7 @@ impl<'a> AccessReader<'a> {
         let roles = or_empty(self.api.roles(id).await)?;
         let roles = roles.into_iter().filter(|role| !role.built_in);
         let mut items: Vec<_> = roles.map(AccessItem::Role).collect();
-        items.extend(users.into_iter().map(|user| AccessItem::User(spec(user))));
+        items.extend(users.into_iter().map(user_spec).map(AccessItem::User));
         for issuer in issuers {
             let revoked = match issuer.revoked_certificates {
                 0 => Vec::new(),
@@ -101,22 +103,6 @@ fn entries(space_id: &str, items: impl IntoIterator<Item = AccessItem>) -> Vec<A
         item,
     };
     items.into_iter().map(entry).collect()
-}
-
-fn spec(user: User) -> UserSpec {
-    let passwords = user.passwords.into_iter().map(|password| NewPassword {
-        value: (!password.hash.is_empty()).then_some(new_password::Value::Hash(password.hash)),
-    });
-    UserSpec {
-        anonymous: user.name.is_empty(),
-        name: user.name,
-        description: user.description,
-        rules: user.rules,
-        roles: user.roles,
-        attributes: user.attributes,
-        disabled: user.disabled,
-        passwords: passwords.collect(),
-    }
 }
 
 fn or_empty<T>(list: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {

@@ -24,6 +24,7 @@ mod report;
 mod send;
 mod source;
 mod user_list;
+mod users;
 
 #[cfg(test)]
 mod broken_test;
@@ -42,3 +43,4 @@ pub use import::run as import;
 pub use options::{Export, Import};
 pub(crate) use source::is_strong_password;
 pub(crate) use user_list::read_user_list;
+pub(crate) use users::{Comparison, OnConflict, user_spec};

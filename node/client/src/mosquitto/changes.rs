@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     access::DEFAULT_CREATE_LIMIT,
+    fleet::{Comparison, OnConflict, user_spec},
     iot::{Session, Space},
 };
 
@@ -226,15 +227,13 @@ impl Changes {
 
     fn find_users(&mut self, mut plan: Plan, existing: &Existing, diagnostics: &mut Diagnostics) {
         let (mut replaced, mut disabled) = (Vec::new(), Vec::new());
-        // Mosquitto's files say nothing about these two.
-        let keep = |spec: &mut UserSpec, user: &User| {
-            spec.disabled = user.disabled;
-            spec.attributes.clone_from(&user.attributes);
+        let replace = |spec: &mut UserSpec, user: &User| {
+            OnConflict::Replace.compare(spec, &user_spec(user.clone()))
         };
         for user in &existing.users {
             let is_imported = user.description == DESCRIPTION;
             if let Some(spec) = plan.users.get_mut(&user.name) {
-                keep(spec, user);
+                replace(spec, user);
                 replaced.extend((!is_imported).then_some(&user.name));
                 disabled.extend(user.disabled.then_some(&user.name));
             } else if is_imported && user.name.is_empty() {
@@ -246,9 +245,7 @@ impl Changes {
                 );
             } else if is_imported {
                 let mut spec = plan.unlisted_user(&user.name);
-                keep(&mut spec, user);
-                if !user.passwords.is_empty() || !user.rules.is_empty() || user.roles != spec.roles
-                {
+                if replace(&mut spec, user) == Comparison::Write {
                     self.summary.users.removed += 1;
                     self.unlisted_users.push(spec);
                 }

@@ -107,17 +107,17 @@ fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Re
 }
 
 fn show_stored(backups: &[StoredBackup], printer: &Printer) -> Result<(), Failure> {
-        let line = |backup: &StoredBackup| {
-            let (file, size) = (backup.file.display(), size::text(backup.file_bytes as f64));
-            let line = match &backup.description {
-                Ok(found) => format!(
-                    "{file}  {}  {size}  cluster {}",
-                    found.made_at, found.cluster_id
-                ),
-                Err(why) => format!("{file}  cannot be read: {why}"),
-            };
-            escape::text(&line) + "\n"
+    let line = |backup: &StoredBackup| {
+        let (file, size) = (backup.file.display(), size::text(backup.file_bytes as f64));
+        let line = match &backup.description {
+            Ok(found) => format!(
+                "{file}  {}  {size}  cluster {}",
+                found.made_at, found.cluster_id
+            ),
+            Err(why) => format!("{file}  cannot be read: {why}"),
         };
+        escape::text(&line) + "\n"
+    };
     let value = Value::list(backups, |backup| {
         let found = backup.description.as_ref().ok();
         record!(backup =>

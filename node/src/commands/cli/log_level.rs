@@ -1,13 +1,13 @@
 //! `mainstay cluster log-level`: shows or changes the log filter of running nodes.
 
 use clap::builder::NonEmptyStringValueParser;
-use mainstay_client::{output::{Error, Printer, Table, Value}, record};
+use mainstay_client::{
+    output::{Error, Printer, Table, Value},
+    record,
+};
 use mainstay_proto::mainstay::v1::{GetLogLevelRequest, LogLevels, SetLogLevelRequest};
 
-use crate::commands::cli::{
-    Failure,
-    target::Target,
-};
+use crate::commands::cli::{Failure, target::Target};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LogLevel {
@@ -52,7 +52,10 @@ fn print(levels: &LogLevels, printer: &Printer) -> Result<(), Error> {
     for name in &levels.missing_nodes {
         table.push([name, "(no response)", "-"].map(str::to_owned));
     }
-    let nodes = Value::list(&levels.nodes, |one| record!(one => name, filter, configured));
+    let nodes = Value::list(
+        &levels.nodes,
+        |one| record!(one => name, filter, configured),
+    );
     let value = record!(levels => nodes = nodes, missing_nodes);
     printer.report(value, &table.plain())
 }

@@ -4,7 +4,8 @@ use std::io::{self, Write};
 
 use mainstay_client::{output::Printer, record};
 use mainstay_proto::mainstay::v1::{
-    ClusterStatus, LeaveClusterRequest, LeaveClusterResponse, RemoveMemberRequest, RemoveMemberResponse,
+    ClusterStatus, LeaveClusterRequest, LeaveClusterResponse, RemoveMemberRequest,
+    RemoveMemberResponse,
 };
 
 use crate::commands::{

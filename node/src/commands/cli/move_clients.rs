@@ -1,14 +1,14 @@
 //! `mainstay node drain`, `node undrain` and `cluster rebalance`: moves clients to other nodes.
 
-use std::{
-    path::Path,
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
-use mainstay_client::{output::{Error, Printer, Table, Value}, record};
+use mainstay_client::{
+    output::{Error, Printer, Table, Value},
+    record,
+};
 use mainstay_proto::mainstay::v1::{
-    ClusterStatistics, DrainNodeRequest, DrainNodeResponse, GetClusterStatisticsRequest, RebalanceClusterRequest,
-    RebalanceClusterResponse, UndrainNodeRequest, UndrainNodeResponse,
+    ClusterStatistics, DrainNodeRequest, DrainNodeResponse, GetClusterStatisticsRequest,
+    RebalanceClusterRequest, RebalanceClusterResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
 
 use crate::{
@@ -144,6 +144,9 @@ fn shares(found: &RebalanceClusterResponse, printer: &Printer) -> Result<(), Err
         text += &format!("not included: {missing} (no response)\n");
     }
     let nodes = found.nodes.iter();
-    let nodes = Value::list(nodes, |one| record!(one => name, connections, ready, closes));
+    let nodes = Value::list(
+        nodes,
+        |one| record!(one => name, connections, ready, closes),
+    );
     printer.report(record!(found => nodes = nodes, missing_nodes), &text)
 }

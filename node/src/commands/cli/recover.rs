@@ -18,8 +18,7 @@ use crate::{
         cli::{
             Failure,
             backup_args::{CONFIGURATION, RecoverOptions},
-            environment,
-            storage_runtime,
+            environment, storage_runtime,
         },
     },
     config,
@@ -139,7 +138,11 @@ fn show_examined(
     );
     let others = Value::list(members, |FormerMember { node, .. }| {
         let last_heard = heard.of(&node.name).map(|time| rfc3339::text(time.0));
-        record!(name = node.name.as_str(), address = node.address.as_str(), last_heard = last_heard)
+        record!(
+            name = node.name.as_str(),
+            address = node.address.as_str(),
+            last_heard = last_heard
+        )
     });
     let value = record!(survivor =>
         cluster_id = survivor.cluster.as_str(), node = survivor.name.as_str(), term, index = survivor.index.0, others = others,

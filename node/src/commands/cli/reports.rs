@@ -35,7 +35,20 @@ pub(super) fn usage(usage: &ListUsageResponse, printer: &Printer) -> Result<(), 
             queued_bytes, retained_bytes, limits_reached,
         )
     });
-    let headers = ["KIND","NAME","ID","FOLDER","CONNECTIONS","SESSIONS","MESSAGES/S","RECEIVED/S","SENT/S","QUEUED","RETAINED","LIMITS"];
+    let headers = [
+        "KIND",
+        "NAME",
+        "ID",
+        "FOLDER",
+        "CONNECTIONS",
+        "SESSIONS",
+        "MESSAGES/S",
+        "RECEIVED/S",
+        "SENT/S",
+        "QUEUED",
+        "RETAINED",
+        "LIMITS",
+    ];
     let table = Table::of(headers, &usage.usages, |of| {
         [
             of.kind.clone(),

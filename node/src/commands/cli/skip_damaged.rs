@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use mainstay_client::{output::{Printer, Value}, record};
+use mainstay_client::{
+    output::{Printer, Value},
+    record,
+};
 use mainstay_proto::mainstay::v1::{SkipDamagedRequest, SkippedFile};
 
 use crate::commands::{

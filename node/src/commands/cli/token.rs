@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use mainstay_client::{output::{Printer, Table, Value}, record};
+use mainstay_client::{
+    output::{Printer, Table, Value},
+    record,
+};
 use mainstay_proto::mainstay::v1::{
     CreateServiceAccountRequest, CreateServiceAccountResponse, CreateTokenRequest,
     DeleteServiceAccountRequest, ListServiceAccountsRequest, ListTokensRequest, RevokeTokenRequest,
@@ -36,7 +39,7 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
                 secret: String::new(),
                 expires_in_seconds: expires.unwrap_or_default().try_into().unwrap_or(i64::MAX),
             };
-            let ask = async |client: Client| { client.tokens().create(request).await };
+            let ask = async |client: Client| client.tokens().create(request).await;
             let made = call(&data, ask).await?;
             let token = made.token.unwrap_or_default();
             let value = token_value(&token, Some(&made.secret));
@@ -45,7 +48,7 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
         }
         TokenCommand::List { all, data } => {
             let request = ListTokensRequest { all };
-            let ask = async |client: Client| { client.tokens().list(request).await };
+            let ask = async |client: Client| client.tokens().list(request).await;
             let list = call(&data, ask).await?;
             warn_of_missing(&list.missing_nodes);
             let value = Value::list(&list.tokens, |token| token_value(token, None));
@@ -53,7 +56,7 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
         }
         TokenCommand::Revoke { id, data } => {
             let request = RevokeTokenRequest { id };
-            let ask = async |client: Client| { client.tokens().revoke(request).await };
+            let ask = async |client: Client| client.tokens().revoke(request).await;
             call(&data, ask).await?;
         }
         TokenCommand::ServiceAccount { command } => account(command, printer).await?,
@@ -73,9 +76,7 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
                 grant: Some(wire(grant)),
                 name,
             };
-            let ask = async |client: Client| {
-                client.tokens().create_service_account(request).await
-            };
+            let ask = async |client: Client| client.tokens().create_service_account(request).await;
             let made = call(&data, ask).await?;
             printer.raw(format!("{:#}\n", key_file(made)).as_bytes())?;
         }
@@ -89,9 +90,7 @@ async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failu
         }
         AccountCommand::Delete { id, data } => {
             let request = DeleteServiceAccountRequest { id };
-            let ask = async |client: Client| {
-                client.tokens().delete_service_account(request).await
-            };
+            let ask = async |client: Client| client.tokens().delete_service_account(request).await;
             call(&data, ask).await?;
         }
     }
@@ -126,7 +125,15 @@ fn key_file(made: CreateServiceAccountResponse) -> serde_json::Value {
 }
 
 fn token_table(tokens: &[TokenInfo]) -> String {
-    let headers = ["ID","NAME","ROLE","FOLDER","CREATED AT","EXPIRES AT","LAST USED"];
+    let headers = [
+        "ID",
+        "NAME",
+        "ROLE",
+        "FOLDER",
+        "CREATED AT",
+        "EXPIRES AT",
+        "LAST USED",
+    ];
     let table = Table::of(headers, tokens, |token| {
         let [role, folder] = grant_cells(token.grant.as_ref());
         let (id, name) = (token.id.clone(), token.name.clone());
@@ -138,7 +145,15 @@ fn token_table(tokens: &[TokenInfo]) -> String {
 }
 
 fn account_table(accounts: &[ServiceAccountInfo]) -> String {
-    let headers = ["ID","NAME","ROLE","FOLDER","KEY","CREATED AT","LAST USED"];
+    let headers = [
+        "ID",
+        "NAME",
+        "ROLE",
+        "FOLDER",
+        "KEY",
+        "CREATED AT",
+        "LAST USED",
+    ];
     let table = Table::of(headers, accounts, |account| {
         let [role, folder] = grant_cells(account.grant.as_ref());
         let [id, name, key] = [&account.id, &account.name, &account.key_id].map(String::clone);

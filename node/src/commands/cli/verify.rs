@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use mainstay_client::{output::{Error, Printer, Table, Value, non_empty}, record};
+use mainstay_client::{
+    output::{Error, Printer, Table, Value, non_empty},
+    record,
+};
 use mainstay_proto::mainstay::v1::VerifyClusterResponse;
 
 use crate::commands::{
-    cli::{
-        Failure, block_on,
-    },
+    cli::{Failure, block_on},
     socket,
 };
 
