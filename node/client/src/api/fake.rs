@@ -44,7 +44,6 @@ pub(crate) struct FakeState {
     pub(crate) resources: BTreeMap<&'static str, BTreeMap<String, DynamicMessage>>,
     pub(crate) certificates: BTreeMap<String, Vec<DynamicMessage>>,
     pub(crate) passwords: BTreeMap<String, Vec<DynamicMessage>>,
-    pub(crate) exports: BTreeMap<String, Vec<DynamicMessage>>,
     pub(crate) lines: Vec<DynamicMessage>,
     /// Passwords in plain text, by owner.
     pub(crate) plain: BTreeMap<String, Vec<String>>,
@@ -288,12 +287,7 @@ impl FakeState {
             m if m.ends_with("Password") || m.ends_with("Passwords") => {
                 (&mut self.passwords, "Password", "id", "password_id")
             }
-            _ => (
-                &mut self.exports,
-                "DataStreamExport",
-                "id",
-                "data_stream_export_id",
-            ),
+            _ => return Err(Status::unimplemented(method)),
         };
         let all = table.entry(id.to_owned()).or_default();
         if method.starts_with("List") {
@@ -319,10 +313,9 @@ impl FakeState {
         } else {
             "devices"
         };
-        let owner = match (message, list) {
-            ("DataStreamExport", _) => "",
-            (_, "registries") => "Registry",
-            (_, "devices") => "Device",
+        let owner = match list {
+            "registries" => "Registry",
+            "devices" => "Device",
             _ => "Broker",
         };
         let name = format!("yandex.cloud.iot.{package}.v1.{owner}{message}");

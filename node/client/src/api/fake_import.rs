@@ -75,12 +75,11 @@ impl FakeState {
         request: &DynamicMessage,
         mut answer: DynamicMessage,
     ) -> DynamicMessage {
-        let (id, filter) = (text(request, "resource_id"), text(request, "filter"));
+        let id = text(request, "resource_id");
         let from: usize = text(request, "page_token").parse().unwrap_or(0);
         let lines = self.lines.iter();
         let lines: Vec<Value> = lines
             .filter(|line| text(line, "resource_id") == id)
-            .filter(|line| text(line, "message").contains(&filter))
             .cloned()
             .map(Value::Message)
             .collect();

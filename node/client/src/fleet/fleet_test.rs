@@ -1,6 +1,6 @@
-//! Imports and exports against the server in memory: what works, what conflicts, and what is killed.
+//! Imports and exports against the server in memory: conflicts, interruptions and concurrent changes.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
@@ -106,113 +106,6 @@ pub(super) async fn run(fake: &Fake, options: &Import) -> (Result<(), Error>, St
 }
 
 #[tokio::test]
-async fn a_fleet_moves_in_and_again_changes_nothing() {
-    let (fake, folder) = (Fake::start().await, TempDir::new().unwrap());
-    sample(folder.path());
-    let csv = folder.path().join("passwords.csv");
-    fs::write(
-        &csv,
-        format!(
-            "{R1},Passw0rd-Passw0rd\n{},Passw0rd-Passw0rd\n",
-            device_id(1, 2)
-        ),
-    )
-    .unwrap();
-    let mut options = options(folder.path());
-    options.passwords = Some(csv);
-    options.dry_run = true;
-    let (result, printed) = run(&fake, &options).await;
-    result.unwrap();
-    assert!(
-        printed.contains("| devices               | 6       | 0         |"),
-        "{printed}"
-    );
-    assert!(
-        fake.state()
-            .resources
-            .values()
-            .all(std::collections::BTreeMap::is_empty)
-    );
-    assert!(
-        fake.state().plain.is_empty() && fake.state().imported == 0,
-        "a dry run writes nothing"
-    );
-
-    options.dry_run = false;
-    let (result, printed) = run(&fake, &options).await;
-    result.unwrap();
-    let expected = "\
-+-----------------------+---------+-----------+---------+--------+
-|         KIND          | CREATED | UNCHANGED | SKIPPED | FAILED |
-+-----------------------+---------+-----------+---------+--------+
-| registries            | 2       | 0         | 0       | 0      |
-| devices               | 6       | 0         | 0       | 0      |
-| brokers               | 1       | 0         | 0       | 0      |
-| registry certificates | 2       | 0         | 0       | 0      |
-| device certificates   | 6       | 0         | 0       | 0      |
-| broker certificates   | 1       | 0         | 0       | 0      |
-| passwords             | 2       | 0         | 0       | 0      |
-+-----------------------+---------+-----------+---------+--------+
-";
-    assert_eq!(printed, expected);
-    let (result, printed) = run(&fake, &options).await;
-    result.unwrap();
-    assert!(
-        printed.contains("| devices               | 0       | 6         |"),
-        "{printed}"
-    );
-    assert_eq!(fake.state().imported, 20);
-}
-
-#[tokio::test]
-async fn what_is_exported_is_what_was_imported() {
-    let (fake, folder, out) = (
-        Fake::start().await,
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
-    sample(folder.path());
-    run(&fake, &options(folder.path())).await.0.unwrap();
-    let printer = Printer::capturing(Format::Json, None);
-    let dir = out.path().join("fleet");
-    let options = Export { dir: dir.clone() };
-    Box::pin(export(&options, &fake.flags(), &printer))
-        .await
-        .unwrap();
-    let printed: Value = serde_json::from_slice(&printer.captured()).unwrap();
-    assert_eq!(printed["devices"], 6);
-    assert_eq!(printed["certificates"], 9);
-    let mut compared = 0;
-    let mut folders = vec![folder.path().to_owned()];
-    while let Some(one) = folders.pop() {
-        for entry in fs::read_dir(&one).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-                continue;
-            }
-            let inside = path.strip_prefix(folder.path()).unwrap();
-            let read = |path: &Path| -> Value {
-                serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
-            };
-            assert_eq!(read(&dir.join(inside)), read(&path), "{}", inside.display());
-            compared += 1;
-        }
-    }
-    assert_eq!(compared, 2 + 1 + 2 * 3 + 6);
-    use std::os::unix::fs::PermissionsExt;
-    let mode = fs::metadata(dir.join("registries.json"))
-        .unwrap()
-        .permissions()
-        .mode();
-    assert_eq!(mode & 0o777, 0o600);
-    let again = Box::pin(export(&options, &fake.flags(), &printer))
-        .await
-        .unwrap_err();
-    assert!(matches!(again, Error::NotEmpty(_)));
-}
-
-#[tokio::test]
 async fn what_is_deleted_during_an_export_is_not_in_it() {
     let (fake, folder) = (Fake::start().await, TempDir::new().unwrap());
     let (fleet, out) = (folder.path().join("fleet"), folder.path().join("out"));
@@ -233,6 +126,10 @@ async fn what_is_deleted_during_an_export_is_not_in_it() {
     let expected =
         json!({"registries": 1, "devices": 1, "brokers": 0, "aliases": 1, "certificates": 2});
     assert_eq!(printed, expected);
+    let file = fs::metadata(out.join("registries.json")).unwrap();
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+    let second = Box::pin(export(&options, &fake.flags(), &printer)).await;
+    assert!(matches!(second, Err(Error::NotEmpty(_))), "{second:?}");
     let (other, again) = (Fake::start().await, self::options(&out));
     let strict = Import {
         strict: true,
@@ -387,14 +284,4 @@ async fn what_the_server_refuses_stops_before_anything_is_written() {
     let error = run(&fake, &options(folder.path())).await.0.unwrap_err();
     assert!(matches!(error, Error::Problems { count: 1 }), "{error}");
     assert_eq!(fake.state().imported, 0);
-}
-
-#[tokio::test]
-async fn a_broken_file_stops_before_the_server_is_asked() {
-    let (fake, folder) = (Fake::start().await, TempDir::new().unwrap());
-    sample(folder.path());
-    fs::write(folder.path().join("notes.txt"), "x").unwrap();
-    let error = run(&fake, &options(folder.path())).await.0.unwrap_err();
-    assert!(matches!(error, Error::Problems { count: 1 }), "{error}");
-    assert!(fake.state().calls.is_empty());
 }

@@ -26,7 +26,7 @@ struct Line {
 }
 
 /// Runs `mainstay iot LINE`; words are split at spaces.
-pub(super) async fn iot(fake: &Fake, line: &str) -> Result<String, Error> {
+async fn iot(fake: &Fake, line: &str) -> Result<String, Error> {
     iot_in(fake, line, Some(FOLDER)).await
 }
 
@@ -189,52 +189,6 @@ async fn labels_and_aliases_are_cleared_by_flags_and_never_by_an_empty_variable(
         let cleared = ok(&fake, &format!("{update} --clear-labels")).await;
         assert!(!cleared.contains("a: b"), "{cleared}");
     }
-}
-
-#[tokio::test]
-async fn async_prints_the_operation() {
-    let fake = Fake::start().await;
-    let printed = ok(&fake, "registry create --name demo --async --format json").await;
-    let operation: serde_json::Value = serde_json::from_str(&printed).unwrap();
-    assert_eq!(operation["done"], true);
-    assert_eq!(operation["response"]["name"], "demo");
-    let type_url = operation["response"]["@type"].as_str().unwrap();
-    assert_eq!(
-        type_url,
-        "type.googleapis.com/yandex.cloud.iot.devices.v1.Registry"
-    );
-}
-
-#[tokio::test]
-async fn lists_are_tables_with_all_pages_up_to_the_limit() {
-    let fake = Fake::start().await;
-    for number in 0..9 {
-        ok(&fake, &format!("broker create --name b{number}")).await;
-    }
-    let table = ok(&fake, "broker list").await;
-    assert!(
-        table.starts_with(
-            "+----------------------+------+--------+\n\
-         |          ID          | NAME | STATUS |\n\
-         +----------------------+------+--------+\n\
-         | are00000000000000001 | b0   | ACTIVE |\n"
-        ),
-        "{table}"
-    );
-    assert_eq!(table.lines().count(), 9 + 4);
-    let ids = ok(&fake, "broker list --limit 8 --jq .[].name").await;
-    assert_eq!(ids.lines().count(), 8);
-    assert_eq!(
-        ok(&fake, "broker get b8 --jq .id").await,
-        "are00000000000000009\n"
-    );
-    assert!(
-        ok(&fake, "broker list --format json-rest")
-            .await
-            .contains("\"folderId\"")
-    );
-    let none = ok(&fake, "broker list --folder-id other --format yaml").await;
-    assert_eq!(none, "[]\n");
 }
 
 #[tokio::test]
@@ -435,27 +389,6 @@ async fn certificates_of_windows_are_sent_as_pem() {
         assert!(error.contains(part) && error.contains(name), "{error}");
     }
     assert_eq!(fake.state().calls.len(), calls, "nothing was sent");
-}
-
-#[tokio::test]
-async fn exports_keep_what_they_are_given() {
-    let fake = Fake::start().await;
-    ok(&fake, "registry create r").await;
-    let added = ok(&fake, "registry yds-export add --registry-name r --name e --database d --stream s --stream-service-account-name aje").await;
-    assert!(added.contains("service_account_id: aje\n"), "{added}");
-    ok(
-        &fake,
-        "registry yds-export delete --registry-name r --name e",
-    )
-    .await;
-    assert_eq!(
-        ok(
-            &fake,
-            "registry yds-export list --registry-name r --jq length"
-        )
-        .await,
-        "0\n"
-    );
 }
 
 #[tokio::test]

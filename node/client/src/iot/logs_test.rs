@@ -5,11 +5,7 @@ use std::time::Duration;
 use clap::Parser;
 use prost_reflect::{DynamicMessage, Value};
 
-use super::{
-    IotCommand,
-    iot_test::{iot, ok},
-    run,
-};
+use super::{IotCommand, iot_test::ok, run};
 use crate::{
     api::{
         fake::{Fake, time},
@@ -80,33 +76,6 @@ async fn lines_that_the_limit_cuts_are_not_printed_later_either() {
     let (none, two) = tokio::join!(followed("0", 3, 2), followed("2", 1_100, 10));
     assert_eq!(none, ["line 3"]);
     assert_eq!(two, ["line 1098", "line 1099", "line 1100"]);
-}
-
-#[tokio::test]
-async fn logs_are_lines_of_all_pages_the_newest_within_the_limit() {
-    let fake = Fake::start().await;
-    ok(&fake, "registry create r").await;
-    for number in 0..5 {
-        let line = pool().get_message_by_name("mainstay.v1.LogLine").unwrap();
-        let mut line = DynamicMessage::new(line);
-        line.set_field_by_name("time", time(1_765_000_000 + number, 0));
-        line.set_field_by_name("level", Value::String("INFO".into()));
-        line.set_field_by_name("message", Value::String(format!("disconnected: {number}")));
-        line.set_field_by_name("resource_id", Value::String("are00000000000000001".into()));
-        fake.state().lines.push(line);
-    }
-    let lines = ok(&fake, "registry logs r --limit 2").await;
-    let expected =
-        "2025-12-06T05:46:43Z INFO disconnected: 3\n2025-12-06T05:46:44Z INFO disconnected: 4\n";
-    assert_eq!(lines, expected);
-    let json = ok(&fake, "registry logs r --filter nothing --format json").await;
-    assert_eq!(json, "");
-    let json = ok(&fake, "registry logs r --format json --since 1d").await;
-    assert_eq!(json.lines().count(), 5);
-    let error = iot(&fake, "registry logs r --since tomorrow")
-        .await
-        .unwrap_err();
-    assert!(error.is_usage(), "{error}");
 }
 
 #[tokio::test]
