@@ -89,11 +89,13 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
         }
         RoleCommand::List(space) => {
             let roles = api.roles(&space.resolve(session).await?.id).await?;
-            show::list(printer, &roles, ["NAME", "RULES", "DESCRIPTION"], |role| {
+            let headers = ["NAME", "RULES", "DESCRIPTION", "LIMITS"];
+            show::list(printer, &roles, headers, |role| {
                 [
                     role.name.clone(),
                     show::rules_cell(&role.rules),
                     role.description.clone(),
+                    limits_cell(role.limits.unwrap_or_default()),
                 ]
             })
         }
@@ -120,7 +122,34 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
     }
 }
 
+/// The limits that are set, as the flags of `role set` take them.
+fn limits_cell(limits: UserLimits) -> String {
+    let all = [
+        ("max-connections", limits.max_connections),
+        ("messages-per-second", limits.messages_per_second),
+        ("bytes-per-second", limits.bytes_per_second),
+    ];
+    let set = all.map(|(flag, limit)| Some(format!("{flag} {}", limit?)));
+    Vec::from_iter(set.into_iter().flatten()).join("; ")
+}
+
 fn parse_size(text: &str) -> Result<i64, &'static str> {
     let bytes = size::parse(text).and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or("expected a size such as 64KiB or 1MB")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_shows_only_the_limits_that_are_set() {
+        let limits = UserLimits {
+            max_connections: Some(2),
+            messages_per_second: None,
+            bytes_per_second: Some(0),
+        };
+        assert_eq!(limits_cell(limits), "max-connections 2; bytes-per-second 0");
+        assert_eq!(limits_cell(UserLimits::default()), "");
+    }
 }

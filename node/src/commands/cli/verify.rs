@@ -34,9 +34,17 @@ pub(super) fn run(data: &Path, printer: &Printer) -> Result<(), Failure> {
 fn print(response: &VerifyClusterResponse, printer: &Printer) -> Result<(), Error> {
     let index = (response.index > 0).then_some(response.index);
     let heading = index.map(|index| format!("states at log index {index}\n"));
+    let has_warning = |name: &str| {
+        let mut warnings = response.warnings.iter();
+        warnings.any(|warning| warning.split(' ').next() == Some(name))
+    };
     let table = Table::of(["NAME", "DIGEST", "RESULT"], &response.members, |member| {
         let digest = member.digest.get(..SHOWN_DIGITS).unwrap_or("-");
         let result = match member.reason.as_str() {
+            // The result is of the replicated state; a damaged spool file is a warning that begins with the name.
+            "" if member.result == "consistent" && has_warning(&member.name) => {
+                "consistent state, but see the error below".to_owned()
+            }
             "" => member.result.clone(),
             reason => format!("{}: {reason}", member.result),
         };
