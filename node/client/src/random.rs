@@ -22,6 +22,6 @@ pub(crate) fn bytes<const LENGTH: usize>() -> io::Result<[u8; LENGTH]> {
     let system = SystemRandom::new();
     system
         .fill(&mut bytes)
-        .map_err(|_| io::Error::other("the system has no randomness"))?;
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(bytes)
 }

@@ -13,18 +13,18 @@ pub enum CallFault {
     #[error("{0}")]
     NoConnection(ConnectError),
     /// The server took the call, and then nothing came for so long.
-    #[error("nothing came for {} s", .0.as_secs_f32())]
+    #[error("timed out after {} s", .0.as_secs_f32())]
     Silent(Duration),
     /// The connection broke before the whole answer was there.
     #[error("{0}")]
     Broken(String),
-    #[error("the answer has more than {} MiB", MAX_ANSWER / 1024 / 1024)]
+    #[error("the response exceeds {} MiB", MAX_ANSWER / 1024 / 1024)]
     TooLarge,
 }
 
 impl CallFault {
     /// The answer has an end, but not that of a whole one.
     pub(super) fn cut() -> Self {
-        Self::Broken("it ended within the answer".to_owned())
+        Self::Broken("the response was truncated".to_owned())
     }
 }

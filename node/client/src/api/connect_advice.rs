@@ -9,11 +9,11 @@ pub(crate) fn advice(error: &ConnectError) -> &'static str {
         }
         ConnectError::Name(_) => "check the name (--endpoint)",
         ConnectError::Silent(Step::Name, _) => {
-            "check the name (--endpoint), and the DNS servers here"
+            "check the name (--endpoint), and this machine's DNS servers"
         }
-        ConnectError::Silent(..) => "check the address (--endpoint), and the firewalls on the way",
+        ConnectError::Silent(..) => "check the address (--endpoint), and any firewalls",
         ConnectError::Proxy { .. } | ConnectError::Denied(_) => {
-            "check HTTPS_PROXY, or name the host in NO_PROXY if no proxy leads there"
+            "check HTTPS_PROXY, or add the host to NO_PROXY to connect directly"
         }
         ConnectError::UnknownAuthority => {
             "give the CA of the server's certificate with --ca FILE or SSL_CERT_FILE"
@@ -25,11 +25,11 @@ pub(crate) fn advice(error: &ConnectError) -> &'static str {
             "give that certificate itself with --ca FILE, or give the server one with CA:FALSE"
         }
         ConnectError::Certificate(_) => {
-            "renew the certificate of the server, or correct the clock here"
+            "renew the certificate of the server, or correct this machine's clock"
         }
         ConnectError::OtherProtocol | ConnectError::Closed => {
             "check the port (--endpoint): unless configured otherwise, the API has 8443, MQTT over TLS 8883"
         }
-        ConnectError::Other(_) => "try again; if this lasts, see the log of the node there",
+        ConnectError::Other(_) => "try again; if the error persists, see the node's log",
     }
 }

@@ -136,7 +136,7 @@ async fn a_server_that_takes_a_call_and_does_not_answer_is_given_up() {
         "{error}"
     );
     let expected = format!(
-        "UNAVAILABLE: no answer from {}: nothing came for 0.2 s; ",
+        "UNAVAILABLE: no response from {}: timed out after 0.2 s; ",
         fake.address
     );
     assert!(error.to_string().starts_with(&expected), "{error}");
@@ -187,7 +187,7 @@ async fn a_call_whose_connection_breaks_is_made_again_and_done_once() {
     let error = create(&api, "c").await.unwrap_err();
     assert_eq!(error.code(), Some(Code::Unavailable));
     let expected = format!(
-        "UNAVAILABLE: no answer from {}: the connection broke (",
+        "UNAVAILABLE: no response from {}: the connection broke (",
         fake.address
     );
     assert!(error.to_string().starts_with(&expected), "{error}");

@@ -26,10 +26,10 @@ pub enum Error {
     #[error("{0}")]
     Usage(String),
     /// An address that is none.
-    #[error("{found:?} is no HOST:PORT")]
+    #[error("invalid address {found:?}: expected HOST:PORT")]
     Address { found: String },
     /// A token with characters that no token has.
-    #[error("the token has characters that cannot be sent")]
+    #[error("the token contains invalid characters")]
     Token,
     /// The file of profiles is wrong.
     #[error("profiles in {}: {why}", path.display())]
@@ -49,15 +49,13 @@ pub enum Error {
         source: pem::Error,
     },
     /// There is no file of CAs where systems have it.
-    #[error("no CA is known here; give one with --ca or SSL_CERT_FILE")]
+    #[error("no system CA certificates found; specify a CA with --ca or SSL_CERT_FILE")]
     NoSystemAuthorities,
     /// The library of TLS refuses its own defaults.
     #[error("cannot set up TLS")]
     Tls(#[source] rustls::Error),
     /// The value is not shown, since it may hold a password.
-    #[error(
-        "HTTPS_PROXY is no address of an HTTP proxy: expected http://HOST:PORT, with USER:PASSWORD@ before HOST if it asks for them"
-    )]
+    #[error("invalid HTTPS_PROXY: expected http://[USER:PASSWORD@]HOST:PORT")]
     Proxy,
     /// The service or method is not in the descriptors.
     #[error("{name} is not part of the API")]
@@ -69,7 +67,7 @@ pub enum Error {
         fault: ConnectError,
     },
     /// The server was reached, and there is no whole answer.
-    #[error("UNAVAILABLE: no answer from {address}: {}", no_answer(fault))]
+    #[error("UNAVAILABLE: no response from {address}: {}", no_answer(fault))]
     NoAnswer { address: String, fault: CallFault },
     /// The server refused.
     #[error("{}: {}{}", code_name(status.code()), status.message(), next_step(status, address))]
@@ -86,7 +84,7 @@ pub enum Error {
         message: String,
     },
     /// An answer that is not what its method promises.
-    #[error("the server's answer cannot be read: {what}")]
+    #[error("cannot decode the server's response: {what}")]
     Answer {
         /// What is wrong with it.
         what: &'static str,
@@ -162,7 +160,7 @@ impl Error {
 }
 
 fn no_answer(fault: &CallFault) -> String {
-    const DONE: &str = "a change may have been made all the same, so look before you make it again";
+    const DONE: &str = "the change may have been applied, so check before you retry";
     match fault {
         CallFault::Broken(why) => format!("the connection broke ({why}); {DONE}"),
         CallFault::Silent(_) => format!("{fault}; {DONE}"),
@@ -173,18 +171,18 @@ fn no_answer(fault: &CallFault) -> String {
 /// What to do about a refusal, where the command line knows it; with what stands before it.
 fn next_step(status: &tonic::Status, address: &str) -> String {
     let why = match status.code() {
-        Code::Unauthenticated => "a node of that cluster makes a new one",
+        Code::Unauthenticated => "create a new token on a node of that cluster",
         // Other refusals are of what a client may publish.
         Code::PermissionDenied if status.message().contains("role") => {
-            "a node of that cluster makes one with another role"
+            "create a token with another role on a node of that cluster"
         }
         // The answer of a release without the method, which has no words.
         Code::Unimplemented if status.message().is_empty() => {
-            return format!("{address} runs an earlier release, which does not know this call");
+            return format!("{address} runs an earlier release, which does not support this call");
         }
         _ => return String::new(),
     };
-    format!(" (answer of {address}); {why}: mainstay token create --role ROLE --data DIR")
+    format!(" (response from {address}); {why}: mainstay token create --role ROLE --data DIR")
 }
 
 /// A code as the documents of gRPC write it.

@@ -113,11 +113,11 @@ pub struct FlagsOfYc {
 }
 
 fn refuse_folder_name(_: &str) -> Result<Infallible, &'static str> {
-    Err("folders have no names here; give the folder's ID with --folder-id")
+    Err("folder names are not supported; specify the folder's ID with --folder-id")
 }
 
 fn refuse_impersonation(_: &str) -> Result<Infallible, &'static str> {
     Err(
-        "a token acts for nobody else here; give one that has the rights with --token or --token-file",
+        "impersonation is not supported; specify a token that has the permissions with --token or --token-file",
     )
 }

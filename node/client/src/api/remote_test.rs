@@ -148,7 +148,7 @@ async fn errors_name_code_and_text() {
         .unwrap_err();
     let error = error.to_string();
     let expected = format!(
-        "UNAUTHENTICATED: the token is not known (answer of {})",
+        "UNAUTHENTICATED: the token is not known (response from {})",
         fake.address
     );
     assert!(error.starts_with(&expected), "{error}");

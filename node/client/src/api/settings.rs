@@ -162,8 +162,7 @@ impl Settings {
     pub fn token(&self) -> Result<Secret, Error> {
         let source = self.first(Source::has_token).ok_or(Error::Missing {
             what: "a token",
-            how: "--token T, --token-file FILE, MAINSTAY_TOKEN or a profile; a node makes one: \
-                  mainstay token create --role ROLE --data DIR",
+            how: "--token T, --token-file FILE, MAINSTAY_TOKEN or a profile; create one on a node: mainstay token create --role ROLE --data DIR",
         })?;
         let told = self.first(|source| source.given.endpoint.is_some());
         // Who gives an address by a flag knows where the token goes.

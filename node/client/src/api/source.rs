@@ -73,9 +73,7 @@ impl Source {
         };
         let token = match (&self.given.token, &self.given.token_file, names) {
             (Some(_), Some(_), Some(both)) => {
-                return Err(Error::Usage(format!(
-                    "{both} are both given: leave one out"
-                )));
+                return Err(Error::Usage(format!("{both} are both set; use only one")));
             }
             (Some(token), ..) => token.reveal().to_owned(),
             // Whoever saved all that `mainstay token create` printed has a table above the token.

@@ -76,7 +76,7 @@ impl Check {
             self.registry = registry;
         }
         if let Some(before) = self.ids.insert(id, Place::from(&first.at)) {
-            let why = format!("the ID {id} is there already, at {before}");
+            let why = format!("duplicate ID {id}, first used at {before}");
             problems.push(Problem::new(first.at.clone(), why));
         }
         problems.extend(self.name(&first.item, &first.at, registry));
@@ -121,7 +121,7 @@ impl Check {
             return None;
         }
         let before = self.names.insert((scope, name.clone()), Place::from(at))?;
-        let why = format!("the name {name:?} is in its {place} already, at {before}");
+        let why = format!("duplicate name {name:?} in its {place}, first used at {before}");
         Some(Problem::new(at.clone(), why))
     }
 
@@ -140,8 +140,7 @@ impl Check {
             let path = format!("{}.topic_aliases[{alias:?}]", at.path);
             let at = Position { path, ..at.clone() };
             let why = format!(
-                "the alias {alias:?} and {other:?} of device {owner} ({place}) begin alike; \
-                 no alias of a registry may be a prefix of another"
+                "the alias {alias:?} and {other:?} of device {owner} ({place}) overlap; no alias of a registry may be a prefix of another"
             );
             Problem::new(at, why)
         });

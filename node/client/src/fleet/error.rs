@@ -27,18 +27,18 @@ pub enum Error {
     Problems { count: u64 },
     /// What was read stands against what is there; each conflict has been reported.
     #[error(
-        "{} with what is there; nothing was written (--skip-conflicts leaves them out)",
+        "{} with existing data; nothing was written (--skip-conflicts skips them)",
         counted(*count, "conflict")
     )]
     Conflicts { count: u64 },
     /// Some items failed although they had been found good; each has been reported.
-    #[error("{} failed; the same command again goes on with them", counted(*count, "item"))]
+    #[error("{} failed; run the same command again to retry them", counted(*count, "item"))]
     Failed { count: u64 },
     /// `--strict` was given; what is missing has been reported.
-    #[error("the fleet is not complete: {} missing; nothing was written (without --strict the import goes on)", counted(*count, "entry"))]
+    #[error("the fleet is not complete: {} missing; nothing was written (without --strict the import continues)", counted(*count, "entry"))]
     Missing { count: u64 },
     /// The server is gone in the middle.
-    #[error("stopped after {done} of {}; the same command again goes on", counted(*total, "item"))]
+    #[error("stopped after {done} of {}; run the same command again to resume", counted(*total, "item"))]
     Interrupted {
         /// Items that the server has answered.
         done: u64,
@@ -50,7 +50,7 @@ pub enum Error {
     #[error("the files changed while they were read: {what}")]
     Changed { what: String },
     /// The folder of an export holds something.
-    #[error("{} is not empty; export writes to a new folder", .0.display())]
+    #[error("{} is not empty; export needs a new or empty directory", .0.display())]
     NotEmpty(PathBuf),
     /// An export that did not finish is in the folder, and something else.
     #[error("{} has an unfinished export, which a new one would replace, but also {name:?}; move that elsewhere", path.display())]
@@ -59,7 +59,7 @@ pub enum Error {
     #[error("another export is writing to {}", .0.display())]
     Busy(PathBuf),
     /// An import was given a folder to which an export has not written everything.
-    #[error("the export in {} is not finished, so nothing was imported; let it finish, or export to the folder again", .0.display())]
+    #[error("the export in {} is not finished, so nothing was imported; let it finish, or export to the directory again", .0.display())]
     Unfinished(PathBuf),
     /// Something was with two resources at each try to export it.
     #[error(
@@ -67,7 +67,7 @@ pub enum Error {
     )]
     Moving { what: String },
     /// The server gave another number of results than it was asked.
-    #[error("the server answered {} for {}", counted(*got, "result"), counted(*asked, "item"))]
+    #[error("the server returned {} for {}", counted(*got, "result"), counted(*asked, "item"))]
     Results { asked: usize, got: usize },
 }
 

@@ -81,7 +81,7 @@ pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(
     }
     if options.dry_run {
         tried.summary.add_missing(&report.missing);
-        note("dry run: nothing was written; an import would come to this:");
+        note("dry run: nothing was written; an import would have this result:");
         tried.summary.print(printer)?;
     }
     if tried.conflicts > 0 && !options.skip_conflicts {

@@ -31,7 +31,7 @@ pub(super) fn write(options: &Import, missing: &[MissingItem]) -> Result<(), Err
             return Err(Error::File { path, source });
         }
         Err(error) => note(&format!(
-            "note: {} cannot be written ({error}); --missing-file names another place",
+            "note: {} cannot be written ({error}); specify another path with --missing-file",
             path.display()
         )),
     }

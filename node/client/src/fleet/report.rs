@@ -102,7 +102,7 @@ impl Report {
     pub(super) fn finish_answers(&self) {
         if let Some(first) = self.without_certificates.values().next() {
             note(&format!(
-                "note: files of certificates that are not there, and count as empty: {}; the first is {}",
+                "note: missing certificate files, treated as empty: {}; the first is {}",
                 self.without_certificates.len(),
                 first.at
             ));
@@ -125,7 +125,7 @@ impl Report {
         }
         if self.unknown_fields > 0 {
             note(&format!(
-                "note: fields that are not known here and were left out: {}",
+                "note: unknown fields that were ignored: {}",
                 self.unknown_fields
             ));
         }

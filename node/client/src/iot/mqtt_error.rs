@@ -30,7 +30,7 @@ pub enum MqttError {
     #[error("cannot set up TLS")]
     Tls(#[source] rustls::Error),
     /// The name of the host is no name.
-    #[error("{0:?} is no name of a server")]
+    #[error("{0:?} is not a valid server name")]
     ServerName(String),
     /// The broker refused the login.
     #[error("the broker refused the connection: {}", reason(*.0))]
@@ -73,7 +73,7 @@ pub enum MqttError {
     Closed,
     /// The broker closed the connection before it took a message.
     #[error(
-        "the broker closed the connection and did not take the message. MQTT 3.1.1 cannot say why; likely causes: {}; {LOGS}",
+        "the broker closed the connection and did not accept the message. MQTT 3.1.1 cannot say why; likely causes: {}; {LOGS}",
         causes(topic, *bytes)
     )]
     NotTaken {
@@ -93,7 +93,7 @@ pub enum MqttError {
     #[error("a message of more than {max} bytes cannot be sent")]
     TooLong { max: u64 },
     /// The broker does not answer.
-    #[error("the broker did not answer within {} s", RESPONSE_TIMEOUT.as_secs())]
+    #[error("the broker did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
     Silent,
     #[error("the connection failed")]
     Socket(#[source] std::io::Error),
@@ -104,7 +104,7 @@ pub enum MqttError {
     )]
     OtherProtocol(&'static str),
     /// Bytes that are no MQTT.
-    #[error("the broker sent what is no MQTT {version}")]
+    #[error("the broker sent a packet that is not valid MQTT {version}")]
     Protocol {
         version: Version,
         source: codec::Error,

@@ -167,7 +167,7 @@ pub(super) async fn update(
     changes: Changes<'_>,
 ) -> Result<(), Error> {
     if !changes.is_any() {
-        return Err(Error::Usage("nothing to change was given".into()));
+        return Err(Error::Usage("no changes were specified".into()));
     }
     let id = reference.id(session).await?;
     let (began, mut pause) = (Instant::now(), FIRST_PAUSE);

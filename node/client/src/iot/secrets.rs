@@ -48,8 +48,7 @@ pub(super) fn choose_or_ask(from: &PasswordFrom) -> Result<ChosenPassword, Error
         Some(chosen) => Ok(chosen),
         None if io::stdin().is_terminal() => read(),
         None => Err(Error::Usage(
-            "standard input is not a terminal, so there is nobody to ask for a password: give --read-password to take \
-             one line of standard input, or --generate-password"
+            "standard input is not a terminal, so there is no password prompt: use --read-password to read one line of standard input, or --generate-password"
                 .into(),
         )),
     }

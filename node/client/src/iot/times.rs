@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         });
     }
     text.parse().map_err(|_| {
-        format!("{text:?} is no time: expected HH:MM:SS, RFC 3339, or a duration such as 2h")
+        format!("invalid time {text:?}: expected HH:MM:SS, RFC 3339, or a duration such as 2h")
     })
 }
 

@@ -61,7 +61,7 @@ pub(super) fn run(program: &str, json: &[u8], lines: &mut Vec<String>) -> Result
         .map_err(|errors| {
             let unknown = errors.iter().flat_map(|(_, errors)| errors);
             let unknown =
-                unknown.map(|(name, what)| format!("{name} is no known {}", what.as_str()));
+                unknown.map(|(name, what)| format!("{name} is not a known {}", what.as_str()));
             Error::Program {
                 why: joined(unknown),
             }
@@ -151,7 +151,7 @@ fn as_printed(value: Val) -> Result<Val, Error> {
             let entries = entries.iter().map(|(key, value)| match key {
                 Val::TStr(_) => Ok((key.clone(), as_printed(value.clone())?)),
                 other => Err(Error::Run {
-                    why: format!("the key {other} of an object is not a text"),
+                    why: format!("the key {other} of an object is not a string"),
                 }),
             });
             Val::obj(entries.collect::<Result<_, _>>()?)

@@ -64,9 +64,9 @@ impl StateStream {
         match tokio::time::timeout(PIECE_WITHIN, self.parts.message()).await {
             Ok(Ok(None)) => Ok(None),
             Ok(Ok(Some(BackupPart { part: Some(part) }))) => Ok(Some(part)),
-            Ok(Ok(Some(_))) => Err(self.cut("it sent something that this release does not know")),
+            Ok(Ok(Some(_))) => Err(self.cut("it sent a part that this release does not support")),
             Ok(Err(status)) => Err(self.cut(status.message())),
-            Err(_) => Err(self.cut("nothing came for a minute")),
+            Err(_) => Err(self.cut("timed out after 60 s")),
         }
     }
 
@@ -92,7 +92,7 @@ pub async fn create(
         return Err(Error::KeepWithoutFolder { path });
     }
     let Some(Part::Description(found)) = parts.next().await? else {
-        return Err(parts.cut("it did not describe it"));
+        return Err(parts.cut("the backup description is missing"));
     };
     let made_at = rfc3339::text(found.made_at);
     let description = Description::new(
@@ -128,7 +128,7 @@ async fn write(
     let mut file = BackupWriter::new(destination, description).map_err(failed())?;
     while let Some(part) = parts.next().await? {
         let Part::State(bytes) = part else {
-            return Err(parts.cut("it described it twice"));
+            return Err(parts.cut("the backup description was sent twice"));
         };
         file.write_all(&bytes).map_err(failed())?;
     }

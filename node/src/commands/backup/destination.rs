@@ -82,7 +82,7 @@ impl Destination {
     fn file(path: PathBuf) -> Result<Self, Error> {
         remove_abandoned(&path);
         // Two that write one backup at the same time must not write one file.
-        let random = random::text(8).map_err(Error::file("name a file beside", &path))?;
+        let random = random::text(8).map_err(Error::file("choose a file name beside", &path))?;
         let mut part = path.clone().into_os_string();
         part.push(format!(".{random}{PART}"));
         let part = PathBuf::from(part);

@@ -27,14 +27,14 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("a backup is no text: give a FILE, or pass it on to another program")]
+    #[error("cannot write a backup to a terminal; specify FILE or use a pipe")]
     Terminal,
     #[error(
-        "{} is a socket or a block device: give a file, a directory, a pipe, or `-` for standard output",
+        "{} is a socket or a block device; specify a file, a directory, a pipe, or `-` for standard output",
         path.display()
     )]
     UnsupportedTarget { path: PathBuf },
-    #[error("--keep removes older backups from a folder, and {} is none", path.display())]
+    #[error("--keep needs a directory, and {} is not one", path.display())]
     KeepWithoutFolder { path: PathBuf },
     #[error("{}: {source}", path.display())]
     Backup {
@@ -45,7 +45,7 @@ pub enum Error {
     #[error("{}: the state that was loaded is not the one that was saved", path.display())]
     OtherState { path: PathBuf },
     #[error(
-        "{} is not empty: give a folder that is, or empty it if you need nothing of it",
+        "{} is not empty; specify an empty directory, or delete its contents if they are not needed",
         path.display()
     )]
     NotEmpty { path: PathBuf },
@@ -62,36 +62,35 @@ pub enum Error {
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
     #[error(
-        "the volume of this pod is empty: {} has no data of a cluster. Recover on a pod whose volume is left; if there is none, \
+        "the volume of this pod is empty: {} has no data of a cluster. Recover on a pod whose volume survived; if there is none, \
          restore a backup",
         path.display()
     )]
     EmptyVolume { path: PathBuf },
     #[error("{} has no backup that can be read", path.display())]
     NoBackup { path: PathBuf },
-    #[error("a backup is no text: redirect standard output to a file or a program")]
+    #[error("cannot write a backup to a terminal; redirect standard output to a file or a pipe")]
     FetchToTerminal,
     #[error("{} is used by {holder}: stop the node first", path.display())]
     NodeRuns { path: PathBuf, holder: String },
-    #[error("{node} is the only node that votes in its cluster, so nothing is lost: start it")]
+    #[error("{node} is the only voter in its cluster, so nothing is lost: start it")]
     Majority { node: String },
     #[error(
-        "the configuration has no section [cluster], whose certificates are needed to ask the other members"
+        "the configuration has no section [cluster], whose certificates are needed to contact the other members"
     )]
     NoCertificates,
     #[error(transparent)]
     Certificates(#[from] transport::Error),
     /// A line for each.
     #[error(
-        "nothing was changed, since other members run:\n{running}\n\
-         If a majority can run, start it: then nothing is lost. Otherwise stop the nodes that are left, and compare them by \
-         --dry-run"
+        "nothing was changed, since other members are running:\n{running}\n\
+         If a majority can run, start it: then nothing is lost. Otherwise stop the remaining nodes, and compare them with --dry-run"
     )]
     MembersRun { running: String },
     /// A line for each, and the flags that say that they are lost.
     #[error(
         "nothing was changed, since it is not clear whether these members are lost:\n{unclear}\n\
-         Stop what answers there. If it is no node of this cluster, and the member cannot start with its data any more, add{flags}"
+         Stop the process that responds there. If it is not a node of this cluster, and the member cannot start with its data any more, add{flags}"
     )]
     MembersUnclear { unclear: String, flags: String },
     #[error("--lost {name}: there is no such member; the others are {}", members.join(", "))]

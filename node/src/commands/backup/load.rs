@@ -77,7 +77,7 @@ pub struct RestoredBackup {
 /// If it is not whole, or not what was saved.
 pub fn verify(file: &Path, runtime: &runtime::Handle) -> Result<BackupSummary, Error> {
     let mut backup = Backup::open(file)?;
-    let name = random::text(12).map_err(Error::file("name a folder in", "/tmp"))?;
+    let name = random::text(12).map_err(Error::file("choose a directory name in", "/tmp"))?;
     let folder = RemovedAtEnd(std::env::temp_dir().join(format!("mainstay-verify-{name}")));
     create(&folder.0)?;
     let (mut contents, _tasks) = folder::contents(&folder.0, runtime)?;

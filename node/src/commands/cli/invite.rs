@@ -39,7 +39,7 @@ pub(super) fn run(
         status.and_then(|status| status.members.iter().find(|one| one.name == *name))
     {
         return Err(Failure::Invitation(format!(
-            "{name} is a member already ({}): each node needs a name of its own. If it is dead, remove it first: mainstay cluster remove {name}",
+            "{name} is a member already ({}); node names must be unique. If it has failed, remove it first: mainstay cluster remove {name}",
             known.state
         )));
     }
@@ -47,7 +47,7 @@ pub(super) fn run(
         |status: &ClusterStatus| status.members.iter().all(|one| one.address.is_empty());
     if status.is_some_and(knows_nobody) {
         return Err(Failure::Invitation(
-            "the node does not know yet where its members are reached: try again in some seconds"
+            "the node does not know the members' addresses yet; try again in a few seconds"
                 .to_owned(),
         ));
     }
@@ -58,7 +58,7 @@ pub(super) fn run(
         .is_some_and(|file| file == "ca.key");
     if !is_expected || !invitation.ca_key.exists() || !folder.join("ca.crt").exists() {
         return Err(Failure::Invitation(format!(
-            "{} was expected to be the file ca.key of the certificates between nodes, with ca.crt beside it, as `mainstay config certs` writes them to the directory peer",
+            "{} must be the file ca.key of the peer CA, with ca.crt beside it, as `mainstay config certs` writes them to the directory peer",
             invitation.ca_key.display()
         )));
     }
@@ -68,7 +68,7 @@ pub(super) fn run(
         .unwrap_or_else(|| PathBuf::from(name));
     if out.exists() {
         return Err(Failure::Invitation(format!(
-            "{} exists already: give another directory with --out",
+            "{} exists already; specify another directory with --out",
             out.display()
         )));
     }
@@ -76,7 +76,7 @@ pub(super) fn run(
     let issued = authority.issue(std::slice::from_ref(name), &[])?;
     if !issued.is_trusted_by(&authority) {
         return Err(Failure::Invitation(format!(
-            "{} is not of a CA that `mainstay config certs` made, so the nodes would refuse a certificate of this command. Make one for {name} with the program that made the CA",
+            "{} does not belong to a CA created by `mainstay config certs`, so the nodes would refuse a certificate from this command. Issue one for {name} with the program that created the CA",
             invitation.ca_key.display()
         )));
     }

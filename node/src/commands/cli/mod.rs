@@ -461,7 +461,7 @@ enum Failure {
     NoConfiguration { path: PathBuf },
     #[error("nothing was changed: {0}")]
     NotConfirmed(&'static str),
-    #[error("reading what is typed: {0}")]
+    #[error("reading the confirmation: {0}")]
     Typed(std::io::Error),
     #[error("{}", WithCauses(.0))]
     Output(#[from] output::Error),

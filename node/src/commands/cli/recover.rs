@@ -186,7 +186,7 @@ fn confirm(survivor: &Survivor, options: &RecoverOptions) -> Result<(), Failure>
     match typed.trim() {
         id if id == survivor.cluster.as_str() => Ok(()),
         "" => Err(Failure::NotConfirmed(
-            "nothing was typed; where nobody can type, add --yes",
+            "no confirmation was entered; without a terminal, add --yes",
         )),
         _ => Err(Failure::NotConfirmed("that is not the ID of the cluster")),
     }

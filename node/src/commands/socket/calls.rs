@@ -44,8 +44,7 @@ const ANSWER_BYTES: usize = 64 * 1024 * 1024;
 pub enum Error {
     /// The folder has no socket, nor nodes that have one.
     #[error(
-        "{} is neither the data directory of a running node nor a dev folder with one; --data is what node.data says in the \
-         configuration of a node that runs on this machine",
+        "{} is neither the data directory of a running node nor a dev directory with one; set --data to the node.data of a node that runs on this machine",
         path.display()
     )]
     NoNode { path: PathBuf },
@@ -75,13 +74,13 @@ pub enum Error {
     },
     /// No answer in time.
     #[error(
-        "no answer from {} within {} s; the node is overloaded or stands still: see its log",
+        "no response from {} within {} s; the node is overloaded or stalled; see its log",
         path.display(),
         within.as_secs()
     )]
     Timeout { path: PathBuf, within: Duration },
     #[error(
-        "the node ended before it had left the cluster; `mainstay cluster status` on another node shows whether it is a member still"
+        "the node exited before it had left the cluster; `mainstay cluster status` on another node shows whether it is still a member"
     )]
     EndedWhileLeaving,
     #[error("{}{}", status.message(), next_step(status))]
@@ -91,10 +90,10 @@ pub enum Error {
 /// What to do where the node cannot say it: there it serves all, not only this command.
 fn next_step(status: &Status) -> &'static str {
     match status.code() {
-        tonic::Code::Unavailable => "; `mainstay cluster status --data DIR` says what is wrong",
+        tonic::Code::Unavailable => "; see `mainstay cluster status --data DIR` for the cause",
         // The answer of a release without the method, which has no words.
         tonic::Code::Unimplemented if status.message().is_empty() => {
-            "the node runs an earlier release, which does not know this command"
+            "the node runs an earlier release, which does not support this command"
         }
         _ => "",
     }

@@ -139,7 +139,7 @@ impl Array {
             }
             Some(_) if self.index > 0 => return Err(self.here("expected , or ]")),
             Some(_) => {}
-            None => return Err(self.here("the file ends in the middle; was it cut off?")),
+            None => return Err(self.here("unexpected end of file; it may be truncated")),
         }
         let mut at = self.position();
         at.path = format!("$[{}]", self.index);
@@ -147,7 +147,7 @@ impl Array {
         let (mut depth, mut in_string, mut escaped) = (0_u32, false, false);
         loop {
             let Some(byte) = self.peek()? else {
-                return Err(self.here("the file ends in the middle; was it cut off?"));
+                return Err(self.here("unexpected end of file; it may be truncated"));
             };
             if in_string {
                 match byte {
@@ -212,7 +212,7 @@ impl Array {
     fn end_of_file(&mut self) -> Result<(), Problem> {
         match self.skip_space()? {
             None => Ok(()),
-            Some(_) => Err(self.here("something follows the array")),
+            Some(_) => Err(self.here("unexpected data after the array")),
         }
     }
 

@@ -120,7 +120,7 @@ fn check(text: &str) -> Result<([u8; 32], String), String> {
         .iter()
         .any(|block| !block.is_certificate() && block.kind().is_some())
     {
-        return Err("the PEM holds something else than a certificate".to_owned());
+        return Err("the PEM block is not a certificate".to_owned());
     }
     let mut certificates = blocks.into_iter().filter(pem::Block::is_certificate);
     let first = certificates.next();

@@ -385,7 +385,7 @@ fn password_column(data: &[&Row], id: usize) -> Result<usize, BadRow> {
         _ => Err(BadRow {
             line: data.first().map_or(1, |row| row.line),
             column: 1,
-            why: "there are more than two columns: a password with a separator in it stands in quotes, and \
+            why: "there are more than two columns: a password that contains a separator must be quoted, and \
                   further columns need a first line that names them, such as id, password and name",
         }),
     }

@@ -61,7 +61,7 @@ impl Element {
             };
             let why = error.to_string();
             let why = why.split(" at line ").next().unwrap_or_default();
-            Problem::new(at, format!("broken JSON: {why}"))
+            Problem::new(at, format!("invalid JSON: {why}"))
         })?;
         let fields = fields.0.into_iter().map(|(name, value)| Field {
             name,
@@ -142,7 +142,7 @@ impl<'a> Object<'a> {
 
     /// A text; empty if it is not there.
     pub(super) fn text(&self, name: &str) -> Result<String, Problem> {
-        Ok(self.typed(name, "a text")?.unwrap_or_default())
+        Ok(self.typed(name, "a string")?.unwrap_or_default())
     }
 
     /// A truth value; false if the field is missing.
@@ -173,7 +173,7 @@ impl<'a> Object<'a> {
         for field in &object.fields {
             field.used.set(true);
             let value = serde_json::from_str(field.value.get())
-                .map_err(|_| object.problem(&field.name, "the value must be a text"))?;
+                .map_err(|_| object.problem(&field.name, "the value must be a string"))?;
             if map.insert(field.name.clone(), value).is_some() {
                 return Err(object.problem(&field.name, "the key is given twice"));
             }

@@ -42,7 +42,7 @@ pub(super) fn password(text: &str, id: &str, is_meant: bool) -> Result<String, S
         text.chars().count() > 1 && text.starts_with(is_quote) && text.ends_with(is_quote);
     if is_enclosed && (is_marked || !is_meant) {
         return Err(format!(
-            "the password stands in quotes that are not those of a table; {ELSE} they belong to it, else remove them"
+            "the password is in quotes that are not CSV quotes; {ELSE} they belong to it, else remove them"
         ));
     }
     let text = match inner {
@@ -130,11 +130,9 @@ pub(super) fn check_password(password: &str) -> Result<(), String> {
     {
         Some("has other letters since a program read the file in a wrong code page; enter it again")
     } else if password.contains(is_unseen) {
-        Some("has a character that cannot be seen; enter it again")
+        Some("has an invisible character; enter it again")
     } else if password.contains(|c: char| ACCENTS.contains(&c)) {
-        Some(
-            "has an accent that is a character of its own, as some programs save it; enter the letter again",
-        )
+        Some("has a combining accent; enter the letter again")
     } else {
         None
     };

@@ -26,7 +26,7 @@ const MAX_FILE: u64 = 256 * 1024 * 1024;
 const OTHER_FILES: [(&[u8], &str); 4] = [
     (b"PK\x03\x04", "a workbook or an archive"),
     (b"\xd0\xcf\x11\xe0", "a workbook"),
-    (b"{\\rtf", "a text with formats"),
+    (b"{\\rtf", "a rich text document"),
     (b"%PDF", "a PDF"),
 ];
 
@@ -96,7 +96,7 @@ impl<O: Owner> PasswordList<O> {
                 Letters::Utf8,
             ),
             Err(error) if text::form(bytes).0.is_some() => {
-                let why = "the text is not whole UTF-16; save the file again, as UTF-8";
+                let why = "the text is not valid UTF-16; save the file again, as UTF-8";
                 told.problems
                     .push(Problem::new(at(&file, error.line, 1), why));
                 return (passwords, told);
@@ -122,7 +122,7 @@ impl<O: Owner> PasswordList<O> {
             }
         };
         if let Some(line) = columns.unknown_header {
-            let note = format!("{name}:{line}: the line was taken for the names of the columns");
+            let note = format!("{name}:{line}: the line was treated as the header");
             told.notes.push(note);
         }
         let reader = RowReader {
@@ -186,7 +186,7 @@ impl<O: Owner> PasswordList<O> {
         }
         if columns.is_padded != (false, false) {
             told.notes.push(format!(
-                "{name}: the spaces beside all passwords were left out; one that has them stands in quotes"
+                "{name}: the spaces beside all passwords were removed; quote a password that has them"
             ));
         }
         if let Some(first) = spaced.first() {
@@ -287,7 +287,7 @@ impl Letters {
             .filter_map(|page| Some((page, page.decode(cell)?)));
         let Some((page, text)) = texts.next() else {
             return Err(format!(
-                "the text is neither UTF-8, UTF-16 nor in a code page that can be told; {SAVE}"
+                "the text is neither UTF-8, UTF-16 nor in a detectable code page; {SAVE}"
             ));
         };
         match texts.find(|(_, other)| *other != text) {
@@ -344,7 +344,7 @@ impl RowReader<'_> {
             };
             return Err((
                 password.column,
-                format!("a password with a {sign} stands in quotes"),
+                format!("a password with a {sign} must be quoted"),
             ));
         }
         let text = self

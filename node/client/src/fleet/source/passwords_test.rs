@@ -153,7 +153,7 @@ fn every_encoding_of_ordinary_machines_is_read() {
     let (_, told) = Passwords::parse("p.csv", &cut);
     let problems = texts(&told.problems);
     assert!(
-        problems[0].starts_with("p.csv:2:1: the text is not whole UTF-16"),
+        problems[0].starts_with("p.csv:2:1: the text is not valid UTF-16"),
         "{problems:?}"
     );
     // Letters of other columns need no code page that can be told.
@@ -206,7 +206,7 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
         ),
         (
             format!("{ID},Some-Passw0rd-\u{200b}77"),
-            "p.csv:1:22: the password has a character that cannot be seen",
+            "p.csv:1:22: the password has an invisible character",
         ),
         (
             format!("{ID},Some-Passw0rde\u{301}-77"),
@@ -242,15 +242,15 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
         ),
         (
             format!("{ID},“Some-Passw0rd-77”"),
-            "p.csv:1:22: the password stands in quotes",
+            "p.csv:1:22: the password is in quotes",
         ),
         (
             format!("{ID},«Some-Passw0rd-77»"),
-            "p.csv:1:22: the password stands in quotes",
+            "p.csv:1:22: the password is in quotes",
         ),
         (
             format!("{ID},'Some-Passw0rd-77'"),
-            "p.csv:1:22: the password stands in quotes",
+            "p.csv:1:22: the password is in quotes",
         ),
         (
             format!("{ID},'Some-Passw0rd-77"),
@@ -291,7 +291,7 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
     let problems = texts(&told.problems);
     assert_eq!(
         problems,
-        ["p.csv:2:22: a password with a semicolon stands in quotes"]
+        ["p.csv:2:22: a password with a semicolon must be quoted"]
     );
     let (_, told) = Passwords::parse("p.csv", b"id,password\n");
     assert_eq!(told.notes, ["p.csv: there is no password in the file"]);
@@ -322,7 +322,7 @@ fn wrong_lines_are_named_by_line_and_column() {
     );
     let expected = [
         "p.csv:5:1: the ID is not 20 characters of a-z and 0-9",
-        "p.csv:8:22: a password with a comma stands in quotes",
+        "p.csv:8:22: a password with a comma must be quoted",
         "p.csv:9:22: the quote does not end on this line",
         "p.csv:10:1: expected an ID and a password with a comma, a semicolon or a tab between them",
         "p.csv:11:1: the same ID and password as in line 2",

@@ -264,7 +264,7 @@ impl<'a> Reading<'a> {
                 "it is being deleted; leave it out or export again",
             );
         } else if !neutral.contains(&status.as_str()) && !allowed.contains(&status.as_str()) {
-            self.wrong("status", format!("{status:?} is no status that is known"));
+            self.wrong("status", format!("unknown status {status:?}"));
         }
         status
     }
@@ -280,7 +280,7 @@ impl<'a> Reading<'a> {
             Some(level) => level,
             None if level.is_empty() => Level::Unspecified,
             None => {
-                let why = format!("{level:?} is no level");
+                let why = format!("unknown log level {level:?}");
                 self.problems.push(inner.problem("min_level", why));
                 Level::Unspecified
             }

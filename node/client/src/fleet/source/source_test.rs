@@ -70,17 +70,17 @@ fn broken_arrays_say_where() {
         (b"nil", "f.json:1:1: expected an array of resources"),
         (
             b"[{}",
-            "f.json:1:4: the file ends in the middle; was it cut off?",
+            "f.json:1:4: unexpected end of file; it may be truncated",
         ),
         (
             b"[{},\n",
-            "f.json:2:1: the file ends in the middle; was it cut off?",
+            "f.json:2:1: unexpected end of file; it may be truncated",
         ),
         (b"[{}}]", "f.json:1:4: expected , or ]"),
-        (b"[]\n[]", "f.json:2:1: something follows the array"),
+        (b"[]\n[]", "f.json:2:1: unexpected data after the array"),
         (
             b"\xff\xfe[\0\0",
-            "f.json:1:1: cannot be read: the text is not whole UTF-16",
+            "f.json:1:1: cannot be read: the text is not valid UTF-16",
         ),
         (
             b"[\"P\xe0\xf1\xf1w0rd\"]",

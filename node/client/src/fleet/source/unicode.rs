@@ -54,7 +54,7 @@ impl Read for Utf16 {
 impl Utf16 {
     /// The next piece; false at the end.
     fn fill(&mut self) -> io::Result<bool> {
-        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the text is not whole UTF-16");
+        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the text is not valid UTF-16");
         let mut bytes = Vec::with_capacity(PIECE);
         self.input
             .by_ref()

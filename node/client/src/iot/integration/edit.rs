@@ -143,7 +143,7 @@ impl Update {
             changes.clear(field::HEADERS.by("remove-header"));
         }
         if changes.fields().next().is_none() {
-            return Err(usage("nothing to change was given"));
+            return Err(usage("no changes were specified"));
         }
         Ok(changes)
     }
@@ -156,7 +156,7 @@ impl Update {
     ) -> Result<(Value, Vec<String>), Error> {
         let present_kind = present.map(TargetKind::of);
         let kind = changes.target_kind().or(present_kind).ok_or_else(|| {
-            usage("the target is of a kind that this release of the command line does not know")
+            usage("the target is of a kind that this release of the CLI does not support")
         })?;
         let Some(present) = present.filter(|_| present_kind == Some(kind)) else {
             return Ok((new_target(changes, kind)?, vec!["target".to_owned()]));

@@ -208,7 +208,7 @@ async fn a_message_that_the_broker_refuses_is_an_error_at_each_qos() {
         let text = error.to_string();
         assert!(!error.is_usage(), "{text}");
         for part in [
-            "did not take the message",
+            "did not accept the message",
             "\"/device/events\"",
             "single quotes",
             "logs ID",
@@ -253,7 +253,7 @@ async fn a_restart_of_the_broker_does_not_end_a_publish_at_qos_1() {
         let (port, _served) = broker_that_restarts(connections[1..].to_vec(), GRANTED).await;
         let error = mqtt(port, line, Format::Text).await.unwrap_err();
         assert!(
-            error.to_string().contains("did not take"),
+            error.to_string().contains("did not accept"),
             "{line}: {error}"
         );
     }
