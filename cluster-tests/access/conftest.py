@@ -1,11 +1,8 @@
-"""Clusters, brokers and registries for the tests of users, permissions and issuers."""
+"""Clusters for the tests of users, permissions and issuers."""
 
 import pytest
 
-pytest.register_assert_rewrite("support.client", "support.client5", "support.spaces")
-
-from support.cluster import Cluster  # noqa: E402
-from support.spaces import Space  # noqa: E402
+from support.cluster import Cluster
 
 
 @pytest.fixture(scope="module")
@@ -21,15 +18,3 @@ def three_nodes():
     with Cluster(3) as cluster:
         yield cluster
         assert not cluster.panics()
-
-
-@pytest.fixture
-def broker(cluster):
-    with Space(cluster, "broker") as broker:
-        yield broker
-
-
-@pytest.fixture
-def registry(cluster):
-    with Space(cluster, "registry") as registry:
-        yield registry

@@ -3,23 +3,13 @@
 import pytest
 from support.client5 import Code
 from support.polling import until
-from support.spaces import Space, unique
+from support.spaces import unique
 
 GROUP = "$share/g/jobs/#"
 PERSISTENT = {"clean": False, "session_expiry": 600}
 WORKING, MISTYPED = "allow read jobs/#", "allow read job/#"
 
-
-@pytest.fixture
-def broker(three_nodes):
-    with Space(three_nodes) as broker:
-        yield broker
-
-
-@pytest.fixture
-def registry(three_nodes):
-    with Space(three_nodes, "registry") as registry:
-        yield registry
+pytestmark = pytest.mark.spaces_on_three_nodes
 
 
 @pytest.fixture

@@ -12,11 +12,7 @@ from support.spaces import Space, unique
 GRANTED, REFUSED = [1], [0x80]
 IGNORE = {"mainstay-on-denied": "ignore"}
 
-
-@pytest.fixture
-def broker(three_nodes):
-    with Space(three_nodes) as broker:
-        yield broker
+pytestmark = pytest.mark.spaces_on_three_nodes
 
 
 def rules(*texts):

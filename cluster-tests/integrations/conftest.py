@@ -2,7 +2,7 @@
 
 import pytest
 
-pytest.register_assert_rewrite("support.client", "integration", "source")
+pytest.register_assert_rewrite("integration", "source")
 
 from source import Broker, Registry  # noqa: E402
 from support.cluster import Cluster  # noqa: E402

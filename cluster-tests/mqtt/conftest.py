@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 
-pytest.register_assert_rewrite("support.client", "support.client5", "case", "case5", "group")
+pytest.register_assert_rewrite("case", "case5", "group")
 
 from case import Case  # noqa: E402
 from case5 import Case5  # noqa: E402

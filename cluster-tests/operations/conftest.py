@@ -1,4 +1,4 @@
-"""Clusters, brokers and registries for the tests of the operator's commands and API.
+"""Clusters for the tests of the operator's commands and API.
 
 All files share `cluster` and `three_nodes`, so a test looks only at its own spaces and restores what it changes on a node.
 A test that leaves a cluster damaged starts its own.
@@ -6,10 +6,7 @@ A test that leaves a cluster damaged starts its own.
 
 import pytest
 
-pytest.register_assert_rewrite("support.client", "support.client5", "support.spaces")
-
-from support.cluster import Cluster  # noqa: E402
-from support.spaces import Space  # noqa: E402
+from support.cluster import Cluster
 
 
 @pytest.fixture(scope="session")
@@ -24,15 +21,3 @@ def three_nodes():
     with Cluster(3) as cluster:
         yield cluster
         assert not cluster.panics()
-
-
-@pytest.fixture
-def broker(cluster):
-    with Space(cluster, "broker") as broker:
-        yield broker
-
-
-@pytest.fixture
-def registry(cluster):
-    with Space(cluster, "registry") as registry:
-        yield registry

@@ -17,22 +17,12 @@ from support.spaces import PASSWORD, Space, unique
 CLIENTS, TOP = "/mainstay/v1/clients", "/mainstay/v1/topClients"
 SECONDS = 15
 
+pytestmark = pytest.mark.spaces_on_three_nodes
+
 
 @pytest.fixture
 def api(three_nodes):
     return three_nodes.apis[0]
-
-
-@pytest.fixture
-def broker(three_nodes):
-    with Space(three_nodes, "broker") as broker:
-        yield broker
-
-
-@pytest.fixture
-def registry(three_nodes):
-    with Space(three_nodes, "registry") as registry:
-        yield registry
 
 
 @functools.cache

@@ -20,17 +20,7 @@ WAIT = 20
 HOSTILE = "a\x1b[2J\u202eb"
 ESCAPED = r"a\u{1b}[2J\u{202e}b"
 
-
-@pytest.fixture
-def broker(three_nodes):
-    with Space(three_nodes, "broker") as broker:
-        yield broker
-
-
-@pytest.fixture
-def registry(three_nodes):
-    with Space(three_nodes, "registry") as registry:
-        yield registry
+pytestmark = pytest.mark.spaces_on_three_nodes
 
 
 @pytest.fixture
