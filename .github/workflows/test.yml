@@ -33,6 +33,15 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends python3-venv default-jdk-headless maven npm systemd
+      # Its key has the compiler's version and the hash of Cargo.lock. It leaves out the workspace's own crates.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
+      # Apart from the dependencies, because that action removes whatever else the target directory holds.
+      - uses: actions/cache@v4
+        with:
+          path: target/released/mainstay-*
+          key: released-${{ hashFiles('cluster-tests/released/program') }}
       - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: failure()
