@@ -37,8 +37,8 @@ from api import npm
 
 HERE = Path(__file__).resolve().parent
 # A little more than a client itself waits, so that its own word on what is missing comes first.
-ANSWER_SECONDS = 12
-MESSAGE_SECONDS = 10
+ANSWER_SECONDS = 32
+MESSAGE_SECONDS = 30
 # The Session Expiry Interval of an MQTT 5 session that is to be kept.
 KEPT_SECONDS = 3600
 
@@ -55,7 +55,7 @@ def python(name):
 
 def rumqttc():
     """Built into a folder of its own: the workspace's lock file and caches know nothing of it."""
-    command = ["cargo", "build", "--quiet", "--locked", "--manifest-path", str(HERE / "rumqttc/Cargo.toml"),
+    command = ["cargo", "build", "--locked", "--manifest-path", str(HERE / "rumqttc/Cargo.toml"),
                "--target-dir", str(npm.TARGET / "rumqttc")]
     subprocess.run(command, check=True)
     return [str(npm.TARGET / "rumqttc/debug/with-rumqttc")], {}

@@ -3,7 +3,8 @@
     MAINSTAY_BIN=... clients.py [client...]
 
 The cases are written once, for sessions of `adapters.py`; clients run side by side. They speak in the broker space of
-`mainstay dev`, which is plain MQTT. A client that cannot be had is named and left out. The cases here run at every protocol
+`mainstay dev`, which is plain MQTT. A client that cannot be had is named and left out. rumqttc has to be compiled,
+so it runs only in the long form or when it is named. The cases here run at every protocol
 level; `mqtt5.py` has those of MQTT 5, and `defaults.py` those of programs that choose the level themselves.
 """
 
@@ -248,7 +249,7 @@ def main():
     if unknown:
         sys.exit(f"no client {unknown[0]!r}; there are: {' '.join(CLIENTS)}")
     cases = Cases()
-    found = ready(sys.argv[1:] or CLIENTS, cases)
+    found = ready(sys.argv[1:] or [name for name in CLIENTS if LONG or name != "rumqttc"], cases)
     begun = time.monotonic()
     with Cluster(1) as one, Cluster(3) as three, ExitStack() as stack, ThreadPoolExecutor(len(CLIENTS)) as pool:
         clients = [stack.enter_context(Client(*client, one.folder, version))

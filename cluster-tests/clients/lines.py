@@ -13,7 +13,7 @@ import sys
 import threading
 
 # A library that waits longer than the test does would answer a command that was given up.
-ANSWER_SECONDS = 10
+ANSWER_SECONDS = 30
 
 writing = threading.Lock()
 

@@ -17,26 +17,28 @@ PROCESS_LOADS = {
     **dict.fromkeys(["restart_at_once", "linearizable"], HEAVY),
     "everything": EXCLUSIVE,
 }
+# Only the long form asserts tight time limits.
+SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
-INTEGRATION_LOADS = {"faults": BUSY, "bad_targets": BUSY, "kafka": HEAVY}
+INTEGRATION_LOADS = {"faults": BUSY, "bad_targets": BUSY, "kafka": BUSY}
 
 # jemalloc takes minutes to compile, so the debug build links this copy too.
 BUILD_JEMALLOC = """
-out=$(cargo build $LOCKED --quiet --release -p tikv-jemalloc-sys --message-format json-render-diagnostics |
+out=$(cargo build $LOCKED --release -p tikv-jemalloc-sys --message-format json-render-diagnostics |
   grep -o '"out_dir":"[^"]*/tikv-jemalloc-sys-[^"]*"' | cut -d '"' -f 4)
 install -D -m 644 "$out/lib/libjemalloc_pic.a" "$TARGET/jemalloc/libjemalloc_pic.a"
 """
 
 # Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The debug build leaves
 # out main.rs, so Clippy checks it here.
-BUILD_LIBRARIES = "cargo build $LOCKED --quiet --release --workspace --lib --bin sim --bin fleet"
+BUILD_LIBRARIES = "cargo build $LOCKED --release --workspace --lib --bin sim --bin fleet"
 BUILD_RELEASE = f"""
 {BUILD_LIBRARIES}
-RUSTC_WRAPPER=clippy-driver cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C debug-assertions=on -D warnings
+RUSTC_WRAPPER=clippy-driver cargo rustc $LOCKED --release -p mainstay --bin mainstay -- -C debug-assertions=on -D warnings
 cp --remove-destination "$TARGET/release/mainstay" "$TARGET/release/mainstay-shiftable"
-cargo rustc $LOCKED --quiet --release -p mainstay --bin mainstay -- -C target-feature=+crt-static
+cargo rustc $LOCKED --release -p mainstay --bin mainstay -- -C target-feature=+crt-static
 touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 """
 
@@ -44,7 +46,7 @@ touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 CARGO_TEST = (
     'RUSTC_WORKSPACE_WRAPPER="$PWD/cluster-tests/runner/linting-rustc" '
     'JEMALLOC_OVERRIDE="$TARGET/jemalloc/libjemalloc_pic.a" '
-    "cargo test $LOCKED --quiet --workspace --profile ci"
+    "cargo test $LOCKED --workspace --profile ci"
 )
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
@@ -56,21 +58,17 @@ UNIT_TESTS, CORE_TESTS = (
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
+SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
-# The short form measures nothing, so it needs no optimized generator. The long form builds that of the benchmarks.
-BUILD_MQLOAD = """
-cargo build --locked --quiet --manifest-path cluster-tests/bench/mqload/Cargo.toml --bin mqload --target-dir "$TARGET/mqload" \\
-  --config profile.dev.debug=false --config profile.dev.incremental=false
-"""
 
 # Cargo repeats the warnings of a build that is up to date, and prints nothing else. A warning thus fails this job, but does
 # not keep the tests from running. Only the release build shows code used only by tests.
 CLIPPY = f"""
-warnings=$({{ {CARGO_TEST} --no-run && {CARGO_TEST} --no-run --test process && {BUILD_LIBRARIES}; }} 2>&1) ||
-  warnings+=' (cargo failed)'
+warnings=$({{ {CARGO_TEST} --quiet --no-run && {CARGO_TEST} --quiet --no-run --test process &&
+  {BUILD_LIBRARIES} --quiet; }} 2>&1) || warnings+=' (cargo failed)'
 printf %s "$warnings"
 [ -z "$warnings" ]
 """
@@ -102,7 +100,9 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
-    jobs = [*builds(is_long), *process_tests(), *suites(), *integration_tests(), *static_checks(), *long_checks(), *quick()]
+    jobs = [*builds(is_long), *process_tests(), *suites(is_long), *integration_tests(), *static_checks()]
+    jobs += [*long_checks(), *quick()]
+    jobs = [job if is_long or job.is_long else replace(job, load=SHORT_LOADS.get(job.load, job.load)) for job in jobs]
     return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE].index(job.load))
 
 
@@ -110,26 +110,23 @@ def builds(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *needs: str) -> Job:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
-    # The fork test of `consistency` needs 0.2.0 in the short form too.
-    releases = "\n".join(map(RELEASED_BINARY.format, ["0.3.0", "0.2.0", *(["0.1.0"] if is_long else [])]))
+    releases = "\n".join(map(RELEASED_BINARY.format, ["0.3.0", *(["0.2.0", "0.1.0"] if is_long else [])]))
     tools = ["packages", "python", "npm", "actionlint"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
     return [
         *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", LIGHT) for tool in tools),
         # Only one apt-get can run at a time.
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
-        # Nearly every test waits for these two. The other builds get the core that the broker's crate leaves idle.
+        # Most tests wait for these three. The other builds get the CPU time that they and the tests leave.
         Job("jemalloc", "build", BUILD_JEMALLOC, HEAVY),
         Job("build", "build", BUILD_RELEASE, HEAVY, ("jemalloc",)),
-        cargo("process-build", "process", process_build),
+        Job("process-build", "process", process_build, LIGHT, uses_cargo=True),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         Job("released-binary", "process", releases, BACKGROUND, ("build", "packages")),
-        cargo("clients-build", "clients", BUILD_CLIENTS),
-        cargo("mqload-build", "groups", BUILD_MQLOAD),
         cargo("test-build", "test", f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"', "jemalloc"),
         cargo("clippy", "clippy", CLIPPY, "test-build", "process-build", "build"),
         # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
-        cargo("test-doc", "test", f"{CARGO_TEST} -- '(line'", "test-build"),
+        cargo("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", "test-build"),
     ]
 
 
@@ -155,41 +152,41 @@ def process_tests() -> list[Job]:
     return jobs
 
 
-def suites() -> list[Job]:
+def suites(is_long: bool) -> list[Job]:
     def suite(name: str, part: str, command: str, load: Load, *needs: str) -> Job:
         return Job(name, part, command, load, ("build", "python", *needs), after=("packages",))
 
     files = "limits,json_rules,terraform,program,migration,sdk_programs,commands,local_socket,sdk,once"
     server = f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{files}}}.py"
-    api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": HEAVY}
+    api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": BUSY}
     descriptors = '"$TARGET/ci/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
+    rumqttc = ["clients-build"] if is_long else []
+    seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
     return [
         Job("test", "test", f"{UNIT_TESTS} --skip {RAFT_SIMULATION}", HEAVY, ("test-build",), after=("packages",)),
-        # The core has no clock, so its tests have no time limits.
+        # The core has no clock, so a low priority cannot make its tests time out.
         Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
-        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", LIGHT, "cargo-deny"),
-        suite("api-server", "api", server, LIGHT, "packages"),
+        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", BUSY, "cargo-deny"),
+        suite("api-server", "api", server, BUSY, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
-        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY, "packages"),
-        suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages", "released-binary"),
+        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY if is_long else BUSY, "packages"),
+        suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")
           for name in ("rules", "queries")),
         suite("monitoring-faults", "monitoring", f"MAINSTAY_LONG=0 {ALERT_FAULTS}", TIMED, "packages"),
-        suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "clients-build", "packages"),
+        suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "packages", *rumqttc),
         suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', BUSY, "packages"),
-        suite("groups-backlog", "groups", f'MQLOAD="$TARGET/mqload/debug/mqload" {GROUP_BACKLOG}', HEAVY, "mqload-build"),
-        suite("soak", "soak", f'{PYTEST} cluster-tests/soak && "$PYTHON" cluster-tests/soak/soak.py', BUSY),
         *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
         suite("released-interface", "released", interface, LIGHT),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
-        Job("sim", "sim", '"$TARGET/release/sim" --seeds "${SIM_SEEDS:-500}"', BACKGROUND, ("build",)),
+        Job("sim", "sim", f'"$TARGET/release/sim" --seeds "{seeds}"', BACKGROUND, ("build",)),
     ]
 
 
@@ -215,12 +212,15 @@ def released_data() -> dict[str, str]:
 
 
 def long_checks() -> list[Job]:
-    plants = "cargo run $LOCKED --quiet --release -p cluster-tests --features plant --bin sim -- --plants"
+    plants = "cargo run $LOCKED --release -p cluster-tests --features plant --bin sim -- --plants"
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
+        Job("clients-build", "clients", BUILD_CLIENTS, BACKGROUND, uses_cargo=True),
+        Job("groups-backlog", "groups", GROUP_BACKLOG, HEAVY, ("build", "python"), after=("packages",)),
         Job("groups-backlog-long", "groups", f"{GROUP_BACKLOG} --long", EXCLUSIVE, ("build", "python")),
-        Job("soak-long", "soak", '"$PYTHON" cluster-tests/soak/soak.py --long', LIGHT, ("build", "python")),
+        Job("soak", "soak", f"{PYTEST} cluster-tests/soak && {SOAK}", BUSY, ("build", "python")),
+        Job("soak-long", "soak", f"{SOAK} --long", LIGHT, ("build", "python")),
         *(Job(f"integrations-{name}-long", "integrations", f"MAINSTAY_LONG=1 {INTEGRATION_FAULTS} -k {test}", EXCLUSIVE,
               ("build", "python", "packages")) for name, test in (("faults", "no_message_is_lost"), ("catch-up", "catch_up"))),
         Job("monitoring-faults-long", "monitoring", f"MAINSTAY_LONG=1 {ALERT_FAULTS}", LIGHT, ("build", "python", "packages")),
@@ -234,7 +234,7 @@ def long_checks() -> list[Job]:
 
 def quick() -> list[Job]:
     """Needs only an incremental debug build; the others take minutes after any change."""
-    build = ("cargo build $LOCKED --quiet --workspace --bins --tests --message-format json-render-diagnostics "
+    build = ("cargo build $LOCKED --workspace --bins --tests --message-format json-render-diagnostics "
              '>"$TARGET/quick-tests.json"')
     unit = f'{RUN_TESTS} "$TARGET/quick-tests.json" --quiet --skip cluster::raft::'
     mqtt = f'MAINSTAY_BIN="$TARGET/debug/mainstay" {PYTEST} cluster-tests/mqtt --way one'

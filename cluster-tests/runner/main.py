@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 from runner import jobs
+from runner.progress import CARGO_SETTINGS, Progress, output
 from runner.schedule import Job, Outcome, Result, Scheduler, node_logs
 
 # Of a failed job's log, so that several failures fit the output that CI keeps.
@@ -23,7 +24,7 @@ def main() -> int:
     is_long = os.environ.get("MAINSTAY_LONG", "0") != "0"
     everything = jobs.all_jobs(is_long)
     selected = select(everything, parse_arguments(everything), is_built(target / "release"), is_long)
-    os.environ.update(jobs.environment(root, target, is_ci))
+    os.environ.update(jobs.environment(root, target, is_ci) | CARGO_SETTINGS)
     logs = target / "test-logs"
     logs.mkdir(parents=True, exist_ok=True)
     print(f"{len(selected)} jobs; their output goes to {logs}", flush=True)
@@ -31,13 +32,13 @@ def main() -> int:
     # As an exception, so that the running jobs are stopped.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    started = time.monotonic()
+    progress = Progress(len(selected))
     try:
-        results = Scheduler(selected, logs, lambda result: print_progress(result, started)).run()
+        results = Scheduler(selected, logs, progress.finished, progress.running).run()
     except KeyboardInterrupt:
         print("interrupted")
         return 130
-    return summarize(results, time.monotonic() - started, is_ci)
+    return summarize(results, time.monotonic() - progress.started, is_ci)
 
 
 def parse_arguments(everything: list[Job]) -> list[str]:
@@ -73,21 +74,11 @@ def select(everything: list[Job], names: list[str], has_binary: bool, is_long: b
     return [job for job in everything if job.name in wanted]
 
 
-def lines(result: Result) -> list[str]:
-    return result.log.read_text(errors="replace").splitlines()
-
-
-def print_progress(result: Result, started: float) -> None:
-    minutes, seconds = divmod(int(time.monotonic() - started), 60)
-    times = f"{result.wall_seconds:.0f} s, CPU {result.cpu_seconds:.0f} s"
-    print(f"[{minutes:02}:{seconds:02}] {result.job.name}: {result.outcome.value}, {times}", flush=True)
-
-
 def skips(result: Result) -> list[str]:
     """Why the job was skipped, or what it says that it skipped."""
     if result.outcome is Outcome.SKIPPED:
-        return [f"{SKIP_MARK}{result.job.name}: {line}" for line in lines(result)[-1:]]
-    return [line[line.index("SKIPPED") :] for line in lines(result) if "SKIPPED" in line]
+        return [f"{SKIP_MARK}{result.job.name}: {line}" for line in output(result.log)[-1:]]
+    return [line[line.index("SKIPPED") :] for line in output(result.log) if "SKIPPED" in line]
 
 
 def summarize(results: list[Result], seconds: float, is_ci: bool) -> int:
@@ -95,7 +86,7 @@ def summarize(results: list[Result], seconds: float, is_ci: bool) -> int:
     skipped = [result for result in results if result.outcome is Outcome.SKIPPED]
     for result in failed:
         print(f"\n=== {result.job.name} failed; the end of {result.log}:")
-        print("\n".join(lines(result)[-FAILURE_LINES:]))
+        print("\n".join(output(result.log)[-FAILURE_LINES:]))
         if node_logs(result.log).exists():
             print(f"The logs of its nodes are in {node_logs(result.log)}")
     for result in results:

@@ -13,29 +13,33 @@ from pathlib import Path
 
 # The exit status of a job whose tool is not available, as in Automake.
 UNAVAILABLE = 77
-# The sum of the weights that run at once. It is sized for 2 cores; more would break the tests' time limits.
-CAPACITY = 5
+# The sum of the weights that run at once. It is sized for 2 cores; with more, nodes could lose their leases.
+CAPACITY = 9
+# An idle priority would starve background jobs beside any other program.
+BACKGROUND_NICE = 10
 STOP_SECONDS = 10
+POLL_SECONDS = 0.1
 
 
 class Load(Enum):
     """What a job asks of the machine."""
 
-    # Gets only the CPU time that tests leave.
+    # Runs at a low priority.
     BACKGROUND = auto()
     # Mostly waits for timers.
     LIGHT = auto()
-    # Mostly waits, but asserts a tight time limit, so it never runs beside a busy or heavy job.
+    # Mostly waits, but asserts a tight time limit, so it never runs beside a busy or heavy job. Long form only.
     TIMED = auto()
-    # Keeps about half a core busy. Two run at once, but none beside a heavy job.
+    # Keeps about half a core busy.
     BUSY = auto()
-    # Keeps at least one core busy.
+    # Keeps at least one core busy. Its weight lets only one run at a time.
     HEAVY = auto()
-    # Saturates the machine and asserts a time limit, so no other job runs, not even in the background.
+    # Saturates the machine and asserts a time limit, so no other job runs, not even in the background. Long form only.
     EXCLUSIVE = auto()
 
 
-WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 1, Load.BUSY: 2, Load.HEAVY: 3, Load.EXCLUSIVE: CAPACITY}
+WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 2, Load.BUSY: 2, Load.HEAVY: 5, Load.EXCLUSIVE: CAPACITY}
+SMALL = (Load.LIGHT, Load.BUSY)
 
 
 class Outcome(Enum):
@@ -79,13 +83,20 @@ class Running:
 
 
 class Scheduler:
-    def __init__(self, jobs: Iterable[Job], logs: Path, report: Callable[[Result], None]) -> None:
-        """Jobs start in the order given. A job ignores the needs that are not among `jobs`."""
+    def __init__(
+        self,
+        jobs: Iterable[Job],
+        logs: Path,
+        report: Callable[[Result], None],
+        watch: Callable[[Iterable[Running]], None] = lambda _: None,
+    ) -> None:
+        """Jobs start in the order given. A job ignores the needs that are not among `jobs`. `watch` is called while they run."""
         self.waiting = {job.name: job for job in jobs}
         self.running: dict[int, Running] = {}
         self.results: dict[str, Result] = {}
         self.logs = logs
         self.report = report
+        self.watch = watch
 
     def run(self) -> list[Result]:
         try:
@@ -102,10 +113,10 @@ class Scheduler:
         running = [one.job for one in self.running.values()]
         unfinished = self.waiting.keys() | {job.name for job in running}
         ready = [job for job in self.waiting.values() if unfinished.isdisjoint(job.needs + job.after)]
-        # Busy and heavy jobs set the length of a run, so light ones leave them their share.
-        light = sum(WEIGHTS[job.load] for job in running if job.load is Load.LIGHT)
-        if light + WEIGHTS[Load.HEAVY] >= CAPACITY and any(job.load in (Load.BUSY, Load.HEAVY) for job in ready):
-            ready = [job for job in ready if job.load is not Load.LIGHT]
+        # Heavy jobs run in sequence, which sets the length of a run, so light and busy ones leave them their share.
+        if any(job.load is Load.HEAVY for job in ready):
+            free = CAPACITY - WEIGHTS[Load.HEAVY] - sum(WEIGHTS[job.load] for job in running if job.load in SMALL)
+            ready = [job for job in ready if job.load not in SMALL or WEIGHTS[job.load] <= free]
         return next((job for job in ready if can_overlap([*running, job])), None)
 
     def start(self, job: Job) -> None:
@@ -125,12 +136,16 @@ class Scheduler:
                 stderr=subprocess.STDOUT,
                 env={**os.environ, "TEST_LOGS": str(node_logs(log))},
                 start_new_session=True,
-                preexec_fn=yield_cpu if job.load is Load.BACKGROUND else None,
+                preexec_fn=lower_priority if job.load is Load.BACKGROUND else None,
             )
         self.running[process.pid] = Running(job, process, log, time.monotonic())
 
     def reap(self) -> None:
-        pid, status, usage = os.wait4(-1, 0)
+        self.watch(self.running.values())
+        pid, status, usage = os.wait4(-1, os.WNOHANG)
+        if not pid:
+            time.sleep(POLL_SECONDS)
+            return
         done = self.running.pop(pid, None)
         if done is None:
             # As PID 1 of a container, the runner inherits orphans.
@@ -166,15 +181,14 @@ def can_overlap(jobs: list[Job]) -> bool:
     loads = [job.load for job in jobs]
     return len(jobs) == 1 or (
         Load.EXCLUSIVE not in loads
-        and len({Load.TIMED, Load.BUSY, Load.HEAVY}.intersection(loads)) <= 1
+        and (Load.TIMED not in loads or {Load.BUSY, Load.HEAVY}.isdisjoint(loads))
         and sum(WEIGHTS[load] for load in loads) <= CAPACITY
         and sum(job.uses_cargo for job in jobs) <= 1
     )
 
 
-def yield_cpu() -> None:
-    """Gives the calling process the lowest priority, also against other sessions where Linux groups by session."""
+def lower_priority() -> None:
+    """Gives the calling process a low priority, also against other sessions where Linux groups by session."""
+    os.nice(BACKGROUND_NICE)
     with contextlib.suppress(OSError):
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-    with contextlib.suppress(OSError):
-        Path("/proc/self/autogroup").write_text("19")
+        Path("/proc/self/autogroup").write_text(str(BACKGROUND_NICE))

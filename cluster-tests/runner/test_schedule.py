@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import shlex
 import sys
 from pathlib import Path
@@ -10,7 +11,8 @@ import pytest
 
 from runner import cargo_tests, jobs
 from runner.main import select, summarize
-from runner.schedule import UNAVAILABLE, Job, Load, Outcome, Scheduler, can_overlap
+from runner.progress import Progress, output
+from runner.schedule import CAPACITY, UNAVAILABLE, Job, Load, Outcome, Scheduler, can_overlap
 
 
 def run(tmp_path, *selected):
@@ -67,9 +69,30 @@ def test_light_jobs_run_concurrently(tmp_path):
 def test_light_jobs_do_not_delay_a_heavy_one(tmp_path):
     # The light jobs wait for the heavy one, which waits for the timed one.
     wait = f"timeout 20 sh -c 'until [ -e {tmp_path}/done ]; do sleep 0.05; done'"
-    light = [job(f"light-{number}", wait) for number in range(6)]
+    light = [job(f"light-{number}", wait) for number in range(CAPACITY + 1)]
     results = run(tmp_path, job("timed", load=Load.TIMED), job("heavy", f"touch {tmp_path}/done", Load.HEAVY), *light)
     assert {result.outcome for result in results} == {Outcome.PASSED}
+
+
+def test_a_background_job_has_a_low_priority_but_not_the_idle_one(tmp_path):
+    check = f"import os; assert os.nice(0) > {os.nice(0)} and os.sched_getscheduler(0) != os.SCHED_IDLE"
+    (result,) = run(tmp_path, job("a", shlex.join([sys.executable, "-c", check]), Load.BACKGROUND))
+    assert result.outcome is Outcome.PASSED, output(result.log)
+
+
+def test_the_status_names_running_jobs_and_the_state_of_their_builds(tmp_path, capsys):
+    bars = r"   Compiling a\n    Building [>   ] 1/9: a  \r    Building [==> ] 7/9: b, c(build)   \r"
+    build = job("build", f"printf '{bars}'; timeout 20 sh -c 'until [ -e {tmp_path}/seen ]; do sleep 0.05; done'")
+    progress = Progress(total=1, interval=0)
+
+    def watch(running):
+        progress.running(running)
+        if "0 of 1 jobs done; running build (7/9: b, c(build))\n" in capsys.readouterr().out:
+            (tmp_path / "seen").touch()
+
+    (result,) = Scheduler([build], tmp_path, progress.finished, watch).run()
+    assert result.outcome is Outcome.PASSED
+    assert output(result.log) == ["   Compiling a"]
 
 
 def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
@@ -77,10 +100,11 @@ def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
     apart = {(a, b) for a, b in pairs if not can_overlap([job("a", load=a), job("b", load=b)])}
     assert apart == {
         (Load.TIMED, Load.BUSY),
-        *((load, Load.HEAVY) for load in (Load.TIMED, Load.BUSY, Load.HEAVY)),
+        (Load.TIMED, Load.HEAVY),
+        (Load.HEAVY, Load.HEAVY),
         *((load, Load.EXCLUSIVE) for load in Load),
     }
-    assert not can_overlap([job(name, load=Load.BUSY) for name in "abc"])
+    assert not can_overlap([job("heavy", load=Load.HEAVY), *(job(name, load=Load.BUSY) for name in "abc")])
     assert not can_overlap([job("a", uses_cargo=True), job("b", uses_cargo=True)])
 
 

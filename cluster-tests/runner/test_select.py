@@ -2,10 +2,11 @@
 
 from runner.jobs import all_jobs
 from runner.main import select
+from runner.schedule import Load
 
 LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
-    "sim-plants", "monitoring-faults-long", "soak-long",
+    "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build",
 }
 
 
@@ -22,3 +23,10 @@ def test_the_long_form_adds_the_long_jobs() -> None:
 def test_a_long_job_runs_when_it_is_named() -> None:
     for name in LONG_JOBS:
         assert selected(name) & LONG_JOBS == {name}
+
+
+def test_only_the_long_form_keeps_jobs_apart_for_their_time_limits() -> None:
+    def loads(is_long: bool) -> set[Load]:
+        return {job.load for job in select(all_jobs(is_long), [], has_binary=True, is_long=is_long)}
+
+    assert loads(is_long=True) - loads(is_long=False) == {Load.TIMED, Load.EXCLUSIVE}

@@ -59,7 +59,7 @@ final class HiveMq {
             Integer payloadFormat, Long expiry, String contentType, String responseTopic, String correlation,
             List<List<String>> user, Long delay) {}
 
-    private static final int ANSWER_SECONDS = 10;
+    private static final int ANSWER_SECONDS = 30;
     private static final Gson JSON =
             new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
     private static final PrintStream OUTPUT = new PrintStream(System.out, true, UTF_8);

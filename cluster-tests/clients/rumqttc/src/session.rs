@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A library that waits longer than the test does would answer a command that was given up.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// Only one command is under way, and it brings one outcome, its end another.
 const OUTCOMES: usize = 4;
 /// rumqttc refuses more than 10 KiB unless told otherwise; the test sends 100 KB.
