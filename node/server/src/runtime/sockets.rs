@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_has_them() {
+    async fn an_accepted_socket_gets_nodelay_keepalive_and_a_user_timeout() {
         let listener = listen(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();

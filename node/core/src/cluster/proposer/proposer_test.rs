@@ -34,7 +34,16 @@ fn submit(proposer: &mut Proposer<u64>, lane: Lane, numbers: std::ops::Range<u64
     }
 }
 
-fn poll_all(proposer: &mut Proposer<u64>, now: u64) -> Vec<(u64, Lane, u64, usize)> {
+/// A proposed batch: `count` commands, numbered from `first`.
+#[derive(Debug, PartialEq)]
+struct Sent {
+    id: u64,
+    lane: Lane,
+    first: u64,
+    count: usize,
+}
+
+fn poll_all(proposer: &mut Proposer<u64>, now: u64) -> Vec<Sent> {
     std::iter::from_fn(|| proposer.poll(Moment(now)))
         .map(|(id, entry)| match &*entry {
             Entry::Batch {
@@ -42,7 +51,12 @@ fn poll_all(proposer: &mut Proposer<u64>, now: u64) -> Vec<(u64, Lane, u64, usiz
                 first,
                 commands,
                 ..
-            } => (id, *lane, *first, commands.len()),
+            } => Sent {
+                id,
+                lane: *lane,
+                first: *first,
+                count: commands.len(),
+            },
             Entry::NodeUp { .. } => panic!("the proposer makes no NodeUp"),
         })
         .collect()
@@ -55,9 +69,17 @@ fn liveness_goes_first_and_batches_are_bounded_in_commands_and_flights() {
     submit(&mut proposer, Lane::Work, 0..many);
     submit(&mut proposer, Lane::Liveness, 0..1);
     let sent = poll_all(&mut proposer, 0);
-    assert_eq!(sent[0], (1, Lane::Liveness, 1, 1));
+    assert_eq!(
+        sent[0],
+        Sent {
+            id: 1,
+            lane: Lane::Liveness,
+            first: 1,
+            count: 1
+        }
+    );
     assert_eq!(sent.len(), 1 + BATCHES_IN_FLIGHT);
-    assert!(sent[1..].iter().all(|(.., count)| *count == BATCH_COMMANDS));
+    assert!(sent[1..].iter().all(|sent| sent.count == BATCH_COMMANDS));
     for number in 1..=BATCH_COMMANDS as u64 {
         assert_eq!(proposer.handle_answer(Lane::Work, number), Some(number - 1));
     }
@@ -76,9 +98,33 @@ fn commands_gather_while_partial_batches_are_in_flight() {
         submit(&mut proposer, Lane::Work, number..number + 1);
         sent.extend(poll_all(&mut proposer, 0));
     }
-    assert_eq!(sent, [(1, Lane::Work, 1, 1), (2, Lane::Work, 2, 1)]);
+    assert_eq!(
+        sent,
+        [
+            Sent {
+                id: 1,
+                lane: Lane::Work,
+                first: 1,
+                count: 1
+            },
+            Sent {
+                id: 2,
+                lane: Lane::Work,
+                first: 2,
+                count: 1
+            }
+        ]
+    );
     assert_eq!(proposer.handle_answer(Lane::Work, 1), Some(0));
-    assert_eq!(poll_all(&mut proposer, 0), [(3, Lane::Work, 3, 8)]);
+    assert_eq!(
+        poll_all(&mut proposer, 0),
+        [Sent {
+            id: 3,
+            lane: Lane::Work,
+            first: 3,
+            count: 8
+        }]
+    );
 }
 
 #[test]
@@ -121,11 +167,19 @@ fn batches_are_bounded_in_bytes_but_for_one_command() {
     }
     let counts: Vec<_> = poll_all(&mut proposer, 0)
         .iter()
-        .map(|(.., count)| *count)
+        .map(|sent| sent.count)
         .collect();
     assert_eq!(counts, [1, 2]);
     assert_eq!(proposer.handle_answer(Lane::Work, 1), Some(0));
-    assert_eq!(poll_all(&mut proposer, 0), [(3, Lane::Work, 4, 1)]);
+    assert_eq!(
+        poll_all(&mut proposer, 0),
+        [Sent {
+            id: 3,
+            lane: Lane::Work,
+            first: 4,
+            count: 1
+        }]
+    );
 }
 
 #[test]
@@ -149,14 +203,38 @@ fn a_full_queue_refuses_clients_but_has_room_for_what_is_owed() {
 fn a_failed_proposal_is_sent_again_with_its_numbers_after_a_pause() {
     let mut proposer = started();
     submit(&mut proposer, Lane::Work, 0..3);
-    assert_eq!(poll_all(&mut proposer, 0), [(1, Lane::Work, 1, 3)]);
+    assert_eq!(
+        poll_all(&mut proposer, 0),
+        [Sent {
+            id: 1,
+            lane: Lane::Work,
+            first: 1,
+            count: 3
+        }]
+    );
     submit(&mut proposer, Lane::Work, 3..5);
-    assert_eq!(poll_all(&mut proposer, 1), [(2, Lane::Work, 4, 2)]);
+    assert_eq!(
+        poll_all(&mut proposer, 1),
+        [Sent {
+            id: 2,
+            lane: Lane::Work,
+            first: 4,
+            count: 2
+        }]
+    );
     proposer.handle_proposed(Moment(2), 1, Err(ProposeError::NotLeader));
     assert_eq!(poll_all(&mut proposer, 2), []);
     let again = proposer.next_deadline().unwrap();
     assert!(again > Moment(2) && again < Moment(502));
-    assert_eq!(poll_all(&mut proposer, again.0), [(3, Lane::Work, 1, 5)]);
+    assert_eq!(
+        poll_all(&mut proposer, again.0),
+        [Sent {
+            id: 3,
+            lane: Lane::Work,
+            first: 1,
+            count: 5
+        }]
+    );
     proposer.handle_proposed(again, 2, Err(ProposeError::Unknown));
     assert_eq!(
         poll_all(&mut proposer, again.0),
@@ -172,7 +250,15 @@ fn silence_is_answered_by_sending_again_from_the_first_unanswered() {
     let _ = poll_all(&mut proposer, 0);
     assert_eq!(proposer.handle_answer(Lane::Work, 1), Some(0));
     assert_eq!(poll_all(&mut proposer, 499), []);
-    assert_eq!(poll_all(&mut proposer, 500), [(2, Lane::Work, 2, 2)]);
+    assert_eq!(
+        poll_all(&mut proposer, 500),
+        [Sent {
+            id: 2,
+            lane: Lane::Work,
+            first: 2,
+            count: 2
+        }]
+    );
 }
 
 #[test]
@@ -183,7 +269,15 @@ fn one_gap_sends_the_lane_again_once() {
     proposer.handle_gap(Moment(1), Lane::Work, 1);
     let again = poll_all(&mut proposer, 1);
     assert_eq!(again.len(), 3);
-    assert_eq!(again[0], (4, Lane::Work, 1, BATCH_COMMANDS));
+    assert_eq!(
+        again[0],
+        Sent {
+            id: 4,
+            lane: Lane::Work,
+            first: 1,
+            count: BATCH_COMMANDS
+        }
+    );
     proposer.handle_gap(Moment(2), Lane::Work, 1);
     assert_eq!(
         poll_all(&mut proposer, 2),
@@ -201,7 +295,15 @@ fn a_committed_batch_that_apply_passed_without_an_answer_is_sent_again() {
     proposer.handle_proposed(Moment(1), 1, Ok(Index(8)));
     assert_eq!(poll_all(&mut proposer, 1), []);
     proposer.handle_applied(Index(8));
-    assert_eq!(poll_all(&mut proposer, 1), [(2, Lane::Work, 1, 1)]);
+    assert_eq!(
+        poll_all(&mut proposer, 1),
+        [Sent {
+            id: 2,
+            lane: Lane::Work,
+            first: 1,
+            count: 1
+        }]
+    );
 }
 
 #[derive(Clone, Debug)]

@@ -67,14 +67,14 @@ fn snapshots_and_contents_on_disk_do_not_change_the_digest_input() {
 
 proptest! {
     #[test]
-    fn nor_do_they_with_repeated_entries_and_nodes_that_come_and_go(plan in plan()) {
+    fn snapshots_keep_the_digest_input_with_repeated_entries_and_membership_changes(plan in plan()) {
         compare_histories(&PlanResult::of(&plan).log.entries, 1);
     }
 }
 
 /// As after a restore on a node with another name, which forgets the former nodes before it has proposed its own limits.
 #[test]
-fn nor_does_a_snapshot_taken_while_no_node_has_session_limits() {
+fn a_snapshot_keeps_the_digest_input_while_no_node_has_session_limits() {
     let (mut log, former) = Log::start();
     for level in (2..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
         log.run(former, vec![Command::RaiseLevel { level }]);

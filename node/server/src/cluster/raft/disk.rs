@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_mark_counts() {
+    fn min_free_space_is_the_larger_of_bytes_and_percent() {
         let mark = |bytes, percent| {
             let percent = Some(percent);
             MinFree { bytes, percent }.of(ByteCount(1_000)).0

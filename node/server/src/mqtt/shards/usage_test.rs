@@ -93,7 +93,7 @@ async fn the_usage_of_an_imported_id_begins_at_zero() {
 }
 
 #[tokio::test]
-async fn also_on_a_node_that_missed_the_deletion() {
+async fn the_usage_of_an_imported_id_begins_at_zero_on_a_node_that_missed_the_deletion() {
     let shards = busy_shards();
     adopt(&shards, 2, catalog(5), None);
     assert_eq!(have_traffic(&shards), [false, true]);
