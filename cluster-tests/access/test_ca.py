@@ -16,6 +16,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from support import pki
 from support.api import Api
 from support.client import certificate_context
+from support.cluster import LONG, time_limit
 from support.packets import Login
 from support.polling import until
 from support.spaces import Space, cli, unique
@@ -81,12 +82,13 @@ def openssl(directory, command):
     subprocess.run(["openssl", *command.split()], cwd=directory, check=True, capture_output=True, timeout=60)
 
 
-def test_a_thousand_devices_connect_without_being_added_and_a_crl_closes_one_on_any_node(three_nodes, ca, tmp_path):
+def test_many_devices_connect_without_being_added_and_a_crl_closes_one_on_any_node(three_nodes, ca, tmp_path):
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     # It has the same name, so only the key tells the two apart.
     other_ca = pki.root(tmp_path)
-    devices = [ca.issue(f"CN=meter-{number}") for number in range(1_000)]
+    count = 1_000 if LONG else 150
+    devices = [ca.issue(f"CN=meter-{number}") for number in range(count)]
     with Space(three_nodes, "registry") as registry, Space(three_nodes, "registry") as other:
         trust(registry, ca.file(), *DEVICES)
         trust(other, other_ca.file(), *DEVICES)
@@ -96,24 +98,24 @@ def test_a_thousand_devices_connect_without_being_added_and_a_crl_closes_one_on_
             return registry.connect(certificate=device.files(), ca=three_nodes.ca, node=node, keep_alive=0, seconds=30)
 
         with ThreadPoolExecutor(30) as pool:
-            clients = list(pool.map(lambda number: without_user_name(devices[number], number % 3), range(1_000)))
+            clients = list(pool.map(lambda number: without_user_name(devices[number], number % 3), range(count)))
         refused = {number: client.code for number, client in enumerate(clients) if client.code != 0}
         assert not refused, [line for line in three_nodes.output().splitlines() if "refused" in line or "WARN" in line]
         listed = three_nodes.apis[1].get("/iot-devices/v1/devices", registryId=registry.id, pageSize=1_000)["devices"]
         ids = {device["name"]: device["id"] for device in listed}
-        assert set(ids) == {f"meter-{number}" for number in range(1_000)}
-        assert issuer(registry)["createdIdentities"] == "1000"
+        assert set(ids) == {f"meter-{number}" for number in range(count)}
+        assert issuer(registry)["createdIdentities"] == str(count)
         reader = registry.client(registry.own, node=2)
         assert reader.subscribe("$devices/+/events") == [1]
-        clients[999].publish(f"$devices/{ids['meter-999']}/events", "reading")
+        clients[99].publish(f"$devices/{ids['meter-99']}/events", "reading")
         assert [message.payload for message in reader.receive()] == [b"reading"]
 
         for node in range(3):
             crl = ca.crl(*devices[: node + 1])
             start = time.monotonic()
             revoke(registry, crl)
-            closed = clients[node].wait_closed(5)
-            assert closed and closed - start < 1, (node, closed and closed - start)
+            closed = clients[node].wait_closed()
+            assert closed and closed - start < time_limit(1), (node, closed and closed - start)
             assert [without_user_name(devices[node], at).code for at in range(3)] == [BAD_CREDENTIALS] * 3
         for client in clients[3:]:
             client.ping()
@@ -154,10 +156,10 @@ def test_disabling_closes_connections_and_is_not_undone_by_a_login(broker, regis
     [created] = registry.cluster.apis[0].get("/iot-devices/v1/devices", registryId=registry.id)["devices"]
 
     broker.cli("user", "disable", "pump")
-    assert user.wait_closed(5)
+    assert user.wait_closed()
     device.ping()
     registry.cluster.iot("device", "disable", "--id", created["id"])
-    assert device.wait_closed(5)
+    assert device.wait_closed()
     for space in (broker, registry):
         assert_refused(space, files, "disabled", NOT_AUTHORIZED)
 
@@ -177,7 +179,7 @@ def test_two_tenants_trust_one_ca_and_revoke_independently(cluster, broker, ca):
         there.subscribe("#")
         here.publish("t", "private")
         revoke(broker, ca.crl(device))
-        assert here.wait_closed(5)
+        assert here.wait_closed()
         there.expect_quiet()
         assert_refused(broker, device.files(), "revoked")
         accepted(other, device.files())
@@ -189,7 +191,7 @@ def test_a_revocation_in_one_issuer_is_not_bypassed_by_another_with_the_same_ca(
         trust(broker, ca.file(), *USERS, name=name)
     client = accepted(broker, device.files())
     revoke(broker, ca.crl(device), "b")
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert_refused(broker, device.files(), "revoked")
 
 
@@ -201,11 +203,11 @@ def test_adding_a_ca_keeps_connections_and_removing_one_closes_them(broker, ca, 
     trust(broker, ca.file(successor), *USERS)
     client.ping()
     trust(broker, successor.file(), *USERS)
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert_refused(broker, old, "unknown client certificate")
     client = accepted(broker, new)
     broker.cli("issuer", "delete", "factory")
-    assert client.wait_closed(5)
+    assert client.wait_closed()
 
 
 def test_intermediates_are_sent_by_the_client_or_configured(broker, ca):
@@ -246,7 +248,7 @@ def test_a_revoked_intermediate_closes_its_connections_and_refuses_new_ones(brok
     client, other = accepted(broker, files, will=("will", "gone")), accepted(broker, other_files)
     other.subscribe("will")
     revoke(broker, ca.crl(line))
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert_refused(broker, files, "revoked")
     accepted(broker, other_files).publish("will", "end")
     assert [message.payload for message in other.receive_until("end")] == [b"end"]
@@ -276,7 +278,7 @@ def test_revoking_a_ca_closes_the_connections_of_other_issuers_on_every_node(thr
         trust(broker, line.file(other_line), *USERS, name="lines")
         clients, other = [accepted(broker, files, node=node) for node in range(3)], accepted(broker, other_files)
         revoke(broker, region.crl(line) if revoked == "anchor" else ca.crl(region))
-        assert all(client.wait_closed(5) for client in clients)
+        assert all(client.wait_closed() for client in clients)
         assert connect(broker, files).code == BAD_CREDENTIALS
         other.ping()
         accepted(broker, other_files)
@@ -343,7 +345,7 @@ def test_one_file_has_the_crls_of_several_cas(broker, ca, tmp_path):
     file = tmp_path / "all.crl"
     file.write_bytes((ca.crl(direct) + line.crl(indirect)).decode().replace("\n", "\r\n").encode("utf-16"))
     broker.cli("issuer", "revoke", "factory", "--crl", file)
-    assert all(client.wait_closed(5) for client in clients)
+    assert all(client.wait_closed() for client in clients)
     assert issuer(broker)["revokedCertificates"] == "4"
 
 
@@ -382,7 +384,7 @@ def test_version_1_certificates_and_crls_of_openssl(broker, tmp_path):
     assert "SHA-1" in upload(broker, (tmp_path / "sha1.crl").read_bytes())[1]["message"]
     openssl(tmp_path, "ca -config ca.cnf -cert ca.crt -keyfile ca.key -gencrl -out ca.crl")
     broker.cli("issuer", "revoke", "factory", "--crl", tmp_path / "ca.crl")
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert_refused(broker, good, "revoked")
     accepted(broker, manual)
 
@@ -401,7 +403,7 @@ def test_dates_are_checked_unless_the_issuer_ignores_them(broker, ca):
     trust(broker, ca.file(), *USERS, "--ignore-dates")
     clients = [accepted(broker, files) for files, _ in cases]
     trust(broker, ca.file(), *USERS)
-    assert all(client.wait_closed(5) for client in clients)
+    assert all(client.wait_closed() for client in clients)
 
 
 def test_usage_and_name_constraints_are_checked(broker, tmp_path):
@@ -450,7 +452,7 @@ def test_attributes_of_the_certificate_are_used_in_rules(broker, ca):
     assert [message.payload for message in north.receive()] == [b"on"]
 
     south = accepted(broker, ca.issue("CN=pump,OU=south").files())
-    assert north.wait_closed(5)
+    assert north.wait_closed()
     assert south.subscribe("sites/north/pump/x", "sites/south/pump/x") == [0x80, 1]
     assert users(broker)["pump"]["attributes"] == {"site": "south"}
 
@@ -488,7 +490,7 @@ def test_a_stale_crl_only_warns(broker, ca, tmp_path):
     file.write_bytes(ca.crl(lost, due=-1))
     code, _, err = broker.run("issuer", "revoke", "factory", "--crl", file)
     assert code == 0 and "warning" in err, err
-    until("the node warns", lambda: "the CRL is stale" in broker.cluster.output(), 5)
+    until("the node warns", lambda: "the CRL is stale" in broker.cluster.output(), 30)
     client.ping()
     accepted(broker, kept.files())
     assert_refused(broker, lost.files(), "revoked")

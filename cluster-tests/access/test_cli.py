@@ -125,7 +125,7 @@ def test_every_source_of_a_password_logs_in(cluster, broker, tmp_path):
 def test_passwd_disable_enable_and_delete(broker):
     client = broker.client(broker.user("alice"))
     code, out, _ = broker.run("user", "passwd", "alice")
-    assert code == 0 and client.wait_closed(5) is not None
+    assert code == 0 and client.wait_closed() is not None
     assert broker.connect(broker.login("alice")).code in REFUSED
     login = broker.login("alice", out.strip())
     assert broker.run("user", "disable", "alice")[1] == "disabled the user alice\n"
@@ -311,7 +311,7 @@ def test_a_device_gets_a_login_name_and_is_disabled(cluster, registry):
     assert cluster.iot("device", "login", device.user, "--login-name", "pump")["name"] == "pump"
     client = registry.client(registry.login("pump"))
     cluster.iot("device", "disable", device.user)
-    assert client.wait_closed(5) is not None and registry.connect(device).code in REFUSED
+    assert client.wait_closed() is not None and registry.connect(device).code in REFUSED
     assert cluster.iot("device", "login", device.user) == {"device_id": device.user, "name": "pump", "disabled": True}
     cluster.iot("device", "enable", device.user)
     cluster.iot("device", "login", device.user, "--clear-login-name")

@@ -31,7 +31,7 @@ from cryptography.hazmat.primitives.serialization import (
 from support import admin
 from support.api import Api
 from support.client import Closed
-from support.cluster import Cluster
+from support.cluster import Cluster, time_limit
 from support.packets import Login, Will
 from support.polling import until
 from support.spaces import Space, unique
@@ -43,6 +43,8 @@ SECRET = b"a-secret-of-64-bytes-".ljust(64, b"x")
 FETCHES = "mainstay_jwks_fetches_total"
 KINDS = {"RS": "rsa", "PS": "rsa", "ES256": "p256", "ES384": "p384", "EdDSA": "ed25519"}
 ALGORITHMS = [f"{family}{bits}" for family in ("HS", "RS", "PS") for bits in (256, 384, 512)] + ["ES256", "ES384", "EdDSA"]
+# Of a token that expires during a test; the login must fit in it.
+TOKEN_SECONDS = 6
 
 
 def key(kind="p256", name=""):
@@ -340,7 +342,7 @@ def test_a_token_needs_an_enabled_user_or_device(broker, registry):
     broker.cli("user", "add", "pump", "--no-password")
     client = broker.client(login(broker, token()))
     broker.cli("user", "disable", "pump")
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert code(broker, token()) == DISABLED
 
     set_issuer(registry, public_key(public(key())), devices=True, roles=[], loginField="device")
@@ -366,7 +368,7 @@ def test_claims_become_attributes_and_a_change_closes_older_connections(three_no
         first.ping()
 
         moved = broker.client(at("south"), node=2)
-        assert first.wait_closed(5) and second.wait_closed(5)
+        assert first.wait_closed() and second.wait_closed()
         assert moved.subscribe("north/7/#", "south/7/#") == [0x80, 1]
         assert broker.client(at("+")).subscribe("north/7/#") == [0x80], "a value is not a wildcard"
 
@@ -387,12 +389,12 @@ def test_expiry_closes_the_connection_and_publishes_the_will(three_nodes):
         set_issuer(broker, public_key(public(key())))
         watcher, lasting = broker.client(broker.own, node=1), broker.client(login(broker, token()))
         watcher.subscribe("gone/#")
-        expires = time.time() + 3
+        expires = time.time() + TOKEN_SECONDS
         short = login(broker, token(exp=expires))
         old = broker.client(short, will=Will("gone/3", qos=1))
         new = broker.client5(short, node=2, will=Will("gone/5", qos=1))
-        assert old.wait_closed(10)
-        assert expires - 0.05 <= time.time() < expires + 2
+        assert old.wait_closed()
+        assert expires - 0.05 <= time.time() < expires + time_limit(2)
         new.expect_disconnect(MAXIMUM_CONNECT_TIME)
         assert sorted(message.topic for message in watcher.receive(2)) == ["gone/3", "gone/5"]
         assert broker.connect(short).code == BAD_CREDENTIAL
@@ -404,11 +406,11 @@ def test_a_throttled_client_does_not_outlive_its_token():
     limited = {**os.environ, "MAINSTAY_LIMITS_SPACE_MESSAGES_PER_SECOND": "20"}
     with Cluster(1, environment=limited) as cluster, Space(cluster) as broker:
         set_issuer(broker, public_key(public(key())))
-        expires = time.time() + 3
+        expires = time.time() + TOKEN_SECONDS
         client = broker.client(login(broker, token(exp=expires)))
-        for _ in range(400):
+        for _ in range(1_000):
             client.publish("up", b"x", qos=0)
-        assert client.wait_closed(10) and time.time() < expires + 2
+        assert client.wait_closed() and time.time() < expires + time_limit(2)
         assert sum(admin.counted(cluster.nodes[0], "mainstay_rate_limited_total", "scope").values()) > 0
 
 
@@ -419,9 +421,9 @@ def test_no_message_is_lost_when_a_token_expires(three_nodes):
         reader = broker.client(login(broker, token(sub="reader")), "reader", node=2, clean=False)
         reader.subscribe("up")
         publisher = broker.client(broker.own, node=1)
-        client = broker.client(login(broker, token(exp=time.time() + 3)), "pump", clean=False)
+        client = broker.client(login(broker, token(exp=time.time() + TOKEN_SECONDS)), "pump", clean=False)
         client.subscribe("down")
-        sent, acknowledged, deadline = [], [], time.monotonic() + 10
+        sent, acknowledged, deadline = [], [], time.monotonic() + TOKEN_SECONDS + time_limit(7)
         with pytest.raises((Closed, OSError)):
             while time.monotonic() < deadline:
                 sent.append(str(len(sent)).encode())
@@ -449,7 +451,7 @@ def test_adding_a_static_key_keeps_connections_and_removing_one_closes_them(brok
     assert code(broker, token(key("p256", "second"))) == 0, "without a kid every key is tried"
     assert code(broker, token(key("p256", "second"), headers={"kid": "first"})) == BAD_CREDENTIAL
     set_issuer(broker, second)
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     assert [code(broker, token_of(kid)) for kid in ("first", "second")] == [BAD_CREDENTIAL, 0]
 
 
@@ -700,7 +702,7 @@ def test_strict_attributes_keep_a_claim_from_reaching_the_topics_of_another_user
     broker.cli(*command)
     clients = [broker.client(login(broker, one)) for one in reaching]
     broker.cli(*command, "--strict-attributes")
-    assert all(client.wait_closed(5) for client in clients)
+    assert all(client.wait_closed() for client in clients)
     assert [code(broker, one) for one in reaching] == [BAD_CREDENTIAL] * 2
     wait_for_log(broker, "the attribute site contains /")
     pump = broker.client(login(broker, token(site="berlin")))
@@ -719,7 +721,7 @@ def test_the_issuer_names_the_audience_claim(broker, serve_jwks):
     assert code(broker, token_of("one", client_id="another")) == code(broker, token_of("one")) == BAD_CREDENTIAL
     wait_for_log(broker, "the claim client_id does not contain")
     broker.cli("issuer", "set", "login", "--jwks-url", server.url, *FLAGS)
-    assert client.wait_closed(5) and code(broker, access) == BAD_CREDENTIAL
+    assert client.wait_closed() and code(broker, access) == BAD_CREDENTIAL
     error = error_of(broker, secret(SECRET), trust={"audience": "", "audienceClaim": "client_id"})
     assert "spec.jwt.audience_claim: it needs audience" in error
 

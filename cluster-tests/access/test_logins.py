@@ -16,6 +16,7 @@ from support import pki
 from support import admin, packets
 from support.client import Client
 from support.client5 import Client5, Code
+from support.cluster import time_limit
 from support.framed import Framed
 from support.packets import Login
 from support.polling import until
@@ -237,7 +238,7 @@ def test_disabling_closes_connections_and_refuses_new_ones(cluster, registry, ki
 
     old, new, bystander = registry.client(login), registry.client5(login), registry.client(registry.device())
     switch("disable")
-    assert old.wait_closed(1)
+    assert old.wait_closed(time_limit(1))
     new.expect_disconnect(Code.NOT_AUTHORIZED)
     bystander.ping()
 

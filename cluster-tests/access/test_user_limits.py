@@ -40,11 +40,11 @@ def test_a_surplus_connection_is_refused_unless_it_takes_over(cluster, broker):
     until("the diagnosis names the limit", lambda: "--max-connections" in broker.run("user", "explain", "ann")[1], 10, 0.1)
 
     replacement = broker.client(login, "first")
-    assert first.wait_closed(5)
+    assert first.wait_closed()
     broker.cli("role", "set", "pair", "--max-connections", "1")
     for client in (replacement, second):
         client.ping()
-        client.disconnect(5)
+        client.disconnect(10)
     until("the connections are given back", lambda: broker.connect(login).code == 0, 10, 0.05)
     assert broker.connect(login).code == UNAVAILABLE
     broker.cli("role", "set", "pair", "--max-connections", "0")

@@ -20,7 +20,7 @@ import time
 import pytest
 from exportfiles import BREAKS, Fleet, break_file, content
 from support.client import Mqtt
-from support.cluster import LONG
+from support.cluster import LONG, time_limit
 from support.polling import Timeout, until
 
 DEVICES = 5_000 if LONG else 1_000
@@ -294,7 +294,7 @@ def test_refused(cluster, fleet):
     codes = client.subscribe("$devices/#", f"$devices/{device}/commands", "$registries/+", "#", "$SYS/#")
     assert codes == [1, 0x80, 0x80, 1, 0x80], "SUBACK codes of a registry"
     client.publish(f"$devices/{device}/events", "not allowed", wait=False)
-    assert client.wait_closed(5) is not None, "a publish that is not allowed closes the connection"
+    assert client.wait_closed() is not None, "a publish that is not allowed closes the connection"
 
 
 def test_broken(cluster, tmp_path):
@@ -481,7 +481,7 @@ def test_deleted(cluster, tmp_path):
     path = f"/iot-devices/v1/registries/{registry}"
     cluster.apis[2].good("DELETE", path)
     took = time.monotonic() - begun
-    assert client.wait_closed(1) is not None, "the connection of a deleted registry's device closes"
+    assert client.wait_closed(time_limit(1)) is not None, "the connection of a deleted registry's device closes"
     gone = [f"/iot-devices/v1/devices/{id}" for id in (device, fleet.devices[298])] + [path]
     until(lambda: f"the registry and its devices are gone: {[cluster.apis[0].call('GET', p) for p in gone]}",
           lambda: all(api.call("GET", p)[0] == 404 for api in cluster.apis for p in gone), 20)

@@ -114,7 +114,7 @@ def test_lines(cluster, principal, device):
                       f'clientID: "word-{number}"', "INFO", "connected by password", reader)
         topic = f"{denied_topic}/{number}"
         client.publish(topic, "x", wait=False)
-        assert client.wait_closed(5) is not None, ("a publish that is not allowed closes", topic)
+        assert client.wait_closed() is not None, ("a publish that is not allowed closes", topic)
         principal.has(f'disconnected: publish to topic "{topic}" not allowed', "WARN", "publish not allowed", reader)
 
 
@@ -249,7 +249,7 @@ def test_monitoring(cluster, registry, device):
     assert own == [0, 0], "a device subscribes to its own"
     time.sleep(1.1)
     client.publish("$me/device/events", "x")
-    mine = client.receive(1, 5)
+    mine = client.receive(1)
     assert mine and mine[-1][0] == "$me/monitoring/json", ("the device gets it under the name that it subscribed", mine)
     time.sleep(1.1)
     client.disconnect()
@@ -279,24 +279,25 @@ def test_monitoring(cluster, registry, device):
              "lastDisconnectTime": "last_disconnect_time"}
     for node in range(3):
         got = until(f"monitoringData through n{node}",
-                    lambda: cluster.apis[node].get(f"{DEVICES}/{device.id}", deviceView="FULL").get("monitoringData"), 5)
+                    lambda: cluster.apis[node].get(f"{DEVICES}/{device.id}", deviceView="FULL").get("monitoringData"), 30)
         assert got.get("lastAuthIp") == says.get("last_auth_ip"), f"monitoringData.lastAuthIp through n{node}"
         for ours, theirs in camel.items():
             assert got.get(ours, "")[:22] == says.get(theirs, "-")[:22], (
                 f"monitoringData.{ours} through n{node}", (got.get(ours), says.get(theirs)))
         plain = cluster.apis[node].get(f"{DEVICES}/{device.id}")
         assert "monitoringData" not in plain, ("none of it in the BASIC view", plain)
+    begun = time.monotonic()
     client = device.connect(2, "busy")
     watcher.receive(1)
     for number in range(3 * 20):
         client.publish("$me/device/events", str(number))
         time.sleep(0.05)
     got = watcher.receive(100, 1.5)
-    assert 2 <= len(got) <= 6, ("at most one a second of a busy device", len(got))
+    assert 2 <= len(got) <= time.monotonic() - begun + 2, ("at most one a second of a busy device", len(got))
     client.disconnect()
     client = device.connect(1, "publisher")
     client.publish(topic, "forged", wait=False)
-    assert client.wait_closed(5) is not None, "nobody publishes to a monitoring topic"
+    assert client.wait_closed() is not None, "nobody publishes to a monitoring topic"
     assert not any(m[1] == b"forged" for m in watcher.receive(5, 1)), "nor does such a message arrive"
     watcher.subscribe("$monitoring/+/json", f"$monitoring/{cluster.dev['device']['id']}/json", qos=0)
     stranger = Mqtt(cluster.nodes[0], "stranger", cluster.dev["device"]["id"], cluster.dev["device"]["password"])
@@ -311,7 +312,7 @@ def test_revoked(cluster, device):
     """The line of a connection that was closed by the API."""
     client = device.connect(1, "to be revoked", "password")
     cluster.apis[2].good("DELETE", f"{DEVICES}/{device.id}/passwords/{device.password_id}")
-    client.wait_closed(5)
+    client.wait_closed()
     device.has("disconnected: access revoked", "INFO", "revoked")
 
 

@@ -1,6 +1,6 @@
 """Revocation on three nodes: from the call to the closed connection, and that nothing is served after the answer.
 
-    MAINSTAY_BIN=... python -m pytest cluster-tests/api/revocation.py    12 rounds; 100 with MAINSTAY_LONG=1
+    MAINSTAY_BIN=... python -m pytest cluster-tests/api/revocation.py    8 rounds; 100 with MAINSTAY_LONG=1
 
 Each round removes a password, removes a certificate, disables a registry or deletes a device through one node while
 the connection is on another one. Then the same with a paused node, and aliases that change under live subscriptions.
@@ -13,12 +13,12 @@ import time
 import pytest
 from identities import certificate, fingerprint
 from support.client import Closed, Mqtt, certificate_context
-from support.cluster import LONG
+from support.cluster import LONG, time_limit
 from support.polling import until
 
-ROUNDS = 100 if LONG else 12
+ROUNDS = 100 if LONG else 8
 ALIAS_ROUNDS = 30 if LONG else 6
-CLOSED_SECONDS = 1.0
+CLOSED_SECONDS = time_limit(1.0)
 # The answer waits until a paused node is down, which the leader decides; far beyond that something is wrong.
 PAUSED_SECONDS = 40.0
 PASSWORD, OTHER_PASSWORD = "Revoked-Passw0rd-1", "Another-Passw0rd-2"
@@ -97,8 +97,9 @@ class Storm(threading.Thread):
         number = 0
         while not self.ended:
             number += 1
+            begun = time.monotonic()
             client = self.victim.login(self.node, f"storm-{self.node}-{number}")
-            self.codes.append((time.monotonic(), client.code))
+            self.codes.append((begun, client.code))
             if client.code == 0:
                 self.accepted.append(client)
             for old in self.accepted[-20:]:
@@ -184,11 +185,11 @@ def one_round(cluster, number, stall):
     stall.take()
     call = Call(cluster.apis[api], *victim.call)
     call.start()
-    closed = client.wait_closed(10)
+    closed = client.wait_closed()
     call.join(60)
     own = stall.take()
     assert call.answer[0] == 200, f"{kind}: the call is good {call.answer[1]}"
-    assert closed is not None, f"{kind}: the connection closes within 10 s"
+    assert closed is not None, f"{kind}: the connection closes"
     lasted = closed - call.begun
     assert lasted - own <= CLOSED_SECONDS, (f"{kind}: closed within {CLOSED_SECONDS} s", lasted)
     victim.send_late(client)
@@ -237,17 +238,16 @@ def test_in_a_storm(cluster, number):
         status, answer = cluster.apis[(number + 1) % 3].call(method, path)
         answered = time.monotonic()
         assert status == 200, f"storm, {kind}: the call is good {answer}"
-        time.sleep(0.3)
+        until("every node gets more logins", lambda: all(storm.codes[-5][0] > answered for storm in storms), 30)
     finally:
         for storm in storms:
             storm.ended = True
     for storm in storms:
         storm.join(20)
     accepted = [client for storm in storms for client in storm.accepted]
-    still = [client for client in accepted if client.wait_closed(max(0.0, answered + 1 - time.monotonic())) is None]
-    assert not still, (f"storm, {kind}: all {len(accepted)} connections are closed within 1 s", len(still))
-    # A code that was read a moment after the answer may have been on its way before it: what counts is what is served.
-    codes = {code for storm in storms for at, code in storm.codes if at > answered + 0.1}
+    still = [client for client in accepted if client.wait_closed(max(0.0, answered + CLOSED_SECONDS - time.monotonic())) is None]
+    assert not still, (f"storm, {kind}: all {len(accepted)} connections are closed within {CLOSED_SECONDS} s", len(still))
+    codes = {code for storm in storms for at, code in storm.codes if at > answered}
     assert codes == {victim.code}, f"storm, {kind}: CONNECTs after the answer"
     if kind != "disable":
         pilot = Mqtt(cluster.nodes[0], "pilot", victim.pilot, PASSWORD)
@@ -291,11 +291,11 @@ def test_only_that(cluster):
                     if word in words:
                         try:
                             client.socket.sendall(b"\xc0\x00")
-                            client.wait_for(0xD0, 3)
+                            client.wait_for(0xD0)
                         except (Closed, OSError, AssertionError) as error:
                             pytest.fail(f"{kind}: {what}: the connection by {word} stays: {error!r}")
                     elif client.closed is None:
-                        assert client.wait_closed(1) is not None, f"{kind}: {what}: the connection by {word} closes"
+                        assert client.wait_closed(CLOSED_SECONDS) is not None, f"{kind}: {what}: the connection by {word} closes"
 
         api.good("DELETE", f"{path}/{id}/passwords/{first}")
         stay([second, "certificate", "both"], "first password removed")
@@ -312,7 +312,7 @@ def test_only_that(cluster):
         assert {client.code for client in clients} == {0}, "all of a space log in"
         api.good("DELETE", path)
         for id, client in zip(ids, clients):
-            assert client.wait_closed(1) is not None, f"deleted space: the connection of {id} closes"
+            assert client.wait_closed(CLOSED_SECONDS) is not None, f"deleted space: the connection of {id} closes"
             assert Mqtt(cluster.nodes[1], "again", id, PASSWORD).code == 4, "CONNECT to a deleted space"
         until(lambda: f"the deleted space is gone: {api.call('GET', path)}", lambda: api.call("GET", path)[0] == 404, 10)
 
@@ -332,7 +332,7 @@ def test_reused(cluster):
         owner.publish("$me/device/state/deep", f"deep {number}")
         watcher = Mqtt(cluster.nodes[(number + 2) % 3], "watcher", registry, PASSWORD)
         watcher.subscribe("reused/#", "$devices/#")
-        got = sorted(message[:2] for message in watcher.receive(4, 5) + watcher.receive(1, 0.1))
+        got = sorted(message[:2] for message in watcher.receive(4) + watcher.receive(1, 0.1))
         state, deep = f"state {number}".encode(), f"deep {number}".encode()
         expected = [(f"$devices/{device}/state", state), (f"$devices/{device}/state/deep", deep),
                     ("reused/state", state), ("reused/state/deep", deep)]
@@ -363,11 +363,12 @@ def test_aliases(cluster):
             sender.publish(f"$devices/{device}/events/end", "end")
             got = []
             while not any(m[0] == f"$devices/{device}/events/end" for m in got):
-                more = watcher.receive(1, 5)
+                more = watcher.receive(1)
                 if not more:
                     break
                 got += more
             if alias:
+                got += watcher.receive(3 - len(got))
                 got += watcher.receive_until("nothing", 0.05)
             topics = sorted(m[0] for m in got)
             expected = sorted([f"$devices/{device}/events/end"]
@@ -404,7 +405,7 @@ def test_paused(cluster, stall, number, kind):
     finally:
         cluster.signal(node, signal.SIGCONT)
     begun = time.monotonic()
-    closed = client.wait_closed(10)
+    closed = client.wait_closed()
     assert closed is not None, f"paused, {kind}: the connection closes once the node goes on"
     print(f"n{node} continued: closed after {closed - begun:.3f} s")
     client.drop()

@@ -82,7 +82,7 @@ class Containers:
         """Status and text of a page of the admin listener."""
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
-            answer = opener.open(f"http://{self.addresses[name]}:{self.ports[9464]}{path}", timeout=2)
+            answer = opener.open(f"http://{self.addresses[name]}:{self.ports[9464]}{path}", timeout=10)
         except urllib.error.HTTPError as error:
             answer = error
         with answer:

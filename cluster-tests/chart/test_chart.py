@@ -316,7 +316,7 @@ def config_check(folder: pathlib.Path, config: str) -> subprocess.CompletedProce
     file = folder / "mainstay.toml"
     file.write_text(config)
     clean = {k: v for k, v in os.environ.items() if not k.startswith("MAINSTAY_")}
-    return subprocess.run([binary, "config", "check", file], env=clean, capture_output=True, text=True, timeout=10)
+    return subprocess.run([binary, "config", "check", file], env=clean, capture_output=True, text=True, timeout=60)
 
 
 def checksum(values: dict) -> str:

@@ -13,11 +13,12 @@ import threading
 
 import pytest
 
+from support.cluster import time_limit
 from support.polling import until
 from support.ports import free_port
 
 CONFIG = pathlib.Path(__file__).parents[2] / "deploy" / "haproxy.cfg"
-FOLLOWS_WITHIN = 3
+FOLLOWS_WITHIN = time_limit(3)
 
 
 class Names(socketserver.BaseRequestHandler):

@@ -13,12 +13,12 @@ import pytest
 
 from containers import READY_SECONDS, Containers, binary
 from pods import StatefulSet, secrets_of
+from support.cluster import LONG
 from support.polling import until
 from test_chart import parse, render
 from traffic import Service, Traffic
 
 PASSWORD = "Correct-horse-1"
-IS_LONG = bool(os.environ.get("MAINSTAY_LONG"))
 STEPS = [3, 5, 3, 1]
 needs_binary = pytest.mark.skipif(not binary(), reason="MAINSTAY_BIN is not set: there is nothing to start")
 
@@ -64,7 +64,7 @@ def broker(pods: StatefulSet, ca) -> str:
 def test_nodes_come_and_go_by_the_number_of_pods_alone():
     seed = int(os.environ.get("MAINSTAY_SEED") or random.randrange(1 << 32))
     print(f"MAINSTAY_SEED={seed}")
-    steps = STEPS + (random.Random(seed).choices([1, 2, 3, 4, 5, 7], k=20) if IS_LONG else [])
+    steps = STEPS + (random.Random(seed).choices([1, 2, 3, 4, 5, 7], k=20) if LONG else [])
     with Containers() as containers:
         secrets = secrets_of(containers.folder)
         ca = containers.folder / "certs" / "server" / "ca.crt"
@@ -72,7 +72,7 @@ def test_nodes_come_and_go_by_the_number_of_pods_alone():
             pods.scale(1)
             pods.wait_ready()
             service = Service(pods)
-            with Traffic(service, broker(pods, ca), PASSWORD, ca, 4, 1000 if IS_LONG else 100) as traffic:
+            with Traffic(service, broker(pods, ca), PASSWORD, ca, 4, 1000 if LONG else 100) as traffic:
                 voters = ["mainstay-0"]
                 for count in steps:
                     before = len(traffic.acknowledged)

@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import member  # noqa: E402
 from support.admin import counted, is_ready, number_of  # noqa: E402
 from support.api import Api  # noqa: E402
-from support.cluster import Cluster  # noqa: E402
+from support.cluster import LONG, Cluster  # noqa: E402
 from support.packets import Login  # noqa: E402
 from support.polling import until  # noqa: E402
 from support.processes import ProcessGroup  # noqa: E402
@@ -213,7 +213,7 @@ def kill_node(group: Group, name: str, node: int, count: int, windows: int) -> i
 
 def equal_shares(cluster: Cluster, messages: int) -> None:
     with broker_group(cluster, "shares", IDENTICAL) as group:
-        group.step("identical members, no fault", messages // 5)
+        group.step("identical members, no fault", max(messages, MESSAGES) // 5)
         shares, mean = group.shares(), len(group.deliveries) / 9
         deviation = max(abs(share - mean) for share in shares) / mean
         say(f"shares {shares}: within {deviation:.1%} of the mean (limit 10%)")
@@ -264,7 +264,7 @@ def order(cluster: Cluster, messages: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--messages", type=int, default=MESSAGES, help="of the run with kills; the other runs scale with it")
+    parser.add_argument("--messages", type=int, default=MESSAGES if LONG else 20_000, help="of the run with kills")
     messages, begun = parser.parse_args().messages, time.monotonic()
     # Members of MQTT 3.1.1 cannot set a Receive Maximum.
     with Cluster(3, environment=os.environ | {"MAINSTAY_LIMITS_SEND_WINDOW": str(WINDOW)}) as cluster:

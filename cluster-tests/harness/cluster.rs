@@ -1,6 +1,7 @@
 //! A `mainstay dev` cluster on free ports.
 
 use std::{
+    ops::{Deref, DerefMut},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -9,12 +10,11 @@ use std::{
 use rustix::process::Signal;
 use serde::Deserialize;
 
-use super::{DevFile, Ended, Process, Temporary, free_base, http_get, mainstay, process, until};
-
-/// From the start to `dev.json`; the promise is 2 s on an idle machine, which one test looks at.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-/// A killed process is gone at once, and a zombie until its parent looks.
-const GONE_WITHIN: Duration = Duration::from_secs(10);
+use super::{
+    DevFile, Nodes, Process, mainstay,
+    nodes::{GONE_WITHIN, READY_WITHIN},
+    until,
+};
 
 /// What `mainstay cluster status --json` prints.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -112,64 +112,36 @@ pub struct Member {
 /// The cluster; all of it ends with this value.
 #[derive(Debug)]
 pub struct DevCluster {
-    folder: Temporary,
+    // Before `nodes`, so that the processes end before their directory is removed.
     parent: Option<Process>,
-    /// Nodes that were started again, each in the foreground.
-    own: Vec<Option<Process>>,
+    nodes: Nodes,
     file: DevFile,
-    starts: u32,
 }
 
 impl DevCluster {
-    /// Starts `nodes` nodes and waits for `dev.json`.
+    /// Starts `count` nodes and waits for `dev.json`.
     ///
     /// # Panics
     /// If they are not ready in time.
-    pub async fn start(test: &str, nodes: u16) -> Self {
-        let folder = Temporary::new(test);
-        let log = folder.path().join("dev-0.log");
-        let (nodes_text, base) = (nodes.to_string(), free_base(nodes).to_string());
-        let mut command = dev(&folder.path().join("data"));
-        let mut parent = Process::start(
-            command.args(["--nodes", &nodes_text, "--port-base", &base]),
-            &log,
-        );
-        let file = wait_for_file(&folder.path().join("data"), &mut parent).await;
-        let own = (0..nodes).map(|_| None).collect();
+    pub async fn start(test: &str, count: u16) -> Self {
+        let mut nodes = Nodes::new(test, count);
+        let (count, base) = (count.to_string(), nodes.port(0, 0).to_string());
+        let (parent, file) = launch(&mut nodes, &["--nodes", &count, "--port-base", &base]).await;
         Self {
-            folder,
             parent: Some(parent),
-            own,
+            nodes,
             file,
-            starts: 0,
         }
     }
 
     /// The `dev` folder.
     pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
-    }
-
-    /// The folder of the test, for files of its own.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+        data(&self.nodes)
     }
 
     /// `dev.json` as it was when the cluster started.
     pub fn file(&self) -> &DevFile {
         &self.file
-    }
-
-    /// The plain MQTT address of a node.
-    pub fn mqtt(&self, node: usize) -> String {
-        self.file.nodes[node].mqtt.clone()
-    }
-
-    /// The process of a node.
-    pub fn pid(&self, node: usize) -> u32 {
-        self.own[node]
-            .as_ref()
-            .map_or(self.file.nodes[node].pid, Process::pid)
     }
 
     /// The process that started all nodes.
@@ -180,110 +152,33 @@ impl DevCluster {
         self.parent.as_mut().expect("the cluster was not killed")
     }
 
-    /// Kills a node with SIGKILL.
-    pub async fn kill_node(&mut self, node: usize) {
-        let pid = self.pid(node);
-        process::send(pid, Signal::KILL);
-        self.gone(node, pid).await;
-    }
-
-    /// Stops a node with SIGSTOP, and waits until none of its threads runs; `wake_node` lets it go on.
-    pub fn stop_node(&self, node: usize) {
-        process::stop(self.pid(node));
-    }
-
-    /// Lets a stopped node go on.
-    pub fn wake_node(&self, node: usize) {
-        process::send(self.pid(node), Signal::CONT);
-    }
-
-    /// Ends a node with SIGTERM; gives how it ended where that can be known: nodes that were started again.
-    pub async fn term_node(&mut self, node: usize, within: Duration) -> Option<Ended> {
-        let pid = self.pid(node);
-        process::send(pid, Signal::TERM);
-        if let Some(own) = &mut self.own[node] {
-            return Some(own.ended(within).await);
-        }
-        until("the node has ended", within, || async {
-            (!process::is_alive(pid)).then_some(())
-        })
-        .await;
-        None
-    }
-
     /// Starts a node again, in the foreground, without waiting for it.
     pub fn restart_node(&mut self, node: usize) {
-        self.starts += 1;
-        let log = self
-            .folder
-            .path()
-            .join(format!("n{node}-{}.log", self.starts));
         let mut command = dev(&self.data());
-        self.own[node] = Some(Process::start(
-            command.args(["--node", &node.to_string()]),
-            &log,
-        ));
-    }
-
-    /// The process of a node that was started again.
-    pub fn own(&mut self, node: usize) -> Option<&mut Process> {
-        self.own[node].as_mut()
+        self.nodes
+            .start(node, command.args(["--node", &node.to_string()]));
     }
 
     /// Kills every process of the cluster with SIGKILL.
     pub async fn kill_all(&mut self) {
-        let pids: Vec<u32> = (0..self.own.len()).map(|node| self.pid(node)).collect();
         // The parent first, or it would see its children die.
-        if let Some(mut parent) = self.parent.take() {
-            parent.signal(Signal::KILL);
-            pids.iter()
-                .for_each(|pid| process::send(*pid, Signal::KILL));
+        let parent = self.parent.take();
+        parent.iter().for_each(|parent| parent.signal(Signal::KILL));
+        (0..self.count()).for_each(|node| self.signal(node, Signal::KILL));
+        if let Some(mut parent) = parent {
             parent.ended(GONE_WITHIN).await;
         }
-        pids.iter()
-            .for_each(|pid| process::send(*pid, Signal::KILL));
-        for own in &mut self.own {
-            if let Some(mut own) = own.take() {
-                own.ended(GONE_WITHIN).await;
-            }
-        }
-        for pid in pids {
-            until("a killed node is gone", GONE_WITHIN, || async {
-                (!process::is_alive(pid)).then_some(())
-            })
-            .await;
+        for node in 0..self.count() {
+            self.ended_node(node, GONE_WITHIN).await;
         }
     }
 
     /// Starts `dev` again on the same folder after `kill_all`.
     pub async fn start_again(&mut self) {
-        self.starts += 1;
-        let log = self.folder.path().join(format!("dev-{}.log", self.starts));
-        let data = self.data();
         // Only a new file says that the nodes are ready now.
-        let _was_never_written = std::fs::remove_file(data.join("dev.json"));
-        let mut parent = Process::start(&mut dev(&data), &log);
-        self.file = wait_for_file(&data, &mut parent).await;
-        self.parent = Some(parent);
-    }
-
-    /// Whether a node takes clients.
-    pub async fn is_ready(&self, node: usize) -> bool {
-        http_get(&self.file.nodes[node].admin, "/readyz")
-            .await
-            .is_some_and(|answer| answer.status == 200)
-    }
-
-    /// Waits until a node takes clients; gives how long that took.
-    ///
-    /// # Panics
-    /// If it does not within `most`.
-    pub async fn ready(&self, node: usize, most: Duration) -> Duration {
-        until(&format!("n{node} is ready"), most, || async {
-            self.is_ready(node).await.then_some(())
-        })
-        .await
-        .1
+        let _was_never_written = std::fs::remove_file(self.data().join("dev.json"));
+        let (parent, file) = launch(&mut self.nodes, &[]).await;
+        (self.parent, self.file) = (Some(parent), file);
     }
 
     /// What the cluster says of itself.
@@ -294,50 +189,45 @@ impl DevCluster {
     /// The number of the leader, as soon as there is one.
     ///
     /// # Panics
-    /// If there is none for 15 s.
+    /// If there is none in time.
     pub async fn leader(&self) -> usize {
         leader(&self.data()).await
-    }
-
-    /// All that the processes have logged.
-    pub fn logs(&self) -> String {
-        logs(self.folder.path())
-    }
-
-    async fn gone(&mut self, node: usize, pid: u32) {
-        if let Some(own) = &mut self.own[node] {
-            own.ended(GONE_WITHIN).await;
-            return;
-        }
-        until("a killed node is gone", GONE_WITHIN, || async {
-            (!process::is_alive(pid)).then_some(())
-        })
-        .await;
     }
 }
 
 impl Drop for DevCluster {
     fn drop(&mut self) {
-        // A stopped parent's group is ended by `Process`; a node that was stopped must not survive it.
-        for node in 0..self.own.len() {
-            if self.parent.is_some() || self.own[node].is_some() {
-                process::send(self.pid(node), Signal::KILL);
-            }
-        }
+        // A node that was stopped must not survive its parent.
+        (0..self.count()).for_each(|node| self.signal(node, Signal::KILL));
     }
 }
 
-/// All log files of a test's folder, one behind the other.
-pub(super) fn logs(folder: &Path) -> String {
-    let mut names: Vec<PathBuf> = std::fs::read_dir(folder)
-        .map(|all| all.flatten().map(|file| file.path()).collect())
-        .unwrap_or_default();
-    names.retain(|name| name.extension().is_some_and(|extension| extension == "log"));
-    names.sort();
-    names
-        .iter()
-        .map(|name| String::from_utf8_lossy(&std::fs::read(name).unwrap_or_default()).into_owned())
-        .collect()
+impl Deref for DevCluster {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
+}
+
+impl DerefMut for DevCluster {
+    fn deref_mut(&mut self) -> &mut Nodes {
+        &mut self.nodes
+    }
+}
+
+fn data(nodes: &Nodes) -> PathBuf {
+    nodes.folder().join("data")
+}
+
+async fn launch(nodes: &mut Nodes, flags: &[&str]) -> (Process, DevFile) {
+    let data = data(nodes);
+    let mut parent = nodes.spawn("dev", dev(&data).args(flags));
+    let file = wait_for_file(&data, &mut parent).await;
+    for (node, started) in file.nodes.iter().enumerate() {
+        nodes.adopt(node, started.pid);
+    }
+    (parent, file)
 }
 
 pub(super) async fn status(data: &Path) -> Option<Status> {
@@ -360,7 +250,7 @@ pub(super) async fn status(data: &Path) -> Option<Status> {
 }
 
 pub(super) async fn leader(data: &Path) -> usize {
-    let found = until("there is a leader", Duration::from_secs(15), || async {
+    let found = until("there is a leader", READY_WITHIN, || async {
         status(data).await?.leader?.strip_prefix('n')?.parse().ok()
     });
     found.await.0

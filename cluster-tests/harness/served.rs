@@ -1,35 +1,31 @@
 //! Nodes run by `mainstay serve` with configuration files of their own, whose peers are dialled through the proxy.
 
 use std::{
+    ops::{Deref, DerefMut},
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
 };
-
-use rustix::process::Signal;
 
 use super::{
-    Ended, Login, Process, Proxy, Status, Temporary,
-    cluster::{leader, logs, status},
-    free_base, http_get, mainstay, until,
+    Login, Nodes, Proxy, Status,
+    cluster::{leader, status},
+    mainstay,
+    nodes::READY_WITHIN,
 };
 
-const FOLDER: &str = "b1gtestfolder0000000";
+pub(super) const FOLDER: &str = "b1gtestfolder0000000";
 const REGISTRY: &str = "aretestregistry00000";
 const DEVICE: &str = "aretestdevice0000000";
-const BROKER: &str = "aretestbroker0000000";
-const PASSWORD: &str = "Test-password-0001";
+pub(super) const BROKER: &str = "aretestbroker0000000";
+pub(super) const PASSWORD: &str = "Test-password-0001";
 
 /// The cluster; all of it ends with this value.
 #[derive(Debug)]
 pub struct ServedCluster {
-    folder: Temporary,
-    base: u16,
-    nodes: Vec<Option<Process>>,
+    nodes: Nodes,
     /// What each node runs, with flags behind those that all have.
     programs: Vec<(PathBuf, Vec<String>)>,
     proxy: Proxy,
-    starts: u32,
     /// So many nodes found the cluster, and are known to all.
     founders: usize,
     /// More lines of configuration.
@@ -80,28 +76,19 @@ impl ServedCluster {
         founders: usize,
         more: &str,
     ) -> Self {
-        let nodes = u16::try_from(folders.len()).expect("a test has few nodes");
-        let folder = Temporary::new(test);
-        let base = free_base(nodes);
-        let proxy = Proxy::start(
-            (0..nodes)
-                .map(|node| format!("127.0.0.1:{}", base + 10 * node + 4))
-                .collect(),
-        )
-        .await;
-        let names: Vec<String> = (0..nodes).map(|node| format!("n{node}")).collect();
-        let certificates = folder.path().join("certificates");
+        let count = folders.len();
+        let nodes = Nodes::new(test, count.try_into().expect("a test has few nodes"));
+        let proxy = start_proxy(&nodes).await;
+        let names: Vec<String> = (0..count).map(|node| format!("n{node}")).collect();
+        let certificates = nodes.folder().join("certificates");
         run(Command::new(program)
             .args(["config", "certs", "--names", &names.join(",")])
             .arg("--out")
             .arg(&certificates));
         let mut cluster = Self {
-            folder,
-            base,
-            nodes: (0..nodes).map(|_| None).collect(),
-            programs: vec![(program.to_owned(), Vec::new()); usize::from(nodes)],
+            nodes,
+            programs: vec![(program.to_owned(), Vec::new()); count],
             proxy,
-            starts: 0,
             founders,
             more: more.to_owned(),
             waits_for_balancer: more.contains("[drain]"),
@@ -119,15 +106,9 @@ impl ServedCluster {
             }
         }
         for node in 0..founders {
-            cluster.ready(node, Duration::from_secs(60)).await;
+            cluster.ready(node, READY_WITHIN).await;
         }
-        let seed = cluster.folder.path().join("seed.toml");
-        std::fs::write(&seed, seed_file()).expect("the test's folder is writable");
-        run(Command::new(program)
-            .args(["node", "seed", "--data"])
-            .arg(cluster.data(0))
-            .arg("--file")
-            .arg(&seed));
+        seed(program, &cluster, &cluster.data(0), &seed_file());
         cluster
     }
 
@@ -136,19 +117,9 @@ impl ServedCluster {
         &self.proxy
     }
 
-    /// The plain MQTT address of a node.
-    pub fn mqtt(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.port(node, 0))
-    }
-
-    /// The address of probes and metrics of a node.
-    pub fn admin(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.port(node, 3))
-    }
-
     /// The data folder of a node.
     pub fn data(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{node}"))
+        self.folder().join(format!("n{node}"))
     }
 
     pub fn device(&self) -> Login {
@@ -170,48 +141,25 @@ impl ServedCluster {
 
     /// Starts a node that does not run.
     pub fn start_node(&mut self, node: usize) {
-        self.starts += 1;
-        let log = self
-            .folder
-            .path()
-            .join(format!("n{node}-{}.log", self.starts));
         let (program, flags) = &self.programs[node];
         let mut command = Command::new(program);
         if !self.waits_for_balancer {
             command.env("MAINSTAY_DRAIN_DELAY_SECONDS", "0");
         }
-        let process = Process::start(
-            command
-                .arg("serve")
-                .arg("--config")
-                .arg(self.config_file(node))
-                .args(flags)
-                .env("TIME_OF_DAY_OFFSET_FILE", self.offset_file(node)),
-            &log,
-        );
-        self.proxy.set_pid(node, process.pid());
-        self.nodes[node] = Some(process);
+        command
+            .arg("serve")
+            .arg("--config")
+            .arg(self.config_file(node))
+            .args(flags)
+            .env("TIME_OF_DAY_OFFSET_FILE", self.offset_file(node));
+        self.nodes.start(node, &mut command);
+        self.proxy.set_pid(node, self.pid(node));
     }
 
     /// The node runs this program from its next start on, with these flags.
     pub fn set_program(&mut self, node: usize, program: &Path, flags: &[&str]) {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         self.programs[node] = (program.to_owned(), flags);
-    }
-
-    /// Ends a node with SIGTERM.
-    ///
-    /// # Panics
-    /// If it still runs after `within`.
-    pub async fn term_node(&mut self, node: usize, within: Duration) -> Option<Ended> {
-        let mut process = self.nodes[node].take()?;
-        process.signal(Signal::TERM);
-        Some(process.ended(within).await)
-    }
-
-    /// Whether a node's process runs.
-    pub fn is_running(&mut self, node: usize) -> bool {
-        self.nodes[node].as_mut().is_some_and(Process::is_running)
     }
 
     /// Makes the time of day of a node wrong by so many seconds, at once; only debug builds look at it.
@@ -225,9 +173,8 @@ impl ServedCluster {
 
     /// Gives all nodes new addresses for each other. None may run.
     pub async fn move_nodes(&mut self) {
-        let ports = (0..self.nodes.len()).map(|node| format!("127.0.0.1:{}", self.port(node, 4)));
-        self.proxy = Proxy::start(ports.collect()).await;
-        for node in 0..self.nodes.len() {
+        self.proxy = start_proxy(&self.nodes).await;
+        for node in 0..self.count() {
             self.write_config(node);
         }
     }
@@ -235,8 +182,8 @@ impl ServedCluster {
     /// Names all nodes in the configuration of each, from its next start on: one that knows only itself founds a second cluster when
     /// it loses its disk.
     pub fn know_all(&mut self) {
-        self.founders = self.nodes.len();
-        for node in 0..self.nodes.len() {
+        self.founders = self.count();
+        for node in 0..self.count() {
             self.write_config(node);
         }
     }
@@ -251,58 +198,6 @@ impl ServedCluster {
         std::fs::create_dir(&data).expect("the test's folder is writable");
     }
 
-    /// Waits for the end of a node that was told to end; gives its exit code.
-    ///
-    /// # Panics
-    /// If it still runs after `within`.
-    pub async fn ended_node(&mut self, node: usize, within: Duration) -> Option<i32> {
-        let mut process = self.nodes[node].take()?;
-        process.ended(within).await.code
-    }
-
-    /// The process of a node.
-    ///
-    /// # Panics
-    /// If the node was not started.
-    pub fn pid(&self, node: usize) -> u32 {
-        self.nodes[node].as_ref().expect("the node runs").pid()
-    }
-
-    /// Sends a signal to a node.
-    pub fn signal(&self, node: usize, signal: Signal) {
-        self.nodes[node]
-            .iter()
-            .for_each(|process| process.signal(signal));
-    }
-
-    /// Kills a node with SIGKILL.
-    pub async fn kill_node(&mut self, node: usize) -> Option<Ended> {
-        let mut process = self.nodes[node].take()?;
-        process.signal(Signal::KILL);
-        // SIGKILL cannot be ignored, but takes effect only after a write that the disk has stalled.
-        Some(process.ended(Duration::from_secs(60)).await)
-    }
-
-    /// Whether a node takes clients.
-    pub async fn is_ready(&self, node: usize) -> bool {
-        http_get(&self.admin(node), "/readyz")
-            .await
-            .is_some_and(|answer| answer.status == 200)
-    }
-
-    /// Waits until a node takes clients; gives how long that took.
-    ///
-    /// # Panics
-    /// If it does not within `most`.
-    pub async fn ready(&self, node: usize, most: Duration) -> Duration {
-        let what = format!("n{node} is ready\n{}", self.folder.path().display());
-        until(&what, most, || async {
-            self.is_ready(node).await.then_some(())
-        })
-        .await
-        .1
-    }
-
     /// What a node says of the cluster.
     pub async fn status(&self, node: usize) -> Option<Status> {
         status(&self.data(node)).await
@@ -313,22 +208,13 @@ impl ServedCluster {
         leader(&self.data(asked)).await
     }
 
-    /// All that the nodes have logged.
-    pub fn logs(&self) -> String {
-        logs(self.folder.path())
-    }
-
-    fn port(&self, node: usize, port: u16) -> u16 {
-        self.base + 10 * node as u16 + port
-    }
-
     fn offset_file(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{node}.offset"))
+        self.folder().join(format!("n{node}.offset"))
     }
 
     /// The configuration of a node.
     pub fn config_file(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{node}.toml"))
+        self.folder().join(format!("n{node}.toml"))
     }
 
     fn write_config(&self, node: usize) {
@@ -337,7 +223,7 @@ impl ServedCluster {
     }
 
     fn config(&self, node: usize) -> String {
-        let certificates = self.folder.path().join("certificates");
+        let certificates = self.folder().join("certificates");
         let more = &self.more;
         let seeds: Vec<String> = (0..self.founders)
             .map(|other| format!("\"n{other}={}\"", self.proxy.address(other)))
@@ -360,7 +246,37 @@ impl ServedCluster {
     }
 }
 
-fn login(id: &str) -> Login {
+impl Deref for ServedCluster {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
+}
+
+impl DerefMut for ServedCluster {
+    fn deref_mut(&mut self) -> &mut Nodes {
+        &mut self.nodes
+    }
+}
+
+async fn start_proxy(nodes: &Nodes) -> Proxy {
+    let peers = (0..nodes.count()).map(|node| format!("127.0.0.1:{}", nodes.port(node, 4)));
+    Proxy::start(peers.collect()).await
+}
+
+/// Applies a seed file to the node that has this data directory.
+pub(super) fn seed(program: &Path, nodes: &Nodes, data: &Path, text: &str) {
+    let file = nodes.folder().join("seed.toml");
+    std::fs::write(&file, text).expect("the test's folder is writable");
+    run(Command::new(program)
+        .args(["node", "seed", "--data"])
+        .arg(data)
+        .arg("--file")
+        .arg(&file));
+}
+
+pub(super) fn login(id: &str) -> Login {
     Login {
         username: id.to_owned(),
         password: PASSWORD.to_owned(),

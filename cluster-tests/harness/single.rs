@@ -1,19 +1,17 @@
 //! One node run by `mainstay serve`, with plain MQTT and probes, and whatever a test adds to file and command.
 
-use std::{path::PathBuf, process::Command, time::Duration};
+use std::{path::PathBuf, process::Command};
 
-use super::{Login, Process, Temporary, free_base, http_get, mainstay, until};
-
-const BROKER: &str = "aretestbroker0000000";
-const PASSWORD: &str = "Test-password-0001";
-/// From the start to the answer 200 of `/readyz`.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+use super::{
+    Login, Nodes, http_get, mainstay,
+    nodes::READY_WITHIN,
+    served::{BROKER, FOLDER, PASSWORD, login, seed},
+};
 
 /// The node's folder and ports. The process is the test's.
 #[derive(Debug)]
 pub struct SingleNode {
-    folder: Temporary,
-    base: u16,
+    nodes: Nodes,
 }
 
 impl SingleNode {
@@ -23,8 +21,7 @@ impl SingleNode {
     /// If the folder cannot be written.
     pub fn new(test: &str, more: &str) -> Self {
         let node = Self {
-            folder: Temporary::new(test),
-            base: free_base(1),
+            nodes: Nodes::new(test, 1),
         };
         let text = format!(
             "[node]\nname = \"n0\"\ndata = \"{}\"\n\n[listeners.mqtt]\naddresses = [\"{}\"]\n\n\
@@ -51,31 +48,16 @@ impl SingleNode {
     /// # Panics
     /// If that takes too long.
     pub async fn ready(&self) {
-        until("the node is ready", READY_WITHIN, || async {
-            let answer = http_get(&self.admin(), "/readyz").await?;
-            (answer.status == 200).then_some(())
-        })
-        .await;
-        let seed = self.file("seed.toml");
+        self.nodes.ready(0, READY_WITHIN).await;
         let text = format!(
-            "folder = \"b1gtestfolder0000000\"\n\n[[broker]]\nid = \"{BROKER}\"\nname = \"b\"\n\
-             password = \"{PASSWORD}\"\n"
+            "folder = \"{FOLDER}\"\n\n[[broker]]\nid = \"{BROKER}\"\nname = \"b\"\npassword = \"{PASSWORD}\"\n"
         );
-        std::fs::write(&seed, text).expect("the folder is writable");
-        let mut command = Command::new(mainstay());
-        command.args(["node", "seed", "--data"]).arg(self.data());
-        let log = self.file("seed.log");
-        let mut seeding = Process::start(command.arg("--file").arg(seed), &log);
-        let ended = seeding.ended(READY_WITHIN).await;
-        assert_eq!(ended.code, Some(0), "{}", seeding.output());
+        seed(&mainstay(), &self.nodes, &self.data(), &text);
     }
 
     /// The login of its broker.
     pub fn broker(&self) -> Login {
-        Login {
-            username: BROKER.to_owned(),
-            password: PASSWORD.to_owned(),
-        }
+        login(BROKER)
     }
 
     /// The sum of a metric over all that have these labels, such as `reason="quota"`; nothing if there are none.
@@ -96,7 +78,7 @@ impl SingleNode {
 
     /// A file beside it.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.nodes.folder().join(name)
     }
 
     pub fn config(&self) -> PathBuf {
@@ -105,11 +87,11 @@ impl SingleNode {
 
     /// The plain MQTT address.
     pub fn mqtt(&self) -> String {
-        format!("127.0.0.1:{}", self.base)
+        self.nodes.mqtt(0)
     }
 
     /// The address for probes and metrics.
     pub fn admin(&self) -> String {
-        format!("127.0.0.1:{}", self.base + 3)
+        self.nodes.admin(0)
     }
 }

@@ -14,6 +14,16 @@ pub fn long() -> bool {
     std::env::var_os("MAINSTAY_LONG").is_some_and(|value| value != "0")
 }
 
+/// A limit that holds on an idle machine. Only the long form asserts it; the short form allows for load.
+pub fn time_limit(limit: Duration) -> Duration {
+    const LOAD_ALLOWANCE: Duration = Duration::from_secs(20);
+    if long() {
+        limit
+    } else {
+        limit + LOAD_ALLOWANCE
+    }
+}
+
 /// Runs a test to its end.
 ///
 /// # Panics

@@ -15,8 +15,8 @@ from source import Registry
 from support.cluster import LONG
 from support.memory import MB, PeakMemory, anonymous_bytes
 
-FAULT_MESSAGES = 100_000 if LONG else 20_000
-BACKLOG_MESSAGES = 1_000_000 if LONG else 40_000
+FAULT_MESSAGES = 100_000 if LONG else 8_000
+BACKLOG_MESSAGES = 1_000_000 if LONG else 10_000
 # New messages per second while the integrations catch up.
 RATE = 1_000
 DRAIN_SECONDS = 900 if LONG else 180

@@ -1,4 +1,4 @@
-"""Every test of this folder runs four times: on one node alone, and through each of three nodes.
+"""Every test of this folder runs on one node alone and through one of three nodes; in the long form, through each of them.
 
 All of them are begun at once, on threads, against one node and one cluster for the whole run; pytest then collects
 their outcomes in order. So what one waits for costs the others nothing. A test marked `own_cluster` gets a cluster of its
@@ -6,6 +6,7 @@ own instead, which it may configure and restart. The tests in `v5` get MQTT 5 cl
 """
 
 import os
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -15,7 +16,7 @@ pytest.register_assert_rewrite("case", "case5", "group")
 
 from case import Case  # noqa: E402
 from case5 import Case5  # noqa: E402
-from support.cluster import Cluster  # noqa: E402
+from support.cluster import LONG, Cluster  # noqa: E402
 
 # Nodes of the cluster, and the one under test.
 WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
@@ -23,7 +24,7 @@ WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
 THREADS = 48
 OWN_CLUSTERS = 6
 OUTCOME = pytest.StashKey()
-if os.environ.get("MAINSTAY_LONG") == "1":
+if LONG:
     # As short as it may be, for the sessions that expire in `test_4_1_session_model.py`; nodes inherit it.
     os.environ["MAINSTAY_LIMITS_SESSION_EXPIRY_SECONDS"] = "60"
 # A copy, because pytest changes the environment while the threads start clusters.
@@ -42,8 +43,9 @@ def pytest_configure(config):
 
 def pytest_generate_tests(metafunc):
     if "case" in metafunc.fixturenames:
-        ways = metafunc.config.getoption("way") or list(WAYS)
         only = metafunc.definition.get_closest_marker("own_cluster") or metafunc.definition.get_closest_marker("ways")
+        short = ["one", f"n{zlib.crc32(metafunc.definition.name.encode()) % 3}"]
+        ways = metafunc.config.getoption("way") or (list(WAYS) if LONG or only else short)
         metafunc.parametrize("case", [way for way in ways if not only or way in only.args])
 
 

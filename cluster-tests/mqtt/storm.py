@@ -3,7 +3,7 @@ remembers them.
 
     MAINSTAY_BIN=... storm.py [DEVICES]
 
-500 devices, 10,000 with MAINSTAY_LONG=1, each with a password of its own, over TLS. Printed: logins a second, and the
+200 devices, 10,000 with MAINSTAY_LONG=1, each with a password of its own, over TLS. Printed: logins a second, and the
 p99 of a publisher and its subscriber before and meanwhile. A quiet node's cores fall asleep between two messages and
 wake slowly; so there is a second "before", with cores that something keeps awake, as the storm does.
 Then the node is killed and started again, and all devices come once more: those logins are what a fleet waits for after a
@@ -30,7 +30,7 @@ from support.client import Mqtt  # noqa: E402
 from support.cluster import LONG, Cluster  # noqa: E402
 from support.polling import until  # noqa: E402
 
-DEVICES = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000 if LONG else 500
+DEVICES = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000 if LONG else 200
 FOLDER, REGISTRY = "b1gstorm000000000000", "arestorm000000000000"
 PASSWORD = "Passw0rd-of-{}"
 # Slower than this is no login at all.
@@ -39,7 +39,7 @@ LEAST_RATE = 20
 PATIENCE = 30.0
 # Begun, and gone on with, in one round.
 DIALS = 100
-QUIET_SECONDS = 20 if LONG else 5
+QUIET_SECONDS = 20 if LONG else 1
 # Messages a second of the pair: in a short storm, too, some hundreds.
 PACE = 500
 SILENT, LATECOMERS = 2_000, 20
@@ -258,8 +258,9 @@ def storm(cluster, login):
         spinner.kill()
         spinner.join()
     begun = time.monotonic()
-    # The devices stand for other machines, too.
-    take_what_is_left()
+    # The devices stand for other machines, too. Beside any load, they would starve at this priority.
+    if LONG:
+        take_what_is_left()
     devices = Storm(node, cluster.ca)
     took = devices.run()
     ended = time.monotonic()

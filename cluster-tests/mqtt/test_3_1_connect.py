@@ -266,7 +266,7 @@ def is_closed(client):
                          ids=["PINGREQ", "PUBLISH", "PUBACK"])
 def test_any_packet_keeps_a_connection_alive(case, some):
     """Such a client is open when one that was silent for longer is closed. [MQTT-3.1.2-24]"""
-    client, silent = case.client(keep_alive=2), case.client(keep_alive=3)
+    client, silent = case.client(keep_alive=4), case.client(keep_alive=5)
     while not is_closed(silent):
         client.send(some)
     client.send(packets.unsubscribe(1, "a"))

@@ -5,7 +5,6 @@ MAINSTAY_LONG=1 runs 10,000 rounds of each kind beside busy processes.
 
 import contextlib
 import itertools
-import os
 import signal
 import ssl
 import subprocess
@@ -19,11 +18,11 @@ from case import TRANSPORTS, WAIT
 from support import packets
 from support.client import Client
 from support.client5 import Client5
+from support.cluster import LONG, time_limit
 from support.framed import Framed, Framed5
 from support.packets import BYE, PUBACK, PUBLISH, Will
 
-IS_LONG = os.environ.get("MAINSTAY_LONG") == "1"
-ROUNDS = 10_000 if IS_LONG else 200
+ROUNDS = 10_000 if LONG else 200
 # Rounds between two looks at the subscriber, which must not fall behind.
 BATCH = 100
 # How long the old connection's node has for a handover.
@@ -86,7 +85,7 @@ def frozen(case, node):
 def receive(subscriber, count):
     """Topic and payload of so many messages, or of fewer if no more come."""
     found = []
-    while len(found) < count and (packet := subscriber.read(5.0)):
+    while len(found) < count and (packet := subscriber.read(WAIT)):
         assert packet[0] & 0xF0 == PUBLISH, packet
         message = subscriber.read_message(*packet)
         found.append((message.topic, message.payload))
@@ -111,7 +110,7 @@ def test_a_prompt_reconnect_loses_nothing_and_publishes_no_will(case, kind):
     subscriber = case.client(keep_alive=0)
     subscriber.subscribe(case.topic("#"), qos=0)
     rounds = enumerate(itertools.cycle(KINDS[kind]), 1)
-    with busy_processes(1 if IS_LONG else 0):
+    with busy_processes(1 if LONG else 0):
         for _ in range(ROUNDS // BATCH):
             sent = []
             for number, one in itertools.islice(rounds, BATCH):
@@ -178,8 +177,8 @@ def test_a_takeover_does_not_wait_for_a_frozen_node(case, clean):
     with frozen(case, case.near):
         began = time.monotonic()
         new = case.client(name, far=True, clean=clean)
-        assert time.monotonic() - began < HANDOVER
+        assert time.monotonic() - began < time_limit(HANDOVER)
         new.publish(case.topic(), b"new", retain=True)
         assert [subscriber.message().payload for _ in range(2)] == [will.payload, b"new"]
         # Well before the node is declared down.
-        assert time.monotonic() - began < 3 * HANDOVER
+        assert time.monotonic() - began < time_limit(3 * HANDOVER)

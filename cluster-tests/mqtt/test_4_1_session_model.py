@@ -14,8 +14,8 @@ from case import WAIT
 from session_model import Session
 from support import packets
 from support.client import Client, Closed
+from support.cluster import LONG
 
-LONG = os.environ.get("MAINSTAY_LONG") == "1"
 STEPS = int(os.environ.get("MAINSTAY_STEPS") or (5_000 if LONG else 250))
 # What conftest.py sets in the long form, and what the leader may take to see that the time is over.
 EXPIRY_SECONDS, SEEN_SECONDS = 60, 5

@@ -138,7 +138,7 @@ def test_any_node_forwards_a_drain(healthy):
         client = broker.client(broker.own, node=2)
         try:
             assert cli(healthy, "node", "drain", "n2", "--wait") == {"connections": 0}
-            assert client.wait_closed(5) is not None
+            assert client.wait_closed() is not None
             assert [healthy.is_ready(node) for node in range(3)] == [True, True, False]
             status = wait_for_health(healthy, "degraded")
             assert [member.get("draining", False) for member in status["members"]] == [False, False, True]

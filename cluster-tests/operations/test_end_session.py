@@ -46,7 +46,7 @@ def test_disconnect_publishes_the_will_and_keeps_the_session(three_nodes, fleet)
     resumed = fleet.client(device, "pump", clean=False)
     assert resumed.present and [message.payload for message in resumed.receive(1)] == [b"queued"]
     closed = "mainstay_connections_closed_total"
-    until("the close is counted", lambda: admin.counted(three_nodes.nodes[1], closed, "reason").get("admin_action"), 5)
+    until("the close is counted", lambda: admin.counted(three_nodes.nodes[1], closed, "reason").get("admin_action"), 30)
     logs = ["iot", "device", "logs", "--id", device.user]
     until("the connection log has it", lambda: "disconnected by an administrator" in three_nodes.run(*logs)[1], 10, 0.2)
     first, _ = audit_lines(three_nodes, "DisconnectClient", device.user)
@@ -70,7 +70,7 @@ def test_delete_session_removes_subscriptions_queue_and_membership(three_nodes, 
     client = fleet.client(fleet.own, "back end", node=1, clean=False, acknowledge=False)
     client.subscribe("$devices/+/events", "$share/workers/$registries/+/events")
     if not is_connected:
-        client.disconnect(5)
+        client.disconnect(10)
     for number in range(3):
         device.publish("$me/device/events", str(number))
     groups = f"/mainstay/v1/spaces/{fleet.id}/groups"
@@ -78,11 +78,11 @@ def test_delete_session_removes_subscriptions_queue_and_membership(three_nodes, 
 
     status, response = end(api, "deleteSession", fleet.id, "back end")
     assert (status, response.get("wasConnected", False), response["deletedMessages"]) == (200, is_connected, "3")
-    assert not is_connected or client.wait_closed(5)
+    assert not is_connected or client.wait_closed()
     assert not api.get(groups).get("groups")
     assert end(api, "deleteSession", fleet.id, "back end")[0] == 404
     assert not fleet.client(fleet.own, "back end", clean=False).present
-    until("both calls are audited", lambda: len(audit_lines(three_nodes, "DeleteSession", fleet.id)) == 2, 5)
+    until("both calls are audited", lambda: len(audit_lines(three_nodes, "DeleteSession", fleet.id)) == 2, 30)
 
 
 @pytest.mark.parametrize("verb", ["disconnect", "deleteSession"])
@@ -96,5 +96,5 @@ def test_only_an_editor_of_the_folder_may_end_a_session(cluster, broker, verb):
     assert call("admin", "other-tenant") == 404
     client.ping()
     assert call("editor", cluster.folder_id) == 200
-    assert client.wait_closed(5)
+    assert client.wait_closed()
     bystander.ping()

@@ -53,7 +53,7 @@ def test_a_takeover_on_another_node_is_no_change(fleet):
     assert json.loads(message.payload) == {"online": True, "time": first["time"], "reason": "connected", **ids}
 
     new = fleet.client(device, "same", node=1)
-    assert old.wait_closed(5)
+    assert old.wait_closed()
     monitored = monitor.receive(3)
     assert [(message.topic, message.qos) for message in monitored] == [(f"$monitoring/{device.user}/json", 0)] * 3
     for payload in (json.loads(message.payload) for message in monitored):
@@ -69,7 +69,7 @@ def test_a_device_is_online_until_its_last_connection_ends(fleet):
     device = fleet.device()
     watcher, monitor = watch(fleet), watch(fleet, "$monitoring/#")
     clients = [fleet.client(device, node=node) for node in range(3)]
-    clients[0].disconnect(5)
+    clients[0].disconnect(10)
     assert states(monitor, 4) == [(True, "connected")] * 4
     assert state(presence(fleet, device)) == (True, "connected")
 
@@ -83,10 +83,10 @@ def test_a_device_is_online_until_its_last_connection_ends(fleet):
 
 def test_an_offline_back_end_gets_the_changes_in_order(fleet):
     device = fleet.device()
-    watch(fleet, client_id="back end", clean=False).disconnect(5)
-    watch(fleet, "$share/workers/$presence/#", client_id="worker", clean=False).disconnect(5)
+    watch(fleet, client_id="back end", clean=False).disconnect(10)
+    watch(fleet, "$share/workers/$presence/#", client_id="worker", clean=False).disconnect(10)
     for node in range(3):
-        fleet.client(device, node=node).disconnect(5)
+        fleet.client(device, node=node).disconnect(10)
     for name in "back end", "worker":
         back_end = fleet.client(fleet.own, name, node=1, clean=False)
         assert states(back_end, 6) == [(True, "connected"), (False, "client_disconnect")] * 3, name
@@ -105,7 +105,7 @@ def test_a_killed_node_and_a_restart():
         victim = (cluster.leader() + 1) % 3
         other = (victim + 1) % 3
         lost, left = fleet.device(), fleet.device()
-        fleet.client(left).disconnect(5)
+        fleet.client(left).disconnect(10)
         watcher, monitor = (watch(fleet, topic, other) for topic in ("$presence/+", f"$monitoring/{lost.user}/json"))
         fleet.client(lost, node=victim)
         (online,) = payloads(watcher, 1)
@@ -136,7 +136,7 @@ def test_who_may_subscribe_and_nobody_may_publish(cluster, registry):
         for login in registry.own, registry.user("writer", "--role", "readwrite"), device:
             forger = registry.client(login)
             forger.publish(f"$presence/{device.user}", "forged", wait=False)
-            assert forger.wait_closed(5)
+            assert forger.wait_closed()
         assert watcher.read_until(lambda: len(watcher.inbox) >= 2)
         assert states(watcher, 2) == [(True, "connected"), (False, "not_authorized")]
         own = other.device()
@@ -170,7 +170,7 @@ def test_device_list_and_get_show_presence(cluster, registry):
     online, gone, never = (registry.device() for _ in range(3))
     registry.client(online)
     registry.client(gone).drop()
-    until("the device is offline", lambda: state(presence(registry, gone)) == (False, "io_error"), 5)
+    until("the device is offline", lambda: state(presence(registry, gone)) == (False, "io_error"), 30)
     for place in ["--registry-id", registry.id], ["--folder-id", cluster.folder_id, "--full"]:
         listed = {device["id"]: device["presence"] for device in cluster.iot("device", "list", *place)}
         assert listed[never.user] == {"online": False}

@@ -13,6 +13,7 @@ import time
 import pytest
 from support import admin, packets
 from support.api import Api
+from support.cluster import time_limit
 from support.polling import until
 from support.spaces import Space, unique
 
@@ -296,7 +297,7 @@ def test_a_flood_is_skipped_on_its_own_node_and_no_acknowledgement_waits_for_the
     assert 200 <= len(found) <= 200 * (1 + time.monotonic() - started)
 
     # A subscriber on a stopped node would hold the PUBACK until that node is declared down, after 4.5 s.
-    client.seconds = 2
+    client.seconds = time_limit(2)
     cluster.signal(follower, signal.SIGSTOP)
     try:
         client.publish("acknowledged", "x")

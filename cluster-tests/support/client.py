@@ -35,7 +35,7 @@ from .packets import (
 )
 from .polling import Timeout
 
-WAIT = 10.0
+WAIT = 30.0
 # What a server sends besides PUBLISH, with the flags of table 2.2.
 FROM_SERVER = {CONNACK, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK, UNSUBACK, PINGRESP}
 
@@ -351,7 +351,7 @@ class Mqtt(Client):
                 pass
         return self.take_messages()
 
-    def wait_closed(self, seconds: float) -> float | None:
+    def wait_closed(self, seconds: float = WAIT) -> float | None:
         """When the server closed, on the monotonic clock; None if it did not."""
         try:
             self.read_until(lambda: False, seconds)

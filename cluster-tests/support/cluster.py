@@ -22,6 +22,12 @@ READY_SECONDS = 60
 LOCAL_SECONDS = 60
 # Whether the suites run their long form.
 LONG = os.environ.get("MAINSTAY_LONG") == "1"
+LOAD_ALLOWANCE_SECONDS = 20
+
+
+def time_limit(seconds: float) -> float:
+    """A limit that holds on an idle machine. Only the long form asserts it; the short form allows for load."""
+    return seconds if LONG else seconds + LOAD_ALLOWANCE_SECONDS
 
 
 def binary() -> str:

@@ -179,7 +179,7 @@ fn a_torn_tail_is_cut_and_logged_and_nothing_acknowledged_is_lost() {
         reader.subscribe_all(&[&file.device_topic("state/#")]).await;
         for _ in 0..50 {
             reader
-                .next_within(Duration::from_secs(5))
+                .next_within(Duration::from_secs(30))
                 .await
                 .expect("every acknowledged value is there");
         }

@@ -9,7 +9,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, DevCluster, Ledger, Load, Process, Publisher, Subscriber, Tool, free_base,
-    http_get, mosquitto_pub, mosquitto_sub, run_test, until,
+    http_get, mosquitto_pub, mosquitto_sub, run_test, time_limit, until,
 };
 use tokio::task::JoinSet;
 
@@ -75,7 +75,7 @@ async fn stay(connecting: Connecting, client: Client) -> (Client, Duration) {
 }
 
 #[test]
-fn clients_of_a_killed_node_are_back_through_haproxy_within_five_seconds() {
+fn clients_of_a_killed_node_are_back_through_haproxy_in_time() {
     run_test(Duration::from_secs(120), async {
         let Some(haproxy) = Tool::find("haproxy") else {
             return;
@@ -130,7 +130,10 @@ fn clients_of_a_killed_node_are_back_through_haproxy_within_five_seconds() {
             away.len()
         );
         assert!(!away.is_empty(), "the killed node held some");
-        assert!(away.iter().all(|away| *away <= BACK_WITHIN), "{away:?}");
+        assert!(
+            away.iter().all(|away| *away <= time_limit(BACK_WITHIN)),
+            "{away:?}"
+        );
         for client in &back {
             let answer = client
                 .publish1(&file.device_topic("state/back"), b"1", false)

@@ -10,7 +10,7 @@ use std::{
 
 use cluster_tests::harness::{
     Connecting, DevCluster, DevFile, Login, Process, Temporary, Tool, free_base, mainstay,
-    mosquitto_pub, mosquitto_sub, run_test, unexpected_lines, until,
+    mosquitto_pub, mosquitto_sub, run_test, time_limit, unexpected_lines, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::process::Signal;
@@ -257,12 +257,18 @@ fn the_will_of_a_client_on_a_killed_node_comes_exactly_once() {
 }
 
 /// Reads the stored value of a topic as a new subscriber.
-async fn stored(cluster: &DevCluster, node: usize, login: &Login, topic: &str) -> Option<String> {
+async fn stored(
+    cluster: &DevCluster,
+    node: usize,
+    login: &Login,
+    topic: &str,
+    within: Duration,
+) -> Option<String> {
     let reader = Connecting::new(&cluster.mqtt(node), login, &format!("reader-{node}"))
         .open_within(Duration::from_secs(30))
         .await;
     reader.subscribe_all(&[topic]).await;
-    let received = reader.next_within(Duration::from_secs(3)).await?;
+    let received = reader.next_within(within).await?;
     assert!(received.retain);
     Some(String::from_utf8_lossy(&received.payload).into_owned())
 }
@@ -287,7 +293,9 @@ fn a_state_value_is_on_every_node_also_after_all_three_were_killed() {
                 .expect("a PUBACK");
             for node in 0..3 {
                 assert_eq!(
-                    stored(&cluster, node, &registry, &topic).await.as_ref(),
+                    stored(&cluster, node, &registry, &topic, SOON)
+                        .await
+                        .as_ref(),
                     Some(&value),
                     "n{node}"
                 );
@@ -301,7 +309,9 @@ fn a_state_value_is_on_every_node_also_after_all_three_were_killed() {
             );
             for node in 0..3 {
                 assert_eq!(
-                    stored(&cluster, node, &registry, &topic).await.as_ref(),
+                    stored(&cluster, node, &registry, &topic, SOON)
+                        .await
+                        .as_ref(),
                     Some(&value),
                     "n{node}"
                 );
@@ -319,7 +329,7 @@ fn a_state_value_is_on_every_node_also_after_all_three_were_killed() {
             .expect("a PUBACK");
         for node in 0..3 {
             assert_eq!(
-                stored(&cluster, node, &registry, &topic).await,
+                stored(&cluster, node, &registry, &topic, Duration::from_secs(3)).await,
                 None,
                 "n{node}"
             );
@@ -390,7 +400,7 @@ fn a_single_node_is_ready_within_two_seconds() {
         println!("dev.json after {:.2} s", took.as_secs_f64());
         assert!(cluster.is_ready(0).await);
         // The promise is for the release build on a machine that does nothing else.
-        assert!(took < Duration::from_secs(10), "{took:?}");
+        assert!(took < time_limit(Duration::from_secs(10)), "{took:?}");
     });
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, Received, ServedCluster, SmallDisk, http_get, long, mainstay, run_test,
-    until,
+    time_limit, until,
 };
 
 const MB: u64 = 1_000_000;
@@ -51,7 +51,7 @@ pub(super) async fn connect(cluster: &ServedCluster, node: usize, name: &str) ->
 async fn kept(cluster: &ServedCluster, node: usize, topic: &str) -> Option<Vec<u8>> {
     let reader = connect(cluster, node, "reader").await;
     reader.subscribe_all(&[topic]).await;
-    let found = reader.next_within(Duration::from_secs(5)).await;
+    let found = reader.next_within(Duration::from_secs(10)).await;
     found.map(|message| message.payload)
 }
 
@@ -173,7 +173,8 @@ fn a_disk_that_somebody_else_fills_stops_what_is_stored_and_nothing_else() {
             .unwrap();
         let said = String::from_utf8_lossy(&seeded.stderr).into_owned();
         assert!(!seeded.status.success() && said.contains("disks"), "{said}");
-        let refused = tokio::time::timeout(CLOSED_WITHIN, store(&publisher, b"refused")).await;
+        let refused =
+            tokio::time::timeout(time_limit(CLOSED_WITHIN), store(&publisher, b"refused")).await;
         refused.expect("the wait is bounded").unwrap_err();
 
         drop(filled);
@@ -304,7 +305,7 @@ fn a_cluster_whose_values_are_cleared_stores_again() {
         // More than the disk has; the publisher is closed when it has waited for room in vain.
         let stored = publish_numbered(&publisher, topic, 200_000, 0..1_300, true).await;
         assert!(stored < 1_300, "a disk of 256 MB took {stored} values");
-        disks_full(&cluster, true, Duration::from_secs(5)).await;
+        disks_full(&cluster, true, RESUMED_WITHIN).await;
         let publisher = connect(&cluster, 0, "publisher").await;
         let all = stored + 2 * WINDOW as u64;
         let cleared = publish_numbered(&publisher, topic, 0, 0..all, true).await;

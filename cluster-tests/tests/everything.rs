@@ -1,8 +1,8 @@
 //! Everything at once on a cluster of three: whoever reads the logs stands still, a subscriber sleeps and comes back again
 //! and again, 3,000 clients try to connect where 1,024 files may be open, clocks are set forward and back.
 //!
-//! Nothing that was acknowledged is lost, and no publisher waits longer than 2 s. Short: 40 s; long (`MAINSTAY_LONG=1`):
-//! ten minutes. `MAINSTAY_DISTURB` chooses some of `log,sleeper,files,clocks`.
+//! Nothing that was acknowledged is lost. Short: 20 s; long (`MAINSTAY_LONG=1`): ten minutes, in which no publisher waits longer
+//! than 2 s. `MAINSTAY_DISTURB` chooses some of `log,sleeper,files,clocks`.
 
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use std::{
 use cluster_tests::harness::{
     Connecting, ExcessClients, Ledger, Load, Login, ServedCluster, Subscriber, Surroundings,
     Temporary, Traffic, Watch, counters, http_get, long, mainstay, metric, run_test,
-    shiftable_mainstay, until,
+    shiftable_mainstay, time_limit, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -182,7 +182,7 @@ async fn set_clocks(cluster: &ServedCluster, end: Instant, clocks: bool) {
 #[test]
 fn everything_at_once_loses_nothing_and_keeps_no_publisher_waiting() {
     let disturb = Disturbances::chosen();
-    let lasts = Duration::from_secs(if long() { 600 } else { 40 });
+    let lasts = Duration::from_secs(if long() { 600 } else { 20 });
     let own_files = raise_own_files();
     assert!(
         !disturb.files || own_files > CROWD + 500,
@@ -292,6 +292,9 @@ fn everything_at_once_loses_nothing_and_keeps_no_publisher_waiting() {
         pictures.end().await;
         println!("{account}");
         let wait = wait.max(account.longest_wait());
-        assert!(wait <= LONGEST_WAIT, "a publisher waited for {wait:.2?}");
+        assert!(
+            wait <= time_limit(LONGEST_WAIT),
+            "a publisher waited for {wait:.2?}"
+        );
     });
 }

@@ -7,7 +7,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, DevCluster, Ledger, Load, Login, Publisher, ServedCluster, Subscriber,
-    Watch, Wire, run_test,
+    Watch, Wire, run_test, time_limit, until,
 };
 use rustix::process::Signal;
 
@@ -116,14 +116,16 @@ async fn others_went_on(
 ) {
     let wait = ledger.longest_wait(from, elsewhere(node));
     let lately = Instant::now() - Duration::from_secs(2);
-    let acknowledged = ledger.acknowledged_between(lately, Instant::now(), elsewhere(node));
+    let (acknowledged, _) = until("the others go on", time_limit(Duration::ZERO), || async {
+        let count = ledger.acknowledged_between(lately, Instant::now(), elsewhere(node));
+        (count > 100).then_some(count)
+    })
+    .await;
     println!(
-        "  publishers on the other nodes waited {:.2} s at most (own stall {:.2} s), {acknowledged} answers in the \
-         last 2 s",
+        "  publishers on the other nodes waited {:.2} s at most (own stall {:.2} s), {acknowledged} recent answers",
         wait.as_secs_f64(),
         watch.longest(from, Instant::now()).as_secs_f64(),
     );
-    assert!(acknowledged > 100, "the others go on");
     assert_eq!(
         ledger.connections(elsewhere(node)),
         connections,
@@ -144,11 +146,11 @@ async fn stop_and_wake(victim_leads: bool) {
         (leader + 1) % 3
     };
     let [subscriber, publisher] = addresses.watched(victim).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(
-        subscriber.bytes() > 1_000,
-        "the watched subscriber gets messages"
-    );
+    let within = time_limit(Duration::from_secs(1));
+    until("the watched subscriber gets messages", within, || async {
+        (subscriber.bytes() > 1_000).then_some(())
+    })
+    .await;
     let connections = ledger.connections(elsewhere(victim));
 
     let stopped = Instant::now();
@@ -179,7 +181,9 @@ async fn stop_and_wake(victim_leads: bool) {
         answer.await.expect_err("no PUBACK without a lease");
     }
     assert!(
-        ended.iter().all(|after| *after <= CLOSED_WITHIN),
+        ended
+            .iter()
+            .all(|after| *after <= time_limit(CLOSED_WITHIN)),
         "closed within {CLOSED_WITHIN:?}: {ended:?}"
     );
     cluster.ready(victim, Duration::from_secs(30)).await;
@@ -238,7 +242,7 @@ async fn cut_off(victim_leads: bool, how: Cut) {
                 .for_each(|other| cluster.proxy().set(victim, other, Wire::Silent));
         }
     }
-    let patience = Duration::from_secs(20);
+    let patience = Duration::from_secs(60);
     let ends = async { [subscriber.ended().await, publisher.ended().await] };
     let ended = tokio::time::timeout(patience, ends)
         .await
@@ -254,7 +258,7 @@ async fn cut_off(victim_leads: bool, how: Cut) {
     assert!(
         ended
             .iter()
-            .all(|after| *after <= FENCE_AFTER + SLACK + stall),
+            .all(|after| *after <= time_limit(FENCE_AFTER + SLACK) + stall),
         "late: {ended:?}"
     );
     if how != Cut::Reset {

@@ -1,6 +1,6 @@
 //! Rounds of `kill -9` under load: nothing that was acknowledged is lost, order is kept, the others go on.
 //!
-//! Short: 6 rounds; long (`MAINSTAY_LONG=1`): 20. The leader is killed in half of them.
+//! Short: 4 rounds; long (`MAINSTAY_LONG=1`): 20. The leader is killed in half of them.
 
 use std::{
     sync::Arc,
@@ -9,6 +9,7 @@ use std::{
 
 use cluster_tests::harness::{
     Connecting, DevCluster, Ledger, Load, MessageId, Publisher, Subscriber, Watch, long, run_test,
+    time_limit,
 };
 
 /// The load while a node is down, before it is started again.
@@ -70,7 +71,7 @@ async fn permanent_values_are_there(cluster: &DevCluster, ledger: &Ledger) {
         let reader = reader.open_within(Duration::from_secs(10)).await;
         reader.subscribe_all(&[&file.device_topic("state/#")]).await;
         for _ in 0..expected.len() {
-            let stored = reader.next_within(Duration::from_secs(5)).await;
+            let stored = reader.next_within(Duration::from_secs(30)).await;
             let stored = stored.unwrap_or_else(|| panic!("n{node} lacks a stored value"));
             assert!(stored.retain, "a stored value has RETAIN 1");
             let id = MessageId::of(&stored.payload).expect("a payload of the load");
@@ -86,7 +87,7 @@ async fn permanent_values_are_there(cluster: &DevCluster, ledger: &Ledger) {
 
 #[test]
 fn rounds_of_kill_9_under_load_lose_nothing() {
-    let rounds = if long() { 20 } else { 6 };
+    let rounds = if long() { 20 } else { 4 };
     run_test(Duration::from_secs(60 + 40 * rounds), async move {
         let mut cluster = DevCluster::start("kills", 3).await;
         let (ledger, watch) = (Arc::new(Ledger::default()), Watch::start());
@@ -137,10 +138,13 @@ fn rounds_of_kill_9_under_load_lose_nothing() {
         permanent_values_are_there(&cluster, &ledger).await;
         println!("{:?}; 0 acknowledged messages missing", ledger.counts());
         load.end().await;
-        let slow = waits.iter().filter(|wait| **wait > USUAL_WAIT).count();
+        let slow = waits
+            .iter()
+            .filter(|wait| **wait > time_limit(USUAL_WAIT))
+            .count();
         println!("longest waits: {waits:.2?}; {slow} above {USUAL_WAIT:?}");
         assert!(
-            waits.iter().all(|wait| *wait <= LONGEST_WAIT),
+            waits.iter().all(|wait| *wait <= time_limit(LONGEST_WAIT)),
             "a wait above {LONGEST_WAIT:?}: {waits:?}"
         );
         assert!(

@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::harness::{BalancedClients, ServedCluster, long, mainstay, run_test, until};
+use cluster_tests::harness::{
+    BalancedClients, ServedCluster, long, mainstay, run_test, time_limit, until,
+};
 
 const SOON: Duration = Duration::from_secs(60);
 /// An election, and a lease that runs out, with time for a slow machine.
@@ -50,7 +52,7 @@ async fn leave(cluster: &mut ServedCluster, node: usize) {
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "n{node}: {said}");
     assert_eq!(
-        cluster.ended_node(node, SOON).await,
+        cluster.ended_node(node, SOON).await.unwrap().code,
         Some(0),
         "n{node}: {said}"
     );
@@ -63,7 +65,7 @@ fn row(clients: &BalancedClients, step: &str, since: &mut Instant) {
         "{step:<40} {:>6.1?} {longest:>8.2?} {messages:>7}",
         since.elapsed()
     );
-    assert!(longest < LONGEST_WAIT, "{step}: {longest:?}");
+    assert!(longest < time_limit(LONGEST_WAIT), "{step}: {longest:?}");
     *since = Instant::now();
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, DevCluster, HTTP2_PREFACE, Login, Process, SingleNode, Tool, http_get,
-    mainstay, metric, run_test, tail, until,
+    mainstay, metric, run_test, tail, time_limit, until,
 };
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::{
@@ -117,7 +117,7 @@ fn more_clients_than_files_leave_the_node_its_own() {
 /// Waits until the other side closes; gives how long that took.
 async fn silent(mut stream: impl AsyncRead + Unpin, address: &str) -> Duration {
     let start = Instant::now();
-    let end = tokio::time::timeout(Duration::from_secs(20), async {
+    let end = tokio::time::timeout(time_limit(Duration::from_secs(20)), async {
         while stream
             .read(&mut [0; 1024])
             .await
@@ -180,7 +180,7 @@ fn who_says_nothing_is_closed_at_every_port() {
             .expect("it is open");
         waiting.spawn(async move {
             let after = silent(half_a_head, "admin, half a head").await;
-            assert!(after < Duration::from_secs(9), "{after:?}");
+            assert!(after < time_limit(Duration::from_secs(9)), "{after:?}");
             after
         });
         let socket = cluster.data().join("n0/local.sock");
@@ -221,7 +221,10 @@ async fn probe(admin: &str) {
         let answer = http_get(admin, path).await;
         let took = start.elapsed();
         assert_eq!(answer.map(|answer| answer.status), Some(200), "{path}");
-        assert!(took < Duration::from_secs(2), "{path} took {took:?}");
+        assert!(
+            took < time_limit(Duration::from_secs(2)),
+            "{path} took {took:?}"
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_tests::harness::{Client, Connecting, DevCluster, run_test};
+use cluster_tests::harness::{Client, Connecting, DevCluster, run_test, time_limit};
 use mainstay_core::protocol::codec::QoS;
 
 /// Above `timing.fence_after_ms`, and above one and a half keep-alives.
@@ -41,7 +41,10 @@ fn clients_of_a_single_node_survive_its_pause() {
             late.expect("it stands")
                 .await
                 .expect("what came meanwhile is answered");
-            let message = watcher.next_within(AFTER).await.expect("and passed on");
+            let message = watcher
+                .next_within(time_limit(AFTER))
+                .await
+                .expect("and passed on");
             assert_eq!(message.topic, "said/meanwhile", "no will comes");
             tokio::time::sleep(AFTER).await;
             let ended = clients.iter().filter(|client| client.ended_at().is_some());

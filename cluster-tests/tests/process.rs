@@ -9,7 +9,7 @@ use std::{
 
 use cluster_tests::harness::{
     ConnectError, Connecting, DevCluster, HTTP2_PREFACE, Login, Process, SingleNode, http_get,
-    mainstay, run_test, tail, until,
+    mainstay, run_test, tail, time_limit, until,
 };
 use mainstay_core::protocol::codec::{ConnackCode, QoS};
 use rustix::{
@@ -86,7 +86,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
             dropped = node.metric(DROPPED, &[]).await.expect("it is a metric");
         }
         println!("{dropped} lines dropped, the slowest login took {slowest:?}");
-        assert!(slowest < Duration::from_secs(2), "{slowest:?}");
+        assert!(slowest < time_limit(Duration::from_secs(2)), "{slowest:?}");
 
         // Whoever reads again is told what is missing, and gets the last lines.
         let reading = std::thread::spawn(move || {
@@ -144,7 +144,10 @@ fn signals_are_handled_from_the_first_moment_and_without_certificates() {
         process.signal(Signal::TERM);
         let ended = process.ended(SOON).await;
         assert_eq!((ended.code, ended.signal), (Some(0), None));
-        assert!(ended.after < Duration::from_secs(2), "{ended:?}");
+        assert!(
+            ended.after < time_limit(Duration::from_secs(2)),
+            "{ended:?}"
+        );
 
         let mut process = Process::start(&mut node.serve(), &node.file("log"));
         node.ready().await;
@@ -309,7 +312,7 @@ fn sigterm_drains_a_node_within_ten_seconds() {
         for lead in [true, false] {
             let leader = cluster.leader().await;
             let node = if lead { leader } else { (leader + 1) % 3 };
-            if cluster.own(node).is_none() {
+            if !cluster.is_child(node) {
                 // Only of a process of our own can the exit code be seen.
                 cluster.kill_node(node).await;
                 cluster.restart_node(node);
@@ -330,7 +333,7 @@ fn sigterm_drains_a_node_within_ten_seconds() {
                 .await;
             let start = Instant::now();
             let ended = cluster
-                .term_node(node, Duration::from_secs(15))
+                .term_node(node, time_limit(Duration::from_secs(15)))
                 .await
                 .expect("it is our own");
             println!(
@@ -338,15 +341,16 @@ fn sigterm_drains_a_node_within_ten_seconds() {
                 ended.code, ended.after
             );
             assert_eq!(ended.code, Some(0));
-            assert!(ended.after <= SOON, "{ended:?}");
+            assert!(ended.after <= time_limit(SOON), "{ended:?}");
             assert!(drained.ended_at().is_some(), "its client was closed");
             let will = listener
-                .next_within(Duration::from_secs(2))
+                .next_within(time_limit(Duration::from_secs(2)))
                 .await
                 .expect("the will fires on a drain");
             assert_eq!(will.payload, b"drained");
             // Its own end was committed: nobody waits for `down_after`.
-            let down = until("the others see it down", Duration::from_secs(2), || async {
+            let within = time_limit(Duration::from_secs(2));
+            let down = until("the others see it down", within, || async {
                 let status = cluster.status().await?;
                 status
                     .members

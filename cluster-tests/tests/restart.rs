@@ -8,7 +8,7 @@ use std::{
 
 use cluster_tests::harness::{
     BalancedClients, Connecting, Mark, ServedCluster, Visitor, http_get, long, mainstay, metric,
-    run_test, unexpected_lines, until,
+    run_test, time_limit, unexpected_lines, until,
 };
 use mainstay_core::protocol::codec::QoS;
 
@@ -185,6 +185,6 @@ fn clients_of_nodes_that_are_restarted_in_turn_and_drained_lose_nothing_and_move
         println!("{account}");
         assert!(account.closed >= count, "each node had clients: {account}");
         assert_eq!(account.most_closed, 1, "{account}");
-        assert!(account.longest_wait < LONGEST_WAIT, "{account}");
+        assert!(account.longest_wait < time_limit(LONGEST_WAIT), "{account}");
     });
 }

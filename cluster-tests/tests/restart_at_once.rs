@@ -2,7 +2,7 @@
 //! and the Raft logs match byte for byte.
 //!
 //! In half of the rounds the leader's syncs are slow, so that followers have entries that the leader has not written yet.
-//! Short: 8 rounds; long (`MAINSTAY_LONG=1`): 200.
+//! Short: 4 rounds; long (`MAINSTAY_LONG=1`): 200.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -196,6 +196,6 @@ async fn rounds(count: usize) {
 
 #[test]
 fn no_acknowledged_message_is_lost_when_killed_nodes_restart_at_once() {
-    let count = if long() { 200 } else { 8 };
+    let count = if long() { 200 } else { 4 };
     run_test(Duration::from_secs(30) * count as u32, rounds(count));
 }

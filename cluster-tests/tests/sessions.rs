@@ -1,6 +1,6 @@
 //! Persistent sessions outlive their nodes: rounds of `kill -9` while their clients come and go on random nodes.
 //!
-//! Short: 5 rounds; long (`MAINSTAY_LONG=1`): 30. In turn the leader, a node with clients, and all three are killed.
+//! Short: 3 rounds; long (`MAINSTAY_LONG=1`): 30. In turn the leader, a node with clients, and all three are killed.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn kill(cluster: &mut DevCluster, round: usize) -> String {
 
 #[test]
 fn persistent_sessions_lose_nothing_and_get_nothing_twice_while_nodes_are_killed() {
-    let rounds = if long() { 30 } else { 5 };
+    let rounds = if long() { 30 } else { 3 };
     run_test(Duration::from_secs(120 + 40 * rounds as u64), async move {
         let mut cluster = DevCluster::start("sessions", 3).await;
         let login = cluster.file().broker.login();

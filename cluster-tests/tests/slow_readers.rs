@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use cluster_tests::harness::{
-    Client, Connecting, Connection, Login, ServedCluster, metric, run_test, subscribe_packet, until,
+    Client, Connecting, Connection, Login, ServedCluster, metric, run_test, subscribe_packet,
+    time_limit, until,
 };
 use mainstay_core::protocol::codec::{Packet, QoS, SubackCode};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
@@ -13,7 +14,7 @@ use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 const LIMITS: &str = "[limits]\nunread_bytes = 67108864\nsession_subscriptions = 3\n";
 /// Publishes without their answer.
 const WINDOW: usize = 20;
-/// No publisher waits longer, on a busy machine.
+/// No publisher waits longer.
 const MOST_WAIT: Duration = Duration::from_secs(2);
 const CLOSED: &str =
     "mainstay_connections_closed_total{listener=\"plain\",reason=\"slow_consumer\"}";
@@ -104,7 +105,7 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
         const COUNT: usize = 1_500;
         let longest = publish(&publisher, "live/a", COUNT, 20_000).await;
         println!("a client fell asleep: its publisher waited {longest:?} at most");
-        assert!(longest < MOST_WAIT, "{longest:?}");
+        assert!(longest < time_limit(MOST_WAIT), "{longest:?}");
         for _ in 0..=COUNT {
             let message = reader.next_within(Duration::from_secs(10)).await;
             message.expect("who reads misses nothing");
@@ -115,7 +116,7 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
         let mut back = new_sleeper(&address, &login, "sleeper", "live/#").await;
         let longest = publish(&publisher, "live/a", COUNT, 20_000).await;
         println!("it came back and slept on: {longest:?} at most");
-        assert!(longest < MOST_WAIT, "{longest:?}");
+        assert!(longest < time_limit(MOST_WAIT), "{longest:?}");
         let unread = counted(&cluster, "mainstay_unread_bytes").await;
         assert!(unread > 10e6, "what waits for it is counted: {unread}");
 
@@ -151,7 +152,7 @@ fn a_client_with_too_many_subscriptions_is_refused_counted_and_logged() {
         let (codes, _) = client.subscribe(&asked).await.expect("it stands");
         let refused = codes.iter().filter(|code| **code == SubackCode::Failure);
         assert_eq!((codes.len(), refused.count()), (5, 2));
-        until("both are counted", Duration::from_secs(5), || async {
+        until("both are counted", Duration::from_secs(30), || async {
             let refused = counted(&cluster, "mainstay_subscriptions_refused_total").await;
             (refused == 2.0).then_some(())
         })

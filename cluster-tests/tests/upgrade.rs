@@ -13,7 +13,7 @@ use std::{
 use cluster_tests::harness::{
     BalancedClients, Client5, Connecting, Login, ManualCommands, Member, Message5, Process,
     ServedCluster, SingleNode, Temporary, Traffic, long, mainstay, metric, released_mainstay,
-    run_test, until,
+    run_test, time_limit, until,
 };
 use mainstay_core::{
     protocol::codec::{PropertyId, Value, encode_properties},
@@ -151,7 +151,8 @@ async fn level_is_newest(cluster: &ServedCluster) {
         }
         Some(())
     };
-    until("all have the newest level", LEVEL_KNOWN_WITHIN, all_newest).await;
+    let within = time_limit(LEVEL_KNOWN_WITHIN);
+    until("all have the newest level", within, all_newest).await;
 }
 
 /// Sets a large retained value again and again, until the log is so long that this node writes a snapshot of the state.
@@ -371,7 +372,7 @@ fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again(
             let (messages, longest) = clients.next_step();
             println!("{step}: {took:.1?}, {messages} messages, the longest wait {longest:.2?}");
             assert!(
-                messages > 0 && longest < LONGEST_WAIT,
+                messages > 0 && longest < time_limit(LONGEST_WAIT),
                 "{step}: {longest:?}"
             );
         }

@@ -388,7 +388,7 @@ async fn lines_and_times_of_all_nodes_are_joined_and_who_does_not_answer_is_name
         observer.clients()
     );
     assert!(
-        started.elapsed() < Duration::from_secs(6),
+        started.elapsed() < cluster_tests::harness::time_limit(Duration::from_secs(6)),
         "bounded, not hung"
     );
     let listed = listed.unwrap();

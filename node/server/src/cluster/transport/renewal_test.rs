@@ -67,7 +67,7 @@ async fn a_host_that_accepts_and_says_nothing_is_given_up_and_tried_anew() {
     let dialler = Dialler::new(&own, SharedClusterId::default()).unwrap();
     let start = Instant::now();
     let (called, dialled) = tokio::join!(ask(&channels, &peer), dialler.dial(&peer));
-    assert!(start.elapsed() < 2 * CONNECT_TIMEOUT);
+    assert!(start.elapsed() < cluster_tests::harness::time_limit(2 * CONNECT_TIMEOUT));
     let why = called.unwrap_err();
     assert!(why.contains("accepted and said nothing"), "{why}");
     assert!(matches!(

@@ -350,11 +350,15 @@ async fn a_full_disk_holds_the_log_until_there_is_room() {
         result.unwrap();
         durable = index;
     }
-    assert!(durable < 49, "a full disk took everything");
-    assert_eq!(
-        read(&disk_after_kill(&disk), 0, 99).len() as u64,
-        durable + 1
-    );
+    let stored = read(&disk_after_kill(&disk), 0, 99).len() as u64;
+    assert!(stored < 50, "a full disk took everything");
+    // On a busy machine the writer may have paused above.
+    while durable + 1 < stored {
+        let (index, result) = told.recv_timeout(Duration::from_secs(10)).unwrap();
+        result.unwrap();
+        durable = index;
+    }
+    assert_eq!(stored, durable + 1);
     disk.set_capacity(1 << 20);
     for index in durable + 1..50 {
         let (found, result) = told.recv_timeout(Duration::from_secs(10)).unwrap();

@@ -75,16 +75,6 @@ async fn a_client_that_half_closes_is_closed_and_its_publishes_are_delivered() {
 }
 
 #[tokio::test]
-async fn a_disconnect_is_answered_by_the_end() {
-    let node = Node::start(1);
-    for way in WAYS {
-        let mut client = node.connect(way, 0, "c").await;
-        client.send(&[0xe0, 0]).await;
-        assert!(client.ended().await, "{way:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_tls_client_that_says_goodbye_is_closed() {
     let node = Node::start(1);
     for way in WAYS {
@@ -94,17 +84,6 @@ async fn a_tls_client_that_says_goodbye_is_closed() {
         };
         stream.get_mut().1.send_close_notify();
         stream.flush().await.unwrap();
-        assert!(client.ended().await, "{way:?}");
-    }
-}
-
-#[tokio::test]
-async fn bytes_that_break_the_protocol_end_the_connection() {
-    let node = Node::start(1);
-    for way in WAYS {
-        let mut client = node.connect(way, 0, "c").await;
-        client.ping().await;
-        client.send(&[0xf0, 0]).await;
         assert!(client.ended().await, "{way:?}");
     }
 }

@@ -15,7 +15,7 @@ use crate::{
         TopicText,
     },
 };
-use cluster_tests::harness::publish_packet;
+use cluster_tests::harness::{publish_packet, time_limit};
 use mainstay_core::{
     cluster::shard_messages::ShardEvent,
     ids::{Actor, Principal, SpaceId},
@@ -193,12 +193,17 @@ async fn the_api_and_connections_publish_from_one_quota() {
     assert!((3..=3 + filled).contains(&passed), "{passed}");
     let refused = PublishError::Unpublished(ApiPublishError::OverQuota);
     assert!(results.contains(&Err(refused)));
-    let begin = clock::now();
-    unit.send(&publish_packet("$me/device/events", b"x", Some(1)))
-        .await;
-    unit.puback().await;
-    let waited = clock::now().since(begin);
-    assert!(waited >= Duration::from_millis(100), "{waited:?}");
+    // More than a full bucket, so the connection is throttled however late it starts.
+    let packets = (1..=5).flat_map(|id| publish_packet("$me/device/events", b"x", Some(id)));
+    unit.send(&packets.collect::<Vec<_>>()).await;
+    for _ in 0..5 {
+        unit.puback().await;
+    }
+    let filled = clock::now().since(begin).as_millis() * 3 / 1000;
+    assert!(
+        passed + 5 <= 3 + filled + 1,
+        "{passed} + 5 with {filled} refilled"
+    );
     let connected = event(&node, device(&node));
     assert!(
         matches!(connected, EventKind::Connected { .. }),
@@ -240,7 +245,7 @@ async fn a_revocation_closes_at_once_also_who_does_not_read() {
         );
         // What lingers to write its last bytes does for 5 s.
         assert!(
-            clock::now().since(begin) < Duration::from_secs(4),
+            clock::now().since(begin) < time_limit(Duration::from_secs(4)),
             "{way:?}"
         );
         back_end.ping().await;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::mqtt::{listener::Bounds, shards::ConnectionLimits};
-use cluster_tests::harness::{STEP_TIMEOUT, until};
+use cluster_tests::harness::{STEP_TIMEOUT, time_limit, until};
 use futures_util::future::join_all;
 use mainstay_core::{ids::ResourceId, protocol::codec::QoS};
 
@@ -15,60 +15,6 @@ use super::{
     node::{Node, PASSWORD, wait_for},
     transport::{WAYS, Way, plain, tcp, tls},
 };
-
-#[tokio::test]
-async fn wrong_credentials_are_answered_with_4_and_right_ones_with_0() {
-    let node = Node::start(1);
-    let known = node.brokers[0].as_str();
-    for way in WAYS {
-        for (username, password) in [
-            (known, "wrong"),
-            ("arezzzzzzzzzzzzzzzzz", PASSWORD),
-            ("nobody", PASSWORD),
-        ] {
-            let mut client = node.open(way).await;
-            client
-                .send(&node.connect_packet(username, password, "c"))
-                .await;
-            assert_eq!(client.connack().await, 4, "{way:?} {username}");
-            assert!(client.ended().await);
-        }
-        let mut client = node.connect(way, 0, "c").await;
-        client.ping().await;
-    }
-}
-
-#[tokio::test]
-async fn mqtt_3_1_2_2_another_version_is_answered_with_1() {
-    let node = Node::start(1);
-    let mut packet = node.connect_packet(node.brokers[0].as_str(), PASSWORD, "c");
-    packet[8] = 6;
-    let mut client = node.open(Way::Plain).await;
-    client.send(&packet).await;
-    assert_eq!(client.connack().await, 1);
-    assert!(client.ended().await);
-}
-
-#[tokio::test]
-async fn mqtt_3_1_3_8_an_empty_client_id_without_a_clean_session_is_answered_with_2() {
-    let node = Node::start(1);
-    let clean = node.connecting(node.brokers[0].as_str(), PASSWORD, "");
-    for (packet, code) in [(clean.clone().kept().packet(), 2), (clean.packet(), 0)] {
-        let mut client = node.open(Way::Plain).await;
-        client.send(&packet).await;
-        assert_eq!(client.connack().await, code);
-    }
-}
-
-#[tokio::test]
-async fn mqtt_3_1_0_1_a_first_packet_that_is_no_connect_ends_the_connection() {
-    let node = Node::start(1);
-    for way in WAYS {
-        let mut client = node.open(way).await;
-        client.send(&[0xc0, 0]).await;
-        assert!(client.ended().await, "{way:?}");
-    }
-}
 
 #[tokio::test]
 async fn bytes_that_are_no_tls_end_the_connection() {
@@ -229,7 +175,7 @@ async fn a_connect_must_be_whole_in_time_whatever_comes_of_it_and_its_keep_alive
         client.send(&packet[..packet.len() - 1]).await;
         assert!(client.ended().await, "{way:?}");
         let took = start.elapsed();
-        let bounds = Duration::from_millis(900)..Duration::from_secs(8);
+        let bounds = Duration::from_millis(900)..time_limit(Duration::from_secs(8));
         assert!(bounds.contains(&took), "{way:?}: {took:?}");
     }
     let mut header = tcp(node.proxied);

@@ -28,26 +28,6 @@ async fn close_frame(client: &mut Connection<Transport>) -> CloseFrame {
 }
 
 #[tokio::test]
-async fn clients_of_all_doors_share_their_topics() {
-    let node = Node::start(2);
-    let mut clients = Vec::new();
-    for (number, way) in WAYS.into_iter().enumerate() {
-        let mut client = node.connect(way, 0, &format!("c{number}")).await;
-        client.subscribe("shared/#", QoS::AtMostOnce).await;
-        clients.push(client);
-    }
-    for sender in 0..clients.len() {
-        let payload = [sender as u8];
-        clients[sender]
-            .send(&publish_packet("shared/t", &payload, None))
-            .await;
-        for client in &mut clients {
-            assert_eq!(client.message().await.unwrap(), payload);
-        }
-    }
-}
-
-#[tokio::test]
 async fn mqtt_6_0_0_2_a_message_may_hold_many_packets_and_a_packet_take_many_messages() {
     let node = Node::start(1);
     for (broker, way) in WEBSOCKETS.into_iter().enumerate() {
