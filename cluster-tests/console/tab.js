@@ -12,9 +12,11 @@ const AXE = readFileSync(new URL("node_modules/axe-core/axe.min.js", import.meta
 const DESKTOP = { width: 1280, height: 900 };
 const PHONE = { width: 390, height: 844 };
 const TIMEOUT_MS = 20_000;
+const IS_LONG = process.env.MAINSTAY_LONG === "1";
 
 // The tests share one page, because loading the console and axe-core takes longer than most of them.
 let page;
+let audits = 0;
 const auditedDialogs = new Set();
 before(async () => {
   // The certificate is from the CA of `mainstay dev`.
@@ -130,16 +132,19 @@ class Tab {
     return login;
   }
 
-  /** Checks the page or dialog as it is now: with axe-core in both themes, for injected markup, and at the width of a phone. */
+  /** Checks the page or dialog as it is now: with axe-core, for injected markup, and at the width of a phone. */
   async audit() {
     await this.settled();
     await assertNoMarkup();
     // The content security policy blocks a script element.
     if (await page.evaluate(() => !window.axe)) await page.evaluate(AXE);
-    const violations = await page.evaluate(runAxe, {});
+    // The short form runs axe-core once, in each theme in turn.
+    const isDarkOnly = !IS_LONG && audits++ % 2 === 1;
+    const violations = isDarkOnly ? [] : await page.evaluate(runAxe, {});
     await page.emulateMedia({ colorScheme: "dark" });
     await page.setViewportSize(PHONE);
-    violations.push(...(await page.evaluate(runAxe, { runOnly: THEME_AND_WIDTH_RULES })), ...(await page.evaluate(overflows)));
+    if (IS_LONG || isDarkOnly) violations.push(...(await page.evaluate(runAxe, IS_LONG ? { runOnly: THEME_AND_WIDTH_RULES } : {})));
+    violations.push(...(await page.evaluate(overflows)));
     await page.emulateMedia({ colorScheme: "light" });
     await page.setViewportSize(DESKTOP);
     assert.deepEqual(violations, [], `in ${page.url()}:\n${violations.join("\n")}`);
