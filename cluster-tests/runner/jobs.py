@@ -67,6 +67,7 @@ BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import ad
 # Cargo repeats the warnings of a build that is up to date, and prints nothing else. A warning thus fails this job, but does
 # not keep the tests from running. Only the release build shows code used only by tests.
 CLIPPY = f"""
+export CARGO_TERM_PROGRESS_WHEN=never
 warnings=$({{ {CARGO_TEST} --quiet --no-run && {CARGO_TEST} --quiet --no-run --test process &&
   {BUILD_LIBRARIES} --quiet; }} 2>&1) || warnings+=' (cargo failed)'
 printf %s "$warnings"

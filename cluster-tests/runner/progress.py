@@ -10,7 +10,7 @@ from runner.schedule import Result, Running
 STATUS_SECONDS = 30
 # Cargo draws its progress bar into a file only if it is told to.
 CARGO_SETTINGS = {"CARGO_TERM_PROGRESS_WHEN": "always", "CARGO_TERM_PROGRESS_WIDTH": "120"}
-CARGO_BAR = re.compile(r"\s*Building \[[=> ]*\] (?P<units>\d+/\d+)(?P<crates>: .*)?")
+CARGO_BAR = re.compile(r"\s*(?:Building )?\[[=> ]*\] (?P<units>\d+/\d+)(?P<crates>: .*)?")
 
 
 class Progress:
