@@ -45,7 +45,14 @@ async fn assert_serves(cluster: &ServedCluster, node: usize, count: usize) {
 async fn assert_refuses(cluster: &mut ServedCluster, node: usize, words: &[&str]) {
     let before = cluster.logs();
     cluster.start_node(node);
-    assert_eq!(cluster.ended_node(node, SOON).await.unwrap().code, Some(1));
+    assert_eq!(
+        cluster
+            .ended_node(node, SOON)
+            .await
+            .expect("it was started")
+            .code,
+        Some(1)
+    );
     let after = cluster.logs();
     for word in words {
         let is_new = after.matches(word).count() > before.matches(word).count();

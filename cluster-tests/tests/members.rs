@@ -52,7 +52,11 @@ async fn leave(cluster: &mut ServedCluster, node: usize) {
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "n{node}: {said}");
     assert_eq!(
-        cluster.ended_node(node, SOON).await.unwrap().code,
+        cluster
+            .ended_node(node, SOON)
+            .await
+            .expect("it was started")
+            .code,
         Some(0),
         "n{node}: {said}"
     );
