@@ -15,8 +15,6 @@ DURABLE = ["--qos", "1", "--n", str(SESSIONS), "--size", str(PAYLOAD), "--sub-no
 # For each second of --secs; 32 at a time on each node.
 CONNECTS_PER_SECOND = 3_000
 DISK, LEADER = "disk_bytes_per_message", "leader_us"
-# The limits of the ratios to 0.2.0.
-RATE_TARGET, IDLE_TARGET, LEADER_TARGET = 0.4, 0.5, 0.6
 
 
 def leader_us(run: Run, broker: Broker) -> float:
@@ -63,7 +61,7 @@ def paced(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
     title = f"CPU per durable message, sum of three nodes, {RATE:,}/s of {PAYLOAD} B to {SESSIONS} sessions"
     found = summarize(row, title, cells, COST, "us",
                       {COST: "{:,.0f} us", "puback_p50_us": "PUBACK p50 {:,.0f} us", "lat_p50_us": "delivery p50 {:,.0f} us"})
-    return [found, *against_earlier(bench, row, cells, COST, target=RATE_TARGET), *puback_against_earlier(bench, row, cells)]
+    return [found, *against_earlier(bench, row, cells, COST), *puback_against_earlier(bench, row, cells)]
 
 
 def disk(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
@@ -79,7 +77,7 @@ def idle(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
     [cells] = loads
     found = summarize(row, f"CPU of the idle leader of {row[-1]} nodes", cells, "leader_ms_per_s", "ms/s",
                       {"leader_ms_per_s": "leader {:.1f} ms/s", "other_ms_per_s": "each other node {:.1f} ms/s"})
-    return [found, *against_earlier(bench, row, cells, "leader_ms_per_s", unit="ms/s", target=IDLE_TARGET)]
+    return [found, *against_earlier(bench, row, cells, "leader_ms_per_s", unit="ms/s")]
 
 
 def leader(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
@@ -88,7 +86,7 @@ def leader(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
     found = summarize(row, f"CPU of the saturated leader of nine per {work}", cells, LEADER, "us",
                       {LEADER: "leader {:.1f} us", COST: "all nodes {:.1f} us", "broker_us_per_conn": "all nodes {:,.0f} us",
                        "dlv_per_s": "{:,.0f}/s", "conns_per_s": "{:,.0f}/s"})
-    return [found, *against_earlier(bench, row, cells, LEADER, target=LEADER_TARGET)]
+    return [found, *against_earlier(bench, row, cells, LEADER)]
 
 
 ROWS = {

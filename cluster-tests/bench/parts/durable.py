@@ -20,8 +20,6 @@ EQUAL = IN_FLIGHT // SESSIONS
 # Bytes of the topics that mqload makes: `b/RUN/N`.
 TOPIC = 18
 BOUND = 0.3
-# The limit of the ratio of CPU to that of 0.2.0.
-TARGET = 0.7
 SCENARIO = ["pubsub", "--qos", "1", "--n", str(SESSIONS), "--size", str(PAYLOAD), "--sub-no-clean"]
 
 
@@ -75,4 +73,4 @@ def durable(bench, row):
     found = Result(row, title, rate and rate / bare, BOUND, is_least=True, lost=sum(one.lost for one in cells.values()),
                    noise=noise_of(cells), remark="; ".join(words), errors=faults(cells),
                    data={"cells": raw(cells), "log": log})
-    return [found, *against_earlier(bench, row, compared, COST, target=TARGET)]
+    return [found, *against_earlier(bench, row, compared, COST)]

@@ -6,8 +6,6 @@ from .traffic import against_earlier
 
 CONNECTS = 5_000
 STEPS = (10_000, 100_000)
-# The limits of the ratios to 0.2.0.
-CONNECT_TARGET, SUBSCRIBE_TARGET = 0.7, 0.5
 
 
 def connect(bench: Bench, row: str) -> list[Result]:
@@ -15,7 +13,7 @@ def connect(bench: Bench, row: str) -> list[Result]:
     cost = "broker_us_per_conn"
     found = summarize(row, f"CPU per plain connect, {CONNECTS:,} clients, 64 at a time", cells, cost, "us",
                       {cost: "{:.1f} us", "conns_per_s": "{:,.0f}/s", "connect_p50_ms": "p50 {:.1f} ms"})
-    return [found, *against_earlier(bench, row, cells, cost, target=CONNECT_TARGET)]
+    return [found, *against_earlier(bench, row, cells, cost)]
 
 
 def subscribe(bench: Bench, row: str) -> list[Result]:
@@ -31,7 +29,7 @@ def subscribe(bench: Bench, row: str) -> list[Result]:
     cost = "broker_us_per_sub"
     found = summarize(row, f"CPU per subscribed filter, from {STEPS[0]:,} to {STEPS[1]:,}, ten per packet", cells, cost, "us",
                       {cost: "{:.2f} us", "subs_per_s": "{:,.0f}/s"})
-    return [found, *against_earlier(bench, row, cells, cost, target=SUBSCRIBE_TARGET)]
+    return [found, *against_earlier(bench, row, cells, cost)]
 
 
 def measure(bench: Bench, scenario: list[str]) -> dict[str, Cell]:

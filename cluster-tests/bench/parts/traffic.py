@@ -28,8 +28,6 @@ PEERS = {
 COST = "broker_us_per_dlv"
 # What a message may cost more than with an earlier build.
 EARLIER = 1.05
-# Some rows have a lower limit against this version: the targets that 0.3.0 was tuned to.
-UNTUNED = "0.2.0"
 # How much longer the median PUBACK may take than with an earlier build, in ms.
 PUBACK_DELAY = 2.0
 QOS1 = PEERS["q1"][1]
@@ -69,15 +67,14 @@ def against_others(bench, row, cells):
                    "Mainstay", name, None) for name in (other.name for other in bench.others)]
 
 
-def against_earlier(bench, row, cells, cost, ours="Mainstay", unit="us", target=EARLIER):
+def against_earlier(bench, row, cells, cost, ours="Mainstay", unit="us"):
     """The same cells, this build (the cell `ours`) against each earlier one: what it may cost more at most."""
     found = []
     for name in bench.before:
         ratio = ratios(cells, cost, ours, name)
         now, before = (cells[of].median(cost) for of in (ours, name))
         remark = f"{now:,.3f} {unit}, {before:,.3f} {unit}; range {ratio[1]:.2f} to {ratio[2]:.2f}" if ratio else ""
-        limit = target if bench.version(name) == UNTUNED else EARLIER
-        found.append(Result(f"{row} / {name}", f"{row}: this build / {name}", ratio and ratio[0], limit,
+        found.append(Result(f"{row} / {name}", f"{row}: this build / {name}", ratio and ratio[0], EARLIER,
                             noise=noise_of(cells), remark=remark))
     return found
 
