@@ -120,8 +120,8 @@ def warmup(secs):
 def rounds(bench, scenario, targets):
     """The bench's rounds, every second one in reverse order; returns the cells by the targets' names."""
     cells = {target.name: Cell() for target in targets}
-    # First, so that a scenario's own warm-up wins.
-    scenario = [scenario[0], *warmup(bench.secs), *scenario[1:]]
+    if "--warmup" not in scenario:
+        scenario = [*scenario, *warmup(bench.secs)]
     for number in range(bench.rounds):
         for target in targets if number % 2 == 0 else targets[::-1]:
             if target.broker.is_up():
