@@ -42,13 +42,13 @@ class Result:
 class Bench:
     """The state of one run; brokers that several rows use are started when first asked for."""
 
-    def __init__(self, programs, rounds, secs, patience, before=(), others=(), has_peers=True):
+    def __init__(self, programs, rounds, secs, patience, before=(), others=(), has_peers=True, has_relay=True):
         self.programs, self.rounds, self.secs, self.patience = programs, rounds, secs, patience
         # Earlier builds of the broker, to be measured beside this one; each is known by its file's name.
         self.before = {path.name: {"mainstay": path} for path in before}
         self.other_programs = others
         # Whether Mosquitto and the relay are measured.
-        self.has_peers = has_peers
+        self.has_peers, self.has_relay = has_peers, has_relay
         self.stack = contextlib.ExitStack()
         self.kept = {}
         # Set by `run`, for the rows that need fresh clusters.

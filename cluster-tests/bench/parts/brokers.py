@@ -94,6 +94,10 @@ class Broker:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+def mosquitto_program() -> str | None:
+    return shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin:/usr/local/sbin")
+
+
 class Mosquitto(Broker):
     """Debian's mosquitto: no limit of connections, errors alone in the log, no login; TLS on a second port.
 
@@ -105,7 +109,7 @@ class Mosquitto(Broker):
     name = "mosquitto"
 
     def __init__(self, server=None, client=None, passwords=None, inflight=20):
-        program = shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin:/usr/local/sbin")
+        program = mosquitto_program()
         if not program:
             raise Failed("mosquitto is missing (Debian's package of that name)")
         super().__init__()

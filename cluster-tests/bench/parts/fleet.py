@@ -106,6 +106,9 @@ def fleet(bench, row):
              f"List page of 1,000 p50 {statistics.median(listed):.0f} ms, most {max(listed):.0f}",
              f"login by certificate p50 {statistics.median(by_certificate):.1f} ms",
              f"ready {back:.1f} s after kill -9 of all, with {max(again):.0f} MB"]
+    run_figures = {"rss_per_device_b": growth, "import_s": took, "restart_s": back, "backup_mb": saved.figure,
+                   **{f"{name}_s": seconds for name, (seconds, _) in saved.data.items()}}
+    cells = {"Mainstay": {"lost": 0, "discarded": 0, "results": [run_figures]}}
     memory = Result(row, f"{DEVICES:,} devices with a certificate and an alias: RSS a device and node", growth, None, unit="B",
-                    remark="; ".join(words), data={"pages": listed, "logins": by_certificate})
+                    remark="; ".join(words), data={"pages": listed, "logins": by_certificate, "cells": cells})
     return [memory, saved]

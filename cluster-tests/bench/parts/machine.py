@@ -58,16 +58,19 @@ def build(folder, needs_fleet):
     """Builds the generator and the broker; returns the paths of copies in `folder`.
 
     Copies, so that another build does not change what is measured in the middle of a run. The broker is linked
-    statically, as `cluster-tests/run` does; MAINSTAY_BIN names one that was built already.
+    statically, as `cluster-tests/run` does. MAINSTAY_BIN, MQLOAD (with mqrelay beside it) and FLEET_BIN name programs
+    that were built already.
     """
-    generator = build_generator()
+    generator = Path(os.environ["MQLOAD"]).parent if os.environ.get("MQLOAD") else build_generator()
     broker = os.environ.get("MAINSTAY_BIN")
     if not broker:
         cargo("rustc", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
               str(TARGET), "-p", "mainstay", "--bin", "mainstay", "--", "-C", "target-feature=+crt-static")
         broker = TARGET / "release/mainstay"
     found = {"mqload": generator / "mqload", "mqrelay": generator / "mqrelay", "mainstay": broker}
-    if needs_fleet:
+    if needs_fleet and os.environ.get("FLEET_BIN"):
+        found["fleet"] = os.environ["FLEET_BIN"]
+    elif needs_fleet:
         cargo("build", "--release", "--quiet", "--manifest-path", str(REPOSITORY / "Cargo.toml"), "--target-dir",
               str(TARGET), "-p", "cluster-tests", "--bin", "fleet")
         found["fleet"] = TARGET / "release/fleet"

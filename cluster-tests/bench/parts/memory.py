@@ -12,7 +12,7 @@ IDLE = {
     "idle-tls": ("RSS an idle connection, TLS, 1,000", 1_000, True, 10_240),
 }
 CONNECT = ["connect", "--hold", "3", "--timeout", "240", "--concurrency", "64"]
-# At most so many rounds beside an earlier build, where a few percent matter.
+# At most so many rounds: each starts fresh brokers.
 ROUNDS = 3
 
 
@@ -25,7 +25,7 @@ def idle(bench, row):
     builds = [(name, functools.partial(Mainstay, programs))
               for name, programs in {"Mainstay": bench.programs, **bench.before}.items()]
     runs = [("mosquitto", Mosquitto)] if bench.has_peers else []
-    runs += builds * (min(bench.rounds, ROUNDS) if bench.before else 1)
+    runs = (runs + builds) * min(bench.rounds, ROUNDS)
     cells = {}
     for name, make in runs:
         with make() as broker:

@@ -37,7 +37,8 @@ DEVICE, REGISTRY, PASSWORD = "arebenchdevice00000", "arebenchregistry0000", "Ben
 
 def peers(bench, row):
     """Mainstay against mosquitto, with the relay and earlier builds beside them."""
-    return beside(bench, row, *([bench.mosquitto, bench.relay] if bench.has_peers else []), bench.single)
+    theirs = [bench.mosquitto, *([bench.relay] if bench.has_relay else [])] if bench.has_peers else []
+    return beside(bench, row, *theirs, bench.single)
 
 
 def qos2(bench, row):
