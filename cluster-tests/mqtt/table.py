@@ -1,4 +1,4 @@
-"""Writes the table "statement, test" into the conformance pages in `node/docs`, from the docstrings of the tests.
+"""Writes the table "statement, test" into the `conformance.md` of each MQTT version, from the docstrings of the tests.
 
     python cluster-tests/mqtt/table.py            writes it
     python cluster-tests/mqtt/table.py --check    says whether it is as it should be
@@ -14,7 +14,6 @@ import statements
 import statements5
 
 HERE = pathlib.Path(__file__).resolve().parent
-DOCS = HERE.parent.parent / "node" / "docs"
 BEGIN, END = "<!-- written by cluster-tests/mqtt/table.py: begin -->\n", "<!-- end -->\n"
 
 
@@ -26,8 +25,8 @@ class Standard(NamedTuple):
 
 
 STANDARDS = {
-    "3.1.1": Standard(HERE, DOCS / "reference/conformance.md", statements.STATEMENTS, statements.UNTESTED),
-    "5": Standard(HERE / "v5", DOCS / "reference/conformance-mqtt5.md", statements5.STATEMENTS, statements5.UNTESTED),
+    "3.1.1": Standard(HERE, HERE / "conformance.md", statements.STATEMENTS, statements.UNTESTED),
+    "5": Standard(HERE / "v5", HERE / "v5/conformance.md", statements5.STATEMENTS, statements5.UNTESTED),
 }
 
 
