@@ -171,6 +171,26 @@ def test_every_package_carries_the_notices(release: Path, unpacked: Path, rootfs
     assert (rootfs / "LICENSE").read_text() == (ROOT / "LICENSE").read_text()
 
 
+def test_both_packages_have_the_manual_without_the_developer_pages(release: Path, unpacked: Path, tmp_path: Path) -> None:
+    source, packaged = (contents(directory) for directory in [ROOT / "node/docs", unpacked / "docs"])
+    assert set(packaged) == {path for path in source if path.parts[0] != "develop"}
+    assert [path for path in packaged if path.suffix != ".md" and packaged[path][1] != source[path][1]] == []
+    run("dpkg-deb", "--extract", one(release, "*.deb"), tmp_path)
+    assert packaged.items() <= contents(tmp_path / "usr/share/doc/mainstay").items()
+
+
+def test_links_in_the_packaged_manual_lead_to_its_files_or_name_the_source(unpacked: Path) -> None:
+    manual = (unpacked / "docs").resolve()
+    linked, named = set(), set()
+    for page in manual.rglob("*.md"):
+        prose = "".join(page.read_text().split("```")[::2])
+        linked |= {(page.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)[^)]*\)", prose) if "://" not in link}
+        named |= set(re.findall(r"\(in the source: ([^)]*)\)", prose))
+    assert manual / "install/single-node.md" in linked and linked - set(manual.rglob("*")) == set()
+    assert {"README.md", "deploy/haproxy.cfg", "node/docs/develop/architecture.md"} <= named
+    assert [path for path in named if not (ROOT / path).exists()] == []
+
+
 def test_the_notices_cover_all_that_is_linked(rootfs: Path) -> None:
     notices = (rootfs / NOTICES).read_text()
     tree = run("cargo", "tree", "--frozen", "--package", "mainstay", "--edges", "normal", "--prefix", "none", cwd=ROOT)
