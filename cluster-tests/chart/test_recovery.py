@@ -50,7 +50,7 @@ def test_each_volume_has_a_pod_that_is_like_its_node(values):
 
 @pytest.mark.parametrize("kept", [0, 2, 4])
 def test_the_page_retains_and_deletes_all_claims_but_the_recovered_one(kept):
-    page = (ROOT / "node/docs/operate/kubernetes-recovery.md").read_text()
+    page = (ROOT / "node/docs/operate/kubernetes-operations.md").read_text()
     script = "".join(block for block in re.findall(r"```sh\n(.*?)```", page, re.S) if "KEEP" in block)
     recorder = 'kubectl() { if [ "$1" = get ]; then echo "volume-of-$3"; else echo "$@"; fi; }\n'
     said = subprocess.check_output(["bash", "-ec", recorder + script.replace("KEEP=2", f"KEEP={kept}")], text=True)

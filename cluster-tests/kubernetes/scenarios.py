@@ -13,9 +13,8 @@ from support import packets
 from support.ports import free_port
 
 README = ROOT / "helm/mainstay/README.md"
-OPERATION, UPGRADE, BACKUP, RECOVERY = (
-    ROOT / f"node/docs/kubernetes{name}.md" for name in ["", "-upgrade", "-backup", "-recovery"]
-)
+INSTALLATION = ROOT / "node/docs/install/kubernetes.md"
+OPERATIONS = ROOT / "node/docs/operate/kubernetes-operations.md"
 RELEASES = {"0.3.0": "9439034065729dd696370be97611e74b23122424", "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01"}
 # Small requests let the pods of all scenarios fit one machine.
 REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
@@ -54,7 +53,7 @@ def pods(release: Release) -> dict[str, str]:
 
 def scaling_commands(count: int) -> list[str]:
     """By Helm, by kubectl, and the wait."""
-    return [re.sub(r"=5\b", f"={count}", block) for block in blocks(OPERATION, "Scaling")]
+    return [re.sub(r"=5\b", f"={count}", block) for block in blocks(INSTALLATION, "Scaling")]
 
 
 def scale_to(release: Release, count: int, tool: str) -> None:
@@ -193,14 +192,14 @@ def upgrade_and_roll_back(release: Release, old: str) -> None:
     release.check_out(ROOT)
     scale_to(release, 4, "kubectl")
     with release.step(f"upgrade from {old}, with manual finalization"):
-        release.run(*blocks(UPGRADE, "Upgrade"))
+        release.run(*blocks(OPERATIONS, "Upgrade"))
         expect_versions(new, new, new)
     scale_to(release, 4, "kubectl")
     with release.step(f"roll back to {old}"):
         assert release.status()["feature_level"] == level
-        release.run(*blocks(UPGRADE, "Roll back"))
+        release.run(*blocks(OPERATIONS, "Roll back"))
         expect_versions(old, old, old)
-    hold, finish = blocks(UPGRADE, "Keep one pod on the old release")
+    hold, finish = blocks(OPERATIONS, "Keep one pod on the old release")
     with release.step("upgrade all pods but the first"):
         release.run(hold)
         expect_versions(old, new, new)
@@ -208,7 +207,7 @@ def upgrade_and_roll_back(release: Release, old: str) -> None:
         release.run(finish)
         expect_versions(new, new, new)
         assert release.status()["feature_level"] == level
-        release.run(*blocks(UPGRADE, "Finalize"))
+        release.run(*blocks(OPERATIONS, "Finalize"))
         release.wait("the feature level rises", lambda: release.status()["feature_level"] == int(newest_level))
         release.run("kubectl exec mainstay-0 -- /mainstay cluster verify --data /var/lib/mainstay")
 
@@ -216,9 +215,9 @@ def upgrade_and_roll_back(release: Release, old: str) -> None:
 def backup(release: Release) -> None:
     install_chart(release)
     token, _ = blocks(README, "Test the installation")
-    enable, run_now = blocks(BACKUP, "Schedule backups")
-    browse, fetch, close = blocks(BACKUP, "List and fetch backups")
-    empty, create_ca, begin, restore, start = blocks(BACKUP, "Restore")
+    enable, run_now = blocks(OPERATIONS, "Schedule backups")
+    browse, fetch, close = blocks(OPERATIONS, "List and fetch backups")
+    empty, create_ca, begin, restore, start = blocks(OPERATIONS, "Restore")
 
     def restore_and_start() -> None:
         release.run(begin)
@@ -229,13 +228,13 @@ def backup(release: Release) -> None:
 
     with release.step("enable backups with --wait"):
         release.run(token + enable)
-        release.run(*blocks(BACKUP, "Save the settings"))
+        release.run(*blocks(OPERATIONS, "Save the settings"))
     with release.step("a restore beside the volumes of a running cluster is refused"):
         assert "needs empty volumes" in release.attempt(begin)
     with release.step("back up to a local file, and restore in place"):
         release.ledger.pause()
         former = release.status()["cluster_id"]
-        release.run(*blocks(BACKUP, "Save a backup to your machine"))
+        release.run(*blocks(OPERATIONS, "Save a backup to your machine"))
         release.run(empty)
         release.ledger.resume()
         restore_and_start()
@@ -259,7 +258,7 @@ def backup(release: Release) -> None:
 
 def recovery(release: Release) -> None:
     install_chart(release)
-    stop, compare, recover, keep, drop, start, renew = blocks(RECOVERY, "Recover in Kubernetes")
+    stop, compare, recover, keep, drop, start, renew = blocks(OPERATIONS, "Recover in Kubernetes")
     # These leave volumes behind, and a conflict for Helm 4.
     scale_to(release, 5, "kubectl")
     scale_to(release, 3, "kubectl")
@@ -305,7 +304,7 @@ def recovery(release: Release) -> None:
         assert "not the ID" in answer("yes")
         release.wait("the pod asks again", asks_for_id)
         (step,) = re.findall(r'recovered: .* step (\d) of "Recover in Kubernetes"', answer(former), re.S)
-        assert f"\n{step}. Keep the volumes of all other pods" in RECOVERY.read_text()
+        assert f"\n{step}. Keep the volumes of all other pods" in OPERATIONS.read_text()
         volumes = " ".join(claim["spec"]["volumeName"] for claim in release.get("pvc data-mainstay-{0,1,3,4}")["items"])
         release.run(keep + drop + start)
         wait_for_members(release, 3)
@@ -324,7 +323,7 @@ def memory(release: Release) -> None:
     limit, payload, window = 512 << 20, bytes({3: 4096, 4: 200}[release.helm]), 500
     install_chart(release)
     with release.step("set a memory limit of 512 MiB"):
-        (set_limit,) = blocks(OPERATION, "Memory limit")
+        (set_limit,) = blocks(INSTALLATION, "Memory limit")
         release.run(replaced(set_limit, "4Gi", "512Mi") + "kubectl rollout status statefulset/mainstay")
     started = pods(release)
 

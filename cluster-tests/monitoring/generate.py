@@ -1,6 +1,11 @@
-"""Writes the rule files, their table and the dashboards: `cd cluster-tests && .venv/bin/python -m monitoring.generate`."""
+"""Writes the rule files, the dashboards and the first line of each runbook entry, from rules.py and dashboards.py.
+
+Run `cd cluster-tests && .venv/bin/python -m monitoring.generate`.
+If a new panel needs traffic that the tests lack, add it to load.py.
+"""
 
 import json
+import re
 from pathlib import Path
 
 import yaml
@@ -13,8 +18,7 @@ ROOT = Path(__file__).parents[2]
 RULE_FILE = ROOT / "deploy/prometheus-alerts.yml"
 CHART = ROOT / "helm/mainstay"
 DASHBOARD_DIRECTORY = CHART / "files/dashboards"
-PAGE = ROOT / "node/docs/operate/alerts.md"
-BEGIN, END = "<!-- alerts -->\n", "<!-- /alerts -->\n"
+RUNBOOK = ROOT / "node/docs/operate/runbook.md"
 
 
 class Dumper(yaml.SafeDumper):
@@ -23,23 +27,23 @@ class Dumper(yaml.SafeDumper):
 
 
 def files() -> dict[Path, str]:
-    header = "# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/alerts.md.\n"
+    header = "# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/runbook.md.\n"
     rules = header + yaml.dump(rule_file(), Dumper=Dumper, sort_keys=False, width=1000)
     dashboards = {
         DASHBOARD_DIRECTORY / f"{name}.json": json.dumps(build(), cls=JSONEncoder, indent=2, sort_keys=True) + "\n"
         for name, build in DASHBOARDS.items()
     }
     # A chart can read only files in its own directory.
-    return {RULE_FILE: rules, CHART / "files/alerts.yaml": rules, PAGE: page(), **dashboards}
+    return {RULE_FILE: rules, CHART / "files/alerts.yaml": rules, RUNBOOK: runbook(), **dashboards}
 
 
-def page() -> str:
-    table = "| alert | severity | for | meaning |\n| --- | --- | --- | --- |\n"
+def runbook() -> str:
+    text = RUNBOOK.read_text()
     for alert in ALERTS:
-        link = f"[`{alert.name}`](runbook.md#{alert.name.lower()})"
-        table += f"| {link} | {alert.severity} | {alert.duration or '0m'} | {alert.summary} |\n"
-    before, rest = PAGE.read_text().split(BEGIN)
-    return before + BEGIN + table + END + rest.split(END)[1]
+        heading = f"### {alert.name}\n\n"
+        terms = f"{alert.severity}, {alert.duration}" if alert.duration else alert.severity
+        text = re.sub(rf"{heading}(\*[^*\n]+\*\n\n)?", f"{heading}*{alert.summary} ({terms}).*\n\n", text)
+    return text
 
 
 if __name__ == "__main__":

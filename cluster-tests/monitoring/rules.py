@@ -7,7 +7,7 @@ from .promql import scoped
 
 # templates/prometheusrule.yaml of the chart replaces these two.
 SCOPE = 'job=~"mainstay.*"'
-MANUAL = "node/docs/"
+RUNBOOK_DIRECTORY = "node/docs/operate/"
 
 # The labels that identify a cluster. Two releases of the chart in one namespace differ only in `service`.
 CLUSTER = "job, namespace, service"
@@ -36,7 +36,7 @@ class Alert:
             "annotations": {
                 "summary": self.summary,
                 "description": self.description,
-                "runbook_url": f"{MANUAL}runbook.md#{self.name.lower()}",
+                "runbook_url": f"{RUNBOOK_DIRECTORY}runbook.md#{self.name.lower()}",
             },
         }
 

@@ -104,7 +104,7 @@ def test_every_selector_of_the_rules_matches_real_series(prometheus):
 
 @pytest.mark.parametrize("page", ["runbook.md", "monitoring.md"])
 def test_the_metrics_of_the_manual_exist(prometheus, page):
-    named = set(re.findall(r"`((?:mainstay|process)_\w+)", (ROOT / "node/docs" / page).read_text()))
+    named = set(re.findall(r"`((?:mainstay|process)_\w+)", (ROOT / "node/docs/operate" / page).read_text()))
     exported = {name.removesuffix("_bucket") for name in prometheus.get("label/__name__/values")}
     assert named and named - exported == set()
 

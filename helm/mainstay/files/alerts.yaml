@@ -1,4 +1,4 @@
-# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/alerts.md.
+# Generated from cluster-tests/monitoring/rules.py. See node/docs/operate/runbook.md.
 groups:
 - name: mainstay-availability
   rules:
