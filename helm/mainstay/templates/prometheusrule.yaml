@@ -17,7 +17,7 @@
 {{- $_ := set $rule "expr" (replace "job=~\"mainstay.*\"" $scope $rule.expr) }}
 {{- $_ := set $rule "labels" (include "mainstay.merged" (list $rule.labels $values.alertLabels) | fromYaml) }}
 {{- with $values.runbookBaseUrl }}
-{{- $_ := set $rule.annotations "runbook_url" (printf "%s/%s" (trimSuffix "/" .) (trimPrefix "node/docs/" $rule.annotations.runbook_url)) }}
+{{- $_ := set $rule.annotations "runbook_url" (printf "%s/%s" (trimSuffix "/" .) (trimPrefix "node/docs/operate/" $rule.annotations.runbook_url)) }}
 {{- end }}
 {{- if not (has $rule.alert $disabled) }}{{ $rules = append $rules $rule }}{{ end }}
 {{- end }}
