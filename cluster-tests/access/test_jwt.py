@@ -723,7 +723,7 @@ def test_the_issuer_names_the_audience_claim(broker, serve_jwks):
     broker.cli("issuer", "set", "login", "--jwks-url", server.url, *FLAGS)
     assert client.wait_closed() and code(broker, access) == BAD_CREDENTIAL
     error = error_of(broker, secret(SECRET), trust={"audience": "", "audienceClaim": "client_id"})
-    assert "spec.jwt.audience_claim: it needs audience" in error
+    assert "spec.jwt.audience_claim: requires audience" in error
 
 
 def test_any_dot_of_a_path_may_end_the_name_of_a_claim(broker):

@@ -149,7 +149,7 @@ def of_another_curve(path):
 # Name, beginning of the file's name (of a folder its first file), what is done, a part of the message, and whether
 # the message has a line and column.
 BREAKS = [
-    ("bad-id", "registries.json", replace('"id": "are', '"id": "ARE'), "is not 20 characters of a-z and 0-9", True),
+    ("bad-id", "registries.json", replace('"id": "are', '"id": "ARE'), "expected an ID of 20 characters from a-z and 0-9", True),
     ("bad-time", "registries.json", replace('"2023-', '"Jan 2023-'), "must be a time in RFC 3339", True),
     ("bad-name", "brokers.json", replace('"broker-0"', '"broker 0"'), 'the name "broker 0" must have', True),
     ("bad-label", "registries.json", replace('"made":', '"Made":'), 'the label "Made"', True),
@@ -166,12 +166,12 @@ BREAKS = [
     ("wrong-file-name", "brokers.json", rename("broker.json"), "no file of an export has this name", False),
     ("unknown-registry", "aliases-", rename("aliases-are00000000000000000.json"), "there is no registry are000000", False),
     ("alias-of-another", "devices-", replace('"$devices/are', '"$devices/ard'), "it must stand for $devices/", True),
-    ("alias-prefix", "devices-", replace('"fleet/0/0/"', '"fleet/"'), "begin alike", True),
+    ("alias-prefix", "devices-", replace('"fleet/0/0/"', '"fleet/"'), "overlap", True),
     ("alias-reserved", "devices-", replace('"fleet/0/0/"', '"$me/"'), "must not be empty or begin with $", True),
     ("alias-differs", "aliases-", replace('/events/"', '/commands/"'), "here and for", True),
     ("unknown-device", "device-certs-", rename("are00000000000000000.json"), "there is no device are000000", False),
     ("bad-pem", "device-certs-", replace("MII", "!!!"), "malformed PEM", True),
-    ("no-certificate", "device-certs-", replace("-----BEGIN", "BEGIN"), "the end of a block CERTIFICATE that has no beginning", True),
+    ("no-certificate", "device-certs-", replace("-----BEGIN", "BEGIN"), "the block CERTIFICATE has no BEGIN line", True),
     ("certificate-twice", "device-certs-", copy_to_next, "already, at", True),
     ("registry-twice", "registries.json", twice, "already", True),
     ("device-twice", "devices-", twice, "already", True),

@@ -92,7 +92,7 @@ SMALL = '[node]\nname = "n0"\ndata = "data"\n[listeners.mqtt]\naddresses = ["127
     [
         ({"MAINSTAY_LOG_LEVEL": "inof"}, [], 'log.level: must be error, warn, info, debug, trace or off'),
         ({}, ["--set", "log.level=verbose,rustls"], 'found "verbose" in "verbose,rustls"'),
-        ({"MAINSTAY_NODE_NAM": "n1"}, [], "is MAINSTAY_NODE_NAME meant?"),
+        ({"MAINSTAY_NODE_NAM": "n1"}, [], "did you mean MAINSTAY_NODE_NAME?"),
         ({}, ["--set", "admin.addresses=0.0.0.0:1883"], "127.0.0.1:1883, which listeners.mqtt.addresses has"),
     ],
 )
@@ -117,7 +117,7 @@ def test_files_that_are_missing_or_do_not_belong_together_are_told_apart(mainsta
     names = ["config", "certs", "--out", certs, "--names"]
     for _ in range(2):
         status, text = mainstay(*names, "n0, n1,,https://n0")
-        assert status == 0 and text.count('warning: "https://n0" is left out') == 2, text
+        assert status == 0 and text.count('warning: "https://n0" is ignored') == 2, text
     status, text = mainstay(*names, "n0,n3")
     assert status == 1 and f"{certs}/server/tls.crt lacks n3: delete tls.crt" in text and f"{certs}/peer/tls.crt lacks n3" in text, text
 

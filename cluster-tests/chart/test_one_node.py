@@ -224,13 +224,13 @@ def test_the_service_manager_is_told_and_a_start_waits_for_the_former_process(pa
     install(server, packages, "deb")
     prepare_tls(server)
     former = server.node = server.start()
-    assert "serves clients" in server.told("READY=1")
+    assert "serving clients" in server.told("READY=1")
     former.send_signal(signal.SIGHUP)
     assert "MONOTONIC_USEC=" in server.told("RELOADING=1")
     server.told("READY=1")
 
     server.node = server.start()
-    server.told(f"STATUS=waits until process {former.pid} leaves the data directory")
+    server.told(f"STATUS=waiting for process {former.pid} to release the data directory")
     former.send_signal(signal.SIGTERM)
     server.told("STOPPING=1")
     assert former.wait(60) == 0
@@ -325,7 +325,7 @@ def test_cargo_installs_the_commit_and_the_crates(tmp_path):
         ([], 2, "Usage: deploy/package"),
         (["rpm"], 2, "unknown argument 'rpm'"),
         (["deb", "--binary"], 2, "--binary needs a value"),
-        (["deb", "--binary", "/nowhere"], 1, "/nowhere is no file"),
+        (["deb", "--binary", "/nowhere"], 1, "/nowhere is not a file"),
         (["deb", "--binary", "/bin/true"], 1, "/bin/true is not mainstay"),
     ],
 )
@@ -354,7 +354,7 @@ def test_package_keeps_a_folder_that_it_did_not_make(crates, manifest):
     if manifest:
         (folder / "Cargo.toml").write_text(manifest)
     refused = package()
-    assert refused.returncode == 1 and f"{folder} is there, and not made by deploy/package" in refused.stderr
+    assert refused.returncode == 1 and f"{folder} exists and was not created by deploy/package" in refused.stderr
     assert (folder / "mine.txt").read_text() == "mine"
 
 

@@ -155,7 +155,7 @@ def test_only_an_image_takes_a_dynamic_binary(tmp_path: Path) -> None:
     assert run("unshare", "--map-root-user", f"--root={rootfs}", "/mainstay") == "mainstay 0.2.0\n"
     assert (rootfs / NOTICES).read_text() == "its own"
     refused = subprocess.run([PACKAGE, "image", "deb", *options], capture_output=True, text=True)
-    assert refused.returncode == 1 and "needs libraries of this machine" in refused.stderr
+    assert refused.returncode == 1 and "is dynamically linked" in refused.stderr
 
 
 def test_a_second_build_gives_the_same_checksums(unpacked: Path, release: Path, tmp_path: Path) -> None:
@@ -225,7 +225,7 @@ def test_a_bad_image_name_is_refused(name: str) -> None:
     assert refused.returncode == 2 and f"--image is '{name}'; expected HOST/NAME[:TAG]" in refused.stderr
 
 
-@pytest.mark.parametrize("kind, message", [("rootfs", "rootfs exists"), ("checksums", "has no packages")])
+@pytest.mark.parametrize("kind, message", [("rootfs", "rootfs exists"), ("checksums", "contains no packages")])
 def test_an_unfit_output_directory_is_refused(unpacked: Path, tmp_path: Path, kind: str, message: str) -> None:
     (tmp_path / "rootfs").mkdir()
     command = [PACKAGE, kind, "--binary", unpacked / "mainstay", "--out", tmp_path]

@@ -346,11 +346,11 @@ def upgrade(cluster, installed: dict, values: dict, service: dict | None = None,
 
 
 UPGRADES = [
-    ({}, {"persistence": {"size": "20Gi"}}, "persistence.size is 20Gi, and was 10Gi at the install"),
-    ({}, {"persistence": {"storageClass": "fast"}}, 'persistence.storageClass is "fast", and was "" at the install'),
+    ({}, {"persistence": {"size": "20Gi"}}, "persistence.size is 20Gi, but the installed value is 10Gi"),
+    ({}, {"persistence": {"storageClass": "fast"}}, 'persistence.storageClass is "fast", but the installed value is ""'),
     ({}, {"persistence": {"labels": {"backup": "daily"}}}, "persistence.labels is"),
-    ({}, {"persistence": {"enabled": False}}, "persistence.enabled is false, and was not at the install"),
-    ({}, {"nameOverride": "main"}, "nameOverride is another one than at the install"),
+    ({}, {"persistence": {"enabled": False}}, "persistence.enabled is false, which differs from the installed value"),
+    ({}, {"nameOverride": "main"}, "nameOverride differs from the installed value"),
     ({"replicaCount": 5, "scaling": {"enabled": False}}, {"replicaCount": 3}, "lower it by one at a time"),
     ({"replicaCount": 2, "scaling": {"enabled": False}}, {"replicaCount": 1}, "upgrade with config.cluster.max_voters=1 first"),
     ({}, {"replicaCount": 1, "scaling": {"enabled": False}}, "scale in first"),
@@ -388,7 +388,7 @@ def test_an_earlier_release_is_upgraded_before_it_is_scaled(cluster):
 )
 def test_other_changes_pass(cluster, installed, values):
     said = upgrade(cluster, installed, values)
-    assert "at the install" not in said and "template" not in said, said
+    assert "the installed value" not in said and "template" not in said, said
 
 
 @pytest.mark.parametrize("owner, made", [(None, "true"), ("mainstay", "true"), ("", ""), ("other", "")])

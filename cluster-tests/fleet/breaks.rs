@@ -32,7 +32,7 @@ pub(crate) const KINDS: &[Break] = &[
         name: "bad-id",
         file: "registries.json",
         how: How::Replace("\"id\": \"are", "\"id\": \"ARE"),
-        message: "is not 20 characters of a-z and 0-9",
+        message: "expected an ID of 20 characters from a-z and 0-9",
     },
     Break {
         name: "bad-time",
@@ -122,7 +122,7 @@ pub(crate) const KINDS: &[Break] = &[
         name: "alias-prefix",
         file: "devices-",
         how: How::Replace("\"fleet/0/0/\"", "\"fleet/\""),
-        message: "begin alike",
+        message: "overlap",
     },
     Break {
         name: "alias-reserved",
@@ -152,7 +152,7 @@ pub(crate) const KINDS: &[Break] = &[
         name: "no-certificate",
         file: "device-certs-",
         how: How::Replace("-----BEGIN", "BEGIN"),
-        message: "the end of a block CERTIFICATE that has no beginning",
+        message: "the block CERTIFICATE has no BEGIN line",
     },
     Break {
         name: "certificate-twice",

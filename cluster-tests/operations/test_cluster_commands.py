@@ -154,7 +154,7 @@ def test_any_node_forwards_a_drain(healthy):
     [
         (["node", "drain"], 2, "a node is needed"),
         (["node", "drain", ""], 2, "a node is needed"),
-        (["node", "drain", "n9"], 1, 'no member has the name "n9"; there are n0'),
+        (["node", "drain", "n9"], 1, 'no member has the name "n9"; the members are n0'),
         (["node", "leave", "n9"], 1, 'reached n0 but names "n9"'),
         (["cluster", "can-restart", "n9"], 1, 'no member has the name or ID "n9"; there are n0'),
         (["cluster", "status", "--data", "d"], 2, "--data cannot be used with --endpoint"),

@@ -387,7 +387,7 @@ fn a_flipped_bit_is_reported_as_damage() {
                 continue;
             }
             let error = refused(&output);
-            let is_named = error.contains("damaged") && !error.contains("read snapshot");
+            let is_named = error.contains("damaged") && !error.contains("read the snapshot");
             assert!(is_named, "byte {at}: {error}");
         }
     });

@@ -96,7 +96,7 @@ async fn remove_dead(cluster: &mut ServedCluster, node: usize, through: usize) -
         match command(&["cluster", "remove", &name], &cluster.data(through)).await {
             Ok(text) => return text,
             Err(text) => assert!(
-                text.contains("has answered in the last seconds") && start.elapsed() < SOON,
+                text.contains("responded in the last few seconds") && start.elapsed() < SOON,
                 "{text}"
             ),
         }

@@ -365,7 +365,7 @@ fn a_full_disk_holds_up_queues_and_does_not_end_the_node() {
         // What the client takes now cannot be removed from the disk.
         let filled = disks[0].fill(0);
         let mut missing = (0..20_000).collect();
-        let waits = || cluster.logs().contains("queued messages wait for room");
+        let waits = || cluster.logs().contains("queued messages stay in memory");
         take_queue(&cluster, &mut missing, waits).await;
         assert!(cluster.is_running(0), "{}", cluster.logs());
         drop(filled);

@@ -7,7 +7,7 @@
 {{- $fullname = regexReplaceAll "-+$" $fullname "" -}}
 {{- end -}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $fullname) -}}
-{{- fail (printf "%q cannot be the name of a Service, which has lower-case letters, digits and \"-\" only, and begins with a letter: set fullnameOverride" $fullname) -}}
+{{- fail (printf "%q is not a valid Service name, which must begin with a letter and contain only lower-case letters, digits and \"-\": set fullnameOverride" $fullname) -}}
 {{- end -}}
 {{- $fullname -}}
 {{- end }}
@@ -58,7 +58,7 @@ with it.
 {{- $drain := include "mainstay.drainSeconds" . | int -}}
 {{- $given := int .Values.terminationGracePeriodSeconds -}}
 {{- if and $given (lt $given $drain) (ne $given 30) -}}
-{{- fail (printf "terminationGracePeriodSeconds is %d, but a node takes up to %d s to drain (config.drain): leave it out, and it is computed" $given $drain) -}}
+{{- fail (printf "terminationGracePeriodSeconds is %d, but a node takes up to %d s to drain (config.drain): omit it to use the computed value" $given $drain) -}}
 {{- end -}}
 {{- default (include "mainstay.leaveSeconds" .) $given -}}
 {{- end }}
@@ -127,7 +127,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- range $values := list "commonLabels" "podLabels" -}}
 {{- range $key, $value := index $.Values $values -}}
 {{- if and (hasKey $selector $key) (ne $value (get $selector $key)) -}}
-{{- fail (printf "%s must leave out %s, by which the StatefulSet finds its pods (%q); nameOverride changes the name" $values $key (get $selector $key)) -}}
+{{- fail (printf "%s must not set %s, which is a selector label of the StatefulSet (%q); nameOverride changes the name" $values $key (get $selector $key)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -164,7 +164,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "mainstay.ipFamilies" -}}
 {{- if and (gt (len (default list .Values.ipFamilies)) 1) (not (hasSuffix "DualStack" (default "" .Values.ipFamilyPolicy))) -}}
-{{- fail "ipFamilyPolicy must be PreferDualStack or RequireDualStack where ipFamilies names two" -}}
+{{- fail "ipFamilyPolicy must be PreferDualStack or RequireDualStack when ipFamilies has two entries" -}}
 {{- end -}}
 {{- with .Values.ipFamilyPolicy -}}
 ipFamilyPolicy: {{ . }}
@@ -386,7 +386,7 @@ ports:
   {{- $place := printf "%s %d" $kind $number }}
   {{- if and $number (or $outside (eq $kind "port")) }}
   {{- if hasKey $taken $place }}
-  {{- fail (printf "%s of one Service for %s and %s: give them different ones" $place (get $taken $place) $one.name) }}
+  {{- fail (printf "duplicate %s in one Service, for %s and %s: use different ports" $place (get $taken $place) $one.name) }}
   {{- end }}
   {{- $_ := set $taken $place $one.name }}
   {{- end }}
@@ -441,7 +441,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- $advice := "Kubernetes does not change it in an existing StatefulSet. Set it back, or recreate the StatefulSet as described in node/docs/install/kubernetes.md#expand-volumes" -}}
 {{- $selector := include "mainstay.selectorLabels" $ | fromYaml -}}
 {{- if ne (toJson $selector) (dig "spec" "selector" "matchLabels" dict . | toJson) -}}
-{{- fail (printf "nameOverride is another one than at the install (the pods have the labels %s): set it back" (dig "spec" "selector" "matchLabels" dict . | toJson)) -}}
+{{- fail (printf "nameOverride differs from the installed value (the pods have the labels %s): restore the previous value" (dig "spec" "selector" "matchLabels" dict . | toJson)) -}}
 {{- end -}}
 {{- $had := dig "spec" "replicas" 1 . | int -}}
 {{- $wanted := int $.Values.replicaCount -}}
@@ -461,7 +461,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- if and (not $canLeave) (eq $wanted 1) -}}
 {{- $config := lookup "v1" "ConfigMap" $.Release.Namespace (default (include "mainstay.fullname" $) $.Values.existingConfigMap) -}}
 {{- if not (regexMatch "max_voters *= *1" (dig "data" "mainstay.toml" "" $config)) -}}
-{{- fail "replicaCount is 1, and the second pod runs without scaling.enabled, so it would keep its vote and cost the quorum: upgrade with config.cluster.max_voters=1 first" -}}
+{{- fail "replicaCount is 1, and the second pod runs without scaling.enabled, so it would remain a voter and the cluster would lose its quorum: upgrade with config.cluster.max_voters=1 first" -}}
 {{- end -}}
 {{- end -}}
 {{- /* Helm changes the Role and its binding before the surplus pods ask whether they must leave. */ -}}
@@ -474,20 +474,20 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- $claims := dig "spec" "volumeClaimTemplates" list . -}}
 {{- if ne (empty $claims) (not $.Values.persistence.enabled) -}}
-{{- fail (printf "persistence.enabled is %t, and was not at the install: %s" $.Values.persistence.enabled $advice) -}}
+{{- fail (printf "persistence.enabled is %t, which differs from the installed value: %s" $.Values.persistence.enabled $advice) -}}
 {{- end -}}
 {{- if $claims -}}
 {{- $old := first $claims -}}
 {{- $new := include "mainstay.claim" $ | fromYaml -}}
 {{- $had := dig "spec" "resources" "requests" "storage" "" $old -}}
 {{- if ne (include "mainstay.bytes" $had) (include "mainstay.bytes" $.Values.persistence.size) -}}
-{{- fail (printf "persistence.size is %s, and was %s at the install: %s" $.Values.persistence.size $had $advice) -}}
+{{- fail (printf "persistence.size is %s, but the installed value is %s: %s" $.Values.persistence.size $had $advice) -}}
 {{- end -}}
 {{- range $value, $path := dict "storageClass" (list "spec" "storageClassName") "accessModes" (list "spec" "accessModes") "labels" (list "metadata" "labels") "annotations" (list "metadata" "annotations") -}}
 {{- $is := dig (first $path) (last $path) "" $new | default "" | toJson -}}
 {{- $was := dig (first $path) (last $path) "" $old | default "" | toJson -}}
 {{- if ne $is $was -}}
-{{- fail (printf "persistence.%s is %s, and was %s at the install: %s" $value $is $was $advice) -}}
+{{- fail (printf "persistence.%s is %s, but the installed value is %s: %s" $value $is $was $advice) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

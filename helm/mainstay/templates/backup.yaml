@@ -5,7 +5,7 @@
 {{- $files := dict "root" $ "claim" $claim "mountPath" "/backups" "readOnly" true "resources" (include "mainstay.commandResources" $ | fromYaml) }}
 {{- if .enabled }}
 {{- if not $.Values.api.enabled }}
-{{- fail "backup.enabled needs the API, by which backups are made: set api.enabled to true" }}
+{{- fail "backup.enabled needs the API: set api.enabled to true" }}
 {{- end }}
 {{- if $.Values.tls.server.path }}
 {{- fail "backup.enabled needs the certificate of the API in a Secret: set tls.server.existingSecret in place of tls.server.path" }}

@@ -23,7 +23,7 @@ spec:
 {{- if .Values.tls.peer.certManager }}
 {{- with lookup "v1" "Secret" .Release.Namespace (include "mainstay.peerSecret" .) }}
 {{- if not (dig "metadata" "annotations" "cert-manager.io/certificate-name" "" .) }}
-{{- fail (printf "tls.peer.certManager would replace the Secret %s, which cert-manager did not make, and the pods would refuse each other: set tls.peer.existingSecret to another name, and replace the CA as described in node/docs/operate/tls-and-rotation.md#rotate-the-peer-ca" .metadata.name) }}
+{{- fail (printf "tls.peer.certManager would replace the Secret %s, which cert-manager did not create, and the pods would refuse each other: set tls.peer.existingSecret to another name, and replace the CA as described in node/docs/operate/tls-and-rotation.md#rotate-the-peer-ca" .metadata.name) }}
 {{- end }}
 {{- end }}
 ---

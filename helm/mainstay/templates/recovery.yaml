@@ -1,7 +1,7 @@
 {{- include "mainstay.laterValues" . -}}
 {{- if .Values.recovery.enabled }}
 {{- if not .Values.persistence.enabled }}
-{{- fail "recovery.enabled needs the volumes of the nodes, and persistence.enabled is false: no data are left" }}
+{{- fail "recovery.enabled needs the volumes of the nodes, but persistence.enabled is false: there is no data to recover" }}
 {{- end }}
 {{- $fullname := include "mainstay.fullname" . }}
 {{- /* The pods of the nodes, with another command: so they have the same certificates, user and machines. */}}

@@ -37,7 +37,7 @@ spec:
 {{- $names := list }}
 {{- range .Values.extraServices }}
 {{- if has .name $names }}
-{{- fail (printf "extraServices: two have the name %s" .name) }}
+{{- fail (printf "extraServices: duplicate name %s" .name) }}
 {{- end }}
 {{- $names = append $names .name }}
 {{- $service := mergeOverwrite (deepCopy (pick $.Values.service "type" "ports" "externalTrafficPolicy")) . }}

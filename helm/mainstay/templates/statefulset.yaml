@@ -190,10 +190,10 @@ spec:
           {{- range $probe, $path := dict "startup" "/startupz" "readiness" "/readyz" "liveness" "/livez" }}
           {{- $values := index $.Values.probes $probe }}
           {{- if and (ne $probe "readiness") (ne (int (default 1 $values.successThreshold)) 1) }}
-          {{- fail (printf "probes.%s.successThreshold must be 1: only the readiness probe can have another one" $probe) }}
+          {{- fail (printf "probes.%s.successThreshold must be 1: only the readiness probe allows another value" $probe) }}
           {{- end }}
           {{- if and (eq $probe "readiness") $values.terminationGracePeriodSeconds }}
-          {{- fail "probes.readiness.terminationGracePeriodSeconds must be left out: a pod that is not ready is not ended" }}
+          {{- fail "probes.readiness.terminationGracePeriodSeconds must not be set: a failed readiness probe does not terminate the pod" }}
           {{- end }}
           {{ $probe }}Probe:
             httpGet:

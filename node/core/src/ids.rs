@@ -171,7 +171,7 @@ impl FolderId {
 
 /// A text that is no [`FolderId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the folder ID is not 1 to 50 characters of a-z, A-Z, 0-9, _ and -")]
+#[error("expected a folder ID of 1 to 50 characters from a-z, A-Z, 0-9, _ and -")]
 pub struct BadFolderId;
 
 impl FromStr for FolderId {
@@ -258,7 +258,7 @@ impl ResourceId {
 
 /// A text that is no [`ResourceId`]. The text is not in it: beside an ID stands a password, and people swap them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the ID is not 20 characters of a-z and 0-9")]
+#[error("expected an ID of 20 characters from a-z and 0-9")]
 pub struct BadResourceId;
 
 impl FromStr for ResourceId {

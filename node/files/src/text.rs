@@ -66,7 +66,7 @@ pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
         },
         None if message.starts_with("missing field ") => message.to_owned(),
         // A quoted part may be the file's.
-        None if message.contains(['`', '"', '\'']) => "not what is expected here".to_owned(),
+        None if message.contains(['`', '"', '\'']) => "invalid value".to_owned(),
         None => message.to_owned(),
     };
     match error.span() {

@@ -76,7 +76,7 @@ impl KeyType {
 /// What can go wrong when certificates are made.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("making certificate {name}")]
+    #[error("cannot generate certificate {name}")]
     Make {
         name: String,
         #[source]
@@ -98,7 +98,7 @@ pub enum Error {
     },
     /// A certificate was made for other names.
     #[error(
-        "{} lacks {}: delete tls.crt and tls.key in {} and run the same command again; the new certificate will be of the same CA",
+        "{} lacks {}: delete tls.crt and tls.key in {} and run the same command again; the same CA will sign the new certificate",
         folder.join("tls.crt").display(),
         names.join(", "),
         folder.display()
@@ -121,12 +121,12 @@ pub enum Error {
     OtherKeyType { folder: PathBuf, wanted: KeyType },
     /// A name that no certificate can have.
     #[error(
-        "{name:?} has letters that no certificate can have: give the name in its form with xn--"
+        "{name:?} contains characters that a certificate cannot hold; use the name's Punycode form (xn--)"
     )]
     Name { name: String },
     /// A new certificate would need a new CA.
     #[error(
-        "the key of the CA is missing: put ca.key beside {}, or delete ca.crt for a new CA, which all others have to trust anew",
+        "the CA key is missing: put ca.key beside {}, or delete ca.crt to create a new CA, which all nodes and clients must then trust",
         folder.join("ca.crt").display()
     )]
     NoCaKey { folder: PathBuf },

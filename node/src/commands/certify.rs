@@ -60,7 +60,7 @@ pub fn certify_with(
     });
     let unusable = unusable.iter().map(|name| {
         format!(
-            "{name:?} is left out: expected a host name or an IP address, without scheme and port"
+            "{name:?} is ignored: expected a host name or an IP address, without scheme and port"
         )
     });
     let mut warnings: Vec<_> = unusable.collect();
@@ -120,12 +120,12 @@ pub fn certify_with(
     let (blank, missing): (Vec<_>, Vec<_>) = missing.partition(has_blanks);
     if !blank.is_empty() {
         let advice = if exists("ca.key") {
-            ": delete tls.crt and tls.key there for a new one"
+            ": delete tls.crt and tls.key there to generate a new one"
         } else {
             ""
         };
         warnings.push(format!(
-            "{} has {} with blanks, so that no client can connect to it{advice}",
+            "{} has {} with surrounding whitespace, so no client can connect to that name{advice}",
             path.display(),
             blank.join(", ")
         ));
@@ -195,7 +195,7 @@ mod tests {
         assert!(!no_key.contains("delete"), "{no_key}");
         fs::remove_file(folder.join("tls.crt")).unwrap();
         let no_key = certify(&["n0"]).unwrap_err();
-        assert!(no_key.contains("the key of the CA is missing"), "{no_key}");
+        assert!(no_key.contains("the CA key is missing"), "{no_key}");
         assert_eq!(read()[0], before[0]);
         fs::write(folder.join("ca.key"), before[1].as_ref().unwrap()).unwrap();
         assert_eq!(certify(&["n0", "n3"]), Ok(true));
@@ -265,7 +265,10 @@ mod tests {
         let [warning] = &certified.warnings[..] else {
             panic!("{certified:?}")
         };
-        assert!(warning.contains("has n1 with blanks"), "{warning}");
+        assert!(
+            warning.contains("has n1 with surrounding whitespace"),
+            "{warning}"
+        );
         assert!(warning.contains("delete"), "{warning}");
 
         fs::remove_file(folder.path().join("ca.key")).unwrap();
@@ -273,7 +276,7 @@ mod tests {
         let [unusable, blank] = &certified.warnings[..] else {
             panic!("{certified:?}")
         };
-        assert!(unusable.starts_with("\"насос\" is left out"), "{unusable}");
+        assert!(unusable.starts_with("\"насос\" is ignored"), "{unusable}");
         assert!(!blank.contains("delete"), "{blank}");
     }
 
@@ -281,7 +284,11 @@ mod tests {
     fn a_name_that_no_certificate_can_have_is_refused_before_anything_is_written() {
         let folder = tempfile::TempDir::new().unwrap();
         let refused = certify(folder.path(), &["насос".to_owned()]).unwrap_err();
-        assert!(refused.to_string().starts_with("\"насос\" has letters"));
+        assert!(
+            refused
+                .to_string()
+                .starts_with("\"насос\" contains characters")
+        );
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

@@ -259,8 +259,11 @@ impl ApiContext {
                     return to_proto::operation(&operation);
                 }
                 Outcome::Unchanged => {
-                    let expired =
-                        || Status::unavailable("the operation of this key is gone; try again");
+                    let expired = || {
+                        Status::unavailable(
+                            "the operation for this idempotency key has expired; try again",
+                        )
+                    };
                     let done = self.done_before(request, &state, id, compare).await?;
                     return done.ok_or_else(expired);
                 }
@@ -277,7 +280,7 @@ impl ApiContext {
             }
         }
         Err(Status::aborted(
-            "others change the resource at the same time; try again",
+            "the resource is being modified concurrently; try again",
         ))
     }
 

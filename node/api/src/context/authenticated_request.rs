@@ -183,7 +183,7 @@ impl AuthenticatedRequest {
             .is_some_and(Precondition::names_etag);
         if names_etag && !self.method.is_resource_update() {
             return Err(Status::invalid_argument(format!(
-                "{}: only updates of a registry, device or broker can have it",
+                "{}: supported only for updates of a registry, device or broker",
                 etag::IF_MATCH
             )));
         }
@@ -207,7 +207,7 @@ impl AuthenticatedRequest {
         let asked = self.method.description();
         if *kept.description != *asked {
             return Err(Status::invalid_argument(format!(
-                "idempotency-key: it was used for {:?} before, and this is {asked:?}",
+                "idempotency-key: already used for {:?}, but this request is {asked:?}",
                 kept.description
             )));
         }

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Said of an ID or certificate that a resource in another folder has. It names neither.
-pub(crate) const FOREIGN: &str = "it belongs to another resource of this cluster, in a folder that the token does not reach; the administrator can find out whose it is";
+pub(crate) const FOREIGN: &str = "it belongs to another resource of this cluster, in a folder that the token cannot access; an administrator can look up the owner";
 
 pub(crate) fn status(
     conflict: Conflict,
@@ -42,9 +42,9 @@ pub(crate) fn status(
         Conflict::NoParent => Status::not_found("registry_id: the registry does not exist"),
         Conflict::NotFound => Status::not_found(not_found(edit)),
         Conflict::Deleting => Status::failed_precondition(deleting(edit)),
-        Conflict::Stale => Status::aborted("the resource has changed meanwhile; try again"),
+        Conflict::Stale => Status::aborted("the resource was modified concurrently; try again"),
         Conflict::BadAlias => Status::invalid_argument(
-            "topic_aliases: an alias stands for $devices/<own ID> or a topic below it, and does not begin with $",
+            "topic_aliases: an alias must map to $devices/<own ID> or a topic below it, and must not begin with $",
         ),
         Conflict::AliasTaken { by } => Status::already_exists(alias_taken(edit, state, by)),
         Conflict::CertificateTaken { by } => {
@@ -83,7 +83,7 @@ fn of_integration(conflict: Conflict, edit: &IntegrationEdit) -> Status {
             };
             match conflict {
                 Conflict::TooMany => Status::failed_precondition(format!(
-                    "{kind}_id: {kind} {id} has as many as it can: at most {SPACE_INTEGRATIONS} integrations"
+                    "{kind}_id: {kind} {id} has reached its limit: at most {SPACE_INTEGRATIONS} integrations"
                 )),
                 Conflict::NoParent => {
                     Status::not_found(format!("{kind}_id: the {kind} does not exist"))
@@ -185,7 +185,7 @@ fn too_many(edit: &Edit) -> String {
         _ => ("certificate_data", MAX_CERTIFICATES, "certificates"),
     };
     format!(
-        "{field}: {} has as many as it can: at most {max} {what}",
+        "{field}: {} has reached its limit: at most {max} {what}",
         target(edit)
     )
 }
@@ -218,14 +218,14 @@ fn alias_taken(edit: &Edit, state: &Replica, by: ResourceId) -> String {
             // Writing to a string cannot fail.
             let _ = write!(
                 text,
-                "{} and {} of device {by} begin alike; ",
+                "{} and {} of device {by} overlap; ",
                 quoted(&alias.alias),
                 quoted(&other.alias)
             );
             break;
         }
     }
-    text.push_str("no alias of a registry is a prefix of another");
+    text.push_str("no alias in a registry may be a prefix of another");
     text
 }
 

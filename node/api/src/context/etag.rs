@@ -32,7 +32,7 @@ pub(crate) fn answer<T>(message: T, resource: &Resource) -> Result<Response<T>, 
     let mut response = Response::new(message);
     let etag: AsciiMetadataValue = of(resource)?
         .parse()
-        .map_err(|_| Status::internal("an etag that is no header"))?;
+        .map_err(|_| Status::internal("the etag is not a valid header value"))?;
     response.metadata_mut().insert(ETAG, etag);
     Ok(response)
 }
@@ -54,7 +54,7 @@ impl Precondition {
                 let is_quoted = etag.len() > 1 && etag.starts_with('"') && etag.ends_with('"');
                 if !is_quoted && etag != "*" {
                     return Err(Status::invalid_argument(
-                        "if-match: expected the etag of the answer that showed the resource, with its quotes, or *",
+                        "if-match: expected the etag from the response that returned the resource, with its quotes, or *",
                     ));
                 }
                 etags.push(etag.to_owned());
@@ -75,7 +75,7 @@ impl Precondition {
             return Ok(());
         }
         Err(Status::aborted(format!(
-            "if-match: {} {} has changed since it was read; read it again, and change what it is now",
+            "if-match: {} {} has changed since it was read; read it again and retry",
             resource.parent.kind(),
             resource.id
         )))

@@ -104,7 +104,7 @@ impl PageRequest<'_> {
 
 /// A token that is none of this list.
 pub(crate) fn invalid_token() -> Status {
-    Status::invalid_argument("page_token: not a token of this list; begin with an empty one")
+    Status::invalid_argument("page_token: not valid for this list; start with an empty token")
 }
 
 /// An ID in a token.

@@ -54,5 +54,5 @@ pub(crate) fn by_id_alone<'a>(_: &Replica, _: &Operation) -> Result<Comparison<'
 pub(crate) fn response<T: Message + Default>(kept: &Operation) -> Result<T, Status> {
     let any = Any::decode(&kept.response[..]);
     any.and_then(|any| T::decode(&any.value[..]))
-        .map_err(|_| Status::internal("a kept operation is malformed"))
+        .map_err(|_| Status::internal("a stored operation is malformed"))
 }

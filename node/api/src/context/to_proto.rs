@@ -67,7 +67,7 @@ pub(crate) fn encoded(any: &Any) -> Bytes {
 /// An operation; it is done.
 pub(crate) fn operation(kept: &Operation) -> Result<operation::Operation, Status> {
     let any = |bytes: &Bytes| {
-        Any::decode(&bytes[..]).map_err(|_| Status::internal("a kept operation is malformed"))
+        Any::decode(&bytes[..]).map_err(|_| Status::internal("a stored operation is malformed"))
     };
     Ok(operation::Operation {
         id: kept.id.to_string(),
@@ -169,7 +169,7 @@ impl Log {
             .and_then(|level| u8::try_from(level as i32).ok());
         let min_level = level.ok_or_else(|| {
             Status::invalid_argument(format!(
-                "log_options.min_level: {} is none of the levels 0 to 6",
+                "log_options.min_level: expected a level from 0 to 6, found {}",
                 self.min_level
             ))
         })?;

@@ -87,7 +87,7 @@ impl TokenIdentity {
         }
         let state = cluster.read().await?;
         Self::of(state.tokens(), uses, &hash, cluster.now())
-            .ok_or_else(|| Status::unauthenticated("the token is unknown, ended or expired"))
+            .ok_or_else(|| Status::unauthenticated("the token is unknown, revoked or expired"))
     }
 
     fn of(

@@ -34,7 +34,7 @@ pub(crate) enum JwtError {
     Expired,
     #[error("exp is not within {LONGEST} s after iat")]
     Long,
-    #[error("the signature is not of the service account's key")]
+    #[error("the signature does not match the service account's key")]
     Signature,
 }
 

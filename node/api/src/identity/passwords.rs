@@ -19,8 +19,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 /// A password that breaks the rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a password has at least {LENGTH} characters of at least three of: lower case, upper case, digits, special; \
-     this one has {length} characters of {classes}"
+    "a password must have at least {LENGTH} characters from at least three classes (lower case, upper case, digits, \
+     special); this one has {length} characters of {classes}"
 )]
 pub struct WeakPassword {
     /// Its length in characters.
@@ -126,7 +126,7 @@ impl Hasher {
         let permit = Arc::clone(&self.permits).acquire_owned();
         let Ok(Ok(permit)) = tokio::time::timeout(HASH_TIMEOUT, permit).await else {
             return Err(Status::unavailable(
-                "too many passwords wait to be hashed; try again",
+                "too many passwords are waiting to be hashed; try again",
             ));
         };
         let done = tokio::task::spawn_blocking(move || {

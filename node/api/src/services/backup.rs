@@ -80,7 +80,7 @@ impl BackupService for Backups {
 pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
     let slot = SLOTS.try_acquire().map_err(|_| {
         Status::resource_exhausted(format!(
-            "{AT_ONCE} backups are being taken from this node; try again when one has ended"
+            "{AT_ONCE} backups are already in progress on this node; try again when one has finished"
         ))
     })?;
     let state = cluster.read().await?;
@@ -108,7 +108,7 @@ pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
         match end.await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(Err(Status::aborted(error.to_string()))),
-            Err(_) => Some(Err(Status::internal("the state was not read to its end"))),
+            Err(_) => Some(Err(Status::internal("the state was not read completely"))),
         }
     };
     let end = stream::once(end).filter_map(std::future::ready);
@@ -136,7 +136,7 @@ impl PartSender {
         self.runtime.block_on(sent).map_err(|failed| match failed {
             SendTimeoutError::Closed(_) => io::ErrorKind::BrokenPipe.into(),
             SendTimeoutError::Timeout(_) => io::Error::other(format!(
-                "nothing was taken for {} s",
+                "the client read no data for {} s",
                 PIECE_WITHIN.as_secs()
             )),
         })

@@ -92,7 +92,7 @@ impl IamTokenService for IamTokens {
         let caller = TokenIdentity::of_call(cluster, uses, is_local, metadata).await?;
         let hash = tokens::hash(&request.get_ref().iam_token);
         let state = cluster.read().await?;
-        let unknown = || Status::not_found("iam_token: the token is unknown, ended or expired");
+        let unknown = || Status::not_found("iam_token: the token is unknown, revoked or expired");
         let token = state
             .tokens()
             .find(&hash, cluster.now())
@@ -179,7 +179,7 @@ impl IamTokens {
         let state = cluster.read().await?;
         let unknown = || {
             Status::unauthenticated(
-                "yandex_passport_oauth_token: the token is unknown, ended or expired",
+                "yandex_passport_oauth_token: the token is unknown, revoked or expired",
             )
         };
         let token = state
@@ -189,7 +189,7 @@ impl IamTokens {
         // Else tokens could be made from tokens without end.
         if token.parent.is_some() {
             return Err(Status::unauthenticated(
-                "yandex_passport_oauth_token: this token was itself made by IamTokenService",
+                "yandex_passport_oauth_token: a token issued by IamTokenService cannot be exchanged for another",
             ));
         }
         let (id, ends) = (token.id, token.expires_at);
@@ -240,10 +240,10 @@ impl IamTokens {
                 expires_at: Some(to_proto::time(ends)),
             }),
             Outcome::Refused(Refusal::Conflict(Conflict::TooMany)) => Err(
-                Status::resource_exhausted("the cluster holds as many tokens as it can; end some"),
+                Status::resource_exhausted("token limit reached; revoke unused tokens"),
             ),
             Outcome::Refused(_) => Err(Status::unauthenticated(
-                "what the token comes from has ended",
+                "the credential that the token is based on was revoked or has expired",
             )),
         }
     }

@@ -63,7 +63,7 @@ impl OperationService for OperationHandler {
     ) -> Result<Response<Operation>, Status> {
         let found = self.find(&request, &request.get_ref().operation_id).await?;
         Err(Status::failed_precondition(format!(
-            "operation_id: operation {} is done; what is done cannot be cancelled",
+            "operation_id: operation {} is done and cannot be cancelled",
             found.id
         )))
     }

@@ -80,12 +80,12 @@ impl DataServices {
                 Status::failed_precondition(format!("{} {id} is deleted or disabled", kind.word()))
             }
             NotPublished::TooLong => Status::invalid_argument(format!(
-                "data: {} bytes are more than a message may have here",
+                "data: {} bytes exceed the payload limit",
                 data.len()
             )),
             NotPublished::OverQuota => {
                 Status::resource_exhausted(format!(
-                    "{id}: more messages or bytes a second than limits.device_… and limits.space_… allow here; try again"
+                    "{id}: message or byte rate limit exceeded (limits.device_… and limits.space_…); try again"
                 ))
             }
             NotPublished::DisksFull => Status::resource_exhausted(Refusal::DiskFull.to_string()),
@@ -93,10 +93,10 @@ impl DataServices {
                 Status::resource_exhausted(Refusal::RetainedFull.to_string())
             }
             NotPublished::Overloaded => Status::unavailable(
-                "overloaded: a queue that holds its publishers is full, or too many messages are under way; try again",
+                "overloaded: a full queue is blocking its publishers, or too many publishes are in progress; try again",
             ),
             NotPublished::Unavailable => Status::unavailable(
-                "the cluster has no quorum or this node does not serve now; try again",
+                "the cluster has no quorum or this node is not serving; try again",
             ),
         })
     }

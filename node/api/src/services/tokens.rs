@@ -158,7 +158,7 @@ async fn create_token(
         tokens::secret().map_err(internal)?
     } else if asked.secret.chars().count() < SECRET {
         return Err(Status::invalid_argument(format!(
-            "secret: at least {SECRET} characters"
+            "secret: expected at least {SECRET} characters"
         )));
     } else {
         asked.secret
@@ -199,7 +199,7 @@ async fn create_account(
     check_name(&asked.name)?;
     if asked.name.is_empty() {
         return Err(Status::invalid_argument(
-            "name: a service account has a name",
+            "name: required for a service account",
         ));
     }
     let key = tokio::task::spawn_blocking(tokens::make_key)
@@ -244,9 +244,9 @@ async fn change(cluster: &dyn ClusterState, edit: Edit, what: &str) -> Result<()
         Outcome::Refused(Refusal::Conflict(Conflict::NameTaken { by })) => Err(
             Status::already_exists(format!("name: it belongs to the {what} {by}")),
         ),
-        Outcome::Refused(Refusal::Conflict(Conflict::TooMany)) => Err(Status::resource_exhausted(
-            format!("the cluster can hold no further {what}"),
-        )),
+        Outcome::Refused(Refusal::Conflict(Conflict::TooMany)) => {
+            Err(Status::resource_exhausted(format!("{what} limit reached")))
+        }
         Outcome::Refused(refusal) => Err(Status::unavailable(refusal.to_string())),
     }
 }
@@ -321,7 +321,7 @@ fn account_info(account: &ServiceAccount) -> ServiceAccountInfo {
 fn check_name(name: &str) -> Result<(), Status> {
     if name.chars().count() > NAME || name.chars().any(char::is_control) {
         return Err(Status::invalid_argument(format!(
-            "name: at most {NAME} characters, none of them a control character"
+            "name: expected at most {NAME} characters, without control characters"
         )));
     }
     Ok(())

@@ -205,13 +205,10 @@ async fn parameters_come_in_both_spellings_and_repeated() {
         ("lmit=1", "lmit: unknown parameter"),
         ("limit=1&limit=2", "limit: given twice"),
         ("resource_id=b", "resource_id: given twice"),
-        (
-            "limit=x",
-            r#"limit: expected an integer of 32 bits (value "x")"#,
-        ),
+        ("limit=x", r#"limit: expected a 32-bit integer (value "x")"#),
         (
             "since=now",
-            r#"since: expected a time as in 2026-07-01T12:00:00Z (value "now")"#,
+            r#"since: expected a timestamp such as 2026-07-01T12:00:00Z (value "now")"#,
         ),
         ("since.seconds=1", "since.seconds: unknown parameter"),
         ("filter=%ff", "query: not UTF-8"),

@@ -152,7 +152,7 @@ async fn registries_and_brokers_have_etags_and_only_updates_take_them() {
             .delete(if_match(&read, s.node.ask(delete)))
             .await,
         Code::InvalidArgument,
-        &["if-match", "only updates"],
+        &["if-match", "only for updates"],
     );
 
     let create = CreateBrokerRequest {

@@ -220,7 +220,7 @@ async fn conflicts_and_what_cannot_work_are_told_apart_and_the_rest_goes_in() {
         (
             Item::Device(device("short", "x")),
             Outcome::Invalid,
-            &["id", "not 20 characters"],
+            &["id", "ID of 20 characters"],
         ),
         (
             certificate(&pem, REGISTRY),

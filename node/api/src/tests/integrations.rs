@@ -227,7 +227,10 @@ async fn an_update_changes_what_its_mask_names_or_else_what_it_sets() {
         ("brokerId", "broker_id cannot be changed"),
         ("name.first", "not a field"),
         ("delivery.batchCutoff.seconds", "not a field"),
-        ("target.kafka.nothing", "there are bootstrap_servers"),
+        (
+            "target.kafka.nothing",
+            "the fields at that level are bootstrap_servers",
+        ),
         ("name", "name: required"),
         ("mqttTopics", "would forward nothing"),
         ("target", "target.kind"),

@@ -235,7 +235,7 @@ async fn a_token_ends_with_what_it_came_from() {
     refused(
         iam.create(exchange(&child)).await,
         Code::Unauthenticated,
-        &["itself made"],
+        &["cannot be exchanged"],
     );
     refused(
         iam.create(exchange("x")).await,

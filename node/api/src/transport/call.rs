@@ -195,7 +195,7 @@ impl Dispatcher {
     /// One of [`AT_ONCE`].
     fn permit(&self) -> Result<OwnedSemaphorePermit, Status> {
         let permit = Arc::clone(&self.inner.at_once).try_acquire_owned();
-        permit.map_err(|_| Status::resource_exhausted("too many requests under way"))
+        permit.map_err(|_| Status::resource_exhausted("too many requests in progress"))
     }
 
     async fn within_bounds(&self, call: Call) -> Result<Answer, Status> {
@@ -231,7 +231,7 @@ impl Dispatcher {
         });
         result
             .await
-            .map_err(|_| Status::unavailable("the node stops"))
+            .map_err(|_| Status::unavailable("the node is shutting down"))
     }
 
     /// Refuses a message that breaks the limits of its fields.
@@ -242,7 +242,7 @@ impl Dispatcher {
             inner.validator.check(&method, &bytes)
         })
         .await
-        .unwrap_or_else(|| Err(Status::unavailable("the node stops")))
+        .unwrap_or_else(|| Err(Status::unavailable("the node is shutting down")))
     }
 
     async fn handle(&self, call: Call) -> Result<Answer, Status> {
@@ -251,7 +251,7 @@ impl Dispatcher {
         let (head, body) = response.into_parts();
         if let Some(status) = Status::from_header_map(&head.headers) {
             return if status.code() == Code::Ok {
-                Err(Status::internal("a handler gave no answer"))
+                Err(Status::internal("the handler returned no response"))
             } else {
                 Err(status)
             };
@@ -265,7 +265,7 @@ impl Dispatcher {
         }
         let mut message = collected.to_bytes();
         if message.len() < PREFIX {
-            return Err(Status::internal("a handler gave no answer"));
+            return Err(Status::internal("the handler returned no response"));
         }
         let mut headers = head.headers;
         headers.remove(header::CONTENT_TYPE);
@@ -284,7 +284,7 @@ fn is_cancellable(path: &str) -> bool {
 
 async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Result<T, Status> {
     let output = tokio::time::timeout(time, work).await;
-    output.map_err(|_| Status::deadline_exceeded("the deadline has passed"))
+    output.map_err(|_| Status::deadline_exceeded("deadline exceeded"))
 }
 
 /// The request as a client of gRPC would send it.
@@ -311,7 +311,7 @@ fn request(call: &Call) -> Result<Request<Body>, Status> {
 /// A message behind its prefix.
 pub(super) fn framed(message: &Bytes) -> Result<Bytes, Status> {
     let length =
-        u32::try_from(message.len()).map_err(|_| Status::internal("an answer above 4 GiB"))?;
+        u32::try_from(message.len()).map_err(|_| Status::internal("the response exceeds 4 GiB"))?;
     let mut framed = BytesMut::with_capacity(PREFIX + message.len());
     framed.put_u8(0);
     framed.put_u32(length);
@@ -324,7 +324,7 @@ fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = headers.get("grpc-timeout") else {
         return Ok(None);
     };
-    let wrong = || Status::invalid_argument("the header grpc-timeout is no time");
+    let wrong = || Status::invalid_argument("the header grpc-timeout is not a valid duration");
     let text = value.to_str().map_err(|_| wrong())?;
     let unit = text.chars().last().ok_or_else(wrong)?;
     let digits = text.strip_suffix(unit).unwrap_or_default();

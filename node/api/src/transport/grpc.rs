@@ -80,10 +80,10 @@ pub(super) fn body_status(missing: BodyError) -> Status {
         BodyError::TooLarge => {
             Status::invalid_argument(format!("the request is larger than {MESSAGE_BYTES} bytes"))
         }
-        BodyError::Broken => Status::cancelled("the request was cut off"),
-        BodyError::Slow => Status::deadline_exceeded("the request came too slowly"),
+        BodyError::Broken => Status::cancelled("the request is truncated"),
+        BodyError::Slow => Status::deadline_exceeded("timed out reading the request"),
         BodyError::Compression => {
-            Status::invalid_argument("the request is not compressed as its headers say")
+            Status::invalid_argument("the request's compression does not match its headers")
         }
     }
 }
@@ -129,13 +129,13 @@ async fn one_message(
 ) -> Result<WholeBody, Status> {
     let WholeBody { mut bytes, large } = gathered;
     if bytes.len() < PREFIX {
-        return Err(Status::invalid_argument("the request holds no message"));
+        return Err(Status::invalid_argument("the request contains no message"));
     }
     let flag = bytes.get_u8();
     let length = usize::try_from(bytes.get_u32()).unwrap_or(usize::MAX);
     if bytes.len() != length {
         return Err(Status::invalid_argument(
-            "the request does not hold exactly one message",
+            "the request must contain exactly one message",
         ));
     }
     let message = WholeBody { bytes, large };
@@ -147,7 +147,7 @@ async fn one_message(
     let encoding = encoding.and_then(|name| Compression::named(name.to_str().ok()?));
     let Some(encoding) = encoding else {
         let message =
-            "messages must not be compressed in another way than grpc-accept-encoding says";
+            "unsupported message compression; see grpc-accept-encoding for the supported encodings";
         let mut refused = Status::unimplemented(message);
         let encodings = MetadataValue::from_static(compression::ACCEPTED);
         let metadata = refused.metadata_mut();

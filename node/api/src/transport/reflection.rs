@@ -59,7 +59,7 @@ impl Reflection {
                     .get_message_by_name(&asked.containing_type)
                     .and_then(|message| message.get_extension(number))
                     .map(|extension| files(&extension.parent_file()))
-                    .ok_or_else(|| format!("no extension {number} of it"))
+                    .ok_or_else(|| format!("no extension {number} of this type"))
             }
             MessageRequest::AllExtensionNumbersOfType(name) => {
                 let message = self.pool.get_message_by_name(name);
@@ -153,7 +153,7 @@ impl Reflection {
         question: ServerReflectionRequest,
     ) -> Result<ServerReflectionResponse, Status> {
         let Some(asked) = &question.message_request else {
-            return Err(Status::invalid_argument("nothing is asked"));
+            return Err(Status::invalid_argument("empty request"));
         };
         let answer = self.answer(asked).unwrap_or_else(|error_message| {
             MessageResponse::ErrorResponse(ErrorResponse {

@@ -46,7 +46,8 @@ impl RequestReader {
     fn method_of<T: Name>(&self) -> Result<&Method, Status> {
         let mut methods = self.descriptors.methods();
         let method = methods.find(|method| method.input.full_name() == T::full_name());
-        let method = method.ok_or_else(|| Status::internal("no method takes this request"))?;
+        let method =
+            method.ok_or_else(|| Status::internal("no method accepts this request type"))?;
         Ok(method)
     }
 }

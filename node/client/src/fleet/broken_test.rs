@@ -42,7 +42,7 @@ fn each_kind_of_broken_file_has_its_message() {
             "registries.json".into(),
             format!("\"id\": \"{R1}\""),
             "\"id\": \"UPPER\"".into(),
-            "$[0].id: the ID is not 20 characters",
+            "$[0].id: expected an ID of 20 characters",
         ),
         (
             "registries.json".into(),
@@ -168,7 +168,7 @@ fn each_kind_of_broken_file_has_its_message() {
             format!("device-certs-{R1}/{d0}.json"),
             "-----BEGIN".into(),
             "--BEGIN".into(),
-            "the end of a block CERTIFICATE that has no beginning",
+            "the block CERTIFICATE has no BEGIN line",
         ),
         (
             format!("device-certs-{R1}/{d0}.json"),
@@ -210,7 +210,7 @@ fn files_that_belong_to_nothing_have_their_message() {
         ),
         (
             "registry-certs-short.json",
-            "in the file's name: the ID is not 20 characters",
+            "in the file's name: expected an ID of 20 characters",
         ),
         (
             "broker-certs-arer0000000000000001.json",

@@ -44,7 +44,7 @@ impl GrantedFilters {
 
 /// A filter within which its principal may read nothing; answered 0x80 [MQTT-3.9.3-2].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the filter holds nothing that its principal may read")]
+#[error("no permission to read any topic of the filter")]
 pub struct DeniedFilter;
 
 /// Decides what of a filter a principal may read.

@@ -26,12 +26,12 @@ pub enum ApiPublishError {
     /// The principal is gone or disabled, or has no right to the topic.
     #[error("the principal may not publish to this topic")]
     Denied,
-    #[error("the payload is above the limit")]
+    #[error("the payload exceeds the limit")]
     TooLarge,
     /// The node does not serve, or ends; the message may have been published if it was under way.
-    #[error("this node does not serve now")]
+    #[error("this node is not serving")]
     Unavailable,
-    #[error("the limit of messages or bytes per second is reached")]
+    #[error("message or byte rate limit exceeded")]
     OverQuota,
     /// A queue on the message's way is full.
     #[error("too many publishes in progress")]

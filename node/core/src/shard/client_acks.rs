@@ -94,7 +94,7 @@ impl Shard {
 /// Persistent sessions never get this: after a reconnect an unknown identifier is normal for them.
 fn not_found(kind: Kind, packet_id: PacketId) -> ControlPacket<'static> {
     let reason =
-        ReasonCode::PACKET_ID_NOT_FOUND.because("no message at QoS 2 has this packet identifier");
+        ReasonCode::PACKET_ID_NOT_FOUND.because("no QoS 2 message has this packet identifier");
     ControlPacket::NegativeAck(NegativeAck {
         kind,
         packet_id,

@@ -387,12 +387,12 @@ fn mqtt_4_8_0_1_a_broken_rule_closes_and_is_noted_with_its_words_and_number() {
         (
             b"\x82\x07\0\x01\0\x02a#\0",
             "MQTT-4.7.1-2",
-            "# is not alone in the last level",
+            "# must occupy the entire last level",
         ),
         (
             b"\xa2\x06\0\x01\0\x02+a",
             "MQTT-4.7.1-3",
-            "+ is not alone in its level",
+            "+ must occupy an entire level",
         ),
     ];
     for (bytes, rule, words) in broken {

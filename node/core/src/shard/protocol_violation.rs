@@ -17,7 +17,7 @@ pub enum ProtocolViolation {
     #[error("{0}")]
     Topic(topic::Error),
     /// A payload above [`crate::limits::Limits::max_payload`].
-    #[error("payload of {len} bytes above the bound of {max}")]
+    #[error("payload of {len} bytes exceeds the limit of {max}")]
     Payload {
         /// Its length, in bytes.
         len: usize,
@@ -30,7 +30,7 @@ pub enum ProtocolViolation {
     /// A packet that only a server sends.
     #[error("{0} from a client")]
     Direction(Kind),
-    #[error("properties of {len} bytes above the limit of {PROPERTY_BYTES}")]
+    #[error("properties of {len} bytes exceed the limit of {PROPERTY_BYTES}")]
     Properties { len: usize },
     #[error("topic alias {0} is not between 1 and {TOPIC_ALIASES}")]
     TopicAliasRange(u16),
@@ -52,7 +52,7 @@ impl ProtocolViolation {
         match self {
             Self::Packet(error) => error.rule(),
             Self::Topic(error) => error.rule(),
-            Self::Payload { .. } | Self::Properties { .. } => "the broker's own bound",
+            Self::Payload { .. } | Self::Properties { .. } => "broker limit",
             Self::SecondConnect => "MQTT-3.1.0-2",
             Self::Direction(_) => "table 2.1",
             Self::TopicAliasRange(_) | Self::TopicAliasUnknown(_) => "MQTT 5, section 3.3.2.3.4",

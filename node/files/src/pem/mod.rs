@@ -29,7 +29,7 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 const PKCS_12: &str = "PKCS #12 (.p12, .pfx)";
-const KEYSTORE: &str = "a keystore of Java";
+const KEYSTORE: &str = "a Java keystore";
 /// The longest label that is shown; a longer one is another text.
 const MAX_LABEL: usize = 40;
 /// Characters of a line.
@@ -49,34 +49,34 @@ pub enum Error {
     #[error(transparent)]
     Read(#[from] io::Error),
     /// A line that begins or ends a block, and is cut.
-    #[error("line {line}: expected -----BEGIN or -----END with a label and five hyphens behind it")]
+    #[error("line {line}: expected -----BEGIN or -----END followed by a label and five hyphens")]
     Marker {
         /// Its line, from 1.
         line: usize,
     },
     /// A block without its last line, or with that of another.
-    #[error("line {line}: the block {label} has no end")]
+    #[error("line {line}: the block {label} has no END line")]
     Open {
         line: usize,
         /// What it is called.
         label: String,
     },
     /// A last line without a block before it: the first line is damaged.
-    #[error("line {line}: the end of a block {label} that has no beginning")]
+    #[error("line {line}: the block {label} has no BEGIN line")]
     End {
         line: usize,
         /// What it is called.
         label: String,
     },
     /// The text in a block is not base64.
-    #[error("line {line}: the block {label} is not base64; is it damaged?")]
+    #[error("line {line}: the block {label} is not valid base64")]
     Base64 {
         line: usize,
         /// What it is called.
         label: String,
     },
     /// Something that may hold certificates, and is not read.
-    #[error("line {line}: a block {label}; expected CERTIFICATE")]
+    #[error("line {line}: found a {label} block; expected CERTIFICATE")]
     Unknown {
         line: usize,
         /// What it is called.
@@ -85,10 +85,10 @@ pub enum Error {
     /// A private key that needs a passphrase.
     #[error("line {line}: the private key is encrypted; expected one without a passphrase")]
     Encrypted { line: usize },
-    #[error("no {0} in it")]
+    #[error("no {0} found")]
     None(&'static str),
     /// A file in another form, of which a program has to make PEM.
-    #[error("the file is {form}; expected PEM, which this makes of it: {command}")]
+    #[error("the file is {form}; expected PEM. To convert it, run: {command}")]
     Form {
         form: &'static str,
         command: &'static str,

@@ -65,27 +65,27 @@ fn a_file_of_which_a_part_would_be_left_out_is_refused_by_line() {
     for (second, why) in [
         (
             SECOND.replace("-----BEGIN", "----BEGIN"),
-            "line 7: the end of a block CERTIFICATE that has no beginning",
+            "line 7: the block CERTIFICATE has no BEGIN line",
         ),
         (
             SECOND.replace("-----END", "----END"),
-            "line 4: the block CERTIFICATE has no end",
+            "line 4: the block CERTIFICATE has no END line",
         ),
         (
             SECOND.replace("CERTIFICATE-----\nBA", "CERTIFICATE--\nBA"),
-            "line 4: expected -----BEGIN or -----END with a label and five hyphens behind it",
+            "line 4: expected -----BEGIN or -----END followed by a label and five hyphens",
         ),
         (
             SECOND.replace("BAUG", "BA!G"),
-            "line 4: the block CERTIFICATE is not base64; is it damaged?",
+            "line 4: the block CERTIFICATE is not valid base64",
         ),
         (
             SECOND.replace("CERTIFICATE", "TRUSTED CERTIFICATE"),
-            "line 4: a block TRUSTED CERTIFICATE; expected CERTIFICATE",
+            "line 4: found a TRUSTED CERTIFICATE block; expected CERTIFICATE",
         ),
         (
             SECOND.replace("CERTIFICATE", "CERTIFCATE"),
-            "line 4: a block CERTIFCATE; expected CERTIFICATE",
+            "line 4: found a CERTIFCATE block; expected CERTIFICATE",
         ),
     ] {
         let text = [FIRST, &second].concat();
@@ -94,7 +94,7 @@ fn a_file_of_which_a_part_would_be_left_out_is_refused_by_line() {
     }
     for text in ["", "no PEM", "-----BEGIN X-----\n-----END X-----\n"] {
         let error = certificates(text.as_bytes()).unwrap_err();
-        assert_eq!(error.to_string(), "no certificate in it");
+        assert_eq!(error.to_string(), "no certificate found");
     }
 }
 
@@ -122,7 +122,7 @@ fn keys_of_three_forms_are_read_and_those_with_a_passphrase_named() {
         assert!(error.contains("without a passphrase"), "{error}");
     }
     let error = key(FIRST.as_bytes()).unwrap_err().to_string();
-    assert_eq!(error, "no private key in it");
+    assert_eq!(error, "no private key found");
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -167,14 +167,14 @@ fn certificates_and_keys_in_der_are_read() {
         );
         assert_eq!(
             certificates(&bytes).unwrap_err().to_string(),
-            "no certificate in it"
+            "no certificate found"
         );
     }
 
     let request = signed(&[number, some, some]);
     let container = der(0x30, &[number, some]);
     for (bytes, certificate, key_) in [
-        (&request[..], "no certificate in it", "no private key in it"),
+        (&request[..], "no certificate found", "no private key found"),
         (
             &container,
             "openssl pkcs12 -in FILE -clcerts",
@@ -184,29 +184,29 @@ fn certificates_and_keys_in_der_are_read() {
         (
             &der(0x30, &[&der(6, &[&[42]]), version]),
             "openssl pkcs7",
-            "no private key in it",
+            "no private key found",
         ),
         (
             &der(0x30, &[some, text]),
-            "no certificate in it",
+            "no certificate found",
             "openssl pkcs8",
         ),
         (b"\xfe\xed\xfe\xed\0\0\0\x02", "keytool", "keytool"),
         // Cut, with something behind it, and a text that begins in the same way.
         (
             &request[..9],
-            "no certificate in it",
-            "no private key in it",
+            "no certificate found",
+            "no private key found",
         ),
         (
             &[&request[..], b"\0"].concat(),
-            "no certificate in it",
-            "no private key in it",
+            "no certificate found",
+            "no private key found",
         ),
         (
             b"0 certificates",
-            "no certificate in it",
-            "no private key in it",
+            "no certificate found",
+            "no private key found",
         ),
     ] {
         let errors = [

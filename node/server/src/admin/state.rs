@@ -58,7 +58,7 @@ impl ProbeState {
     /// What `/readyz` says beside "not ready": some lines, each with its end.
     pub fn why_unready(&self) -> String {
         if self.is_draining() {
-            return "this node sends its clients to other nodes, and takes no more\n".to_owned();
+            return "this node is draining and accepts no new clients\n".to_owned();
         }
         if !self.is_started() {
             return "this node is starting: its API and local socket are not open yet\n".to_owned();

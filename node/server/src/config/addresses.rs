@@ -63,7 +63,7 @@ impl Config {
         for (at, (key, address)) in all.iter().enumerate() {
             let same = all[..at].iter().find(|(_, other)| overlap(address, other));
             if let Some((other_key, other)) = same {
-                let text = format!("must differ from {other}, which {other_key} has already");
+                let text = format!("must differ from {other}, which {other_key} already uses");
                 rule(false, key, text, address)?;
             }
         }

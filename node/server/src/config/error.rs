@@ -7,7 +7,7 @@ use std::{io, path::PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("reading configuration file {}", path.display())]
+    #[error("cannot read configuration file {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
@@ -22,7 +22,7 @@ pub enum Error {
         message: String,
     },
     /// An environment variable or flag names no key.
-    #[error("{origin} names no configuration key{hint}; the keys are {keys}")]
+    #[error("{origin} is not a configuration key{hint}; the keys are {keys}")]
     UnknownKey {
         /// The variable or flag.
         origin: String,

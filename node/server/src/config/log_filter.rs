@@ -26,8 +26,8 @@ const CRATES: [&str; 16] = [
     "tungstenite",
 ];
 
-const ALLOWED: &str = "must be error, warn, info, debug, trace or off, or a list of modules with such a level behind one \
-                       for all others, as info,mainstay::raft=debug";
+const ALLOWED: &str = "must be error, warn, info, debug, trace or off, optionally followed by levels for modules, such as \
+ info,mainstay::raft=debug";
 
 impl Log {
     /// The filter that `level` means, for the log's library: without blanks, with `warn` for `warning`, and with the

@@ -10,7 +10,7 @@ impl Config {
             rule(
                 *address != example && !example.contains(['{', '}']) && is_host_and_port(&example),
                 "kubernetes.pod_address",
-                "must be host:port with {ordinal} in it once",
+                "must be host:port and contain {ordinal} exactly once",
                 &format!("{address:?}"),
             )?;
         }
@@ -32,7 +32,7 @@ impl Config {
         rule(
             pods.pod_address.is_some(),
             "kubernetes.pod_address",
-            "is needed with kubernetes.stateful_set",
+            "is required with kubernetes.stateful_set",
             &"none",
         )?;
         rule(
@@ -45,7 +45,7 @@ impl Config {
         rule(
             name.is_none_or(|name| pods.ordinal(name).is_some()),
             "node.name",
-            format!("must be that of a pod of kubernetes.stateful_set, such as {set}-0"),
+            format!("must be the name of a pod of kubernetes.stateful_set, such as {set}-0"),
             &format!("{:?}", name.map_or("", String::as_str)),
         )
     }
@@ -105,7 +105,7 @@ mod tests {
             (
                 CLUSTER,
                 &[("KUBERNETES_POD_ADDRESS", "m-0.nodes:7400")],
-                "{ordinal} in it once",
+                "{ordinal} exactly once",
             ),
             (
                 CLUSTER,

@@ -100,7 +100,7 @@ fn value_of(kind: ValueKind, text: &str, origin: impl Fn() -> String) -> Result<
                 .map(|item| Value::String(item.to_owned()))
                 .collect(),
         ),
-        ValueKind::Tables => return Err(bad("a file to set it")),
+        ValueKind::Tables => return Err(bad("a table in the configuration file")),
     })
 }
 

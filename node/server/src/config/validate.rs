@@ -53,7 +53,7 @@ impl Config {
                         && listener.key_file.is_none()
                         && listener.certificates.is_empty(),
                     key,
-                    format!("takes no certificate; {key}s is the one with TLS"),
+                    format!("does not accept a certificate; use {key}s for TLS"),
                     &"certificate_file, key_file or certificates",
                 )?;
             }
@@ -63,7 +63,7 @@ impl Config {
                 rule(
                     listener.path.is_none(),
                     &format!("{key}.path"),
-                    "is for WebSocket, that is listeners.wss and listeners.ws",
+                    "applies only to the WebSocket listeners, listeners.wss and listeners.ws",
                     &"a path",
                 )?;
             }
@@ -77,7 +77,7 @@ impl Config {
         rule(
             limits.session_queue_bytes >= least,
             "limits.session_queue_bytes",
-            format!("must be at least {least}, 16 payloads"),
+            format!("must be at least {least}, 16 times the maximum payload"),
             &limits.session_queue_bytes,
         )?;
         rule(
@@ -101,7 +101,7 @@ impl Config {
         rule(
             !cluster.seeds.is_empty(),
             "cluster.seeds",
-            "needs at least this node",
+            "must list at least this node",
             &"none",
         )?;
         for seed in &cluster.seeds {
@@ -114,7 +114,7 @@ impl Config {
             rule(
                 same == 1,
                 "cluster.seeds",
-                "must have each name once",
+                "must not contain duplicate names",
                 &seed.name,
             )?;
         }
@@ -158,7 +158,7 @@ impl Config {
             cluster.forget_after_seconds >= MIN_FORGET_AFTER,
             "cluster.forget_after_seconds",
             format!(
-                "must be at least {MIN_FORGET_AFTER}: a restart must not cost a member its place"
+                "must be at least {MIN_FORGET_AFTER}, so that a restart does not remove a member"
             ),
             &cluster.forget_after_seconds,
         )
@@ -170,7 +170,7 @@ impl Config {
             timing.fence_after_ms >= 2 * LONGEST_ELECTION_MS,
             "timing.fence_after_ms",
             format!(
-                "must be at least two elections ({})",
+                "must be at least two election timeouts ({})",
                 2 * LONGEST_ELECTION_MS
             ),
             &timing.fence_after_ms,
@@ -289,7 +289,7 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), Error> {
     rule(
         listener.proxy_protocol == ProxyProtocol::Off || !listener.trusted_networks.is_empty(),
         &format!("{key}.trusted_networks"),
-        "must name who may send a PROXY header",
+        "must list the networks that may send a PROXY header",
         &"none",
     )?;
     if !listener.proxy_client_certificates {
@@ -307,7 +307,7 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), Error> {
         open.is_none(),
         &format!("{key}.trusted_networks"),
         format!(
-            "must be the proxies alone with {key}.proxy_client_certificates, since they can log in as any client"
+            "must list only the proxies when {key}.proxy_client_certificates is set, since they can log in as any client"
         ),
         &open.map(ToString::to_string).unwrap_or_default(),
     )
@@ -319,7 +319,7 @@ fn check_path(key: &str, path: &str) -> Result<(), Error> {
     rule(
         path.starts_with('/') && path.bytes().all(plain),
         &format!("{key}.path"),
-        "must be '/' and letters, digits, '/', '-', '.', '_' and '~'",
+        "must begin with '/' and contain only letters, digits, '/', '-', '.', '_' and '~'",
         &format!("{path:?}"),
     )
 }
@@ -338,7 +338,7 @@ fn check_certificates(key: &str, listener: &Listener) -> Result<(), Error> {
         rule(
             fine,
             &format!("{key}.certificates.names"),
-            "must be DNS names, or such with '*.' before",
+            "must be DNS names, optionally prefixed with '*.'",
             &format!("{name:?}"),
         )?;
     }
@@ -466,7 +466,7 @@ mod tests {
             (
                 "[listeners.mqtt]\naddresses = [\"127.0.0.1:1\"]\nproxy_protocol = \"required\"\n\
                  trusted_networks = [\"10.0.0.1\", \"::/0\"]\nproxy_client_certificates = true",
-                "listeners.mqtt.trusted_networks: must be the proxies alone",
+                "listeners.mqtt.trusted_networks: must list only the proxies",
             ),
             ("[log]\nlevel = \"inof\"", "log.level"),
             (

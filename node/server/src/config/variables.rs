@@ -67,7 +67,7 @@ pub(super) fn unknown(origin: String, nearest: Option<String>) -> Error {
     let keys: Vec<_> = settable().map(|key| &*key.path).collect();
     Error::UnknownKey {
         origin,
-        hint: nearest.map_or_else(String::new, |nearest| format!(" (is {nearest} meant?)")),
+        hint: nearest.map_or_else(String::new, |nearest| format!(" (did you mean {nearest}?)")),
         keys: keys.join(", "),
     }
 }
@@ -136,11 +136,14 @@ mod tests {
             ("MAINSTAY_LOG_LEVLE", "MAINSTAY_LOG_LEVEL"),
         ] {
             let refused = key_of(typo, "x").unwrap_err().to_string();
-            assert!(refused.contains(&format!("{typo} names no")), "{refused}");
-            assert!(refused.contains(&format!("is {meant} meant?")), "{refused}");
+            assert!(refused.contains(&format!("{typo} is not a")), "{refused}");
+            assert!(
+                refused.contains(&format!("did you mean {meant}?")),
+                "{refused}"
+            );
         }
         let refused = key_of("MAINSTAY_LIMITS_OF_SOMETHING", "x").unwrap_err();
-        assert!(!refused.to_string().contains("meant"), "{refused}");
+        assert!(!refused.to_string().contains("did you mean"), "{refused}");
 
         for (own, meant) in [
             ("MAINSTAY_NODE0_NAME", "MAINSTAY_NODE_NAME"),

@@ -11,12 +11,12 @@ impl Config {
         warnings.extend(self.of_other_nodes());
         for word in self.log.unknown_words() {
             warnings.push(format!(
-                "log.level: {word:?} is none of error, warn, info, debug, trace and off, and is taken for the name of a module"
+                "log.level: {word:?} is not a level (error, warn, info, debug, trace or off) and is treated as a module name"
             ));
         }
         for (variable, meant) in variables::without_effect(environment) {
             warnings.push(format!(
-                "environment variable {variable} has no effect; is {meant} meant?"
+                "environment variable {variable} has no effect; did you mean {meant}?"
             ));
         }
         warnings
@@ -27,7 +27,7 @@ impl Config {
         for (key, addresses) in self.addresses() {
             for address in addresses.iter().filter(|address| address.port() == 0) {
                 warnings.push(format!(
-                    "{key}: {address} gets another free port at each start"
+                    "{key}: {address} binds a different ephemeral port at each start"
                 ));
             }
         }
@@ -47,7 +47,7 @@ impl Config {
         let advertised = self.api.as_ref().and_then(|api| api.advertise.as_deref());
         if let Some(advertised) = advertised.filter(|address| !is_host_and_port(address)) {
             warnings.push(format!(
-                "api.advertise should be host:port, or clients may not find the API; it is {advertised:?}"
+                "api.advertise should be host:port, or clients may not find the API; found {advertised:?}"
             ));
         }
         warnings
@@ -62,7 +62,7 @@ impl Config {
             && seeds.iter().all(|seed| seed.name != *name)
         {
             warnings.push(format!(
-                "node.name: {name} is not one of cluster.seeds, so this node founds no cluster, and only joins one that is there"
+                "node.name: {name} is not in cluster.seeds, so this node can join an existing cluster but cannot bootstrap one"
             ));
         }
         if seeds.len() < 2 {
@@ -110,21 +110,21 @@ mod tests {
         let files = "ca_file = \"a\"\ncertificate_file = \"c\"\nkey_file = \"k\"";
         for (text, variable, part) in [
             ("", "HOME", "no MQTT client can connect"),
-            (mqtt, "MAINSTAY_DATA", "is MAINSTAY_NODE_DATA meant?"),
+            (mqtt, "MAINSTAY_DATA", "did you mean MAINSTAY_NODE_DATA?"),
             (
                 mqtt,
                 "MAINSTAY_NODE0_NAME",
-                "MAINSTAY_NODE0_NAME has no effect; is MAINSTAY_NODE_NAME meant?",
+                "MAINSTAY_NODE0_NAME has no effect; did you mean MAINSTAY_NODE_NAME?",
             ),
             (
                 &format!("{mqtt}[log]\nlevel = \"info,tokio_util\""),
                 "HOME",
-                "log.level: \"tokio_util\" is none of error, warn",
+                "log.level: \"tokio_util\" is not a level (error, warn",
             ),
             (
                 "[listeners.mqtt]\naddresses = [\"127.0.0.1:0\"]",
                 "HOME",
-                "listeners.mqtt.addresses: 127.0.0.1:0 gets another free port",
+                "listeners.mqtt.addresses: 127.0.0.1:0 binds a different ephemeral port",
             ),
             (
                 &format!("{mqtt}trusted_networks = [\"10.0.0.0/8\"]"),

@@ -182,7 +182,7 @@ impl Driver {
             (self.next_warning, self.has_warned) = (now + LOG_PAUSE, health.is_failing);
             match dead_letters {
                 0 => {
-                    tracing::warn!(%integration, name, error, "the target of an integration fails; retrying")
+                    tracing::warn!(%integration, name, error, "the target of an integration is failing; retrying")
                 }
                 _ => {
                     tracing::warn!(%integration, name, error, dead_letters, "messages of an integration became dead letters")

@@ -150,7 +150,7 @@ async fn supervise(assignment: watch::Receiver<Assignment>, node: NodeAccess) {
         let run = Box::pin(driver::run(assignment.clone(), node.clone()));
         if AssertUnwindSafe(run).catch_unwind().await.is_err() {
             let integration = assignment.borrow().integration.id;
-            tracing::error!(%integration, "forwarding has panicked and is restarted");
+            tracing::error!(%integration, "forwarding panicked; restarting it");
             tokio::time::sleep(RESTART_PAUSE).await;
         }
     }

@@ -63,7 +63,7 @@ impl LocalNode for Inbound {
         metrics::count_inbound(false);
         if let Some(left_out) = logging::client_line() {
             let integration = self.integration.id;
-            tracing::warn!(%integration, topic, %error, left_out, "a message from a bridge is dropped");
+            tracing::warn!(%integration, topic, %error, left_out, "dropped a message from a bridge");
         }
     }
 }

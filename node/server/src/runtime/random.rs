@@ -12,7 +12,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 pub fn fill(bytes: &mut [u8]) -> io::Result<()> {
     SystemRandom::new()
         .fill(bytes)
-        .map_err(|_| io::Error::other("the system has no randomness"))
+        .map_err(|_| io::Error::other("the system random number generator failed"))
 }
 
 /// A random number.

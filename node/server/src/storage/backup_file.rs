@@ -54,7 +54,7 @@ pub enum Error {
         "it is damaged, or other data follows its end ({what}); use another copy, or an earlier backup"
     )]
     Damaged { what: String },
-    #[error("read it")]
+    #[error("cannot read it")]
     Io(#[source] io::Error),
 }
 

@@ -49,7 +49,7 @@ pub enum Error {
         after: Duration,
     },
     /// The process of a node cannot be started.
-    #[error("starting node n{node}")]
+    #[error("cannot start node n{node}")]
     Spawn {
         node: u16,
         #[source]
@@ -67,9 +67,9 @@ pub enum Error {
     #[error(transparent)]
     App(#[from] serve::Error),
     /// Standard output is gone.
-    #[error("writing to standard output")]
+    #[error("cannot write to standard output")]
     Output(#[source] io::Error),
     /// The runtime cannot be made.
-    #[error("starting the runtime")]
+    #[error("cannot start the runtime")]
     Runtime(#[source] io::Error),
 }

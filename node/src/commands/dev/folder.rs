@@ -54,7 +54,7 @@ impl Folder {
                 path: secrets_file.clone(),
                 // Its own words may show a password.
                 source: std::io::Error::other(format!(
-                    "line {}, column {}: not what dev has written",
+                    "line {}, column {}: not in the format that `mainstay dev` writes",
                     source.line(),
                     source.column()
                 )),

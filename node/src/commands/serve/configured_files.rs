@@ -106,7 +106,7 @@ impl FileProblems {
             self.unusable.push(text);
         } else if !identity.is_good_for(name, Duration::ZERO) {
             self.doubtful.push(format!(
-                "cluster.certificate_file: other nodes may refuse {}: it has expired, or is not of a CA in {}",
+                "cluster.certificate_file: other nodes may refuse {}: it has expired, or is not signed by a CA in {}",
                 cluster.certificate_file.display(),
                 cluster.ca_file.display()
             ));
@@ -182,7 +182,7 @@ mod tests {
         let (unusable, _) = found("peer.key", &other.key);
         let told = [
             "cluster.key_file",
-            "peer.key is not that of the certificate in",
+            "peer.key does not match the certificate in",
         ];
         assert!(
             told.iter().all(|part| unusable[0].contains(part)),
@@ -196,7 +196,10 @@ mod tests {
         let stranger = Authority::open_or_make(elsewhere.path()).unwrap();
         let (unusable, doubtful) = found("ca.crt", stranger.certificate());
         assert_eq!(unusable.len(), 0, "{unusable:?}");
-        assert!(doubtful[0].contains("is not of a CA in"), "{doubtful:?}");
+        assert!(
+            doubtful[0].contains("is not signed by a CA in"),
+            "{doubtful:?}"
+        );
         issue("n7").write(folder.path(), "peer").unwrap();
         let named = FileProblems::of(&config).unusable;
         assert!(named[0].contains("does not name node \"n0\""), "{named:?}");

@@ -72,7 +72,7 @@ impl Consensus {
             tokio::task::spawn_blocking(move || queued_messages::open(&on, &folder, bound)).await;
         let contents = contents.map_err(io::Error::other).and_then(|k| Ok(k?));
         let contents = contents.map_err(|source| Error::Start {
-            what: "contents of queued messages",
+            what: "the store of queued messages",
             source,
         })?;
         let (raft, service) = starter

@@ -72,7 +72,7 @@ fn own_identity(folder: &Path, name: &str) -> Result<Identity, Error> {
         tracing::warn!(
             folder = %folder.display(),
             reason,
-            "the CA of this node cannot be used or ends soon; a new one is made, which clients have to trust anew"
+            "this node's CA is unusable or expires soon; generating a new one, which clients must then trust"
         );
         authority::Authority::make(folder)
             .and_then(issue)
@@ -161,7 +161,7 @@ fn queue_bytes(config: &Config) -> u64 {
         tracing::warn!(
             asked,
             least,
-            "limits.session_queue_bytes is raised: a queue needs room for 256 payloads (limits.max_payload_bytes)"
+            "raising limits.session_queue_bytes: a queue must hold 256 payloads (limits.max_payload_bytes)"
         );
     }
     asked.max(least)

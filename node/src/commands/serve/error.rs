@@ -36,7 +36,7 @@ pub enum Error {
     )]
     OtherOwner { path: PathBuf, user: u32 },
     /// The runtimes, threads or signals cannot be had.
-    #[error("starting {what}")]
+    #[error("cannot initialize {what}")]
     Start {
         what: &'static str,
         #[source]

@@ -107,7 +107,7 @@ impl DataLock {
 fn name_holder(file: &mut File) -> String {
     match read_pid(file) {
         // Process IDs count from 1 in each container.
-        Some(pid) if pid == std::process::id() => "a process of another container".to_owned(),
+        Some(pid) if pid == std::process::id() => "a process in another container".to_owned(),
         Some(pid) => format!("process {pid}"),
         None => "another process".to_owned(),
     }

@@ -155,13 +155,17 @@ impl Node {
             false => Instant::now() + UNSERVED,
         };
         if timeout_at(by, clients).await.is_err() {
-            tracing::warn!("not drained in time; the others end this node after down_after");
+            tracing::warn!(
+                "the drain timed out; the other nodes will declare this node down after down_after"
+            );
         }
         if leaves {
             match timeout_at(leave_by, self.raft.left()).await {
                 Ok(()) => tracing::info!("this node has left the cluster"),
                 Err(_) => {
-                    tracing::warn!("the leader has not let this node go in time; it does so later")
+                    tracing::warn!(
+                        "the leader did not remove this node in time; it will do so later"
+                    )
                 }
             }
         }
@@ -175,9 +179,7 @@ impl Node {
             tracing::warn!("the consensus did not stop in time");
         }
         if !saved {
-            tracing::warn!(
-                "the last activity of devices, uses of tokens or lines of the connection log were not written in time"
-            );
+            tracing::warn!("timed out writing device activity, token usage or the connection log");
         }
         tracing::info!("drained");
     }
@@ -188,11 +190,14 @@ impl Node {
             let error = match timeout_at(by, self.control.leave()).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => "no answer in time".to_owned(),
+                Err(_) => "timed out waiting for a response".to_owned(),
             };
             // Others may leave at the same time, the leader among them.
             if Instant::now() + ASK_AGAIN >= by {
-                tracing::warn!(error, "this node ends, and stays a member of the cluster");
+                tracing::warn!(
+                    error,
+                    "this node is exiting but remains a member of the cluster"
+                );
                 return false;
             }
             tracing::info!(error, "this node cannot leave yet");
@@ -210,7 +215,7 @@ pub(super) fn claim_files(max_connections: usize) -> Files {
         tracing::warn!(
             room = max,
             max_connections,
-            "the hard limit of open files leaves room for fewer connections than limits.max_connections"
+            "the hard limit of open files allows fewer connections than limits.max_connections"
         );
     }
     files

@@ -28,7 +28,7 @@ pub(super) async fn open(data: &Path, wanted: bool) -> Option<Arc<KnownPasswords
         Ok(remembered) => remembered.map(Arc::new),
         Err(error) => {
             let path = path.display();
-            tracing::warn!(%path, %error, wanted, "the file of remembered passwords cannot be used");
+            tracing::warn!(%path, %error, wanted, "cannot use the password cache file");
             None
         }
     }
@@ -66,7 +66,7 @@ pub(super) async fn look_after(
         match saved.await.map_err(io::Error::other)? {
             Err(error) if !is_told => {
                 is_told = true;
-                tracing::warn!(%error, "remembered passwords cannot be written; they are checked anew after a restart");
+                tracing::warn!(%error, "cannot write the password cache; passwords will be verified again after a restart");
             }
             Ok(()) => is_told = false,
             Err(_) => {}

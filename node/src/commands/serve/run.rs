@@ -42,10 +42,12 @@ pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Err
     let data = prepare_data(&config.node.data)?;
     let manager = ServiceManager::from_environment();
     let _lock = DataLock::acquire(&data, lock::PATIENCE, |holder| {
-        tracing::warn!(data = %data.display(), "waiting until {holder} leaves the data directory");
-        manager.status(&format!("waits until {holder} leaves the data directory"));
+        tracing::warn!(data = %data.display(), "waiting for {holder} to release the data directory");
+        manager.status(&format!(
+            "waiting for {holder} to release the data directory"
+        ));
     })?;
-    manager.status("reads its data");
+    manager.status("loading data");
     let folder = |name| data.join(name);
     remove_contents_of_commands(&folder(queued_messages::FOLDER_OF_COMMANDS));
     raft_log::wait_for_room(&folder("log"), &folder("snapshots"), &[&folder("contents")]).map_err(
@@ -86,7 +88,7 @@ fn remove_contents_of_commands(folder: &Path) {
     if let Err(error) = std::fs::remove_dir_all(folder)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(folder = %folder.display(), %error, "what an interrupted command left cannot be removed: remove it");
+        tracing::warn!(folder = %folder.display(), %error, "cannot remove the files left by an interrupted command; remove them manually");
     }
 }
 

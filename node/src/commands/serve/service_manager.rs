@@ -30,8 +30,8 @@ const LOOKS: Duration = Duration::from_secs(1);
 /// A service manager that stands still takes no more messages after some hundred.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-const SERVES: &str = "serves clients";
-const WAITS: &str = "does not serve clients: waits for a majority of the nodes";
+const SERVES: &str = "serving clients";
+const WAITS: &str = "not serving clients: waiting for a majority of the nodes";
 
 /// The service manager of this process, if there is one.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl ServiceManager {
     pub(super) fn stopping(&self, longest: Duration) {
         let micros = longest.as_micros();
         self.send(&format!(
-            "STOPPING=1\nEXTEND_TIMEOUT_USEC={micros}\nSTATUS=closes its clients"
+            "STOPPING=1\nEXTEND_TIMEOUT_USEC={micros}\nSTATUS=closing client connections"
         ));
     }
 
@@ -113,7 +113,7 @@ impl ServiceManager {
         if let Some((socket, manager)) = &self.socket
             && let Err(error) = socket.send_to_addr(message.as_bytes(), manager)
         {
-            tracing::warn!(%error, message, "the service manager was not told");
+            tracing::warn!(%error, message, "cannot notify the service manager");
         }
     }
 }

@@ -456,7 +456,7 @@ impl Start<'_> {
         let path = self.data.join(ACTIVITY);
         let file = shards::ActivityFile::open(path, table).await;
         let file = file.map_err(|source| Error::Start {
-            what: "file of devices' last activity",
+            what: "device activity file",
             source,
         })?;
         let control = control.clone();

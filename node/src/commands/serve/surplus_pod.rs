@@ -61,7 +61,7 @@ where
             Err(Error::Refused { status: 404, .. }) => return None,
             Err(error) => error,
         };
-        tracing::warn!(error = %WithCauses(&error), "Kubernetes does not say how many pods there are to be");
+        tracing::warn!(error = %WithCauses(&error), "cannot get the desired replica count from Kubernetes");
         let now = Instant::now();
         if error.is_transient() {
             last_transient = now;
@@ -77,7 +77,9 @@ where
             }
         }
         if now >= until {
-            tracing::warn!("no answer from Kubernetes: this node ends, and stays a member");
+            tracing::warn!(
+                "no response from Kubernetes: this node is exiting but remains a member"
+            );
             return None;
         }
         let pause = error.retry_after().unwrap_or_default().max(PAUSE);

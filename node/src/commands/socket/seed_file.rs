@@ -462,7 +462,7 @@ mod tests {
             ),
             (
                 "[[registry]]\nname = \"r\"\nid = \"hidden\"",
-                "line 3, column 6: the ID is not 20",
+                "line 3, column 6: expected an ID of 20",
             ),
             (
                 "[[broker]]\nname = \"b\"\ncertificate = \"hidden\"",
@@ -486,7 +486,7 @@ mod tests {
             ),
             (
                 "folder = \"hidden!\"",
-                "line 1, column 10: the folder ID is not",
+                "line 1, column 10: expected a folder ID",
             ),
             (
                 "[[broker]]\nname = \"b\"\nhiddenhiddenhidden = 1",

@@ -41,7 +41,7 @@ pub(super) fn trust(
             return Err(invalid("keys", "expected at least one key, or jwks_url"));
         }
         if !requested.jwks_ca.is_empty() {
-            return Err(invalid("jwks_ca", "it needs jwks_url"));
+            return Err(invalid("jwks_ca", "requires jwks_url"));
         }
         None
     } else {
@@ -82,7 +82,7 @@ pub(super) fn audience_claim(requested: &proto::JwtTrust) -> Result<Option<Arc<s
     if requested.audience.is_empty() {
         return Err(invalid(
             "audience_claim",
-            "it needs audience, the value that the claim must have",
+            "requires audience, the value that the claim must have",
         ));
     }
     Ok(Some(claim.into()))

@@ -385,7 +385,7 @@ fn rotated(user: &Resource, keep: &[String], new: &[Password]) -> Result<Vec<Pas
     passwords.extend(new.iter().filter(is_new).cloned());
     if passwords.len() > MAX_PASSWORDS {
         return Err(Status::failed_precondition(format!(
-            "user.passwords: a user has at most {MAX_PASSWORDS} passwords, and this would make {}",
+            "user.passwords: a user can have at most {MAX_PASSWORDS} passwords, and would have {}",
             passwords.len()
         )));
     }

@@ -34,7 +34,7 @@ pub(super) async fn remove(
         [] => {
             let names: Vec<&str> = members.iter().map(|member| &*member.name).collect();
             return Err(Status::not_found(format!(
-                "no member has the name or ID {asked:?}; there are {}",
+                "no member has the name or ID {asked:?}; the members are {}",
                 names.join(", ")
             )));
         }
@@ -72,7 +72,7 @@ pub(super) async fn begin_to_leave(
     let request = end
         .clone()
         .try_reserve_owned()
-        .map_err(|_| Status::failed_precondition("this node is ending already"))?;
+        .map_err(|_| Status::failed_precondition("this node is already shutting down"))?;
     // In a task, so that a cancelled call cannot record the departure and leave the node running.
     let control = control.clone();
     let leaving = tokio::spawn(async move {

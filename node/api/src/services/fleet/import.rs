@@ -35,7 +35,7 @@ use crate::{
 const IN_FLIGHT: usize = 256;
 
 /// Why no certificate can be imported.
-const NO_PROOF: &str = "this server asks for a proof of the key of each certificate (api.require_key_proof), which an import does not have";
+const NO_PROOF: &str = "this server requires proof of possession for each certificate's key (api.require_key_proof), which an import cannot provide";
 
 pub(super) async fn run(
     context: &ApiContext,
@@ -215,7 +215,7 @@ fn against(
         return ItemStatus::Conflict(format!("id: {FOREIGN}"));
     }
     if catalog.is_deleting(present) {
-        return ItemStatus::Conflict("id: the resource here is being deleted".to_owned());
+        return ItemStatus::Conflict("id: the existing resource is being deleted".to_owned());
     }
     match item::difference(present, made, now) {
         Some(why) => ItemStatus::Conflict(why),
@@ -306,11 +306,12 @@ fn refused(
             ItemStatus::Conflict(format!("{field}: {FOREIGN}"))
         }
         Conflict::NoParent => ItemStatus::Invalid(
-            "registry_id: the registry is neither here nor before it in the import".to_owned(),
+            "registry_id: the registry does not exist and does not appear earlier in the import"
+                .to_owned(),
         ),
-        Conflict::NotFound => {
-            ItemStatus::Invalid("its owner is neither here nor before it in the import".to_owned())
-        }
+        Conflict::NotFound => ItemStatus::Invalid(
+            "its owner does not exist and does not appear earlier in the import".to_owned(),
+        ),
         Conflict::BadAlias | Conflict::TooMany => {
             ItemStatus::Invalid(format!("{field}: {conflict}"))
         }

@@ -228,7 +228,7 @@ fn time(time: Option<&Timestamp>, now: WallTime) -> Result<WallTime, String> {
     match time {
         None => Ok(now),
         Some(time) => to_proto::wall(time)
-            .ok_or_else(|| "created_at: no time of the years 1678 to 2261".to_owned()),
+            .ok_or_else(|| "created_at: expected a time from 1678 to 2261".to_owned()),
     }
 }
 
@@ -239,32 +239,34 @@ pub(super) fn difference(present: &Resource, made: &Resource, now: WallTime) -> 
     let field = if present.parent != made.parent {
         return Some(match (&present.parent, &made.parent) {
             (ResourceParent::Device(here), ResourceParent::Device(there)) => {
-                format!("registry_id: the device is in {here} here, in {there} in the import")
+                format!(
+                    "registry_id: the device is in {here} in the cluster, but in {there} in the import"
+                )
             }
             (ResourceParent::Registry(here), ResourceParent::Registry(there))
             | (ResourceParent::Broker(here), ResourceParent::Broker(there)) => {
-                format!("folder_id: it is {here} here, {there} in the import")
+                format!("folder_id: {here} in the cluster, but {there} in the import")
             }
-            (here, _) => format!("id: it is a {} here", here.kind()),
+            (here, _) => format!("id: already used by a {}", here.kind()),
         });
     } else if a.name != b.name {
         format!(
-            "name: it is {} here, {} in the import",
+            "name: {} in the cluster, but {} in the import",
             quoted(&a.name),
             quoted(&b.name)
         )
     } else if a.description != b.description {
-        "description: another one is here".to_owned()
+        "description: differs from the existing resource".to_owned()
     } else if a.labels != b.labels {
-        "labels: others are here".to_owned()
+        "labels: differ from the existing resource".to_owned()
     } else if a.aliases != b.aliases {
-        "topic_aliases: others are here".to_owned()
+        "topic_aliases: differ from the existing resource".to_owned()
     } else if a.log != b.log {
-        "log_options: others are here".to_owned()
+        "log_options: differ from the existing resource".to_owned()
     } else if present.created_at != made.created_at && made.created_at != now {
-        "created_at: another time is here".to_owned()
+        "created_at: differs from the existing resource".to_owned()
     } else if present.status != made.status {
-        "status: another one is here".to_owned()
+        "status: differs from the existing resource".to_owned()
     } else {
         return None;
     };

@@ -18,7 +18,7 @@ pub(crate) fn check(
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     if name.chars().count() > NAME || !name.chars().all(plain) {
         return Err(format!(
-            "name: {} is not up to {NAME} of a-z, A-Z, 0-9, _ and -",
+            "name: {} must be at most {NAME} characters from a-z, A-Z, 0-9, _ and -",
             quoted(name)
         ));
     }
@@ -33,13 +33,13 @@ pub(crate) fn check(
         let begins = key.starts_with(|c: char| c.is_ascii_lowercase());
         if !begins || key.len() > LABEL || !key.chars().all(low) {
             return Err(format!(
-                "labels: the key {} is not 1 to {LABEL} of a-z, 0-9, _ and -, a letter first",
+                "labels: the key {} must be 1 to {LABEL} characters from a-z, 0-9, _ and -, and begin with a letter",
                 quoted(key)
             ));
         }
         if value.len() > LABEL || !value.chars().all(low) {
             return Err(format!(
-                "labels: the value {} is not up to {LABEL} of a-z, 0-9, _ and -",
+                "labels: the value {} must be at most {LABEL} characters from a-z, 0-9, _ and -",
                 quoted(value)
             ));
         }

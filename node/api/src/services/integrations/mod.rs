@@ -78,7 +78,7 @@ impl IntegrationHandler {
         let (_, integration) = self.find(caller, Action::Change, id).await?;
         let _permit = self.tests.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!(
-                "this node is running {CONCURRENT_TESTS} tests already; try again"
+                "this node is already running {CONCURRENT_TESTS} tests; try again"
             ))
         })?;
         let started = clock::now();

@@ -112,7 +112,7 @@ impl Update {
             copied.map_err(|UnknownField { mut siblings }| {
                 siblings.retain(|name| !FIXED_FIELDS.contains(&name.as_str()));
                 Status::invalid_argument(format!(
-                    "update_mask: {} is not a field that can be updated; at that level there are {}",
+                    "update_mask: {} is not a field that can be updated; the fields at that level are {}",
                     quoted(path),
                     siblings.join(", ")
                 ))

@@ -21,7 +21,7 @@ pub(crate) fn of(
     let wrong = |text: String| Err(Status::invalid_argument(format!("topic_aliases: {text}")));
     if asked.len() > max {
         return Err(Status::failed_precondition(format!(
-            "topic_aliases: at most {max} aliases a device, found {}",
+            "topic_aliases: at most {max} aliases per device, found {}",
             asked.len()
         )));
     }
@@ -32,7 +32,7 @@ pub(crate) fn of(
             if text.len() > TOPIC_BYTES {
                 let length = text.len();
                 return wrong(format!(
-                    "an {what} has at most {TOPIC_BYTES} bytes, found {length}"
+                    "an {what} must have at most {TOPIC_BYTES} bytes, found {length}"
                 ));
             }
         }
@@ -45,7 +45,7 @@ pub(crate) fn of(
         }
         if !alias.stands_for(device) {
             return wrong(format!(
-                "{} = {}: the prefix is $devices/{device} or a topic below it, and neither has + or #",
+                "{} = {}: the prefix must be $devices/{device} or a topic below it, and neither may contain + or #",
                 quoted(name),
                 quoted(&prefix)
             ));
@@ -55,7 +55,7 @@ pub(crate) fn of(
             && name.starts_with(&*before.alias)
         {
             return Err(Status::already_exists(format!(
-                "topic_aliases: {} and {} begin alike; no alias of a registry is a prefix of another",
+                "topic_aliases: {} and {} overlap; no alias in a registry may be a prefix of another",
                 quoted(&before.alias),
                 quoted(name)
             )));
@@ -86,7 +86,7 @@ pub(super) fn check_names_of_others(
     match taken {
         None => Ok(()),
         Some(alias) => Err(Status::already_exists(format!(
-            "topic_aliases: {} covers names by which others publish and subscribe: devices/ID/… and registries/ID/…",
+            "topic_aliases: {} overlaps with topics that other clients use: devices/ID/… and registries/ID/…",
             quoted(&alias.alias)
         ))),
     }

@@ -56,8 +56,8 @@ fn unfit(why: &InvalidCertificate) -> Status {
 pub(super) fn read_first(context: &ApiContext, text: &str) -> Result<NewCertificate, Status> {
     if context.options().requires_key_proof {
         return Err(Status::failed_precondition(
-            "certificates: this server asks for a proof of the key (api.require_key_proof); create the resource first, \
-             then add the certificate with the proof: mainstay iot … certificate add --key-file FILE",
+            "certificates: this server requires proof of possession of the key (api.require_key_proof); create the \
+             resource first, then add the certificate with the proof: mainstay iot … certificate add --key-file FILE",
         ));
     }
     read(context, text)
@@ -77,8 +77,8 @@ pub(super) fn read_proven(
             return Ok(new);
         }
         return Err(Status::failed_precondition(format!(
-            "certificate_data: this server asks for a proof of the key (api.require_key_proof): the header \
-             {} with a signature in base64, which mainstay iot … certificate add --key-file FILE makes",
+            "certificate_data: this server requires proof of possession of the key (api.require_key_proof): the header \
+             {} with a signature in base64, which mainstay iot … certificate add --key-file FILE sends",
             key_proof::HEADER,
         )));
     };

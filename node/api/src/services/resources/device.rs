@@ -121,7 +121,7 @@ impl ResourceService<Device> {
         let messages = self.messages(catalog, vec![(device, message)], view);
         let message = messages.await.pop();
         let message =
-            message.ok_or_else(|| Status::internal("a device that was found is not seen"))?;
+            message.ok_or_else(|| Status::internal("cannot build the response for the device"))?;
         etag::answer(message, device)
     }
 }

@@ -210,7 +210,7 @@ fn set_log(
 
 fn unknown(path: &str, known: &[&str]) -> Status {
     Status::invalid_argument(format!(
-        "update_mask: {} is no field that can be updated; those are {}",
+        "update_mask: {} is not a field that can be updated; expected any of {}",
         quoted(path),
         known.join(", ")
     ))

@@ -90,7 +90,9 @@ async fn open(
     let cursor: ResourceId = match request.cursor.as_str() {
         "" => new_id()?,
         cursor => cursor.parse().map_err(|_| {
-            Status::invalid_argument("cursor: expected that of the previous response, or none")
+            Status::invalid_argument(
+                "cursor: expected the cursor of the previous response, or none",
+            )
         })?,
     };
     let identity = &caller.identity;

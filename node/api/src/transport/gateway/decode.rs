@@ -165,12 +165,12 @@ fn single(kind: &Kind, json: &Json, place: &str, secret: bool) -> Outcome<Value>
             Ok(Value::Bool(yes.ok_or_else(|| expected("true or false"))?))
         }
         Kind::Int64 => {
-            let number = integer(json).ok_or_else(|| expected("an integer of 64 bits"))?;
+            let number = integer(json).ok_or_else(|| expected("a 64-bit integer"))?;
             Ok(Value::I64(number))
         }
         Kind::Int32 => {
             let number = integer(json).and_then(|number| i32::try_from(number).ok());
-            let number = number.ok_or_else(|| expected("an integer of 32 bits"))?;
+            let number = number.ok_or_else(|| expected("a 32-bit integer"))?;
             Ok(Value::I32(number))
         }
         Kind::Enum(values) => {
@@ -180,7 +180,7 @@ fn single(kind: &Kind, json: &Json, place: &str, secret: bool) -> Outcome<Value>
         }
         Kind::Message(message) if message.full_name() == "google.protobuf.FieldMask" => {
             let paths = json.as_str().map(mask);
-            let paths = paths.ok_or_else(|| expected("a string of names between commas"))?;
+            let paths = paths.ok_or_else(|| expected("a string of comma-separated field names"))?;
             let mut mask = DynamicMessage::new(message.clone());
             mask.set_field_by_name("paths", Value::List(paths));
             Ok(Value::Message(mask))
@@ -207,8 +207,8 @@ fn is_well_known(message: &MessageDescriptor) -> bool {
 
 fn well_known(message: &MessageDescriptor) -> &'static str {
     match message.name() {
-        "Timestamp" => "a time as in 2026-07-01T12:00:00Z",
-        "Duration" => "a duration as in 1.5s",
+        "Timestamp" => "a timestamp such as 2026-07-01T12:00:00Z",
+        "Duration" => "a duration such as 1.5s",
         "Any" => "an object with @type",
         _ => "another form",
     }

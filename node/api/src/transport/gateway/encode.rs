@@ -9,9 +9,9 @@ use tonic::{Code, Status, body::Body};
 
 /// A message: camelCase, fields that are unset left out, 64-bit numbers as strings, `Any` with what it holds.
 pub(super) fn message(descriptor: &MessageDescriptor, bytes: &[u8]) -> Result<Vec<u8>, Status> {
-    let failed = |_| Status::internal("the answer cannot be written as JSON");
+    let failed = |_| Status::internal("cannot encode the response as JSON");
     let message = DynamicMessage::decode(descriptor.clone(), bytes)
-        .map_err(|_| Status::internal("the answer is not what its method answers"))?;
+        .map_err(|_| Status::internal("the response does not match the method's response type"))?;
     let mut json = serde_json::Serializer::new(Vec::new());
     message
         .serialize_with_options(&mut json, &SerializeOptions::new())

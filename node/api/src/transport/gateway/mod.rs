@@ -109,7 +109,7 @@ impl Gateway {
             Err(name) => {
                 let accepted = compression::ACCEPTED;
                 let status = Status::unimplemented(format!(
-                    "the body is compressed with {name} (Content-Encoding), and taken are {accepted}"
+                    "unsupported Content-Encoding {name}; expected one of {accepted}"
                 ));
                 let mut refused =
                     encode::error_as(StatusCode::UNSUPPORTED_MEDIA_TYPE, pool, &status);
@@ -153,7 +153,7 @@ impl Gateway {
             body: bytes,
             has_body: found.route.has_body,
         };
-        let stops = || Status::unavailable("the node stops");
+        let stops = || Status::unavailable("the node is shutting down");
         let message = run_blocking_if(large.is_some(), move || asked.encode());
         let message = message.await.ok_or_else(stops)??;
         let method = found.route.method.clone();

@@ -45,7 +45,7 @@ impl Validator {
     /// INVALID_ARGUMENT that names each field, its value unless it is a secret, and the rule.
     pub(super) fn check(&self, method: &Method, message: &[u8]) -> Result<(), Status> {
         let Some(index) = self.table.index(method.input.full_name()) else {
-            return Err(Status::internal("a method without limits"));
+            return Err(Status::internal("the method has no validation rules"));
         };
         let mut walk = Walk::new(&self.table);
         match walk.message(index, message, "", 0) {

@@ -321,7 +321,7 @@ fn wrong_lines_are_named_by_line_and_column() {
         ]
     );
     let expected = [
-        "p.csv:5:1: the ID is not 20 characters of a-z and 0-9",
+        "p.csv:5:1: expected an ID of 20 characters from a-z and 0-9",
         "p.csv:8:22: a password with a comma must be quoted",
         "p.csv:9:22: the quote does not end on this line",
         "p.csv:10:1: expected an ID and a password with a comma, a semicolon or a tab between them",

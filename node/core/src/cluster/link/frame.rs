@@ -33,7 +33,7 @@ pub struct LinkFrame {
 
 /// Bytes that are no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("decode link frame of {length} bytes: {what}")]
+#[error("cannot decode a link frame of {length} bytes: {what}")]
 pub struct BadFrame {
     /// How many bytes came.
     pub length: usize,
@@ -85,7 +85,7 @@ impl LinkFrame {
         };
         let (head, rest) = bytes
             .split_at_checked(HEAD)
-            .ok_or(bad("shorter than its head"))?;
+            .ok_or(bad("truncated header"))?;
         if head[0] != VERSION {
             return Err(bad("unknown version"));
         }
@@ -93,11 +93,11 @@ impl LinkFrame {
         let length = |n: usize| le(&head[41 + 4 * n..45 + 4 * n]);
         let (messages, content, answers) = (length(0), length(1), length(2));
         if u64::try_from(rest.len()) != Ok(content + 8 * answers) {
-            return Err(bad("its lengths do not add up"));
+            return Err(bad("inconsistent lengths"));
         }
         let (answers, content) = rest
             .split_at_checked(usize::try_from(8 * answers).unwrap_or(usize::MAX))
-            .ok_or(bad("its lengths do not add up"))?;
+            .ok_or(bad("inconsistent lengths"))?;
         let messages = u32::try_from(messages).map_err(|_| bad("too many messages"))?;
         Ok(Self {
             from: Incarnation(LogPosition(word(0))),

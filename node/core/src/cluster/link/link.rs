@@ -80,10 +80,10 @@ pub enum ReceivedFrame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The frame is from or for another incarnation.
-    #[error("receive frame: it is of another link, from incarnation {} to {}", from.0.0, to.0.0)]
+    #[error("received a frame of another link, from incarnation {} to {}", from.0.0, to.0.0)]
     OtherIncarnation { from: Incarnation, to: Incarnation },
     /// A frame is missing. A new connection begins with it.
-    #[error("receive frame: number {found} came where {expected} was expected")]
+    #[error("received frame {found}, expected {expected}")]
     Gap {
         /// The next that is needed.
         expected: u64,
@@ -91,14 +91,14 @@ pub enum LinkError {
         found: u64,
     },
     /// The peer acknowledges what was never sent.
-    #[error("receive ack {ack}: only {sent} frames were sent")]
+    #[error("received ack {ack}, but only {sent} frames were sent")]
     AckAhead {
         ack: u64,
         /// The last number given.
         sent: u64,
     },
     /// The peer expects a frame that is no longer kept, or was never sent.
-    #[error("resume link at {expects}: what is kept is {first} to {last}")]
+    #[error("cannot resume the link at frame {expects}: frames {first} to {last} are buffered")]
     CannotResume {
         /// What the peer expects.
         expects: u64,

@@ -46,7 +46,7 @@ pub fn removal_objection(
         member.departs = true;
     }
     if left.iter().all(|member| member.departs) {
-        return Some("it is the last member: a cluster cannot be without any".to_owned());
+        return Some("cannot remove the last member of the cluster".to_owned());
     }
     let voters = choose_voters(&left, policy);
     if has_majority(&left, &voters) {
@@ -56,7 +56,7 @@ pub fn removal_objection(
         let others = left.iter().filter(|member| !member.departs);
         let others: Vec<&str> = others.map(|member| &*member.name).collect();
         return Some(format!(
-            "no other member can vote yet: wait until {} answers and has all data",
+            "no other member can vote yet; wait until {} is reachable and has caught up",
             others.join(" or ")
         ));
     }
@@ -66,7 +66,7 @@ pub fn removal_objection(
         .map(|member| &*member.name)
         .collect();
     Some(format!(
-        "without it {} of {} voters would answer, and no quorum would be left: first start {}",
+        "only {} of {} voters would be reachable without it, which is not a quorum; start {} first",
         voters.len() - silent.len(),
         voters.len(),
         silent.join(", ")

@@ -184,7 +184,7 @@ fn a_removal_that_would_cost_the_quorum_is_refused_with_its_reason() {
     let mut two = members(&["n-0", "n-1"], &[1]);
     assert_eq!(object(&two, 1), None);
     two[1].lag = 5_000;
-    assert!(object(&two, 1).unwrap().contains("until n-1 answers"));
+    assert!(object(&two, 1).unwrap().contains("until n-1 is reachable"));
     let mut three = members(&["n-0", "n-1", "n-2"], &[1, 2, 3]);
     assert_eq!(object(&three, 3), None);
     assert!(object(&three[..1], 1).unwrap().contains("last member"));

@@ -24,17 +24,17 @@ use crate::{
 
 /// The command was not taken: too many wait already, or no incarnation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("submit command: the node's lane is full or stopped")]
+#[error("cannot submit the command: the proposal queue is full or stopped")]
 pub struct ProposerFull;
 
 /// Why a proposal failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The node that was asked does not lead, and did not take the entry.
-    #[error("propose entry: no leader took it")]
+    #[error("no leader accepted the proposal")]
     NotLeader,
     /// The entry may still be committed, or not.
-    #[error("propose entry: its fate is unknown")]
+    #[error("the outcome of the proposal is unknown")]
     Unknown,
 }
 

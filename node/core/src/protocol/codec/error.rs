@@ -242,7 +242,7 @@ impl Error {
     pub const fn rule(&self) -> &'static str {
         match self {
             Self::RemainingLength => "section 2.2.3",
-            Self::PacketTooLarge { .. } => "the broker's own bound",
+            Self::PacketTooLarge { .. } => "broker limit",
             Self::ReservedType { .. } => "table 2.1",
             Self::ReservedFlags { kind, .. } => match kind {
                 Kind::Pubrel => "MQTT-3.6.1-1",

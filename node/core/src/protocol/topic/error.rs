@@ -8,7 +8,7 @@ pub enum Error {
     /// Without a character [MQTT-4.7.3-1].
     #[error("topic is empty")]
     Empty,
-    #[error("topic of {len} bytes above the bound of {TOPIC_BYTES}")]
+    #[error("topic of {len} bytes exceeds the limit of {TOPIC_BYTES}")]
     TooLong {
         /// Its length, in bytes.
         len: usize,
@@ -20,10 +20,10 @@ pub enum Error {
     #[error("topic name has a wildcard")]
     Wildcard,
     /// `#` beside other characters of its level, or not in the last level [MQTT-4.7.1-2].
-    #[error("# is not alone in the last level")]
+    #[error("# must occupy the entire last level")]
     HashPlacement,
     /// `+` beside other characters of its level [MQTT-4.7.1-3].
-    #[error("+ is not alone in its level")]
+    #[error("+ must occupy an entire level")]
     PlusPlacement,
 }
 
@@ -33,7 +33,7 @@ impl Error {
     pub const fn rule(&self) -> &'static str {
         match self {
             Self::Empty => "MQTT-4.7.3-1",
-            Self::TooLong { .. } => "the broker's own bound",
+            Self::TooLong { .. } => "broker limit",
             Self::NullCharacter => "MQTT-4.7.3-2",
             Self::Wildcard => "MQTT-4.7.1-1",
             Self::HashPlacement => "MQTT-4.7.1-2",

@@ -56,7 +56,7 @@ pub struct Removal<T> {
 
 /// The table holds [`MAX_LOCAL_TARGETS`]; a later try may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("subscribe in a shard that holds {MAX_LOCAL_TARGETS} subscriptions")]
+#[error("the shard has reached its limit of {MAX_LOCAL_TARGETS} subscriptions")]
 pub struct TableFull;
 
 struct Entry<T> {

@@ -24,13 +24,13 @@ pub enum Conflict {
     #[error("it is being deleted")]
     Deleting,
     /// The resource changed since it was read.
-    #[error("it changed meanwhile")]
+    #[error("it was modified concurrently")]
     Stale,
     /// An alias is empty, begins with `$`, or does not stand for a topic of its device.
-    #[error("an alias must stand for a topic of its own device")]
+    #[error("an alias must map to a topic of its own device")]
     BadAlias,
     /// An alias is a prefix of another in the registry, or the other way round.
-    #[error("the alias and one of device {by} begin alike")]
+    #[error("the alias overlaps with an alias of device {by}")]
     AliasTaken {
         /// The device of the other.
         by: ResourceId,
@@ -39,7 +39,7 @@ pub enum Conflict {
     #[error("the certificate belongs to {by}")]
     CertificateTaken { by: ResourceId },
     /// There are as many passwords, certificates, aliases, exports, tokens or accounts as there can be.
-    #[error("there are as many of this kind as there can be")]
+    #[error("the limit for this kind of resource is reached")]
     TooMany,
     #[error("the login name is taken by {by}")]
     LoginTaken { by: ResourceId },

@@ -65,7 +65,7 @@ pub enum SessionStart {
 
 /// The space has as many persistent sessions as it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the space has as many persistent sessions as it may")]
+#[error("the registry or broker has reached its persistent session limit")]
 pub struct TooManySessions;
 
 impl PersistentSessions {

@@ -6,42 +6,42 @@
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The entry is of an unknown version, or empty.
-    #[error("decode entry: {}", unknown_version(*found))]
+    #[error("cannot decode the entry: {}", unknown_version(*found))]
     EntryVersion {
         /// The version byte; none in an empty entry.
         found: Option<u8>,
     },
     /// The entry's bytes are malformed.
-    #[error("decode entry of {bytes} bytes: malformed")]
+    #[error("cannot decode the entry of {bytes} bytes: malformed")]
     Entry {
         bytes: usize,
         #[source]
         source: postcard::Error,
     },
     /// Something follows the entry.
-    #[error("decode entry: {bytes} bytes follow it")]
+    #[error("cannot decode the entry: {bytes} trailing bytes")]
     EntryTail { bytes: usize },
     /// The batch is longer than [`crate::limits::BATCH_COMMANDS`].
-    #[error("decode entry: a batch of {commands} commands")]
+    #[error("cannot decode the entry: invalid batch of {commands} commands")]
     EntryLength {
         /// How many commands it has.
         commands: usize,
     },
     /// The snapshot is of an unknown version, or empty.
-    #[error("read snapshot: {}", unknown_version(*found))]
+    #[error("cannot read the snapshot: {}", unknown_version(*found))]
     SnapshotVersion {
         /// The version byte; none in an empty snapshot.
         found: Option<u8>,
     },
     /// A record of the snapshot is malformed, or the snapshot ends without its last one.
-    #[error("read snapshot: malformed record at byte {offset}")]
+    #[error("cannot read the snapshot: malformed record at byte {offset}")]
     SnapshotRecord {
         offset: usize,
         #[source]
         source: postcard::Error,
     },
     /// A record of the snapshot contradicts the ones before it.
-    #[error("read snapshot: the record at byte {offset} contradicts earlier ones: {what}")]
+    #[error("cannot read the snapshot: the record at byte {offset} violates an invariant: {what}")]
     SnapshotContradiction {
         offset: usize,
         /// The rule that it breaks.
@@ -49,12 +49,12 @@ pub enum Error {
     },
     /// A newer build has raised the level; what it writes at that level cannot be read here.
     #[error(
-        "the cluster uses feature level {found}, and this program knows levels up to {newest}: run the release that raised it, \
-         or a newer one"
+        "the cluster uses feature level {found}, but this version supports levels up to {newest}; run the release that \
+         raised it, or a newer one"
     )]
     UnknownLevel { found: u32, newest: u32 },
     /// Something follows the snapshot's last record.
-    #[error("read snapshot: {bytes} bytes follow it")]
+    #[error("cannot read the snapshot: {bytes} trailing bytes")]
     SnapshotTail { bytes: usize },
 }
 

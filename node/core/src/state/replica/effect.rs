@@ -41,31 +41,31 @@ pub enum Refusal {
     #[error("the connection no longer owns its session")]
     StaleEpoch,
     /// The credential, its principal or its space was deleted or disabled.
-    #[error("the credential is gone")]
+    #[error("the credential no longer exists")]
     CredentialGone,
     /// The catalog does not allow the change.
     #[error("{0}")]
     Conflict(Conflict),
     /// There are as many nodes as can be.
-    #[error("the cluster is full")]
+    #[error("the cluster has reached its node limit")]
     ClusterFull,
     /// All other members are leaving already.
-    #[error("it is the last member: a cluster cannot be without any")]
+    #[error("cannot remove the last member of the cluster")]
     LastMember,
     /// The space has as many persistent sessions, or the queue as many messages, as it may.
-    #[error("no room for persistent sessions or their messages")]
+    #[error("no capacity for more persistent sessions or queued messages")]
     NoRoom,
     /// The space retains as many bytes or topics as it may.
     #[error(
-        "the registry or broker has as many retained messages, or bytes in them, as it may: clear topics that nobody needs by an empty payload (limits.space_retained_topics and space_retained_bytes)"
+        "the registry or broker has reached its retained message limit (limits.space_retained_topics and space_retained_bytes); clear unused topics by publishing an empty payload"
     )]
     RetainedFull,
     /// Not by apply: too many commands wait on this node, and it was not proposed.
-    #[error("too many commands wait on this node")]
+    #[error("too many pending commands on this node")]
     Overloaded,
     /// Not by apply either: the disks or the memory of the cluster are nearly full, and it was not proposed.
     #[error(
-        "the disks of the cluster are nearly full, or a node is near its memory limit: nothing more is stored before there is room (limits.min_free_disk_bytes and min_free_disk_percent); `mainstay cluster status` names the nodes"
+        "the cluster's disks are nearly full (limits.min_free_disk_bytes and min_free_disk_percent) or a node is near its memory limit, so new data is refused; `mainstay cluster status` names the nodes"
     )]
     DiskFull,
 }

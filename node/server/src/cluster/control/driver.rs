@@ -94,7 +94,7 @@ pub struct Parts {
 
 /// A module that control cannot go on without has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{module} has ended")]
+#[error("{module} has stopped")]
 pub struct EndedModule {
     module: &'static str,
 }
@@ -243,7 +243,7 @@ impl Driver {
                     if count == 0 { return self.ended("a shard") }
                 }
                 count = inbox.peers.recv_many(&mut peers, RUN) => {
-                    if count == 0 { return self.ended("the owner of the links") }
+                    if count == 0 { return self.ended("the link manager") }
                     for event in peers {
                         self.handle_peer(event);
                     }

@@ -35,7 +35,7 @@ const PROPOSE_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// No quorum, or the node is ending its incarnation.
-    #[error("the cluster has no quorum or this node does not serve now; try again")]
+    #[error("the cluster has no quorum or this node is not serving; try again")]
     NoQuorum,
     /// It would make the state larger, and the disks have no room.
     #[error("{}", Refusal::DiskFull)]

@@ -47,7 +47,7 @@ impl Handle {
             let (applied, committed) = (status.applied.0, status.committed.0);
             let why = match self.is_started() {
                 true => "the leader has not renewed this node's lease",
-                false => "this node starts, and has no lease of the leader yet",
+                false => "this node is starting and has no lease from the leader yet",
             };
             add(
                 &mut text,

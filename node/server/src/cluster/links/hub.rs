@@ -208,7 +208,7 @@ impl Hub {
                 Ok(Ok(hello)) => {
                     let _ = hellos.send(AcceptedStream { hello, incoming }).await;
                 }
-                Ok(Err(_)) | Err(_) => incoming.stream.refuse("no hello came"),
+                Ok(Err(_)) | Err(_) => incoming.stream.refuse("no hello received"),
             }
             Ok::<(), std::io::Error>(())
         });
@@ -234,7 +234,7 @@ impl Hub {
         };
         if let Some(AcceptedStream { incoming, .. }) = refused {
             // The peer may know of an incarnation before this node does; it comes again.
-            incoming.stream.refuse("there is no such link now");
+            incoming.stream.refuse("unknown link");
         }
     }
 }

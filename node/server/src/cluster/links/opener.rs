@@ -59,11 +59,11 @@ struct GreetedStream {
 /// Why a stream could not be opened.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
-    #[error("the peer is no member")]
+    #[error("the peer is not a member")]
     NoMember,
-    #[error("no answer came in time")]
+    #[error("timed out waiting for a response")]
     Silent,
-    #[error("another incarnation answered")]
+    #[error("another incarnation responded")]
     OtherIncarnation,
     #[error("the stream failed")]
     Stream(#[from] StreamError),
@@ -102,7 +102,7 @@ impl Opener {
                         peer = self.peer_name(),
                         number,
                         what,
-                        "the peer breaks the rules of the link"
+                        "link protocol violation by the peer"
                     );
                     tokio::time::sleep(LONGEST_PAUSE).await;
                 }

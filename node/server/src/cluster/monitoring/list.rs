@@ -74,7 +74,7 @@ pub enum ListError {
         found: usize,
     },
     /// No token that was given for this request.
-    #[error("page_token is none of this request")]
+    #[error("page_token is not valid for this request")]
     PageToken,
 }
 

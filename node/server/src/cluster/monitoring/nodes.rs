@@ -131,7 +131,7 @@ impl Observer {
             names.sort_unstable();
             let names = names.join(", ");
             Status::not_found(format!(
-                "no member has the name {name:?}; there are {names}"
+                "no member has the name {name:?}; the members are {names}"
             ))
         })
     }

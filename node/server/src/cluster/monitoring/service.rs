@@ -57,7 +57,7 @@ impl fmt::Debug for ObserveService {
 fn check_cluster<T>(request: &Request<T>) -> Result<(), Status> {
     match CallingNode::of(request)?.cluster {
         Some(_) => Ok(()),
-        None => Err(Status::failed_precondition("the caller is no member")),
+        None => Err(Status::failed_precondition("the caller is not a member")),
     }
 }
 

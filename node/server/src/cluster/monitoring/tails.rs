@@ -71,14 +71,16 @@ impl TailSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooManyTails {
     #[error(
-        "this folder has {TENANT_TAILS} tails already; one ends {LIFETIME:?} after its last poll"
+        "this folder has reached its limit of {TENANT_TAILS} tails; a tail expires {LIFETIME:?} after its last poll"
     )]
     Folder,
     #[error(
-        "this registry or broker has {TENANT_TAILS} tails already; one ends {LIFETIME:?} after its last poll"
+        "this registry or broker has reached its limit of {TENANT_TAILS} tails; a tail expires {LIFETIME:?} after its last poll"
     )]
     Space,
-    #[error("the cluster's limit of tails is reached; one ends {LIFETIME:?} after its last poll")]
+    #[error(
+        "the cluster has reached its limit of tails; a tail expires {LIFETIME:?} after its last poll"
+    )]
     Node,
 }
 

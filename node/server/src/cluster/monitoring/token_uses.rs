@@ -95,7 +95,7 @@ impl TokenUses {
                 if let Err(error) = &written
                     && !is_told
                 {
-                    tracing::warn!(%error, "the times at which tokens were used cannot be written");
+                    tracing::warn!(%error, "cannot save the last-used times of tokens");
                 }
                 is_told = written.is_err();
                 if is_told {

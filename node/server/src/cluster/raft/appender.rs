@@ -36,10 +36,10 @@ const LEASE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// It was not proposed: no leader is known, or the node that was asked does not lead.
-    #[error("no leader took the proposal")]
+    #[error("no leader accepted the proposal")]
     NotLeader,
     /// It may be committed or not, now or later.
-    #[error("the fate of the proposal is unknown")]
+    #[error("the outcome of the proposal is unknown")]
     Unknown,
 }
 

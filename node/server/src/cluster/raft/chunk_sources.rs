@@ -100,7 +100,7 @@ impl ChunkSources {
         let data = response?.into_inner().data;
         match chunk.matches(&data) {
             true => Ok(data),
-            false => Err(Status::data_loss("the checksum of the chunk is wrong")),
+            false => Err(Status::data_loss("chunk checksum mismatch")),
         }
     }
 }

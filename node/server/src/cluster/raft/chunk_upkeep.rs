@@ -109,7 +109,7 @@ async fn on_disk<T: Send + 'static>(
         tracing::warn!(
             error = %WithCauses(error),
             left_out,
-            "a spool file cannot be changed now; it is tried again"
+            "cannot update a spool file; retrying"
         );
     }
     result.ok()

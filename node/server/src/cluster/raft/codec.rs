@@ -49,7 +49,7 @@ pub(super) fn encode_entry(entry: &LogEntry) -> io::Result<Bytes> {
 pub(super) fn decode_entry(index: Index, bytes: &Bytes) -> io::Result<LogEntry> {
     let header: &[u8; HEADER] = bytes
         .first_chunk()
-        .ok_or_else(|| invalid("a log entry is cut short"))?;
+        .ok_or_else(|| invalid("truncated log entry"))?;
     let [version, kind, t0, t1, t2, t3, t4, t5, t6, t7] = *header;
     if version != VERSION {
         return Err(invalid("a log entry was written by another version"));

@@ -121,7 +121,7 @@ impl Watcher {
 
     fn fail(&self, why: &str) {
         if !self.stop.is_cancelled() {
-            tracing::error!(why, "raft stopped, the node cannot go on");
+            tracing::error!(why, "raft stopped; the node cannot continue");
         }
         self.group_view.send_replace(GroupView::default());
         self.failure

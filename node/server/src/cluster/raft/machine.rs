@@ -432,7 +432,7 @@ impl Machine {
 }
 
 fn control_has_ended() -> io::Error {
-    io::Error::other("control has ended")
+    io::Error::other("the control task has stopped")
 }
 
 #[derive(Default)]
@@ -490,7 +490,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> io::Result<()> {
         let index = Index(meta.last_log_id.map_or(0, |id| id.index));
         let (answer, prepared) = oneshot::channel();
-        let gone = |_| io::Error::other("control has ended");
+        let gone = |_| io::Error::other("the control task has stopped");
         self.prepare
             .send(PrepareInstall { index, answer })
             .await
@@ -529,7 +529,7 @@ fn remove_older(snapshots: &Snapshots, keep: &Snapshot) {
     if let Err(error) = snapshots.remove_older(keep) {
         tracing::warn!(
             error = %crate::runtime::causes::WithCauses(&error),
-            "an old snapshot stays until the next one"
+            "cannot remove an old snapshot; retrying after the next one"
         );
     }
 }
@@ -590,7 +590,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 Err(error) if raft_log::is_shortage(&error) => {
                     tracing::warn!(
                         error = %crate::runtime::causes::WithCauses(&error),
-                        "a snapshot cannot be written now; it is tried again"
+                        "cannot write a snapshot; retrying"
                     );
                     tokio::time::sleep(SHORTAGE_PAUSE).await;
                     self.renew();

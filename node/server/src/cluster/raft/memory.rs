@@ -114,7 +114,7 @@ impl Memories {
                 limit = check.memory.limit,
                 used = check.memory.used,
                 needed,
-                "memory is nearly full: the cgroup's limit leaves no room for a larger state; delete data, or raise the limit"
+                "memory is nearly full: the state cannot grow within the cgroup limit; delete data or raise the limit"
             ),
             _ => tracing::info!("memory has room again"),
         }
@@ -130,7 +130,7 @@ impl Memories {
         if is_any_low {
             tracing::warn!(
                 nodes,
-                "nodes are near their memory limit: what makes the state larger is refused"
+                "nodes are near their memory limit: writes that grow the state are refused"
             );
         } else {
             tracing::info!("no node is near its memory limit any more");

@@ -269,7 +269,7 @@ impl Connection {
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
         if !self.network.guard.allows(kind, request).await {
             return Err(unreachable(
-                "this node is behind what its peers knew when it started",
+                "this node's log is behind what its peers reported at startup",
             ));
         }
         let response: VoteResponse<TypeConfig> =
@@ -433,7 +433,7 @@ impl Connection {
     fn current_endpoint(&self) -> Result<Endpoint, Failure> {
         self.check_running()?;
         if self.target == self.network.me {
-            return Err(unreachable("a node does not call itself"));
+            return Err(unreachable("a node cannot call itself"));
         }
         let place = self.network.places.of(self.target);
         Ok(place.map_or_else(|| self.endpoint.clone(), |at| at.endpoint()))

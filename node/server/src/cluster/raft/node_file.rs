@@ -32,7 +32,7 @@ pub(super) const FORMER_CLUSTERS: &str = "former-clusters";
 #[derive(Debug, thiserror::Error)]
 pub enum NodeFileError {
     /// It could not be read or written.
-    #[error("{operation} {}", path.display())]
+    #[error("cannot {operation} {}", path.display())]
     Io {
         operation: &'static str,
         path: PathBuf,
@@ -48,18 +48,18 @@ pub enum NodeFileError {
     },
     /// Only a part of the state may be there.
     #[error(
-        "{}: restoring a backup into this folder was not finished; run `mainstay backup restore` again",
+        "{}: a restore into this directory did not finish; run `mainstay backup restore` again",
         path.display()
     )]
     UnfinishedRestore { path: PathBuf },
     /// The former data is in one part here and in another moved aside.
     #[error(
-        "{}: recovering the cluster from this folder was not finished; run `mainstay cluster recover` again, without --dry-run",
+        "{}: a recovery from this directory did not finish; run `mainstay cluster recover` again, without --dry-run",
         path.display()
     )]
     UnfinishedRecovery { path: PathBuf },
     /// The operating system gave no random bytes.
-    #[error("no random bytes for a node id")]
+    #[error("cannot generate a random node ID")]
     Random,
     /// The task that writes the file panicked or was cancelled.
     #[error("the task that writes the node file failed")]

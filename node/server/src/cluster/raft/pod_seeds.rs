@@ -92,7 +92,7 @@ impl PodSeeds {
                 Err(error @ Error::Refused { status: 403, .. }) => {
                     tracing::warn!(
                         error = %WithCauses(&error),
-                        "cannot see whether pods that are not started have volumes with a cluster's data: founding one without knowing"
+                        "cannot check whether the volumes of pods that are not running hold cluster data; bootstrapping a new cluster anyway"
                     );
                     return Vec::new();
                 }

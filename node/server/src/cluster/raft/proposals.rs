@@ -118,8 +118,8 @@ async fn complete(
 /// What the service answers for a proposal that has no index; [`error_of`] reads it.
 pub(super) fn status_of(error: ProposeError) -> Status {
     match error {
-        ProposeError::NotLeader => Status::failed_precondition("this node does not lead"),
-        ProposeError::Unknown => Status::aborted("the fate of the proposal is unknown"),
+        ProposeError::NotLeader => Status::failed_precondition("this node is not the leader"),
+        ProposeError::Unknown => Status::aborted("the outcome of the proposal is unknown"),
     }
 }
 

@@ -250,7 +250,7 @@ impl RaftService {
     ) -> Result<VoteResponse<TypeConfig>, Status> {
         if !self.shared.guard.allows(kind, &request).await {
             return Err(Status::unavailable(
-                "the candidate is behind what this node's peers knew when it started",
+                "the candidate's log is behind what this node's peers reported at startup",
             ));
         }
         let response = match kind {
@@ -311,7 +311,7 @@ impl RaftService {
             tracing::warn!(
                 node = caller.name,
                 left_out,
-                "a node that is not in cluster.seeds of this node wants to join: add it there, or stop it"
+                "a node that is not in this node's cluster.seeds tried to join; add it there, or stop it"
             );
         }
         CallerStanding::Unknown
@@ -331,7 +331,7 @@ impl RaftService {
             .await
             .map_err(|_| Status::internal("the node file could not be written"))?
             .map_err(|error| {
-                tracing::error!(error = %crate::runtime::causes::WithCauses(&error), "join the cluster");
+                tracing::error!(error = %crate::runtime::causes::WithCauses(&error), "cannot join the cluster");
                 Status::internal("the node file could not be written")
             })
     }
@@ -350,7 +350,7 @@ impl RaftService {
 
     fn check_cluster(caller: &CallingNode, group: u32) -> Result<(), Status> {
         if group != GROUP || caller.cluster.is_none() {
-            return Err(Status::failed_precondition("the caller is no member"));
+            return Err(Status::failed_precondition("the caller is not a member"));
         }
         Ok(())
     }
@@ -447,7 +447,9 @@ impl Cluster for RaftService {
             .await?;
         let head: Head = wire::decode(&first.head)?;
         if self.shared.guard.higher_vote(&head.vote).await.is_some() {
-            return Err(Status::unavailable("the sender leads an earlier term"));
+            return Err(Status::unavailable(
+                "the sender is the leader of an earlier term",
+            ));
         }
         let Ok(_installing) = self.installing.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
@@ -492,13 +494,13 @@ impl Cluster for RaftService {
         let request = request.into_inner();
         Self::check_cluster(&caller, request.group)?;
         if !self.is_member_name(&caller.name) {
-            return Err(Status::failed_precondition("the caller is no member"));
+            return Err(Status::failed_precondition("the caller is not a member"));
         }
         self.shared.followers.note_fetch(request.from);
         let (store, info) = (self.shared.chunks.clone(), wire::decode(&request.chunk)?);
         match blocking(move || store.read(&info)).await {
             Ok(Ok(Some(data))) => Ok(Response::new(FetchSpoolChunkResponse { data })),
-            Ok(Ok(None)) => Err(Status::not_found("this node has no file of the chunk")),
+            Ok(Ok(None)) => Err(Status::not_found("this node has no file for the chunk")),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable("the chunk cannot be read now")),
         }
     }
@@ -510,7 +512,7 @@ impl Cluster for RaftService {
         let caller = CallingNode::of(&request)?;
         Self::check_cluster(&caller, request.get_ref().group)?;
         if !self.is_member_name(&caller.name) {
-            return Err(Status::failed_precondition("the caller is no member"));
+            return Err(Status::failed_precondition("the caller is not a member"));
         }
         let lost = super::chunk_check::check_own(&self.shared).await?;
         let lost = super::codec::encode(&lost)?;
@@ -550,7 +552,7 @@ impl Cluster for RaftService {
         Self::check_cluster(&caller, request.get_ref().group)?;
         if !self.is_member_name(&caller.name) {
             // It would take this answer for a sign that it belongs to the quorum.
-            return Err(Status::failed_precondition("the caller is no member"));
+            return Err(Status::failed_precondition("the caller is not a member"));
         }
         match self.shared.read_index_here().await {
             Some(Index(index)) => Ok(Response::new(ReadIndexResponse { index })),
@@ -594,7 +596,7 @@ impl Cluster for RaftService {
         Self::check_cluster(&caller, request.group)?;
         self.check_name(&caller, request.node_id)?;
         if !self.shared.group_view.borrow().leads {
-            return Err(Status::failed_precondition("this node does not lead"));
+            return Err(Status::failed_precondition("this node is not the leader"));
         }
         Ok(Response::new(self.hear_disk(request.node_id, &request)))
     }
@@ -624,7 +626,7 @@ impl Cluster for RaftService {
         let request = request.into_inner();
         Self::check_cluster(&caller, request.group)?;
         if !self.shared.group_view.borrow().leads {
-            return Err(Status::failed_precondition("this node does not lead"));
+            return Err(Status::failed_precondition("this node is not the leader"));
         }
         let objection = self
             .membership

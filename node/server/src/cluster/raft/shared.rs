@@ -295,7 +295,7 @@ impl SharedRaft {
         if full {
             tracing::warn!(
                 nodes,
-                "the disks of the cluster are nearly full: what makes its state larger is refused"
+                "the cluster is low on disk space: writes that grow the state are refused"
             );
         } else {
             tracing::info!("the disks of the cluster have room again: everything is stored");
@@ -316,7 +316,7 @@ impl SharedRaft {
     pub(super) async fn stop_raft(&self) {
         self.stop.cancel();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "stop raft");
+            tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "cannot stop raft");
         }
     }
 

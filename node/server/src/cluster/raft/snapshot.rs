@@ -162,7 +162,7 @@ impl SnapshotReceiver<'_> {
         let has_room = self.snapshots.has_room_for(raft_log::ByteCount(length));
         if !has_room.map_err(internal)? {
             return Err(Status::unavailable(
-                "the disk of this node has no room for the snapshot",
+                "not enough disk space on this node for the snapshot",
             ));
         }
         let snapshots = self.snapshots.clone();
@@ -175,15 +175,13 @@ impl SnapshotReceiver<'_> {
                 break;
             };
             if crc32c::crc32c(&chunk.data) != chunk.crc32c {
-                return Err(Status::data_loss(
-                    "the checksum of a snapshot chunk is wrong",
-                ));
+                return Err(Status::data_loss("snapshot chunk checksum mismatch"));
             }
             received += chunk.data.len() as u64;
             writer = on_disk(move || writer.write(&chunk.data).map(|()| writer)).await?;
         }
         if received != head.length {
-            return Err(Status::data_loss("the snapshot ended early"));
+            return Err(Status::data_loss("the snapshot is truncated"));
         }
         // After the stream, which the sender gives up when it stalls.
         for file in lacking {
@@ -228,7 +226,7 @@ async fn on_disk<T: Send + 'static>(
 fn internal(error: impl std::error::Error + 'static) -> Status {
     tracing::error!(
         error = %crate::runtime::causes::WithCauses(&error),
-        "receive a snapshot"
+        "cannot receive a snapshot"
     );
     Status::internal("the snapshot could not be written")
 }

@@ -64,10 +64,10 @@ const RENEWALS: usize = 128;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The settings contradict each other.
-    #[error("configure raft")]
+    #[error("cannot configure raft")]
     Config(#[source] ConfigError),
     /// The log or the snapshots cannot be used.
-    #[error("open {what}")]
+    #[error("cannot open {what}")]
     Store {
         what: &'static str,
         #[source]
@@ -77,16 +77,16 @@ pub enum StartError {
     #[error("this node has lost data: {0}. {REMEDY}")]
     DataLost(String),
     /// The newest snapshot cannot be read.
-    #[error("load the newest snapshot")]
+    #[error("cannot load the newest snapshot")]
     Snapshot(#[source] io::Error),
     /// The node file cannot be used.
-    #[error("read the node file")]
+    #[error("cannot read the node file")]
     NodeFile(#[source] NodeFileError),
     /// A newer release has written the data folder.
     #[error(transparent)]
     TooOld(TooOld),
     /// openraft did not start.
-    #[error("start raft")]
+    #[error("cannot start raft")]
     Raft(#[source] io::Error),
 }
 

@@ -234,11 +234,11 @@ impl Upkeep {
             Level::Enough => tracing::info!(%folder, free, "the disk has room again"),
             Level::Low => tracing::warn!(
                 %folder, free, next_snapshot, min_free = mark.0,
-                "the disk is nearly full: less than limits.min_free_disk_bytes or min_free_disk_percent would be left beside the next snapshot"
+                "the disk is nearly full: free space after the next snapshot would be below limits.min_free_disk_bytes or min_free_disk_percent"
             ),
             Level::Full => tracing::error!(
                 %folder, free, next_snapshot, min_free = mark.0,
-                "the disk is full: what is left is kept for the next snapshot and for what makes the state smaller; a node that the others can do without takes no more entries"
+                "the disk is full: the remaining space is reserved for the next snapshot and for writes that shrink the state; this node accepts no more entries unless the quorum needs it"
             ),
         }
     }
@@ -331,7 +331,7 @@ impl Upkeep {
         last.transfer = Some(Instant::now());
         tracing::warn!(
             to = self.shared.places.name(to),
-            "handing the leadership over to a node whose disk has room"
+            "transferring the leadership to a node with free disk space"
         );
         // As above.
         let _ = self.shared.raft.trigger().transfer_leader(to.0).await;
@@ -357,7 +357,10 @@ fn complain(error: &(dyn std::error::Error + 'static), last: &mut LastCheck) {
         .is_none_or(|at| at.elapsed() >= COMPLAIN_PAUSE)
     {
         last.complaint = Some(Instant::now());
-        tracing::error!(error, "the disk of the data directory cannot be looked at");
+        tracing::error!(
+            error,
+            "cannot read the free disk space of the data directory"
+        );
     }
 }
 

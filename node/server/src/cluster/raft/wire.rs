@@ -34,7 +34,7 @@ impl Kind {
             3 => Ok(Self::PreVote),
             4 => Ok(Self::TransferLeader),
             5 => Ok(Self::Commit),
-            _ => Err(Status::unimplemented("the kind of raft request is unknown")),
+            _ => Err(Status::unimplemented("unknown raft request type")),
         }
     }
 }

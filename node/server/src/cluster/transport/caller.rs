@@ -167,7 +167,7 @@ impl CallingNode {
                         node = name,
                         cluster = %theirs,
                         left_out,
-                        "call refused: the node has data of the former cluster, which was recovered as this one, and may serve clients beside it: stop it, and start it with an empty data directory"
+                        "call refused: the node has data from before this cluster was recovered, and may be serving clients separately; stop it, and start it with an empty data directory"
                     );
                 }
                 return Err(Status::failed_precondition(format!(
@@ -179,7 +179,7 @@ impl CallingNode {
                     node = name,
                     cluster = %theirs,
                     left_out,
-                    "call refused: it is of another cluster; if the node is to join this one, start it with an empty data directory"
+                    "call refused: the node belongs to another cluster; to join this one, start it with an empty data directory"
                 );
             }
             return Err(Status::failed_precondition(answer));

@@ -10,7 +10,7 @@ use mainstay_files::pem;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file of the node's identity could not be read.
-    #[error("read {what} from {}", path.display())]
+    #[error("cannot read {what} from {}", path.display())]
     ReadFile {
         /// Which of the three files.
         what: &'static str,
@@ -38,10 +38,10 @@ pub enum Error {
         source: pem::Error,
     },
     /// TLS could not be set up from the identity.
-    #[error("set up tls between nodes")]
+    #[error("cannot set up peer TLS")]
     Tls(#[source] tonic::transport::Error),
     /// TLS does not take a part of the identity.
-    #[error("use {what} for tls between nodes")]
+    #[error("cannot use {what} for peer TLS")]
     Unusable {
         what: &'static str,
         #[source]
@@ -51,7 +51,7 @@ pub enum Error {
     #[error("peer address {address:?} is not host:port")]
     BadAddress { address: String },
     /// The listener could not be opened.
-    #[error("listen on {address} for nodes")]
+    #[error("cannot listen for peers on {address}")]
     Listen {
         address: SocketAddr,
         #[source]
@@ -76,13 +76,13 @@ pub enum StreamError {
     #[error("link tls failed")]
     Tls(#[source] io::Error),
     /// The peer ended it.
-    #[error("the peer ended the stream")]
+    #[error("the peer closed the stream")]
     Closed,
     /// A frame above the bound.
     #[error("a frame of {bytes} bytes was announced")]
     TooLong { bytes: usize },
     /// Something else stands in place of a hello.
-    #[error("the peer said no hello")]
+    #[error("the peer sent no hello")]
     NoHello,
     /// The peer refused the link.
     #[error("the peer refused the link: {0}")]

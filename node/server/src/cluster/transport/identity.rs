@@ -302,7 +302,7 @@ impl Credentials {
             }
             Err(error) => tracing::error!(
                 error = %crate::runtime::causes::WithCauses(&error),
-                "certificates between nodes cannot be used, the old ones stay"
+                "cannot reload the peer certificates; keeping the current ones"
             ),
         }
     }

@@ -242,7 +242,7 @@ async fn welcome(
     let greeting = stream.greeting().await;
     let greeting = greeting.map(|greeting| Greeting::decode(&greeting));
     let Ok(Some(greeting)) = greeting else {
-        stream.refuse("no greeting of this version came");
+        stream.refuse("no greeting of a supported version received");
         return;
     };
     let cluster = greeting.cluster.as_deref();

@@ -60,7 +60,7 @@ type Checked = Result<Authenticated, LoginRefusal>;
 #[derive(Debug, thiserror::Error)]
 pub enum NotHashed {
     /// Too many logins wait for the same threads.
-    #[error("the hashing threads are busy")]
+    #[error("the password hashing threads are busy")]
     Busy(#[from] HashTimeout),
     #[error(transparent)]
     Failed(#[from] HashError),
@@ -70,7 +70,7 @@ pub enum NotHashed {
 #[derive(Debug, thiserror::Error)]
 pub enum LoginStartError {
     /// No hash to compare unknown users with.
-    #[error("cannot make the hash for unknown users")]
+    #[error("cannot create the dummy hash for unknown users")]
     Hash(#[from] HashError),
     #[error("cannot start the hashing threads")]
     Thread(#[from] std::io::Error),

@@ -28,7 +28,7 @@ const SALT_BYTES: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum HashError {
     /// The system gave no random bytes.
-    #[error("no randomness for a salt")]
+    #[error("cannot generate a random salt")]
     Randomness,
     /// The password is longer than argon2 takes.
     #[error("password cannot be hashed: {0}")]

@@ -33,7 +33,7 @@ const NICENESS: i32 = 10;
 
 /// The hash was not done in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("too many logins wait for a password check")]
+#[error("too many pending password checks")]
 pub struct HashTimeout;
 
 /// The hashing threads. A clone shares them.

@@ -30,7 +30,7 @@ pub enum LoginRefusal {
     #[error("client certificate not accepted: {0}")]
     Unproven(tls::UnsupportedCertificate),
     /// The username, without a password, is not the owner of the certificate: CONNACK 4.
-    #[error("the client certificate is not that of the user name")]
+    #[error("the client certificate does not match the user name")]
     OtherUser,
     /// No credentials, on a route that allows that: CONNACK 4.
     #[error("the route allows anonymous clients, but its registry or broker has no anonymous user")]
@@ -51,7 +51,7 @@ pub enum LoginRefusal {
     #[error("the user or device is disabled")]
     IdentityDisabled(Principal),
     /// The check could not be made in time: CONNACK 3.
-    #[error("too many logins wait for a password check")]
+    #[error("too many pending password checks")]
     Busy,
 }
 

@@ -170,10 +170,10 @@ impl NewConnection {
         tokio::select! {
             biased;
             heard = timeout(left.saturating_sub(passed), part) => {
-                heard.unwrap_or_else(|_| Err(late("no CONNECT in time")))
+                heard.unwrap_or_else(|_| Err(late("timed out waiting for CONNECT")))
             }
             () = self.place.is_wanted() => {
-                Err(RefusedConnection::new(Reject::HalfOpen, "no CONNECT yet, and others wait for a place"))
+                Err(RefusedConnection::new(Reject::HalfOpen, "evicted before CONNECT: too many unauthenticated connections"))
             }
         }
     }
@@ -208,7 +208,7 @@ async fn open(
             let certificates = listener.options.proxy_client_certificates;
             let header = proxied::read_header(socket.registered()?, &mut first, mode, certificates);
             let header = timeout(PROXY_TIMEOUT, header).await;
-            let header = header.map_err(|_| late("no PROXY header in time"))?;
+            let header = header.map_err(|_| late("timed out waiting for the PROXY header"))?;
             let header = header.map_err(|why| {
                 why.map_or(RefusedConnection::PROBE, |(why, cause)| {
                     RefusedConnection::new(why, cause)
@@ -293,9 +293,12 @@ async fn log_in(
         newcomer.place.connect_arrived().await;
         check(listener, &connect, client, &attempt, client_id).await
     });
-    let (login, signers) = timeout(LOGIN_TIMEOUT, turn)
-        .await
-        .unwrap_or_else(|_| Err(RefusedConnection::new(Reject::Busy, "no answer")))?;
+    let (login, signers) = timeout(LOGIN_TIMEOUT, turn).await.unwrap_or_else(|_| {
+        Err(RefusedConnection::new(
+            Reject::Busy,
+            "authentication timed out",
+        ))
+    })?;
     let key = SessionKey {
         principal: login.principal,
         client_id: login.client_id.clone(),
@@ -361,7 +364,10 @@ async fn read_connect(
                 length: Some(length),
             } if memory.is_none() => {
                 memory = listener.context.gate.room_for(length).ok_or_else(|| {
-                    RefusedConnection::new(Reject::Busy, "too many large CONNECTs at once")
+                    RefusedConnection::new(
+                        Reject::Busy,
+                        "too many concurrent large CONNECT packets",
+                    )
                 })?;
             }
             ReceivedConnect::Part { .. } => {}
@@ -384,7 +390,7 @@ async fn read_more(pipe: &mut Pipe) -> Result<(), RefusedConnection> {
         Ok(false) if pipe.bytes().is_empty() => Err(RefusedConnection::PROBE),
         Ok(false) => Err(RefusedConnection::new(
             Reject::IoError,
-            "closed within the CONNECT",
+            "connection closed during CONNECT",
         )),
         Err(HandshakeError::Socket(error)) if pipe.bytes().is_empty() => {
             tracing::debug!(%error, "connection reset before its first byte");
@@ -408,7 +414,7 @@ async fn check(
     let mut random = [0; 16];
     if connect.client_id.is_empty() {
         random::fill(&mut random)
-            .map_err(|_| RefusedConnection::new(Reject::Busy, "no randomness"))?;
+            .map_err(|_| RefusedConnection::new(Reject::Busy, "cannot generate random bytes"))?;
     }
     let report = RefusedLogin {
         shards: &listener.context.shards,
@@ -458,7 +464,7 @@ async fn serving_table(
     let unavailable = |cause| RefusedConnection::new(Reject::NoQuorum, cause);
     let serving = async || {
         let table = context.shards.serving_soon().await;
-        table.ok_or_else(|| unavailable("the node does not serve now"))
+        table.ok_or_else(|| unavailable("the node is not serving"))
     };
     let table = serving().await?;
     let is_mqtt5 = connect.version == Version::V5 && context.gate.bounds.mqtt5;
@@ -468,7 +474,7 @@ async fn serving_table(
     let mut is_rising = context.gate.is_level_rising.subscribe();
     let risen = is_rising.wait_for(|is_rising| !is_rising);
     if timeout(LEVEL_TIMEOUT, risen).await.is_err() {
-        return Err(unavailable("the feature level is still rising"));
+        return Err(unavailable("the feature level is being raised"));
     }
     serving().await
 }

@@ -59,7 +59,7 @@ fn listen(address: ListenAddress) -> io::Result<TcpListener> {
     };
     tracing::warn!(
         address = %address.socket,
-        "accepts IPv6 alone: another program has the port for IPv4"
+        "listening on IPv6 only: another process uses the port on IPv4"
     );
     Ok(listener)
 }

@@ -42,7 +42,7 @@ impl ProxiedTls {
         }
         let sha256 = sha256(unique_id).ok_or_else(|| {
             let cause = format!(
-                "the unique ID in the PROXY header must be the 64 hexadecimal digits of a SHA-256, and has {} bytes",
+                "the unique ID in the PROXY header must be a SHA-256 hash of 64 hexadecimal digits, found {} bytes",
                 unique_id.len()
             );
             (Reject::ProxyError, cause)
@@ -103,7 +103,7 @@ pub(super) async fn read_header(
         match stream.read_buf(first).await {
             Ok(0) if first.is_empty() => return Err(None),
             Ok(0) => {
-                let cause = "closed within the PROXY header".to_owned();
+                let cause = "connection closed during the PROXY header".to_owned();
                 return Err(Some((Reject::IoError, cause)));
             }
             Ok(_) => {}

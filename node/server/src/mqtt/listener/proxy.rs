@@ -54,7 +54,7 @@ pub(super) enum ProxyError {
     Line,
     #[error("PROXY line is longer than {V1_BYTES} bytes")]
     LineTooLong,
-    #[error("PROXY header has version or command {0:#04x}")]
+    #[error("PROXY header has an unsupported version or command {0:#04x}")]
     Command(u8),
     #[error("PROXY header of {0} bytes is too long")]
     TooLong(usize),
@@ -62,7 +62,7 @@ pub(super) enum ProxyError {
     TooShort,
     #[error("PROXY header has a malformed TLV")]
     Tlv,
-    #[error("PROXY header's checksum is wrong")]
+    #[error("PROXY header checksum mismatch")]
     Checksum,
 }
 

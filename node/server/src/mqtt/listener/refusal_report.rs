@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The cause of [`Reject::OpenFiles`].
-pub(super) const NO_FILE: &str = "the process may not open enough files";
+pub(super) const NO_FILE: &str = "open file limit reached";
 
 /// Counts a refusal, and logs it unless there are too many.
 pub(super) fn report(

@@ -65,7 +65,7 @@ impl ActivityFile {
             Ok(bytes) => bytes,
             Err(error) => {
                 if error.kind() != io::ErrorKind::NotFound {
-                    opened.warn(&error, "cannot be read, and is written anew");
+                    opened.warn(&error, "cannot be read and will be recreated");
                 }
                 return opened;
             }
@@ -149,7 +149,7 @@ impl ActivityFile {
 
     fn warn(&self, error: &io::Error, what: &str) {
         let path = self.path.display();
-        tracing::warn!(%path, %error, "the file of devices' last activity {what}");
+        tracing::warn!(%path, %error, "the device activity file {what}");
     }
 }
 

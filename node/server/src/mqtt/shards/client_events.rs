@@ -78,7 +78,7 @@ impl Driver {
             }
             ClientActivity::SubscribedToAliases { slot } => self.hint_at_registry_topics(slot),
             ClientActivity::Throttled { slot, scope } => {
-                self.beyond_limit(slot, EventKind::Throttled { scope }, "is slowed down");
+                self.beyond_limit(slot, EventKind::Throttled { scope }, "is throttled");
             }
             ClientActivity::SessionRefused { slot } => {
                 let why = "is refused: too many persistent sessions";
@@ -90,7 +90,7 @@ impl Driver {
                     return;
                 };
                 if traffic.may_write_line(self.now) {
-                    let why = "publishes what is not retained: its registry or broker has as much as it may";
+                    let why = "published a message that was not retained: its registry or broker has reached the retained message limit";
                     self.beyond_limit(slot, EventKind::RetainedFull, why);
                 } else {
                     traffic.add_limit_reached();
@@ -228,7 +228,7 @@ impl Driver {
                 refused = filters.len(),
                 setting = "limits.session_subscriptions",
                 left_out,
-                "a client has as many subscriptions as it may, further ones are refused"
+                "a client has reached its subscription limit; further subscriptions are refused"
             );
         }
     }

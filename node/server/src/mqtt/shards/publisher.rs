@@ -34,7 +34,7 @@ pub enum PublishError {
     #[error(transparent)]
     Unpublished(#[from] ApiPublishError),
     /// No answer came in time; it may have been published.
-    #[error("not every reader has taken the message within {} s", PUBLISH_TIMEOUT.as_secs())]
+    #[error("the message was not accepted for all subscribers within {} s", PUBLISH_TIMEOUT.as_secs())]
     TimedOut,
 }
 
@@ -113,7 +113,7 @@ impl Publisher {
                 resource = %principal.resource_id(),
                 ?limit,
                 left_out,
-                "a publish by the API is refused because of a limit"
+                "an API publish was refused by a limit"
             );
         }
     }

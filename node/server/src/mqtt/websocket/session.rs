@@ -44,7 +44,7 @@ pub enum End {
 #[derive(Debug, thiserror::Error)]
 pub enum Violation {
     /// Another type of data than MQTT goes in [MQTT-6.0.0-1].
-    #[error("text frame: MQTT goes in binary frames")]
+    #[error("received a text frame; MQTT requires binary frames")]
     Text,
     /// The frames themselves are wrong.
     #[error(transparent)]

@@ -162,7 +162,10 @@ fn the_librarys_client_is_understood_and_understands() {
 #[test]
 fn mqtt_6_0_0_1_a_text_frame_ends_the_session() {
     let text = frame(OpCode::Data(Data::Text), true, b"\x10\x00");
-    assert_eq!(violation(&text), "text frame: MQTT goes in binary frames");
+    assert_eq!(
+        violation(&text),
+        "received a text frame; MQTT requires binary frames"
+    );
 }
 
 #[test]

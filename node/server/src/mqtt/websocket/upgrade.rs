@@ -51,12 +51,15 @@ pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
         Ok(None) if bytes.len() < REQUEST_BYTES => return Ok(Upgrade::Incomplete),
         Ok(_) => {
             let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-            return refuse(status, &format_args!("request above {REQUEST_BYTES} bytes"));
+            return refuse(
+                status,
+                &format_args!("request exceeds {REQUEST_BYTES} bytes"),
+            );
         }
         Err(error) => return refuse_for(&error),
     };
     if ![path, "/"].contains(&request.uri().path()) {
-        return refuse(StatusCode::NOT_FOUND, &"nothing at this path");
+        return refuse(StatusCode::NOT_FOUND, &"path not found");
     }
     let mut response = match create_response(&request) {
         Ok(response) => response,

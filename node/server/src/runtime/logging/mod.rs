@@ -49,10 +49,10 @@ pub enum Error {
         source: tracing_subscriber::filter::ParseError,
     },
     /// The thread that writes cannot be started.
-    #[error("starting the log's thread")]
+    #[error("cannot start the logging thread")]
     Thread(#[source] io::Error),
     /// Logging was set up before.
-    #[error("logging is set up already")]
+    #[error("logging is already initialized")]
     Twice(#[source] tracing_subscriber::util::TryInitError),
 }
 
@@ -74,7 +74,7 @@ pub fn start(log: &Log) -> Result<(), Error> {
     let queue = Queue::start(queue::write_to_stderr, |lines| {
         tracing::warn!(
             lines,
-            "log lines were dropped: whoever reads the log did not keep up"
+            "log lines were dropped: the log consumer is too slow"
         );
     })
     .map_err(Error::Thread)?;
@@ -169,7 +169,7 @@ fn log_panic(info: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     let place = info.location().map(ToString::to_string).unwrap_or_default();
-    let what = info.payload_as_str().unwrap_or("no text");
+    let what = info.payload_as_str().unwrap_or("no message");
     let trace = Backtrace::capture();
     let trace = (trace.status() == BacktraceStatus::Captured).then(|| trace.to_string());
     if tracing::enabled!(tracing::Level::ERROR) {
@@ -238,7 +238,10 @@ mod tests {
         }
         let name = "runtime::logging::tests::a_json_line_says_why_something_failed";
         let line = line_of_child(name, CHILD, "it failed");
-        assert_eq!(line["error"], "starting the log's thread: line 13: no key");
+        assert_eq!(
+            line["error"],
+            "cannot start the logging thread: line 13: no key"
+        );
     }
 
     /// Runs a test in a process of its own; gives the line of its log that has `part`.

@@ -25,7 +25,7 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why the node stops by itself.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("critical task {task} ended: {cause}")]
+#[error("critical task {task} exited: {cause}")]
 pub struct Failure {
     pub task: &'static str,
     /// The error with its sources, or that it panicked.
@@ -220,7 +220,7 @@ impl Inner {
         match kind.on_failure() {
             OnFailure::Log => tracing::warn!(task, cause, "a task failed"),
             OnFailure::StopNode => {
-                tracing::error!(task, cause, "a critical task failed, the node stops");
+                tracing::error!(task, cause, "a critical task failed; stopping the node");
                 let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
                 failure.get_or_insert(Failure { task, cause });
                 drop(failure);

@@ -62,19 +62,19 @@ pub enum ConfigError {
         source: rustls::Error,
     },
     /// What is in the certificate file is no certificate.
-    #[error("the first certificate in {} is no X.509 certificate", path.display())]
+    #[error("the first certificate in {} is not an X.509 certificate", path.display())]
     Unreadable { path: PathBuf },
     /// Certificate and key do not belong together.
-    #[error("the key in {} is not that of the certificate in {}", key.display(), certificate.display())]
+    #[error("the key in {} does not match the certificate in {}", key.display(), certificate.display())]
     Mismatch { certificate: PathBuf, key: PathBuf },
     /// No certificate was given.
     #[error("a TLS server needs a certificate")]
     None,
     /// rustls refuses the configuration.
-    #[error("the TLS configuration is refused")]
+    #[error("invalid TLS configuration")]
     Unusable(#[source] rustls::Error),
     /// The system gave no randomness for the ticket keys.
-    #[error("cannot make keys for session tickets")]
+    #[error("cannot generate session ticket keys")]
     Tickets(#[source] rustls::Error),
 }
 

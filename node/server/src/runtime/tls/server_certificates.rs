@@ -151,7 +151,7 @@ impl ServerCertificates {
                     listener,
                     %error,
                     cause,
-                    "server certificates cannot be used, the old ones stay"
+                    "cannot reload the server certificates; keeping the current ones"
                 );
             }
         }

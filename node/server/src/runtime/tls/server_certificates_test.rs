@@ -199,7 +199,7 @@ fn a_chain_is_shown_whole_or_its_file_is_refused() {
     fs::write(&files.certificate, damaged).unwrap();
     let error = certificates.reload().unwrap_err();
     let why = std::error::Error::source(&error).unwrap().to_string();
-    assert!(why.contains("has no beginning"), "{error}: {why}");
+    assert!(why.contains("has no BEGIN line"), "{error}: {why}");
     assert_eq!(shown().len(), 2, "the old chain stays");
 }
 

@@ -29,7 +29,7 @@ pub enum RecordError {
     #[error("TLS connection cannot send now")]
     NotReady,
     /// The keys may not encrypt any more.
-    #[error("TLS keys are used up")]
+    #[error("TLS keys are exhausted")]
     Exhausted,
     /// Part of a handshake message came after the handshake. What is sent after it is five bytes long, and no
     /// client splits it.

@@ -94,7 +94,7 @@ pub enum UnsupportedCertificate {
     #[error("it expired {seconds} s ago, and expired certificates are refused here")]
     Expired { seconds: u64 },
     /// Its end cannot be read, and the node refuses expired ones.
-    #[error("the end of its validity cannot be read, and expired certificates are refused here")]
+    #[error("its expiry date cannot be read, and expired certificates are refused here")]
     NoEnd,
 }
 

@@ -136,7 +136,7 @@ impl Bucket {
         let size = file.metadata()?.len();
         let whole = end_of_last_line(&mut file, size)?;
         if whole < size {
-            tracing::warn!(file = %self.path.display(), bytes = size - whole, "connection log: torn line cut off");
+            tracing::warn!(file = %self.path.display(), bytes = size - whole, "connection log: truncated a torn line");
             file.set_len(whole)?;
         }
         self.size = whole;

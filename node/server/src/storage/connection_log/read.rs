@@ -60,14 +60,14 @@ pub struct LogPage {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// A file of it cannot be read.
-    #[error("reading connection log {file}")]
+    #[error("cannot read connection log {file}")]
     File {
         file: String,
         #[source]
         source: io::Error,
     },
     /// The reading thread ended early.
-    #[error("reading the connection log was given up")]
+    #[error("reading the connection log was cancelled")]
     GivenUp,
 }
 

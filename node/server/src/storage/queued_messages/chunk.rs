@@ -43,7 +43,7 @@ impl ContentStore for Chunk {
         };
         let content = decode(&bytes, at);
         if content.is_none() {
-            tracing::error!(at, "a queued message was read back damaged or not at all");
+            tracing::error!(at, "a queued message is damaged or missing on disk");
         }
         content
     }

@@ -168,7 +168,9 @@ impl Disk {
             }
             if !is_waiting {
                 is_waiting = true;
-                tracing::error!("the disk is full: queued messages wait for room in memory");
+                tracing::error!(
+                    "the disk is full: queued messages stay in memory until there is free space"
+                );
             }
             thread::sleep(FULL_PAUSE);
         }

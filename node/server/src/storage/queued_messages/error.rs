@@ -8,29 +8,29 @@ use mainstay_core::state::persistent_sessions::ContentReadError;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// What an earlier process left cannot be removed.
-    #[error("remove {}", folder.display())]
+    #[error("cannot remove {}", folder.display())]
     Clear {
         folder: PathBuf,
         #[source]
         source: io::Error,
     },
     /// The database cannot be made.
-    #[error("make a database for queued messages in {}", folder.display())]
+    #[error("cannot create the database for queued messages in {}", folder.display())]
     Open {
         folder: PathBuf,
         #[source]
         source: sled::Error,
     },
     /// There is no thread for it.
-    #[error("start the thread that writes queued messages")]
+    #[error("cannot start the thread that writes queued messages")]
     Thread(#[source] io::Error),
-    #[error("write contents of queued messages")]
+    #[error("cannot write queued messages")]
     Write(#[source] sled::Error),
     /// A content cannot be read back.
     #[error(transparent)]
     Lost(#[from] ContentReadError),
     /// The thread that writes is gone; it has said why.
-    #[error("contents of queued messages are no longer written")]
+    #[error("the writer of queued messages has stopped")]
     Closed,
 }
 

@@ -118,7 +118,7 @@ impl DiskFolder {
         let folder = fs::File::open(path);
         Ok(Self {
             path: path.to_path_buf(),
-            folder: folder.map_err(Error::io("open folder", &path.to_string_lossy()))?,
+            folder: folder.map_err(Error::io("open directory", &path.to_string_lossy()))?,
         })
     }
 }
@@ -134,9 +134,9 @@ fn make_durable(path: &Path) -> Result<(), Error> {
     make_durable(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made.map_err(Error::io("make folder", &path.to_string_lossy()))?,
+        made => made.map_err(Error::io("create directory", &path.to_string_lossy()))?,
     }
-    sync_folder(parent).map_err(Error::io("sync folder", &parent.to_string_lossy()))
+    sync_folder(parent).map_err(Error::io("sync directory", &parent.to_string_lossy()))
 }
 
 fn sync_folder(path: &Path) -> io::Result<()> {

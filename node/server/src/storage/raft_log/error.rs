@@ -50,7 +50,7 @@ pub enum Error {
         got: Index,
     },
     /// An entry is too large for the format.
-    #[error("a record of {size} is larger than a log record may be")]
+    #[error("a record of {size} exceeds the maximum log record size")]
     TooLarge {
         /// The size of the record.
         size: ByteCount,

@@ -196,9 +196,9 @@ impl Janitor {
                 if !is_waiting {
                     is_waiting = true;
                     let what = if failure.is_full() {
-                        "the disk is full: the log waits for free space"
+                        "the disk is full: the log is waiting for free space"
                     } else {
-                        "too many files are open: the log waits until it can open one"
+                        "too many open files: the log is waiting for a file descriptor"
                     };
                     let causes = crate::runtime::causes::WithCauses(&failure);
                     tracing::error!(error = %causes, "{what}");
@@ -329,7 +329,7 @@ pub(super) fn rename(folder: &dyn Folder, from: &str, to: &str) -> Result<(), Er
         .map_err(Error::io("rename", &folder.path(from)))?;
     folder
         .sync()
-        .map_err(Error::io("sync folder", &folder.path("")))
+        .map_err(Error::io("sync directory", &folder.path("")))
 }
 
 fn adopt_spares(
@@ -407,7 +407,7 @@ impl Inner {
                 if let Err(error) = self.do_away_with(segment) {
                     tracing::warn!(
                         error = %crate::runtime::causes::WithCauses(&error),
-                        "purged log segments stay until the next start"
+                        "cannot remove purged log segments; retrying at the next start"
                     );
                     self.lock().halted = true;
                 }
@@ -496,7 +496,7 @@ impl Inner {
             .map_err(Error::io("remove", &path))?;
         self.folder
             .sync()
-            .map_err(Error::io("sync folder", &path))?;
+            .map_err(Error::io("sync directory", &path))?;
         self.disk_use.subtract(size);
         Ok(())
     }

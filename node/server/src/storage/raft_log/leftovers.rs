@@ -46,7 +46,7 @@ pub fn wait_for_room(log: &Path, snapshots: &Path, others: &[&Path]) -> io::Resu
                 folder = %log.parent().unwrap_or(log).display(),
                 free = room.free.0,
                 needed = LEAVE_FREE.0,
-                "the disk is full: the start waits for free space"
+                "the disk is full: startup is waiting for free space"
             );
         }
         thread::sleep(PAUSE);

@@ -68,7 +68,7 @@ impl RaftLog {
         let (least, max) = SEGMENT_SIZES;
         let room = folder
             .room()
-            .map_err(Error::io("look at the disk of", &folder.path("")))?;
+            .map_err(Error::io("read the free disk space of", &folder.path("")))?;
         let share = room.total.0.max(SEGMENT_SHARE) / SEGMENT_SHARE;
         options.segment_size = options
             .segment_size

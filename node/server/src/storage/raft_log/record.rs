@@ -111,15 +111,15 @@ impl<'a> Record<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Result<(Self, usize), &'static str> {
         let (header, rest) = bytes
             .split_first_chunk::<HEADER>()
-            .ok_or("a record is cut short")?;
+            .ok_or("truncated record")?;
         let [l0, l1, l2, l3, c0, c1, c2, c3, kind, reserved, g0, g1] = *header;
         let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
-        let payload = rest.get(..length).ok_or("a record is cut short")?;
+        let payload = rest.get(..length).ok_or("truncated record")?;
         if crc32c::crc32c(&bytes[8..HEADER + length]) != u32::from_le_bytes([c0, c1, c2, c3]) {
-            return Err("the checksum of a record is wrong");
+            return Err("record checksum mismatch");
         }
         if reserved != 0 || u16::from_le_bytes([g0, g1]) != GROUP {
-            return Err("a record is of another Raft group");
+            return Err("a record belongs to another Raft group");
         }
         let record = match kind {
             HEAD => {

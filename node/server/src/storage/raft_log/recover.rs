@@ -63,7 +63,7 @@ pub(super) fn recover(
     // What the last run renamed or removed must be durable before anything builds on it.
     folder
         .sync()
-        .map_err(Error::io("sync folder", &folder.path("")))?;
+        .map_err(Error::io("sync directory", &folder.path("")))?;
     let segments = open_segments(folder)?;
     let Some(last) = segments.last() else {
         return Ok(None);
@@ -120,7 +120,7 @@ fn open_segments(folder: &dyn Folder) -> Result<Vec<Arc<SegmentFile>>, Error> {
             .map_err(Error::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes[..read]).map_err(damaged)?;
         if header.id != id {
-            return Err(damaged("the file has the name of another segment"));
+            return Err(damaged("the file name does not match the segment"));
         }
         if let Some(before) = segments.last() {
             if before.header.id.next() != id {
@@ -128,7 +128,7 @@ fn open_segments(folder: &dyn Folder) -> Result<Vec<Arc<SegmentFile>>, Error> {
             }
             if before.header.base >= header.base {
                 return Err(damaged(
-                    "the frames are numbered below those of the segment before",
+                    "the frame numbers are lower than those of the previous segment",
                 ));
             }
         }
@@ -168,7 +168,9 @@ impl Replay {
         window: &mut Window<'_>,
     ) -> Result<u64, Error> {
         if self.started && self.sequence != segment.header.base {
-            return Err(segment.damaged(0, "the frames do not follow those of the segment before"));
+            return Err(
+                segment.damaged(0, "the frames do not follow those of the previous segment")
+            );
         }
         self.sequence = segment.header.base;
         let head = segment::HEADER as u64;
@@ -227,14 +229,14 @@ impl Replay {
                     positions.extent.first = first;
                     positions.extent.next = next;
                 } else if (first, next) != (positions.extent.first, positions.extent.next) {
-                    return Err("the head does not match the segments before");
+                    return Err("the head does not match the previous segments");
                 }
             }
             Record::Entry { index, .. } => {
                 positions
                     .extent
                     .append(index)
-                    .map_err(|_| "an entry does not follow the one before")?;
+                    .map_err(|_| "an entry is out of sequence")?;
                 positions.push_spot(index, spot);
             }
             Record::Vote(bytes) => self.kept.vote = Some(Bytes::copy_from_slice(bytes)),
@@ -285,10 +287,10 @@ fn look(
         return Ok(FrameCheck::End);
     };
     if header.sequence != expected {
-        return Ok(FrameCheck::Bad("a frame has another number than follows"));
+        return Ok(FrameCheck::Bad("a frame is out of sequence"));
     }
     let Some(length) = header.total() else {
-        return Ok(FrameCheck::Bad("a frame has an impossible length"));
+        return Ok(FrameCheck::Bad("a frame has an invalid length"));
     };
     let bytes = window
         .bytes(offset, length)
@@ -296,7 +298,7 @@ fn look(
     Ok(match bytes.get(frame::HEADER..length) {
         None => FrameCheck::Truncated,
         Some(body) if header.is_whole(segment.header.salt, body) => FrameCheck::Frame { length },
-        Some(_) => FrameCheck::Bad("the checksum of a frame is wrong"),
+        Some(_) => FrameCheck::Bad("frame checksum mismatch"),
     })
 }
 
@@ -344,10 +346,10 @@ fn cut(segment: &SegmentFile, offset: u64, what: &'static str) -> Result<(), Err
         file = segment.path,
         offset,
         what,
-        "cut a torn record off the end of the log"
+        "truncated a torn record at the end of the log"
     );
     segment
         .file
         .write_at(&[0; frame::HEADER], offset)
-        .map_err(Error::io("cut the torn end of", &segment.path))
+        .map_err(Error::io("truncate the torn end of", &segment.path))
 }

@@ -74,7 +74,7 @@ impl SegmentHeader {
     /// # Errors
     /// What is wrong with it.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
-        let bytes: &[u8; HEADER] = bytes.try_into().map_err(|_| "the header is cut short")?;
+        let bytes: &[u8; HEADER] = bytes.try_into().map_err(|_| "truncated header")?;
         let [
             m0,
             m1,
@@ -121,7 +121,7 @@ impl SegmentHeader {
             return Err("this is not a log segment");
         }
         if crc32c::crc32c(&bytes[0..32]) != u32::from_le_bytes([c0, c1, c2, c3]) {
-            return Err("the checksum of the header is wrong");
+            return Err("header checksum mismatch");
         }
         if u32::from_le_bytes([v0, v1, v2, v3]) != VERSION || [z0, z1, z2, z3] != [0; 4] {
             return Err("the log was written by another version");
@@ -194,13 +194,13 @@ impl SegmentFile {
             let bytes = Bytes::from(bytes);
             for spot in piece {
                 let at = (spot.offset - start.offset) as usize;
-                let record = bytes.get(at..).ok_or("the file is cut short");
+                let record = bytes.get(at..).ok_or("the file is truncated");
                 let found = record.and_then(Record::decode);
                 match found {
                     Ok((Record::Entry { index: i, bytes: b }, _)) if i == index => {
                         out.push((index, bytes.slice_ref(b)));
                     }
-                    Ok(_) => return Err(self.damaged(spot.offset.into(), "another record")),
+                    Ok(_) => return Err(self.damaged(spot.offset.into(), "unexpected record")),
                     Err(what) => return Err(self.damaged(spot.offset.into(), what)),
                 }
                 index = index.next();

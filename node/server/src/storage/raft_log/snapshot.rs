@@ -58,7 +58,7 @@ impl Snapshots {
         // A name that only the page cache has must be durable before the log is purged up to it.
         folder
             .sync()
-            .map_err(Error::io("sync folder", &folder.path("")))?;
+            .map_err(Error::io("sync directory", &folder.path("")))?;
         Ok(Self {
             folder,
             parts: Arc::default(),
@@ -78,7 +78,10 @@ impl Snapshots {
     /// `Error::Io`.
     pub fn has_room_for(&self, length: ByteCount) -> Result<bool, Error> {
         let room = self.folder.room();
-        let room = room.map_err(Error::io("look at the disk of", &self.folder.path("")))?;
+        let room = room.map_err(Error::io(
+            "read the free disk space of",
+            &self.folder.path(""),
+        ))?;
         Ok(room.free.0 >= length.0.saturating_add(LEAVE_FREE.0))
     }
 
@@ -145,7 +148,7 @@ impl Snapshots {
         }
         self.folder
             .sync()
-            .map_err(Error::io("sync folder", &self.folder.path("")))
+            .map_err(Error::io("sync directory", &self.folder.path("")))
     }
 
     fn indexes(&self) -> Result<Vec<Index>, Error> {
@@ -202,7 +205,7 @@ impl Drop for SnapshotWriter {
             tracing::warn!(
                 path = self.path,
                 error = %crate::runtime::causes::WithCauses(&error),
-                "a part of a snapshot stays until the next start"
+                "cannot remove a partial snapshot; retrying at the next start"
             );
         }
     }
@@ -262,7 +265,7 @@ impl SnapshotWriter {
         named();
         self.folder
             .sync()
-            .map_err(Error::io("sync folder", &self.folder.path("")))?;
+            .map_err(Error::io("sync directory", &self.folder.path("")))?;
         Ok(Snapshot {
             path: self.folder.path(&name),
             file: Arc::clone(&self.file),
@@ -293,10 +296,13 @@ impl SnapshotWriter {
         self.part_bytes.fetch_add(piece, Ordering::Relaxed);
         self.synced = self.offset;
         let room = self.folder.room();
-        let room = room.map_err(Error::io("look at the disk of", &self.path))?;
+        let room = room.map_err(Error::io("read the free disk space of", &self.path))?;
         if room.free < LEAVE_FREE {
             let full = io::ErrorKind::StorageFull.into();
-            return Err(Error::io("leave room for the log beside", &self.path)(full));
+            return Err(Error::io(
+                "reserve disk space for the log while writing",
+                &self.path,
+            )(full));
         }
         Ok(())
     }
@@ -327,22 +333,22 @@ impl Snapshot {
             .map_err(Error::io("read", &path))?;
         let header = Header::decode(&bytes).map_err(damaged)?;
         if header.index != index {
-            return Err(damaged("the file has the name of another snapshot"));
+            return Err(damaged("the file name does not match the snapshot"));
         }
         let size = file.size().map_err(Error::io("read the size of", &path))?;
         let chunks = header.length.div_ceil(CHUNK as u64);
         if size != HEADER as u64 + header.meta + header.length + chunks * CRC {
-            return Err(damaged("the file has another length than was written"));
+            return Err(damaged("the file length differs from the recorded length"));
         }
         let length = usize::try_from(header.meta).unwrap_or(usize::MAX);
         if length > MAX_META {
-            return Err(damaged("the meta is too large"));
+            return Err(damaged("the metadata is too large"));
         }
         let mut meta = vec![0; length];
         file.read_at(&mut meta, HEADER as u64)
             .map_err(Error::io("read", &path))?;
         if crc32c::crc32c(&meta) != header.meta_crc {
-            return Err(damaged("the checksum of the meta is wrong"));
+            return Err(damaged("metadata checksum mismatch"));
         }
         Ok(Self {
             path,
@@ -412,7 +418,7 @@ impl SnapshotReader {
             return Err(Error::Damaged {
                 path: path.clone(),
                 offset: self.offset,
-                what: "the checksum of a chunk is wrong",
+                what: "chunk checksum mismatch",
             });
         }
         self.offset += CRC + length as u64;
@@ -454,7 +460,7 @@ impl Header {
             return Err("this is not a snapshot");
         }
         if crc32c::crc32c(&bytes[..HEADER - 4]) != u32_at(HEADER - 4) {
-            return Err("the checksum of the header is wrong");
+            return Err("header checksum mismatch");
         }
         if u32_at(8) != VERSION {
             return Err("the snapshot was written by another version");

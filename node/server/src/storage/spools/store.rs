@@ -142,7 +142,7 @@ impl ChunkStore {
         let folder = &self.0.folder;
         folder
             .sync()
-            .map_err(Error::io("sync folder", &folder.path("")))
+            .map_err(Error::io("sync directory", &folder.path("")))
     }
 
     /// Keeps the files of a snapshot that a start might load. Does not block.

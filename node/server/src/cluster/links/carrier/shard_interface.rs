@@ -62,13 +62,13 @@ pub struct EndedStream {
 #[derive(Debug, thiserror::Error)]
 pub enum StreamEnd {
     /// Nothing came for too long.
-    #[error("the peer gives no sign of life")]
+    #[error("the peer is not responding")]
     Silent,
     /// Socket or TLS failed, or the peer ended it.
     #[error("the stream failed: {0}")]
     Failed(#[from] StreamError),
     /// What came is no frame, or not the one that should come.
-    #[error("the peer broke the rules of the link: {0}")]
+    #[error("link protocol violation by the peer: {0}")]
     Broken(String),
 }
 

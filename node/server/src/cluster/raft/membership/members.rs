@@ -272,7 +272,7 @@ impl Members {
             tracing::warn!(
                 node,
                 entries,
-                "a node lags: for {} s it has not kept up with the log; its disk or the network is too slow",
+                "a node is lagging: it has not kept up with the log for {} s; its disk or the network is too slow",
                 LAGS_AFTER.as_secs()
             );
         }
@@ -285,10 +285,10 @@ impl Members {
             Ok(Err(error)) => {
                 tracing::warn!(
                     error = %crate::runtime::causes::WithCauses(&error),
-                    "change the members"
+                    "membership change failed"
                 );
             }
-            Err(_) => tracing::warn!("a change of the members takes long"),
+            Err(_) => tracing::warn!("a membership change is slow to complete"),
         }
     }
 }

@@ -69,7 +69,7 @@ impl Members {
                 tracing::warn!(
                     node = member.name,
                     address = own.addr,
-                    "a node does not reach this one at its cluster.advertise"
+                    "a peer cannot reach this node at its cluster.advertise address"
                 );
                 return None;
             }

@@ -76,7 +76,7 @@ impl MembershipState {
                 tracing::warn!(
                     address = self.own_place().addr,
                     reason = fault.unwrap_or_default(),
-                    "this node does not reach itself at its cluster.advertise: see whether the other nodes reach it there. If they do, nothing is wrong: some networks do not let a node reach itself by its outer address"
+                    "this node cannot reach itself at its cluster.advertise address; check that the other nodes can. If so, ignore this warning: some networks do not support hairpin connections"
                 );
             }
         }
@@ -99,13 +99,13 @@ impl MembershipState {
             Ok(Ok(answer)) => {
                 let answer = answer.into_inner();
                 (answer.node_id != self.shared.me.0)
-                    .then(|| format!("{} answers there", answer.name))
+                    .then(|| format!("the address belongs to {}", answer.name))
             }
             Ok(Err(status)) => Some(match ConnectError::among(&status) {
                 Some(error) => error.to_string(),
                 None => status.message().to_owned(),
             }),
-            Err(_) => Some("no answer".to_owned()),
+            Err(_) => Some("no response".to_owned()),
         }
     }
 }

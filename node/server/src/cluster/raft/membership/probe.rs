@@ -143,7 +143,7 @@ impl MembershipState {
                     node,
                     address,
                     left_out,
-                    "a node has an older copy of its data directory, without entries that it had stored: start it with an empty one"
+                    "a node has a stale data directory that lacks entries it had stored; start it with an empty one"
                 );
             }
             return;
@@ -210,7 +210,13 @@ fn reason(node: &Endpoint, status: &Status, is_recovered: bool) -> String {
         });
         if let Some(left_out) = FOREIGN.take(&node.name) {
             let (node, address) = (&node.name, &node.address);
-            tracing::warn!(node, address, reason, left_out, "a node refuses to talk");
+            tracing::warn!(
+                node,
+                address,
+                reason,
+                left_out,
+                "a node refused the connection"
+            );
         }
         return format!("it refused: {reason}");
     }

@@ -247,7 +247,7 @@ impl<'a> QuorumWatch<'a> {
         if !due.is_empty() {
             tracing::warn!(
                 entries = committed.saturating_sub(applied),
-                "this node lags: for {} s it has not kept up with the log, and so it may serve no clients",
+                "this node is lagging: it has not kept up with the log for {} s and may be unable to serve clients",
                 LAGS_AFTER.as_secs()
             );
         }

@@ -138,7 +138,7 @@ impl ReleaseFile {
         };
         let text = toml::to_string(&content).map_err(io::Error::other);
         if let Err(error) = text.and_then(|text| self.folder.replace(NAME, text.as_bytes())) {
-            tracing::warn!(file = self.folder.path(NAME), %error, "the release of the data directory cannot be written");
+            tracing::warn!(file = self.folder.path(NAME), %error, "cannot record the release in the data directory");
         }
     }
 }

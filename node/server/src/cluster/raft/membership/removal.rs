@@ -35,7 +35,7 @@ pub enum RemovalError {
     /// The cluster cannot do without it, or it is not dead.
     #[error("{0}")]
     Refused(String),
-    #[error("the leader does not answer; this needs a quorum")]
+    #[error("the leader is not responding; this operation needs a quorum")]
     NoLeader,
 }
 
@@ -121,7 +121,7 @@ impl MembershipState {
         leaves: bool,
     ) -> Option<String> {
         let Some(state) = self.shared.replica().await else {
-            return Some("this node stops".to_owned());
+            return Some("this node is shutting down".to_owned());
         };
         let needed = FeatureLevel::MEMBERS;
         if leaves && let Some(why) = self.level_objection(state.level(), needed).await {
@@ -132,12 +132,12 @@ impl MembershipState {
         let policy = self.policy_for(&state).await;
         let mut members = self.members_as_leader(&state);
         let Some(member) = members.iter().find(|member| member.id == node) else {
-            return Some("it is no member".to_owned());
+            return Some("it is not a member".to_owned());
         };
         if !leaves && member.answers() {
             return Some(format!(
-                "{} has answered in the last seconds. Only a dead node can be removed: if it is dead, try again soon; else let it \
-                 leave: mainstay node leave, there",
+                "{} responded in the last few seconds, and only a dead node can be removed. If it is dead, try again \
+                 shortly; otherwise run `mainstay node leave` on it",
                 member.name
             ));
         }

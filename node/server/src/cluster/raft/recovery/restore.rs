@@ -36,16 +36,16 @@ const PARTS: [&str; 4] = ["snapshots", spools::DIRECTORY, "contents", "node.toml
 /// Why a folder could not be made that of a new cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("{operation} {}", path.display())]
+    #[error("cannot {operation} {}", path.display())]
     Folder {
         operation: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("write the state")]
+    #[error("cannot write the state")]
     Write(#[source] io::Error),
-    #[error("load the state that was written")]
+    #[error("cannot load the restored state")]
     Load(#[source] io::Error),
     #[error(transparent)]
     NodeFile(#[from] NodeFileError),

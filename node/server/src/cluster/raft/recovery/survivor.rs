@@ -57,11 +57,11 @@ const PIECE: ByteCount = ByteCount::mib(1);
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     #[error(
-        "{} has no data of a cluster; --data is what node.data says in the configuration of a node. If that node has lost its node.toml, or both its log and its snapshot, only a backup helps",
+        "{} contains no cluster data; --data must be the node.data directory of a node. If that node has lost its node.toml, or both its log and its snapshot, restore a backup",
         path.display()
     )]
     NoCluster { path: PathBuf },
-    #[error("read {what}")]
+    #[error("cannot read {what}")]
     Store {
         what: &'static str,
         #[source]
@@ -70,14 +70,14 @@ pub enum RecoveryError {
     #[error("the log begins with entry {first}, and the newest snapshot ends before it")]
     Hole { first: u64 },
     #[error(
-        "nothing was changed, since {} is on another disk than the data directory, and has to be moved within it; \
-         put its files into a directory on the data directory's own disk",
+        "nothing was changed: {} is on a different file system than the data directory and cannot be moved; put its \
+         files in a directory on the same file system",
         path.display()
     )]
     OtherDisk { path: PathBuf },
     #[error(
-        "nothing was changed, since the former data cannot be moved aside within the data directory; \
-         a mount point has to become a folder first"
+        "nothing was changed: the old data cannot be moved aside within the data directory; replace the mount point with \
+         a directory first"
     )]
     Stuck(#[source] RestoreError),
     #[error(transparent)]
@@ -382,7 +382,7 @@ impl Recovery {
         match fs::read_to_string(&path) {
             Ok(former) if former.starts_with(FORMER) => Self::go_on(folder, &former).map(Some),
             Ok(_) => {
-                let what = "it does not name the folder of the former data".to_owned();
+                let what = "it does not name the directory of the old data".to_owned();
                 Err(NodeFileError::Damaged { path, what }.into())
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -431,8 +431,7 @@ impl Recovery {
 
 /// Nothing can be moved from one file system to another.
 fn check_one_disk(folder: &Path) -> Result<(), RecoveryError> {
-    let look =
-        |path: &Path| fs::symlink_metadata(path).map_err(RestoreError::folder("look at", path));
+    let look = |path: &Path| fs::symlink_metadata(path).map_err(RestoreError::folder("stat", path));
     // The folder itself may be a link.
     let own = look(&folder.join("."))?.dev();
     for part in FORMER_PARTS {

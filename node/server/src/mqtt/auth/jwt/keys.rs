@@ -28,7 +28,9 @@ pub enum InvalidKey {
     Private,
     #[error(transparent)]
     Pem(pem::Error),
-    #[error("line {line}: a block {label}; expected PUBLIC KEY, RSA PUBLIC KEY or CERTIFICATE")]
+    #[error(
+        "line {line}: found a {label} block; expected PUBLIC KEY, RSA PUBLIC KEY or CERTIFICATE"
+    )]
     Block { line: usize, label: String },
     #[error("invalid JSON at line {line}, column {column}")]
     Json { line: usize, column: usize },

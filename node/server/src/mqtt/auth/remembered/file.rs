@@ -50,7 +50,7 @@ impl File {
         }
         SystemRandom::new()
             .fill(&mut key)
-            .map_err(|_| io::Error::other("no randomness for a key"))?;
+            .map_err(|_| io::Error::other("cannot generate a random key"))?;
         file.set_len(0)?;
         head = [0; HEAD];
         head[..KIND.len()].copy_from_slice(KIND);
