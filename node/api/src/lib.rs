@@ -8,6 +8,8 @@
 
 use mainstay_server::{cluster, config, drain, mqtt, runtime, storage};
 
+mod cluster_state;
+
 pub mod console;
 
 pub mod transport;
@@ -22,6 +24,7 @@ pub mod services;
 pub mod tests;
 
 pub use self::{
+    cluster_state::ClusterState,
     context::{
         api_context::{ApiContext, Options},
         node_services::{
@@ -30,7 +33,6 @@ pub use self::{
         },
     },
     identity::{
-        cluster_state::ClusterState,
         passwords::{WeakPassword, check_password},
         tokens,
     },

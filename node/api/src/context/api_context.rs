@@ -23,6 +23,7 @@ use tonic::{Request, Status, metadata::MetadataMap};
 
 use crate::{
     cluster::monitoring::{QueueTimes, TokenUses},
+    cluster_state::ClusterState,
     context::{
         authenticated_request::AuthenticatedRequest,
         change_method::ChangeMethod,
@@ -34,7 +35,6 @@ use crate::{
     },
     identity::{
         caller::TokenIdentity,
-        cluster_state::ClusterState,
         passwords::{Hasher, check_password},
         rights::Action,
     },

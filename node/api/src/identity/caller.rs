@@ -15,8 +15,8 @@ use tonic::{Status, metadata::MetadataMap};
 
 use crate::{
     cluster::monitoring::TokenUses,
+    cluster_state::ClusterState,
     identity::{
-        cluster_state::ClusterState,
         rights::{self, Action},
         tokens,
     },

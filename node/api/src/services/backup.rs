@@ -29,11 +29,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
+    cluster_state::ClusterState,
     context::{api_context::ApiContext, audit},
-    identity::{
-        cluster_state::ClusterState,
-        rights::{self, Action},
-    },
+    identity::rights::{self, Action},
 };
 
 /// A spool chunk is sent in parts of this size, well below the 4 MiB that gRPC clients accept by default.

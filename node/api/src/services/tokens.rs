@@ -20,8 +20,9 @@ use mainstay_proto::mainstay::v1::{
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
+    cluster_state::ClusterState,
     context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest},
-    identity::{caller::Subject, cluster_state::ClusterState, tokens},
+    identity::{caller::Subject, tokens},
     runtime::random,
 };
 

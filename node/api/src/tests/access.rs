@@ -16,7 +16,7 @@ use mainstay_proto::mainstay::v1::{
 use tonic::Code;
 
 use crate::{
-    identity::cluster_state::ClusterState,
+    cluster_state::ClusterState,
     services::access::AccessHandler,
     tests::{
         test_access::{jwt_issuer, user},

@@ -25,8 +25,8 @@ use prost_types::FieldMask;
 use tonic::{Code, Request, Response};
 
 use crate::{
+    cluster_state::ClusterState,
     context::etag::{ETAG, IF_MATCH},
-    identity::cluster_state::ClusterState,
     tests::{
         server::serve,
         test_cluster::{FOLDER, START, keyed, refused},

@@ -15,8 +15,8 @@ use prost_types::Timestamp;
 use tonic::Code;
 
 use crate::{
+    cluster_state::ClusterState,
     context::node_services::NotPublished,
-    identity::cluster_state::ClusterState,
     services::{fleet::Fleet, publish::DataServices},
     tests::test_cluster::{FOLDER, TestNode, refused, with},
 };

@@ -15,7 +15,7 @@ use prost_types::FieldMask;
 use tonic::{Code, Response, Status};
 
 use crate::{
-    identity::cluster_state::ClusterState,
+    cluster_state::ClusterState,
     tests::{
         test_cluster::{START, keyed, refused},
         test_resources::{PASSWORD, Services, certificate, map, response, services},

@@ -21,7 +21,7 @@ use prost_types::FieldMask;
 use tonic::Code;
 
 use crate::{
-    identity::cluster_state::ClusterState,
+    cluster_state::ClusterState,
     tests::{
         test_cluster::{FOLDER, START, keyed, refused, with},
         test_resources::{PASSWORD, certificate, map, metadata, response, services},

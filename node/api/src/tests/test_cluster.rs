@@ -19,11 +19,12 @@ use tonic::{Request, Status};
 
 use crate::{
     cluster::{control::Unavailable, monitoring::TokenUses},
+    cluster_state::ClusterState,
     context::{
         api_context::{ApiContext, Options},
         node_services::{DataPublisher, IntegrationTargets, NoLog, NoMonitoring, NotPublished},
     },
-    identity::{cluster_state::ClusterState, tokens},
+    identity::tokens,
 };
 
 /// The folder of most tests.

@@ -6,7 +6,8 @@
 //! catalog that it is given.
 //!
 //! For a user they return what rules can allow at most; the caller then applies its
-//! [`Permissions`](crate::state::catalog::Permissions).
+//! [`Permissions`](crate::state::catalog::Permissions). Users and roles are stored in `state/catalog`, and edited in
+//! `state/replica/apply/users.rs`.
 
 mod check;
 mod intersect;

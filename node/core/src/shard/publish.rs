@@ -206,12 +206,18 @@ impl Shard {
                     self.last_publish.route = None;
                 }
                 if permit.is_retained(publish.retain) {
-                    self.publish_by_log(now, slot, &permit, publish, DeliveryPath::Retain)
+                    self.publish_with_log_delivery(
+                        now,
+                        slot,
+                        &permit,
+                        publish,
+                        DeliveryPath::Retain,
+                    )
                 } else if publish.qos == QoS::ExactlyOnce && is_persistent {
                     // The client may repeat it to another node, which learns from the log that it was published.
-                    self.publish_by_log(now, slot, &permit, publish, DeliveryPath::Log)
+                    self.publish_with_log_delivery(now, slot, &permit, publish, DeliveryPath::Log)
                 } else {
-                    self.publish_by_links(now, slot, &permit, publish)
+                    self.publish_with_direct_delivery(now, slot, &permit, publish)
                 }
             }
         };
@@ -414,8 +420,9 @@ impl Shard {
         }
     }
 
+    /// Delivers to connected subscribers at once. A copy for session queues or spools still goes through the log.
     #[inline]
-    fn publish_by_links(
+    fn publish_with_direct_delivery(
         &mut self,
         now: Moment,
         slot: u32,
@@ -492,7 +499,8 @@ impl Shard {
         PacketOutcome::Done
     }
 
-    fn publish_by_log(
+    /// Proposes the message; each node delivers it when it applies the entry.
+    fn publish_with_log_delivery(
         &mut self,
         now: Moment,
         slot: u32,

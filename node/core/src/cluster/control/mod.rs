@@ -5,7 +5,6 @@
 //! with all that happens: applied entries, requests of the shards, answers of Raft, reports of the links. After each
 //! call it carries out the [`Output`]s in their order. Control must never wait, nor see a message that goes by links.
 
-mod blocked_publishes;
 mod changed_queues;
 mod context;
 mod control_bug;
@@ -22,6 +21,7 @@ mod output;
 mod peers;
 mod pending_claims;
 mod pending_subscribes;
+mod publish_proposals;
 mod read_indexes;
 mod reply_target;
 mod reports;
@@ -32,8 +32,6 @@ mod spool_work;
 
 #[cfg(test)]
 mod alone_test;
-#[cfg(test)]
-mod blocked_publishes_test;
 #[cfg(test)]
 mod claims_test;
 #[cfg(test)]
@@ -48,6 +46,8 @@ mod level_test;
 mod node_state_test;
 #[cfg(test)]
 mod pending_subscribes_test;
+#[cfg(test)]
+mod publish_proposals_test;
 #[cfg(test)]
 mod separation_test;
 #[cfg(test)]

@@ -10,7 +10,6 @@ use crate::{
     cluster::{
         control::{
             Context, Output,
-            blocked_publishes::{self, BlockedPublishes},
             changed_queues::ChangedQueues,
             delayed_answers::DelayedAnswers,
             dropped_messages::DroppedMessages,
@@ -19,6 +18,7 @@ use crate::{
             peers::Peers,
             pending_claims::PendingClaims,
             pending_subscribes::{PendingSubscribes, SubscribeConditions, SubscribeRequest},
+            publish_proposals::{self, BlockedPublishes},
             read_indexes::ReadIndexes,
             reply_target::ReplyTarget,
             reports::Reports,
@@ -252,7 +252,7 @@ impl RunningIncarnation {
                 has_spools,
                 must_retain,
             } => {
-                let outcome = blocked_publishes::admit(context, &message, has_spools, must_retain);
+                let outcome = publish_proposals::admit(context, &message, has_spools, must_retain);
                 context.send_to_shard(shard, ShardEvent::PublishResult { id, outcome });
                 Ok(())
             }

@@ -419,7 +419,8 @@ pub enum DeliveryPath {
     Retain,
     /// Each node delivers it to connected subscribers when it applies the command.
     Log,
-    /// Connected subscribers get it by links. The position is that up to which the publisher's node knew all
+    /// The log entry only fills the queues; connected subscribers get the message by links.
+    /// The position is that up to which the publisher's node knew all
     /// subscriptions: both ways go by it, so that a session that changes a subscription meanwhile gets the message
     /// once.
     Links(LogPosition),

@@ -13,6 +13,7 @@ mod conn;
 mod connection_count;
 mod connection_log_sink;
 mod connection_source;
+mod control_requests;
 mod disconnects;
 mod driver;
 mod fetch;

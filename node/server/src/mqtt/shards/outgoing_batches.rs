@@ -1,4 +1,4 @@
-//! What leaves the shard for control, siblings and other nodes.
+//! What leaves the shard for siblings, other nodes, the disk reader and the API.
 
 use std::sync::{Arc, mpsc};
 
@@ -6,7 +6,6 @@ use mainstay_core::{
     ids::ShardId,
     shard::{ApiPublishError, Origin, OutgoingBatch},
 };
-use tokio::sync::mpsc::error::TrySendError;
 
 use super::{
     driver::Driver,
@@ -16,27 +15,6 @@ use super::{
 use crate::runtime::tasks::clock;
 
 impl Driver {
-    /// Sends requests to control, in order. What finds the channel full is held, and tried again each round: a
-    /// shard never waits. They may go without a lease: control ignores those of an incarnation that has ended.
-    pub(super) fn send_requests(&mut self) {
-        let outbox = self.core.outbox();
-        if outbox.close_before_requests {
-            return;
-        }
-        self.held.extend(outbox.requests.drain(..));
-        while let Some(request) = self.held.pop_front() {
-            match self.requests.try_send((self.id, request)) {
-                Ok(()) => {}
-                Err(TrySendError::Full((_, request))) => {
-                    self.held.push_front(request);
-                    return;
-                }
-                // Control is gone: the node stops.
-                Err(TrySendError::Closed(_)) => self.held.clear(),
-            }
-        }
-    }
-
     /// Asks for contents and chunks that are not in memory. If the fetch queue is full, it retries each round.
     pub(super) fn send_fetches(&mut self) {
         let outbox = self.core.outbox();

@@ -17,13 +17,13 @@ mod integrations;
 mod interest;
 mod limits;
 mod nodes;
-mod permissions;
 mod presence;
 mod publish;
 mod queues;
 mod sessions;
 mod spools;
 mod suspension;
+mod users;
 mod wills;
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Messages that wait until there is room for them: in the full queue of a persistent session, or on the disks.
+//! Proposes every publish that goes through the log. One that finds a full session queue or full disks waits here first.
 //!
 //! Part of a running incarnation. A message waits for a queue only if its space has the label
 //! `mainstay-full-queue=hold`. It is not proposed before there is room. So it is in no queue yet, and if its publisher
