@@ -109,4 +109,4 @@ def test_terraform_is_first_told_to_keep_the_token():
     setting = "YC_TERRAFORM_INITIALIZATION_SILENCE=true"
     section = PAGE.read_text(encoding="utf-8").split("\n## Terraform\n")[1]
     assert setting in section.split("```")[1]
-    assert setting in PAGE.with_name("migration.md").read_text(encoding="utf-8")
+    assert setting in (ROOT / "node/docs/migrate/migration.md").read_text(encoding="utf-8")

@@ -153,7 +153,7 @@ UNTESTED = {
     "3.14.4-1": CLIENTS,
     "4.5.0-2": CLIENTS,
     "4.8.0-2": "such errors cannot be caused from outside; `cluster-tests/tests` has the loss of a quorum",
-    "7.0.0-1": "a node connects to no other server by MQTT",
+    "7.0.0-1": "applies only to the MQTT bridge, which `cluster-tests/integrations` tests",
     "7.0.0-2": "every test here is one: none uses an extension",
     "7.1.1-1": "every test here is one: they use TCP",
     "7.1.2-1": CLIENTS,

@@ -11,7 +11,14 @@ use crate::root;
 fn links_lead_to_files_and_headings_that_exist() {
     let root = root();
     let mut broken = Vec::new();
-    for page in pages(root) {
+    let beside_tests = [
+        "cluster-tests/bench/README.md",
+        "cluster-tests/mqtt/conformance.md",
+        "cluster-tests/mqtt/v5/conformance.md",
+    ];
+    let mut checked = pages(root);
+    checked.extend(beside_tests.map(|page| root.join(page)));
+    for page in checked {
         for link in links(&fs::read_to_string(&page).unwrap()) {
             let (file, heading) = link.split_once('#').unwrap_or((&link, ""));
             let file = if file.is_empty() {
@@ -30,7 +37,7 @@ fn links_lead_to_files_and_headings_that_exist() {
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
-/// Error messages, chart notes, comments and the schema cite a page by its path or its name, with an optional anchor.
+/// Error messages, chart notes, comments and the schema cite a page by its path, with an optional anchor.
 #[test]
 fn pages_that_the_product_cites_exist() {
     let root = root();
@@ -46,14 +53,17 @@ fn pages_that_the_product_cites_exist() {
         }
         // Some test data is binary.
         let text = fs::read_to_string(&file).unwrap_or_default();
+        // The descriptions of configuration keys are shown in the reference, so their links start there.
+        let describes_keys = file.starts_with(root.join("node/server/src/config"))
+            || file.ends_with("configuration.schema.json");
+        let folder = if describes_keys {
+            root.join("node/docs/reference")
+        } else {
+            file.parent().unwrap().to_owned()
+        };
         for citation in citations(&text) {
             let (page, heading) = citation.split_once('#').unwrap_or((citation, ""));
-            let bases = [
-                root,
-                &root.join("node"),
-                &root.join("node/docs"),
-                file.parent().unwrap(),
-            ];
+            let bases = [root, &root.join("node"), &root.join("node/docs"), &folder];
             if !bases.iter().any(|base| resolves(&base.join(page), heading)) {
                 broken.push(format!("{}: {citation}", file.display()));
             }
@@ -69,34 +79,48 @@ fn pages_that_the_product_cites_exist() {
 }
 
 #[test]
-fn the_index_lists_every_page_and_no_page_is_long() {
-    const MAX_WORDS: usize = 2_000;
-    const GENERATED: [&str; 5] = [
-        "chart-values.md",
-        "configuration.md",
-        "conformance-mqtt5.md",
-        "conformance.md",
-        "metrics.md",
-    ];
+fn the_index_lists_every_page() {
     let manual = root().join("node/docs");
     let index = links(&fs::read_to_string(manual.join("README.md")).unwrap());
     for page in pages(root()) {
-        let name = page.file_name().unwrap().to_str().unwrap();
-        let is_listed = name == "README.md"
-            || index
-                .iter()
-                .any(|link| link.trim_start_matches("../../") == name);
-        assert!(is_listed, "node/docs/README.md does not list {name}");
-        let words = fs::read_to_string(&page)
-            .unwrap()
-            .split_whitespace()
-            .count();
+        let link = match page.strip_prefix(&manual) {
+            Ok(path) => path.to_owned(),
+            Err(_) => Path::new("../..").join(page.strip_prefix(root()).unwrap()),
+        };
         assert!(
-            words <= MAX_WORDS || GENERATED.contains(&name),
+            page.ends_with("README.md") || index.iter().any(|listed| Path::new(listed) == link),
+            "node/docs/README.md does not list {}",
+            link.display()
+        );
+    }
+}
+
+#[test]
+fn no_page_is_long() {
+    const MAX_WORDS: usize = 2_000;
+    for page in pages(root()) {
+        let words = word_count(&page);
+        assert!(
+            words <= MAX_WORDS || is_generated(&page),
             "{} has {words} words: split it by topic",
             page.display()
         );
     }
+}
+
+#[test]
+fn the_manual_is_short() {
+    const MAX_WORDS: usize = 65_000;
+    let manual = root().join("node/docs");
+    let words: usize = pages(root())
+        .iter()
+        .filter(|page| page.starts_with(&manual) && !is_generated(page))
+        .map(|page| word_count(page))
+        .sum();
+    assert!(
+        (1..=MAX_WORDS).contains(&words),
+        "the manual has {words} words beside the generated reference; the limit is {MAX_WORDS}"
+    );
 }
 
 #[test]
@@ -199,6 +223,17 @@ fn pages(root: &Path) -> Vec<PathBuf> {
     pages.extend(files(&root.join("node/docs")));
     pages.retain(|page| page.extension().is_some_and(|end| end == "md"));
     pages
+}
+
+fn is_generated(page: &Path) -> bool {
+    let reference = root().join("node/docs/reference");
+    ["chart-values.md", "configuration.md", "metrics.md"]
+        .iter()
+        .any(|name| page == reference.join(name))
+}
+
+fn word_count(page: &Path) -> usize {
+    fs::read_to_string(page).unwrap().split_whitespace().count()
 }
 
 fn files(path: &Path) -> Vec<PathBuf> {

@@ -20,11 +20,11 @@ scaling:
   createRole: true
 
 recovery:
-  # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/operate/kubernetes-recovery.md#recover-in-kubernetes
+  # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/operate/kubernetes-operations.md#recover-in-kubernetes
   enabled: false
 
 restore:
-  # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/operate/kubernetes-backup.md#restore
+  # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/operate/kubernetes-operations.md#restore
   enabled: false
 
 image:
@@ -159,7 +159,7 @@ backup:
   schedule: "17 2 * * *"
   # -- Number of backups to keep
   keep: 14
-  # -- Start the pod `<fullname>-backups`, in which you list and fetch backups. See node/docs/operate/kubernetes-backup.md#list-and-fetch-backups
+  # -- Start the pod `<fullname>-backups`, in which you list and fetch backups. See node/docs/operate/kubernetes-operations.md#list-and-fetch-backups
   browse: false
   # -- PersistentVolumeClaim for backups. If empty, the chart creates one and keeps it when the release is deleted
   existingClaim: ""
@@ -175,7 +175,7 @@ config:
     # -- Threads that serve clients, at most 64; 0 means one per core available to the pod
     shards: 0
   cluster:
-    # -- `manual` keeps a rollback possible until you run `mainstay cluster finalize` (default: `auto`). See node/docs/operate/kubernetes-upgrade.md
+    # -- `manual` keeps a rollback possible until you run `mainstay cluster finalize` (default: `auto`). See node/docs/operate/kubernetes-operations.md#upgrade
     finalize: null
     # -- Maximum number of voters (odd). Additional nodes are learners: they hold the same data and serve clients, but do not vote
     max_voters: 3
@@ -427,7 +427,7 @@ monitoring:
     # -- Sample relabelings
     metricRelabelings: []
   prometheusRule:
-    # -- Create a PrometheusRule with the alerts of node/docs/operate/alerts.md (requires `serviceMonitor.enabled`)
+    # -- Create a PrometheusRule with the alerts of node/docs/operate/runbook.md (requires `serviceMonitor.enabled`)
     enabled: false
     # -- Labels by which Prometheus selects it
     labels: {}
@@ -437,10 +437,10 @@ monitoring:
     alertLabels: {}
     # -- Names of alerts to omit
     disabled: []
-    # -- URL of the directory that has the manual's runbook.md (default: the links are paths in the repository)
+    # -- URL of the directory in which you publish node/docs/operate/runbook.md (default: the links are paths in the repository)
     runbookBaseUrl: ""
   dashboards:
-    # -- Create a ConfigMap for each Grafana dashboard of node/docs/operate/dashboards.md
+    # -- Create a ConfigMap for each Grafana dashboard of node/docs/operate/monitoring.md#grafana-dashboards
     enabled: false
     # -- Namespace of the ConfigMaps (default: that of the release)
     namespace: ""

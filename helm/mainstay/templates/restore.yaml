@@ -9,7 +9,7 @@
 {{- $fullname := include "mainstay.fullname" . }}
 {{- range $ordinal := untilStep 1 9 1 }}
 {{- with lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $fullname $ordinal) }}
-{{- fail (printf "restore.enabled needs empty volumes, but the claim %s exists, and its node would run the old cluster beside the restored one: delete the claims as described in node/docs/operate/kubernetes-backup.md#restore" .metadata.name) }}
+{{- fail (printf "restore.enabled needs empty volumes, but the claim %s exists, and its node would run the old cluster beside the restored one: delete the claims as described in node/docs/operate/kubernetes-operations.md#restore" .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- $name := printf "data-%s-0" $fullname }}

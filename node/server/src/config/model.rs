@@ -342,7 +342,7 @@ pub struct Timing {
     /// How long a node may be unreachable before the leader declares it down, at least 1.5 times `timing.fence_after_ms`.
     /// Default: 4,500.
     pub down_after_ms: u64,
-    /// Multiplies the times in this section and Raft's heartbeat and election timeouts, for [slow networks](../operate/slow-networks.md) and
+    /// Multiplies the times in this section and Raft's heartbeat and election timeouts, for [slow networks](../operate/timing.md#network-and-disk-latency) and
     /// disks. Failover takes longer by the same factor. Use the same value on all nodes. Default: 1.
     #[schemars(range(min = 1, max = MAX_TIMING_SCALE))]
     pub scale: u32,
@@ -392,7 +392,7 @@ pub struct Limits {
     /// [Rate limit](limits.md#rate-limits) on the messages that one device publishes on this node, over all its connections and
     /// the API, with a burst of one second's worth; 0 means no limit. Above it the node pauses reading from the connections, and
     /// the API returns `RESOURCE_EXHAUSTED`. The pause for one message lasts at most three eighths of the client's keep-alive,
-    /// and at most 30 s, so that PINGREQ gets a timely response; any remaining excess is dropped. Default: 0.
+    /// and at most 30 s, so that PINGREQ gets a timely response; the message is then accepted. Default: 0.
     #[schemars(range(max = MAX_RATE))]
     pub device_messages_per_second: u64,
     /// Rate limit on the payload bytes that one device publishes on this node; 0 means no limit. Default: 0.

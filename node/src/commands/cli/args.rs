@@ -584,7 +584,7 @@ password     any password; or password_hash, a hash from Mosquitto's password fi
 certificate  client certificate (PEM), as a TOML multi-line string
 login_name   MQTT user name of a device, beside its ID
 
-A broker or registry can have users, roles, issuers and routes; see seed-file.md:
+A broker or registry can have users, roles, issuers and routes; see node/docs/use/seed-file.md:
 
 [[broker.route]]
 

@@ -216,7 +216,7 @@ fn show_recovered(
 /// What is left to do, which in a pod is done by Kubernetes.
 fn next_steps(data: &str, is_pod: bool) -> String {
     if is_pod {
-        return "Go on with step 5 of \"Recover in Kubernetes\" (node/docs/operate/kubernetes-recovery.md#recover-in-kubernetes): keep the \
+        return "Go on with step 5 of \"Recover in Kubernetes\" (node/docs/operate/kubernetes-operations.md#recover-in-kubernetes): keep the \
                 volumes of all other pods, and delete their claims. Only then start the nodes.\n"
             .to_owned();
     }

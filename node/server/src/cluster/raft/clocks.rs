@@ -1,7 +1,7 @@
 //! Whether this node's time of day agrees with the leader's.
 //!
 //! The leader's answer to a renewal carries its time of day. Nobody knows which of two clocks is wrong, and nothing that
-//! is kept depends on it (`node/docs/operate/clocks.md`); people have to hear of it.
+//! is kept depends on it (`node/docs/operate/timing.md#clocks`); people have to hear of it.
 
 use std::{
     sync::{Mutex, PoisonError},

@@ -47,7 +47,7 @@ impl NoQuorum {
         let (rejoin, recover, start) = if is_pod {
             (
                 "delete this pod's claim and then the pod",
-                "follow \"Recover in Kubernetes\" (node/docs/operate/kubernetes-recovery.md#recover-in-kubernetes)",
+                "follow \"Recover in Kubernetes\" (node/docs/operate/kubernetes-operations.md#recover-in-kubernetes)",
                 "if the StatefulSet was scaled down, scale it up again, with its volumes; otherwise start the missing pods",
             )
         } else {

@@ -121,7 +121,7 @@ impl Checker {
     }
 
     /// A host gets an older copy of its disk. If it led, it may forget commits that no other host has learned of. Nobody can
-    /// detect that (`node/docs/operate/lost-data.md`), so the next leader may lack those entries, but no others.
+    /// detect that (`node/docs/operate/consistency.md#lost-data`), so the next leader may lack those entries, but no others.
     pub(super) fn roll_back(&self, host: usize) {
         let mut history = self.history.lock().unwrap();
         let own = history.committed_by_host.remove(&host);
