@@ -516,7 +516,7 @@ def test_under_a_pause(cluster, tmp_path):
         finally:
             cluster.signal(node, signal.SIGCONT)
         _, err = process.communicate(timeout=120)
-        assert process.returncode == 0 or "the same command again goes on" in err, (
+        assert process.returncode == 0 or "run the same command again" in err, (
             f"an import with n{node} paused ends well, or says how to go on", err[-800:])
         print(f"import with n{node} paused for 6 s: exit code {process.returncode} after {time.monotonic() - begun:.1f} s")
         cluster.wait_ready(node, 30)

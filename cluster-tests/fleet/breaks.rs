@@ -56,7 +56,7 @@ pub(crate) const KINDS: &[Break] = &[
         name: "bad-level",
         file: "registries.json",
         how: How::Replace("\"INFO\"", "\"LOUD\""),
-        message: "is no level",
+        message: "unknown log level",
     },
     Break {
         name: "bad-status",
@@ -68,25 +68,25 @@ pub(crate) const KINDS: &[Break] = &[
         name: "name-twice",
         file: "registries.json",
         how: How::Replace("\"registry-1\"", "\"registry-0\""),
-        message: "is in its folder already",
+        message: "in its folder, first used at",
     },
     Break {
         name: "wrong-type",
         file: "devices-",
         how: How::Replace("\"created_at\": \"", "\"created_at\": 5, \"x\": \""),
-        message: "created_at must be a text",
+        message: "created_at must be a string",
     },
     Break {
         name: "broken-json",
         file: "devices-",
         how: How::Replace("\"status\":", "\"status\""),
-        message: "broken JSON",
+        message: "invalid JSON",
     },
     Break {
         name: "cut-off",
         file: "devices-",
         how: How::CutOff,
-        message: "the file ends in the middle",
+        message: "unexpected end of file",
     },
     Break {
         name: "empty-file",

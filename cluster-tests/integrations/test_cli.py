@@ -161,7 +161,7 @@ def test_update_changes_only_what_is_given(cluster, broker, hook):
     expected["delivery"]["full_backlog"] = "DROP_OLDEST"
     assert integration.cli("update", "--clear", "mqtt-topic,description,retry-attempts", "--clear", "full-backlog") == expected
     assert "would forward nothing" in refusal(cluster, "update", integration.id, "--clear", "connection-events", code=1)
-    assert "nothing to change" in refusal(cluster, "update", integration.id)
+    assert "no changes were specified" in refusal(cluster, "update", integration.id)
     assert "cannot be used with" in refusal(cluster, "update", integration.id, "--clear=batch-size", "--batch-size=2")
     assert "--table does not apply to a --webhook target" in refusal(cluster, "update", integration.id, "--table", "t")
 
