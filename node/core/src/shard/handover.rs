@@ -4,7 +4,7 @@
 //! new one gets its CONNACK at once. Its packets and its queue wait for that release, so they follow the old one's last
 //! messages, acknowledgements and will. Control bounds the wait; see `state/replica/apply/handover.rs`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     ids::{ConnId, Epoch},
@@ -15,6 +15,9 @@ use crate::{
     },
     time::Moment,
 };
+
+/// Half of the time that control allows, so that the release still arrives within it.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Shard {
     /// Whether the driver has to read the socket until it is empty, without waiting for an event, and then call
@@ -51,10 +54,37 @@ impl Shard {
                 connection.phase = Phase::Live;
                 connection.set(Flag::TakenOver, true);
                 self.outbox.resume.push(conn.slot);
+                let due = (now + READ_TIMEOUT, conn.into());
+                self.schedule.handovers.push_back(due);
             }
             Phase::Restoring => self.close_taken_over(now, conn.slot),
             Phase::Leaving | Phase::Closing(_) => self.close_without_output(conn.slot),
             Phase::Claiming => {}
+        }
+    }
+
+    pub(super) fn handle_overdue_handovers(&mut self, now: Moment) {
+        while let Some((_, of)) = self.schedule.handovers.pop_front_if(|(due, _)| *due <= now) {
+            if let Some(connection) = self.connections.find(of) {
+                connection.set(Flag::Overdue, true);
+                self.skip_overdue_publishes(now, of.slot);
+            }
+        }
+    }
+
+    /// A rate limit or a full backlog can outlast the handover, and hide a DISCONNECT. The publishes before it are not
+    /// acknowledged, and would be lost with the connection anyway.
+    pub(super) fn skip_overdue_publishes(&mut self, now: Moment, slot: u32) {
+        let connection = self.connections.get(slot);
+        let Some(connection) = connection.filter(|found| found.has(Flag::Overdue)) else {
+            return;
+        };
+        let pause = connection.pause;
+        if (pause == ReadPause::Rate || self.may_wait_for_room(slot))
+            && let Some(connection) = self.connections.get_mut(slot)
+        {
+            connection.set(Flag::SkipsPublishes, true);
+            self.resume(now, slot, pause);
         }
     }
 

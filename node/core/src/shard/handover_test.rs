@@ -1,10 +1,17 @@
 //! The old connection of a takeover is read to its end, and the new one waits for that.
 
-use super::{delayed_releases::RELEASE_DELAY, test_rig::*, *};
+use std::sync::Arc;
+
+use super::{
+    delayed_releases::RELEASE_DELAY, handover::READ_TIMEOUT, integrations_test, test_rig::*, *,
+};
 use crate::{
     cluster::routing_table::Routes,
     ids::{ConnId, NodeSlot},
-    protocol::codec::{ConnackCode, QoS},
+    protocol::{
+        codec::{ConnackCode, QoS},
+        reason::DropReason,
+    },
 };
 
 const DISCONNECT: [u8; 2] = [0xe0, 0];
@@ -58,6 +65,50 @@ fn an_empty_socket_without_a_disconnect_publishes_the_will() {
     rig.shard.handle_input_drained(rig.now, old.slot);
     assert_eq!(rig.is_closed(old), Some(CloseReason::Takeover));
     assert_eq!(releases(&mut rig), [true]);
+}
+
+/// Returns the releases of a connection that is taken over while backpressure keeps `unread` in its socket.
+fn take_over_paused(rig: &mut Rig, old: ConnId, unread: &[u8]) -> Vec<bool> {
+    take_over(rig, old);
+    assert_eq!(rig.feed(old, unread), 0);
+    rig.pass(READ_TIMEOUT / 2);
+    assert_eq!(rig.feed(old, unread), 0, "the backpressure may still end");
+    rig.pass(READ_TIMEOUT / 2);
+    assert_eq!(rig.feed(old, unread), unread.len());
+    rig.shard.handle_input_drained(rig.now, old.slot);
+    releases(rig)
+}
+
+#[test]
+fn a_disconnect_behind_a_held_publish_counts() {
+    for (last, publishes_will) in [(&DISCONNECT[..], false), (&[], true)] {
+        let (mut rig, _) = integrations_test::rig(broker().space, true);
+        let old = rig.client(broker(), "old");
+        let unread = [&publish("t", b"held", 1, false), last].concat();
+        assert_eq!(take_over_paused(&mut rig, old, &unread), [publishes_will]);
+        assert_eq!(rig.read(old), [], "it is not acknowledged");
+    }
+}
+
+#[test]
+fn a_disconnect_behind_a_rate_limited_publish_counts() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    let rates = Rates {
+        messages: 1,
+        bytes: 0,
+    };
+    let quota = Quota {
+        device: None,
+        space: Some(Arc::new(Buckets::new(rates))),
+        user: None,
+    };
+    rig.shard.set_quota(old.slot, Some(quota));
+    let one = publish("t", b"x", 0, false);
+    rig.send(old, &one);
+    let unread = [&one[..], &DISCONNECT].concat();
+    assert_eq!(take_over_paused(&mut rig, old, &unread), [false]);
+    assert_eq!(rig.shard.counters().dropped_for(DropReason::Qos0Slow), 1);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::{
     session::{AwaitedAck, ControlPacket},
     shard::{
         ClientActivity, ProtocolViolation, Shard,
-        connection::{Phase, ReadPause},
+        connection::{Flag, Phase, ReadPause},
     },
     time::Moment,
 };
@@ -180,12 +180,14 @@ impl Shard {
             self.confirm_session(now, key);
         }
         self.break_deadlock(now, slot);
+        self.skip_overdue_publishes(now, slot);
     }
 
     /// Reads a connection again, if this is why it is not read.
     pub(super) fn resume(&mut self, now: Moment, slot: u32, why: ReadPause) {
         if let Some(connection) = self.connections.get_mut(slot).filter(|c| c.pause == why) {
             connection.pause = ReadPause::None;
+            connection.set(Flag::HeldBySpool, false);
             if let Some(persistent) = &mut connection.persistent {
                 persistent.held_since = None;
             }

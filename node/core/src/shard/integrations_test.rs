@@ -3,7 +3,10 @@
 use super::test_rig::*;
 use super::*;
 use crate::{
-    cluster::{routing_table::Routes, shard_messages::RequestId},
+    cluster::{
+        routing_table::{Routes, RoutingTable},
+        shard_messages::RequestId,
+    },
     ids::{LogPosition, SpaceId},
     state::{
         integrations::{
@@ -16,7 +19,13 @@ use crate::{
 };
 
 /// With one integration, which takes all topics and holds publishers when it is full.
-fn rig(space: SpaceId, is_full: bool) -> (Rig, SpoolId) {
+pub(super) fn rig(space: SpaceId, is_full: bool) -> (Rig, SpoolId) {
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), Routes::default()));
+    let spool = add_integration(&mut table, space, is_full);
+    (Rig::new(1, Limits::default(), Arc::new(table)), spool)
+}
+
+pub(super) fn add_integration(table: &mut RoutingTable, space: SpaceId, is_full: bool) -> SpoolId {
     let mut integrations = Integrations::default();
     let spool = integrations.next_spool();
     let settings = IntegrationSettings::new("all", vec![filter("#")], EncodedTarget::default());
@@ -33,12 +42,11 @@ fn rig(space: SpaceId, is_full: bool) -> (Rig, SpoolId) {
             ..settings
         },
     }));
-    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), Routes::default()));
     table.integrations = integrations.routes().clone();
     table
         .held_partitions
         .extend(is_full.then(|| spool.partition()));
-    (Rig::new(1, Limits::default(), Arc::new(table)), spool)
+    spool
 }
 
 fn appends(rig: &mut Rig) -> Vec<(RequestId, Block)> {

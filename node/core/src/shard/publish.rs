@@ -25,7 +25,7 @@ use crate::{
         ClientActivity, ProtocolViolation, Shard,
         cluster_view::RemoteReceivers,
         confirmations::Requester,
-        connection::{Connection, ReadPause},
+        connection::{Connection, Flag, ReadPause},
         groups::PublishSource,
         input::PacketOutcome,
         paths::PublishPath,
@@ -267,6 +267,7 @@ impl Shard {
             }
         }
         if Self::is_passed_over(connection)
+            || connection.has(Flag::SkipsPublishes)
             || connection.is_member() && self.groups.passed_over_since(slot).is_some()
         {
             self.drop_unread_publish(publish.qos);

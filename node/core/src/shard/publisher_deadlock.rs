@@ -12,7 +12,7 @@ use crate::{
     },
     shard::{
         Shard,
-        connection::{Connection, ReadPause},
+        connection::{Connection, Flag, ReadPause},
     },
     time::Moment,
 };
@@ -27,16 +27,27 @@ impl Shard {
             .is_some_and(|(space, catalog)| catalog.holds_publishers(&space))
     }
 
+    /// Whether a client's pause may last until a consumer makes room in a queue or a spool.
+    pub(super) fn may_wait_for_room(&self, slot: u32) -> bool {
+        self.connections
+            .get(slot)
+            .is_some_and(|connection| match connection.pause {
+                ReadPause::Inflight | ReadPause::LogAnswer => self.holds_publishers(slot),
+                ReadPause::Link => connection.has(Flag::HeldBySpool),
+                _ => false,
+            })
+    }
+
     /// Reads a client on without its publishes, if others may wait for it. Called when reading pauses, when the
     /// client's queue gets full, and by its timer.
     pub(super) fn break_deadlock(&mut self, now: Moment, slot: u32) {
-        // All other pauses end without room in a queue. A client that publishes right behind its SUBSCRIBE would be
-        // closed each time that it comes back to a full queue.
-        let may_block = |connection: &Connection| {
-            connection.persistent.is_some()
-                && matches!(connection.pause, ReadPause::Inflight | ReadPause::LogAnswer)
-        };
-        if !self.connections.get(slot).is_some_and(may_block) || !self.holds_publishers(slot) {
+        // Not for every pause: a client that publishes right behind its SUBSCRIBE would be closed each time that it
+        // comes back to a full queue. A full spool counts, since its consumer may wait for this client's queue.
+        let has_queue = |connection: &Connection| connection.persistent.is_some();
+        if !self.connections.get(slot).is_some_and(has_queue)
+            || !self.may_wait_for_room(slot)
+            || !self.holds_publishers(slot)
+        {
             return;
         }
         let patience = self.settings.limits.no_progress_timeout;

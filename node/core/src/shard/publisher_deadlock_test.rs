@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{persistent_test::Home, test_rig::*};
+use super::{integrations_test::add_integration, persistent_test::Home, test_rig::*};
 use crate::{
     cluster::{
-        routing_table::Routes,
+        routing_table::{Routes, RoutingTable},
         shard_messages::{ControlRequest, ShardEvent},
     },
     ids::ConnId,
@@ -24,6 +24,10 @@ const A_WHILE: Duration = Duration::from_secs(11);
 
 /// A shard whose broker holds publishers, and a client with a session that is kept and as many messages in it.
 fn begin(messages: usize) -> (Rig, Home) {
+    begin_with(messages, |_| {})
+}
+
+fn begin_with(messages: usize, edit: impl FnOnce(&mut RoutingTable)) -> (Rig, Home) {
     let limits = Limits {
         queue_messages: 200,
         max_inbound_inflight: 2,
@@ -35,6 +39,7 @@ fn begin(messages: usize) -> (Rig, Home) {
     let labels = &mut broker.settings.labels;
     labels.insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
     table.catalog.create(broker).unwrap();
+    edit(&mut table);
     rig.event(ShardEvent::AdoptTable(Arc::new(table)));
     rig.requests();
     let mut home = Home::open(&mut rig);
@@ -72,6 +77,19 @@ fn a_client_with_a_full_queue_is_read_on_without_its_publishes_and_closed_later(
     assert_eq!(rig.is_closed(home.conn), None);
     rig.pass(A_WHILE);
     assert_eq!(rig.is_closed(home.conn), Some(CloseReason::Overload));
+}
+
+/// The consumer of the spool may be one of the publishers that wait for this queue.
+#[test]
+fn a_full_spool_does_not_hide_the_acknowledgements_of_a_full_queue() {
+    for (messages, is_read) in [(200, true), (1, false)] {
+        let (mut rig, home) = begin_with(messages, |table| {
+            add_integration(table, broker().space, true);
+        });
+        let bytes = [publish("t", b"x", 1, false), puback(1)].concat();
+        assert_eq!(rig.feed(home.conn, &bytes), 0);
+        assert_eq!(rig.feed(home.conn, &bytes) == bytes.len(), is_read);
+    }
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(super) struct Schedule {
     pub(super) delayed_releases: DelayedReleases,
     /// When a device's activity is to be reported, in order; at most one entry of each connection.
     pub(super) activity: VecDeque<(Moment, ConnectionRef)>,
+    /// When connections that were taken over become overdue, in order.
+    pub(super) handovers: VecDeque<(Moment, ConnectionRef)>,
     /// Connections that are to get more retained messages.
     pub(super) reading_retained: Vec<u32>,
     /// Connections whose next publish needs a link or a spool that takes no more.
@@ -44,6 +46,7 @@ impl Schedule {
             deferred_acks: DeferredAcks::default(),
             delayed_releases: DelayedReleases::default(),
             activity: VecDeque::new(),
+            handovers: VecDeque::new(),
             reading_retained: Vec::new(),
             waiting_for_link: Vec::new(),
             delayed_messages: Vec::new(),
@@ -62,6 +65,7 @@ impl Schedule {
             .next()
             .into_iter()
             .chain(activity)
+            .chain(self.handovers.front().map(|(due, _)| *due))
             .chain(self.deferred_acks.next_deadline())
             .chain(self.delayed_releases.next_deadline())
             .chain(tick)

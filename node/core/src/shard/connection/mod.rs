@@ -86,6 +86,12 @@ pub(super) enum Flag {
     ChecksReads = 2,
     /// Another connection has taken its session; see [`super::handover`].
     TakenOver = 4,
+    /// It was taken over, and has not been read to its end in time.
+    Overdue = 8,
+    /// It is overdue and was under backpressure, so it is read without its publishes.
+    SkipsPublishes = 16,
+    /// Its [`ReadPause::Link`] lasts until a full spool has room.
+    HeldBySpool = 32,
 }
 
 /// One connection and its session.

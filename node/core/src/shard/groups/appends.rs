@@ -8,7 +8,11 @@ use crate::{
     limits::BATCH_BYTES,
     protocol::{body::BodyRef, codec::QoS, reason::DropReason},
     shard::{
-        Shard, cluster_view::GroupMatch, connection::ReadPause, input::PacketOutcome, slab::Slab,
+        Shard,
+        cluster_view::GroupMatch,
+        connection::{Flag, ReadPause},
+        input::PacketOutcome,
+        slab::Slab,
     },
     state::{
         integrations::IntegrationRecord,
@@ -172,11 +176,16 @@ impl Shard {
         (groups, topic): (GroupMatch, &str),
         qos: QoS,
     ) -> Result<(), PacketOutcome> {
-        if groups == GroupMatch::None
-            || self.groups.appends.round_bytes < ROUND_BYTES
-                && !(groups.holds(qos) && self.holds_client(now, slot, topic))
-        {
+        if groups == GroupMatch::None {
             return Ok(());
+        }
+        if self.groups.appends.round_bytes < ROUND_BYTES {
+            if !(groups.holds(qos) && self.holds_client(now, slot, topic)) {
+                return Ok(());
+            }
+            if let Some(connection) = self.connections.get_mut(slot) {
+                connection.set(Flag::HeldBySpool, true);
+            }
         }
         self.schedule.waiting_for_link.push(slot);
         self.pause(now, slot, ReadPause::Link);
