@@ -331,7 +331,7 @@ fn judge(
             is_clearly_larger(bytes, victim.peak)
         };
         // The allowance counts only once a spool that cannot be evicted has filled the cluster.
-        let is_exempt = !is_space_full && is_filled_by_hold && other.is_within_allowance(limits);
+        let is_exempt = is_filled_by_hold && other.is_within_allowance(limits);
         is_larger && other.can_lose() && !is_exempt
     };
     match all.iter().find(should_pay) {

@@ -4,7 +4,7 @@
 use mainstay_core::{
     ids::Index,
     protocol::{
-        codec::{Packet, QoS},
+        codec::{ConnackCode, Packet, QoS, ReasonCode},
         reason::CloseReason,
     },
     state::{catalog::RevokedAccess, replica::Replica},
@@ -93,7 +93,12 @@ impl Simulation {
 
     /// Something leaves a node for a client.
     pub(crate) fn check_served(&mut self, conn: ConnNo, packet: &Packet<'_>) {
-        if self.is_revoked(conn, |_| true) {
+        let is_refusal = match packet {
+            Packet::Connack(connack) => connack.code != ConnackCode::Accepted,
+            Packet::Connack5(connack) => connack.reason.code != ReasonCode::SUCCESS,
+            _ => false,
+        };
+        if !is_refusal && self.is_revoked(conn, |_| true) {
             let text = format!("conn {conn} gets {packet:?} after its revocation was answered");
             self.violate(Promise::RevocationComplete, &text);
         }

@@ -35,6 +35,8 @@ const BACKOFF: u64 = 30_000;
 pub(crate) struct Healing {
     stage: Stage,
     since: u64,
+    /// The fewest queued messages so far in [`Stage::Quiet`].
+    queued: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +58,7 @@ impl Simulation {
         self.healing = Healing {
             stage: Stage::Serving,
             since: self.now,
+            queued: None,
         };
         for n in 0..self.nodes.len() {
             let is_member = self.is_member(n);
@@ -97,6 +100,7 @@ impl Simulation {
         self.healing = Healing {
             stage,
             since: self.now,
+            queued: None,
         };
     }
 
@@ -188,8 +192,16 @@ impl Simulation {
                     let what = self.find_backlog().unwrap_or(what);
                     self.violate(Promise::Progress, &what);
                 }
-                Some(_) => {}
+                Some(_) => self.extend_while_queues_drain(),
             },
+        }
+    }
+
+    /// A long queue behind a small send window takes its time. Only a new minimum counts, so every run ends.
+    fn extend_while_queues_drain(&mut self) {
+        let queued = self.truth().persistent_sessions().counts().present();
+        if self.healing.queued.is_none_or(|fewest| queued < fewest) {
+            (self.healing.since, self.healing.queued) = (self.now, Some(queued));
         }
     }
 
