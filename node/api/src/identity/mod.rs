@@ -2,8 +2,9 @@
 //!
 //! Reads the cluster's state through [`crate::ClusterState`], and knows nothing of single services.
 
+pub mod tokens;
+
 pub mod caller;
 pub(crate) mod jwt;
 pub mod passwords;
 pub(crate) mod rights;
-pub mod tokens;

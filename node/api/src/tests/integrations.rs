@@ -223,7 +223,7 @@ async fn an_update_changes_what_its_mask_names_or_else_what_it_sets() {
     assert_eq!(admin.patch(&path, masked).await.unwrap(), expected);
 
     for (mask, words) in [
-        ("paused", "there are name, description, mqtt_topics"),
+        ("paused", "at that level are name, description, mqtt_topics"),
         ("brokerId", "broker_id cannot be changed"),
         ("name.first", "not a field"),
         ("delivery.batchCutoff.seconds", "not a field"),

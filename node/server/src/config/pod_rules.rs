@@ -91,7 +91,7 @@ mod tests {
         let address = ("KUBERNETES_POD_ADDRESS", "m-{ordinal}.nodes:7400");
         let set = ("KUBERNETES_STATEFUL_SET", "m");
         for (cluster, variables, said) in [
-            (CLUSTER, &[set][..], "kubernetes.pod_address: is needed"),
+            (CLUSTER, &[set][..], "kubernetes.pod_address: is required"),
             (
                 "",
                 &[set, address],

@@ -210,7 +210,7 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
         ),
         (
             format!("{ID},Some-Passw0rde\u{301}-77"),
-            "p.csv:1:22: the password has an accent",
+            "p.csv:1:22: the password has a combining accent",
         ),
         (
             format!("{ID},Some-Passw0rd-\u{fffd}77"),

@@ -15,7 +15,7 @@ use tungstenite::{
 
 use super::{
     node::{Node, PASSWORD},
-    transport::{Transport, WAYS, Way, plain, tcp, tls, upgrade},
+    transport::{Transport, Way, plain, tcp, tls, upgrade},
 };
 
 const WEBSOCKETS: [Way; 2] = [Way::Ws, Way::Wss(&rustls::version::TLS12)];
