@@ -91,6 +91,17 @@ fn a_disconnect_behind_a_held_publish_counts() {
 }
 
 #[test]
+fn backpressure_that_starts_late_hides_no_disconnect() {
+    let (mut rig, _) = integrations_test::rig(broker().space, true);
+    let old = rig.client(broker(), "old");
+    take_over(&mut rig, old);
+    rig.pass(READ_TIMEOUT);
+    let unread = [&publish("t", b"held", 1, false)[..], &DISCONNECT].concat();
+    assert_eq!(rig.feed(old, &unread), unread.len());
+    assert_eq!(releases(&mut rig), [false]);
+}
+
+#[test]
 fn a_disconnect_behind_a_rate_limited_publish_counts() {
     let mut rig = Rig::alone();
     let old = rig.client(broker(), "old");

@@ -72,6 +72,8 @@ impl Shard {
             };
             match outcome {
                 PacketOutcome::Done => {}
+                // The pause has ended at once. The driver would take the rest for an incomplete packet.
+                PacketOutcome::Stop if self.is_read_without_publishes(slot) => {}
                 PacketOutcome::Stop => break,
                 PacketOutcome::Close(why) => self.close(now, slot, why),
             }

@@ -25,7 +25,7 @@ use crate::{
         ClientActivity, ProtocolViolation, Shard,
         cluster_view::RemoteReceivers,
         confirmations::Requester,
-        connection::{Connection, Flag, ReadPause},
+        connection::{Connection, ReadPause},
         groups::PublishSource,
         input::PacketOutcome,
         paths::PublishPath,
@@ -266,10 +266,7 @@ impl Shard {
                 return Err(self.refuse(slot, ProtocolViolation::ReceiveMaximum(max)));
             }
         }
-        if Self::is_passed_over(connection)
-            || connection.has(Flag::SkipsPublishes)
-            || connection.is_member() && self.groups.passed_over_since(slot).is_some()
-        {
+        if Self::skips_publishes(connection, &self.groups, slot) {
             self.drop_unread_publish(publish.qos);
             return Err(PacketOutcome::Done);
         }

@@ -13,6 +13,7 @@ use crate::{
     shard::{
         Shard,
         connection::{Connection, Flag, ReadPause},
+        groups::ShardGroups,
     },
     time::Moment,
 };
@@ -67,7 +68,24 @@ impl Shard {
         }
     }
 
-    /// Whether a client is read without its publishes.
+    /// Whether a client is read without its publishes: for its queue, its groups or a handover.
+    #[inline]
+    pub(super) fn skips_publishes(
+        connection: &Connection,
+        groups: &ShardGroups,
+        slot: u32,
+    ) -> bool {
+        Self::is_passed_over(connection)
+            || connection.has(Flag::SkipsPublishes)
+            || connection.is_member() && groups.passed_over_since(slot).is_some()
+    }
+
+    #[cold]
+    pub(super) fn is_read_without_publishes(&self, slot: u32) -> bool {
+        let skips = |connection| Self::skips_publishes(connection, &self.groups, slot);
+        self.wants_input(slot) && self.connections.get(slot).is_some_and(skips)
+    }
+
     #[inline]
     pub(super) fn is_passed_over(connection: &Connection) -> bool {
         let persistent = connection.persistent.as_deref();

@@ -87,7 +87,6 @@ fn a_full_spool_does_not_hide_the_acknowledgements_of_a_full_queue() {
             add_integration(table, broker().space, true);
         });
         let bytes = [publish("t", b"x", 1, false), puback(1)].concat();
-        assert_eq!(rig.feed(home.conn, &bytes), 0);
         assert_eq!(rig.feed(home.conn, &bytes) == bytes.len(), is_read);
     }
 }
