@@ -166,7 +166,7 @@ pub(super) fn check_version(
     if options.maximum_packet_size < SHORTEST_CONNACK + assigned_id {
         return Err((
             Reject::TooLarge,
-            "the Maximum Packet Size is too small for a CONNACK",
+            "the Maximum Packet Size leaves no room for a CONNACK",
         ));
     }
     Ok(())

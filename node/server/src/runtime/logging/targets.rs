@@ -76,6 +76,10 @@ pub(super) fn filter_of_source(filter: &str) -> String {
 
 /// Prefixes a path below `mainstay::` with the crate that defines it.
 fn with_crate(path: &str) -> String {
+    if path.is_empty() || path.starts_with(['=', '[']) {
+        // A filter matches by prefix, so this names all crates.
+        return format!("mainstay{path}");
+    }
     let other_crates = [("api", "mainstay_api"), ("commands", "mainstay::commands")];
     replaced(path, other_crates).unwrap_or_else(|| format!("{SERVER_CRATE}{path}"))
 }
@@ -144,6 +148,7 @@ mod tests {
         for (given, source) in [
             ("mainstay::cluster=debug", "mainstay_server::cluster=debug"),
             ("mainstay::rafts=debug", "mainstay_server::rafts=debug"),
+            ("mainstay::=debug", "mainstay=debug"),
             ("mainstay::api=debug", "mainstay_api=debug"),
             ("mainstay::api::server", "mainstay_api::transport::server"),
             ("mainstay::app=debug", "mainstay::commands::serve=debug"),
