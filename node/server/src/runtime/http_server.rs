@@ -264,7 +264,7 @@ mod tests {
         assert!(ends(&mut connection()).await.is_empty());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn half_a_head_is_silence() {
         let mut client = connection();
         client.write_all(&REQUEST[..10]).await.unwrap();
