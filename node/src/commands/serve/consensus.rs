@@ -86,12 +86,8 @@ impl Consensus {
             .await?;
         let service = Arc::new(service);
         for server in servers {
-            let stop = tasks.stop().clone().cancelled_owned();
-            tasks.spawn_on(
-                runtime,
-                Kind::PeerServer,
-                server.serve(service.clone(), links.clone(), stop),
-            );
+            let served = Arc::clone(&service).serve(server, links.clone(), tasks.stop().clone());
+            tasks.spawn_on(runtime, Kind::PeerServer, served);
         }
         Ok(Self {
             credentials,

@@ -37,7 +37,7 @@ impl Replica {
     pub fn hash(&self) -> StateHash {
         // FNV-1a: the same in every build, which the standard library's hasher does not promise
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-        self.pieces(ChunkData::Omitted, |piece| {
+        self.pieces(ChunkData::Omitted, &mut |piece| {
             for byte in piece {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
             }

@@ -129,7 +129,7 @@ impl Replica {
     /// # Errors
     /// The writer's first one, or that of a content that cannot be read back.
     pub fn write_snapshot_to(&self, writer: &mut impl io::Write) -> io::Result<()> {
-        self.pieces(ChunkData::Omitted, |piece| writer.write_all(piece))
+        self.pieces(ChunkData::Omitted, &mut |piece| writer.write_all(piece))
     }
 
     /// As [`Self::write_snapshot_to`], with the data of the chunks, which are read one at a time.
@@ -137,7 +137,7 @@ impl Replica {
     /// # Errors
     /// Also that of a chunk that cannot be read.
     pub fn write_backup_to(&self, writer: &mut impl io::Write) -> io::Result<()> {
-        self.pieces(ChunkData::Included, |piece| writer.write_all(piece))
+        self.pieces(ChunkData::Included, &mut |piece| writer.write_all(piece))
     }
 
     /// Reads what [`Replica::write_snapshot`] wrote.
@@ -181,7 +181,7 @@ impl Replica {
         let mut messages = persistent_sessions::Messages::default();
         loop {
             let offset = before + at;
-            let (record, rest) = match postcard::take_from_bytes::<Record>(&bytes[at..]) {
+            let (record, rest) = match decode_record(&bytes[at..]) {
                 Ok(read) => read,
                 Err(source) => {
                     // Cut by the end of the piece, if there is another one.
@@ -226,7 +226,7 @@ impl Replica {
     pub(super) fn pieces(
         &self,
         data: ChunkData,
-        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut piece = vec![VERSION];
         for record in self.records(data) {
@@ -353,6 +353,11 @@ impl Replica {
             .chain(self.integrations.records().map(Record::Integration).map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
+}
+
+/// Not generic, so that it is optimized with this crate.
+fn decode_record(bytes: &[u8]) -> postcard::Result<(Record, &[u8])> {
+    postcard::take_from_bytes(bytes)
 }
 
 /// Appends pieces to an incomplete record, up to [`RECORD_BYTES`]; returns whether it grew. The size at least doubles, since

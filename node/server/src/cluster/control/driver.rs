@@ -191,7 +191,13 @@ impl Driver {
     }
 
     /// Runs until the channels of the node's other modules are closed.
-    pub async fn run(mut self) -> Result<(), EndedModule> {
+    ///
+    /// Boxed, because an `async fn` is compiled with its caller's optimization level.
+    pub fn run(self) -> BoxFuture<'static, Result<(), EndedModule>> {
+        Box::pin(self.run_loop())
+    }
+
+    async fn run_loop(mut self) -> Result<(), EndedModule> {
         self.control.handle_wall_clock(clock::now(), clock::wall());
         self.handle_group_view();
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));

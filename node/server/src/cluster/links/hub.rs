@@ -5,6 +5,7 @@
 
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use mainstay_core::{
     cluster::routing_table::Peer,
     ids::{Incarnation, Index, NodeId, NodeSlot, ShardId},
@@ -138,7 +139,13 @@ impl Hub {
     }
 
     /// Runs until the node stops or nobody can say anything to it any more.
-    pub async fn run(mut self) {
+    ///
+    /// Boxed, because an `async fn` is compiled with its caller's optimization level.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_loop())
+    }
+
+    async fn run_loop(mut self) {
         let stop = self.tasks.stop().clone();
         loop {
             tokio::select! {

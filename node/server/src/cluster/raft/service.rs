@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
 use mainstay_core::{
     cluster::control::Renewal,
     ids::{Incarnation, Index, LogPosition, NodeId, NodeSet},
@@ -27,7 +27,8 @@ use openraft::{
     errors::Fatal,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
 };
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
@@ -42,7 +43,10 @@ use super::{
     wire::{self, GROUP, Kind},
 };
 use crate::{
-    cluster::transport::{CallingNode, ClusterId, Endpoint, Responses, serve_calls},
+    cluster::transport::{
+        self, CallingNode, ClusterId, ClusterListener, Endpoint, IncomingLink, Responses,
+        serve_calls,
+    },
     runtime::{
         logging::Throttle,
         tasks::{blocking, clock},
@@ -77,6 +81,16 @@ impl std::fmt::Debug for RaftService {
 }
 
 impl RaftService {
+    /// As [`ClusterListener::serve`]. Not generic and boxed, so that the HTTP/2 server is optimized with this crate.
+    pub fn serve(
+        self: Arc<Self>,
+        listener: ClusterListener,
+        links: mpsc::Sender<IncomingLink>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), transport::Error>> {
+        Box::pin(listener.serve(self, links, stop.cancelled_owned()))
+    }
+
     /// Refuses a message that is for another node or group, or names another node than the one that called. A
     /// node that belongs to no cluster yet joins that of the first message that knows its ID: IDs are random, so
     /// the sender has been told of this very folder.

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
+use futures_util::future::BoxFuture;
 use openraft::ConfigError;
 use tokio::{
     runtime::Handle as Runtime,
@@ -161,10 +162,22 @@ impl Starter {
     ) -> Result<(RaftHandle, RaftService), StartError> {
         let on = runtime.clone();
         // openraft spawns its tasks where it is called.
-        let starting = on.spawn(self.start_here(settings, file, contents, channels, runtime));
+        let starting = on.spawn(self.start_boxed(settings, file, contents, channels, runtime));
         starting
             .await
             .map_err(|error| StartError::Raft(io::Error::other(error)))?
+    }
+
+    /// An `async fn` would compile openraft with its caller's optimization level.
+    fn start_boxed(
+        self,
+        settings: Settings,
+        file: Arc<NodeFile>,
+        contents: ContentCache,
+        channels: Arc<Channels>,
+        runtime: Runtime,
+    ) -> BoxFuture<'static, Result<(RaftHandle, RaftService), StartError>> {
+        Box::pin(self.start_here(settings, file, contents, channels, runtime))
     }
 
     async fn start_here(

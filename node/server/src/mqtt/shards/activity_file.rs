@@ -103,7 +103,7 @@ impl ActivityFile {
                 .is_ok();
             let (table, is_known) = (table.clone(), is_known.clone());
             let saved = spawn_blocking(move || {
-                let saved = self.save(&table, is_known, ends);
+                let saved = self.save(&table, &is_known, ends);
                 (self, saved)
             });
             let saved = saved.await.map_err(io::Error::other)?;
@@ -124,7 +124,7 @@ impl ActivityFile {
     fn save(
         &mut self,
         table: &ActivityTable,
-        is_known: impl Fn(&ResourceId) -> bool,
+        is_known: &dyn Fn(&ResourceId) -> bool,
         is_last: bool,
     ) -> io::Result<()> {
         let has_grown = self.added > self.records.max(LEAST_GROWTH);
@@ -258,7 +258,7 @@ mod tests {
         let (mut file, table) = read(&path);
         for number in 0..4 {
             note(&table, number);
-            file.save(&table, |_| true, false).unwrap();
+            file.save(&table, &|_| true, false).unwrap();
         }
         drop(file);
         let (_, restored) = read(&path);
@@ -277,7 +277,7 @@ mod tests {
         );
         // What follows is not written behind half a record.
         note(&restored, 5);
-        file.save(&restored, |_| true, false).unwrap();
+        file.save(&restored, &|_| true, false).unwrap();
         assert!(knows(&read(&path).1, [0, 2, 5]));
     }
 
@@ -292,10 +292,10 @@ mod tests {
             for number in 0..many {
                 note(&table, number);
             }
-            file.save(&table, |_| true, false).unwrap();
+            file.save(&table, &|_| true, false).unwrap();
             assert!(size() <= HEADER.len() + 2 * (LEAST_GROWTH + 2 * DEVICES) * RECORD);
         }
-        file.save(&table, |device| *device != id(7), true).unwrap();
+        file.save(&table, &|device| *device != id(7), true).unwrap();
         assert_eq!(size(), HEADER.len() + (many as usize - 1) * RECORD);
         let (_, restored) = read(&path);
         assert!(knows(&restored, (0..many).filter(|number| *number != 7)));
@@ -310,7 +310,7 @@ mod tests {
             fs::write(&path, content).unwrap();
             let (mut file, table) = read(&path);
             note(&table, 3);
-            file.save(&table, |_| true, false).unwrap();
+            file.save(&table, &|_| true, false).unwrap();
             assert!(knows(&read(&path).1, [3]));
         }
     }
@@ -323,10 +323,10 @@ mod tests {
         fs::create_dir(&path).unwrap();
         let (mut file, table) = read(&path);
         note(&table, 3);
-        file.save(&table, |_| true, false).unwrap_err();
+        file.save(&table, &|_| true, false).unwrap_err();
         assert!(!path.with_extension("part").exists());
         fs::remove_dir(&path).unwrap();
-        file.save(&table, |_| true, false).unwrap();
+        file.save(&table, &|_| true, false).unwrap();
         assert!(knows(&read(&path).1, [3]));
     }
 }
