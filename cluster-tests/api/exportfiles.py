@@ -173,8 +173,8 @@ BREAKS = [
     ("bad-pem", "device-certs-", replace("MII", "!!!"), "malformed PEM", True),
     ("no-certificate", "device-certs-", replace("-----BEGIN", "BEGIN"), "the block CERTIFICATE has no BEGIN line", True),
     ("certificate-twice", "device-certs-", copy_to_next, "already, at", True),
-    ("registry-twice", "registries.json", twice, "already", True),
-    ("device-twice", "devices-", twice, "already", True),
+    ("registry-twice", "registries.json", twice, "duplicate ID", True),
+    ("device-twice", "devices-", twice, "duplicate ID", True),
     ("other-curve", "device-certs-", of_another_curve, "P-256", True),
     ("other-device", "device-certs-", replace('"device_id": "are', '"device_id": "ard'), "device", True),
 ]

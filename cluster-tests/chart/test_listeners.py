@@ -93,7 +93,7 @@ SMALL = '[node]\nname = "n0"\ndata = "data"\n[listeners.mqtt]\naddresses = ["127
         ({"MAINSTAY_LOG_LEVEL": "inof"}, [], 'log.level: must be error, warn, info, debug, trace or off'),
         ({}, ["--set", "log.level=verbose,rustls"], 'found "verbose" in "verbose,rustls"'),
         ({"MAINSTAY_NODE_NAM": "n1"}, [], "did you mean MAINSTAY_NODE_NAME?"),
-        ({}, ["--set", "admin.addresses=0.0.0.0:1883"], "127.0.0.1:1883, which listeners.mqtt.addresses has"),
+        ({}, ["--set", "admin.addresses=0.0.0.0:1883"], "127.0.0.1:1883, which listeners.mqtt.addresses already uses"),
     ],
 )
 def test_what_cannot_work_is_refused_and_named(mainstay, tmp_path, variables, more, told):

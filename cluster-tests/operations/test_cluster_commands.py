@@ -156,7 +156,7 @@ def test_any_node_forwards_a_drain(healthy):
         (["node", "drain", ""], 2, "a node is needed"),
         (["node", "drain", "n9"], 1, 'no member has the name "n9"; the members are n0'),
         (["node", "leave", "n9"], 1, 'reached n0 but names "n9"'),
-        (["cluster", "can-restart", "n9"], 1, 'no member has the name or ID "n9"; there are n0'),
+        (["cluster", "can-restart", "n9"], 1, 'no member has the name or ID "n9"; the members are n0'),
         (["cluster", "status", "--data", "d"], 2, "--data cannot be used with --endpoint"),
         (["cluster", "log-level", "loud"], 1, "filter: must be error, warn, info"),
         (["cluster", "log-level", "info,audit=off"], 1, "audit log cannot be changed"),

@@ -28,7 +28,7 @@ pub(super) async fn run(options: &CanRestart, printer: &Printer) -> Result<(), F
         return Err(Failure::Refused(match names[..] {
             [] => status.health_reasons.join("; "),
             _ => format!(
-                "no member has the name or ID {node:?}; there are {}",
+                "no member has the name or ID {node:?}; the members are {}",
                 names.join(", ")
             ),
         }));
