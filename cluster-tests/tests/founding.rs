@@ -188,7 +188,7 @@ fn a_new_ca_between_nodes_needs_no_restart_and_stops_none() {
                 let mut lines = logs.lines();
                 lines.any(|line| line.contains(what) && line.contains(why))
             };
-            let untrusted = "is of a CA that this node does not trust";
+            let untrusted = "is from a CA that this node does not trust";
             let refused = "does not trust the CA of this node's certificate";
             (says("no connection to a node", untrusted)
                 && says("no connection from a node", refused))

@@ -147,7 +147,7 @@ impl fmt::Display for ConnectError {
             Self::Proxy { proxy, fault } => write!(f, "the proxy {proxy} was asked: {fault}"),
             Self::Denied(status) => write!(f, "it refused the connection ({status})"),
             Self::UnknownAuthority => {
-                f.write_str("its certificate is of a CA that is not trusted here")
+                f.write_str("its certificate is from a CA that is not trusted here")
             }
             Self::OtherNames(names) if names.is_empty() => {
                 f.write_str("its certificate has no name")

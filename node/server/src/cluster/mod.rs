@@ -9,3 +9,5 @@ pub mod raft;
 pub mod monitoring;
 
 pub mod control;
+
+pub mod measure_log;

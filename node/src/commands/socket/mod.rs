@@ -7,7 +7,6 @@ mod calls;
 mod diverged_state;
 mod find_node;
 mod listener;
-mod measure;
 mod released_paths;
 mod seed_access;
 mod seed_file;

@@ -18,8 +18,8 @@ use crate::{
         transport::request_id,
         usage,
     },
-    cluster::{control, monitoring::Observer, raft},
-    commands::socket::{SeedFile, diverged_state::DivergedState, measure, seed_resources},
+    cluster::{control, measure_log, monitoring::Observer, raft},
+    commands::socket::{SeedFile, diverged_state::DivergedState, seed_resources},
     mqtt::auth::Authenticator,
 };
 
@@ -90,7 +90,7 @@ impl Local for Service {
         &self,
         request: Request<MeasureLogRequest>,
     ) -> Result<Response<MeasureLogResponse>, Status> {
-        let found = measure::measure(&self.control, &self.name, *request.get_ref()).await;
+        let found = measure_log::measure(&self.control, &self.name, *request.get_ref()).await;
         let (event, id) = ("mainstay.MeasureLog", request_id::of(request.metadata()));
         audit::cluster(event, Subject::LocalSocket, &self.name, id, code(&found));
         found.map(Response::new)

@@ -64,7 +64,7 @@ impl fmt::Display for UntrustedPeer {
             Error::NoCertificatesPresented => f.write_str("it shows no certificate"),
             Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => f.write_str("its certificate is of a CA that this node does not trust"),
+            ) => f.write_str("its certificate is from a CA that this node does not trust"),
             Error::InvalidCertificate(
                 why @ (CertificateError::Expired
                 | CertificateError::ExpiredContext { .. }

@@ -155,7 +155,7 @@ async fn a_node_says_why_each_of_the_others_is_no_help() {
         ("node-0", "and this node is not in its cluster.seeds"),
         ("node-2", "its name was not found"),
         ("node-3", "no answer within 2 s"),
-        ("node-4", "of a CA that this node does not trust"),
+        ("node-4", "from a CA that this node does not trust"),
     ] {
         eventually(why, || waits_for(&second, why) == [name]).await;
     }

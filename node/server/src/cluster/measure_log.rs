@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::{
     ids::{Epoch, Index, LogPosition, SpaceId},
     limits::PROPOSER_BYTES,
@@ -31,7 +31,15 @@ const MAX_IN_FLIGHT: u32 = 4096;
 const MAX_BYTES_IN_FLIGHT: u64 = PROPOSER_BYTES as u64 / 4;
 
 /// Keeps so many commands under way for so long, and waits until all of them are applied here.
-pub(super) async fn measure(
+pub fn measure<'a>(
+    control: &'a control::Handle,
+    node: &'a str,
+    request: MeasureLogRequest,
+) -> BoxFuture<'a, Result<MeasureLogResponse, Status>> {
+    Box::pin(run(control, node, request))
+}
+
+async fn run(
     control: &control::Handle,
     node: &str,
     request: MeasureLogRequest,
