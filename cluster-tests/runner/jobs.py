@@ -140,6 +140,7 @@ def static_checks() -> list[Job]:
         Job("console-types", "lint", "npm run --silent --prefix cluster-tests/console types", BACKGROUND, ("npm",)),
         Job("console-lint", "lint", "npm run --silent --prefix cluster-tests/console lint", BACKGROUND, ("npm",)),
         Job("runner", "lint", f"{PYTEST} cluster-tests/runner", LIGHT, ("python",)),
+        Job("bench-page", "lint", f"{PYTEST} cluster-tests/bench", LIGHT, ("python",)),
     ]
 
 
