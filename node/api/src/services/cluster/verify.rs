@@ -18,22 +18,24 @@ pub(super) async fn verify(
     let member = |one: MemberResult| {
         let check = files.iter().find(|check| check.node == one.node);
         // A release before 0.4.0 does not know the call.
-        let is_unread = check.is_some_and(|check| {
-            check
-                .lost
-                .as_ref()
-                .is_err_and(|error| error.code() != Code::Unimplemented)
-        });
-        let (result, reason) = match one.verdict {
-            Verdict::Consistent if is_unread => ("unchecked", "it could not read its spool files"),
-            ref verdict => (verdict.label(), verdict.reason().unwrap_or_default()),
+        let error = check.and_then(|check| check.lost.as_ref().err());
+        let error = error.filter(|error| error.code() != Code::Unimplemented);
+        let (result, reason) = match (&one.verdict, error) {
+            (Verdict::Consistent, Some(error)) => (
+                "unchecked",
+                format!("cannot check its spool files: {}", error.message()),
+            ),
+            (verdict, _) => (
+                verdict.label(),
+                verdict.reason().unwrap_or_default().to_owned(),
+            ),
         };
         VerifiedMember {
             name: one.name,
             id: one.node.0,
             result: result.to_owned(),
             digest: one.digest.map(|one| one.to_string()).unwrap_or_default(),
-            reason: reason.to_owned(),
+            reason,
         }
     };
     let mut members: Vec<VerifiedMember> = result.members.into_iter().map(member).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mainstay_core::{ids::NodeId, state::spools::ChunkInfo};
 use mainstay_proto::internal::v1::CheckSpoolFilesRequest;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{RaftHandle, shared::SharedRaft, wire};
 use crate::runtime::{causes::WithCauses, tasks::blocking};
@@ -28,7 +28,13 @@ impl RaftHandle {
         join_all(members.map(|member| async move {
             let lost = match member.node == self.shared.me {
                 true => check_own(&self.shared).await,
-                false => ask(&self.shared, member.node).await,
+                false => match ask(&self.shared, member.node).await {
+                    // The first call on an idle channel can meet the connection to a process that has since restarted.
+                    Err(error) if error.code() != Code::DeadlineExceeded => {
+                        ask(&self.shared, member.node).await
+                    }
+                    result => result,
+                },
             };
             ChunkCheck {
                 node: member.node,
