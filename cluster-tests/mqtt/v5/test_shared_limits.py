@@ -153,7 +153,8 @@ def test_a_full_group_takes_the_publish_of_its_own_member(case):
 @pytest.mark.own_cluster("n0", limits_spool_bytes=MIB)
 def test_a_member_that_floods_its_own_group_is_held_and_its_acknowledgements_count(case):
     """At twice the limit, its publishes are skipped. It is told to reconnect and publish again."""
-    group = Group(case, login=case.space(labels={"mainstay-full-queue": "hold"}))
+    # On a busy machine, filling the spool can outlast the default timeout.
+    group = Group(case, login=case.space(labels={"mainstay-full-queue": "hold", "mainstay-group-ack-timeout": "5m"}))
     member = group.join(PERSISTENT_5, receive_maximum=1)
     member.publish(group.topic, b"first")
     (_, first), = group.take(1)

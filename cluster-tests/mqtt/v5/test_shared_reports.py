@@ -95,7 +95,9 @@ def test_a_stuck_member_holds_one_window_and_is_closed(case):
     group.take(5)
     group.members.remove(stuck)
     group.join(PERSISTENT_3)
-    group.publish(publisher, numbered(200, 5))
+    # Pipelined: on a busy machine, 200 round trips can outlast the new member's acknowledgement timeout.
+    for packet_id in [publisher.publish(group.topic, payload, wait=False) for payload in numbered(200, 5)]:
+        publisher.expect_success(packets.PUBACK, packet_id)
     assert payloads(group.receive(200)) == numbered(200, 5)
     stuck.expect_quiet()
     stuck.seconds = STALL_SECONDS + WAIT
