@@ -62,8 +62,9 @@ impl Simulation {
     /// At the end.
     pub(crate) fn check_last_packets(&mut self) {
         // A message that a full queue or spool holds is given up with its connection, unacknowledged.
-        let groups_hold = self.p.groups.is_some_and(|groups| groups.holds);
-        let may_hold = self.p.holds || groups_hold || self.p.tenants.is_some();
+        let mut states = self.raft.states.iter();
+        let was_spool_held = states.any(|state| !state.spools().held().is_empty());
+        let may_hold = self.p.holds || was_spool_held || self.p.tenants.is_some();
         for PromptReconnect { conn, .. } in std::mem::take(&mut self.reconnects) {
             let record = &self.conns[conn];
             // The node may have closed it for a reason of its own before it read the DISCONNECT.

@@ -38,8 +38,13 @@ impl Simulation {
                 return Some(format!("{integration:?} has {backlog}: {status:?}"));
             }
         }
-        if !spools.held().is_empty() {
-            return Some(format!("{:?} hold publishers", spools.held()));
+        // Full dead letters wait for the operator. If they stop an integration, its backlog is reported above.
+        let is_dead_letters = |spool| {
+            let mut all = truth.integrations().iter();
+            all.any(|(one, _)| one.spool.dead_letters() == spool)
+        };
+        if let Some(held) = spools.held().iter().find(|id| !is_dead_letters(id.spool)) {
+            return Some(format!("{held:?} holds publishers"));
         }
         if let Some(message) = self.waiting_inbound() {
             return Some(format!("the remote of the bridge still has p{message}"));
