@@ -73,8 +73,9 @@ def test_costly_hashes_of_one_tenant_do_not_delay_the_login_of_another():
 def test_past_the_limit_a_password_in_use_is_no_faster_than_a_wrong_one(broker):
     right = broker.user("pump")
     broker.client(right)
+    # The metrics of an AWS SDK do not make it another name.
     for number in range(FAILED_LOGINS):
-        client = broker.connect(broker.login("pump", f"mistyped {number}"))
+        client = broker.connect(broker.login(f"pump?SDK={number}" if number % 2 else "pump", f"mistyped {number}"))
         assert client.code == BAD_CREDENTIAL
         client.drop()
 

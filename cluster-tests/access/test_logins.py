@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from support import pki
 from support import admin, packets
-from support.client import Client
+from support.client import Client, Mqtt
 from support.client5 import Client5, Code
-from support.cluster import time_limit
+from support.cluster import Cluster, time_limit
 from support.framed import Framed
 from support.packets import Login
 from support.polling import until
@@ -57,8 +57,8 @@ def route(cluster):
     """`route(space, "--listener", "ws")` sets a route until the end of the test."""
     keys = set()
 
-    def set_route(space, *key, anonymous=False):
-        space.cli("route", "set", *key, *(["--allow-anonymous"] if anonymous else []))
+    def set_route(space, *key, anonymous=False, any_login=False):
+        space.cli("route", "set", *key, *(["--allow-anonymous"] if anonymous else []), *(["--allow-any-login"] if any_login else []))
         keys.add(key)
 
     yield set_route
@@ -210,6 +210,84 @@ def test_an_unknown_certificate_is_not_anonymous(cluster, broker, route, tmp_pat
     route(broker, "--default", anonymous=True)
     broker.client(context=tls(cluster))
     assert broker.connect(certificate=certificate_files(tmp_path), ca=cluster.ca).code == BAD_CREDENTIAL
+
+
+def test_a_route_for_any_login_admits_only_logins_that_name_nobody(cluster, broker, registry, route, tmp_path):
+    tasmota, device, ca = Login("DVES_USER", "DVES_PASS"), registry.device(), pki.root(tmp_path)
+    registry.user("neighbor")
+    broker.user("pump")
+    broker.user("retired")
+    broker.cli("user", "disable", "retired")
+    broker.cli("issuer", "set", "factory", "--ca-cert", ca.file())
+    route(broker, "--default", any_login=True)
+    assert broker.connect(tasmota).code == BAD_CREDENTIAL, "there is no anonymous user yet"
+    broker.cli("user", "add", "--anonymous", "--rule", "allow read public/#")
+
+    unknown = [tasmota, Login("DVES_USER"), Login("", "x"), Login("neighbor", "x"), broker.login("nobody")]
+    guests = [broker.client(login) for login in unknown]
+    guests.append(broker.client(certificate=certificate_files(tmp_path), ca=cluster.ca))
+    for guest in guests:
+        assert guest.subscribe("public/#", "private/#", qos=0) == [0, 0x80]
+    members = [broker.client(Login("pump", PASSWORD)), broker.client(device), broker.client(registry.login("neighbor")), broker.client()]
+    assert members[0].subscribe("private/#", qos=0) == [0]
+    for login in Login("pump", "wrong"), Login("pump"), Login(device.user, "x"), registry.login("neighbor", "x"), registry.login("nobody"):
+        assert broker.connect(login).code == BAD_CREDENTIAL, login
+    assert broker.connect(Login("retired", PASSWORD)).code == DISABLED
+    assert broker.connect(tasmota, certificate=ca.issue("CN=expired", days=(-9, -1)).files(), ca=cluster.ca).code == BAD_CREDENTIAL
+
+    route(broker, "--default", anonymous=True)
+    assert all(guest.wait_closed(time_limit(1)) for guest in guests)
+    assert broker.connect(tasmota).code == BAD_CREDENTIAL
+    for member in members:
+        member.ping()
+
+
+def test_a_route_for_any_login_is_seeded_stored_backed_up_and_exported(tmp_path):
+    seed, backup, export = tmp_path / "seed.toml", tmp_path / "backup", tmp_path / "export"
+    seed.write_text(
+        'folder = "open"\n[[broker]]\nname = "open"\nuser = [{ anonymous = true }]\nroute = [{ allow_any_login = true }]\n'
+    )
+
+    def check(cluster):
+        (route,) = cli(cluster, "route", "list")
+        assert route["allow_any_login"] and route["allow_anonymous"]
+        client = Mqtt(cluster.nodes[0], "tasmota", "DVES_USER", "DVES_PASS")
+        client.drop()
+        assert client.code == 0
+
+    with Cluster(1) as cluster:
+        cluster.local("node", "seed", "--file", seed)
+        cluster.kill_and_start()
+        check(cluster)
+        cluster.local("backup", "create", backup)
+        cli(cluster, "export", export, "--folder-id", "open")
+        cli(cluster, "route", "set", "--default", "--broker", cli(cluster, "route", "list")[0]["space_id"])
+        cluster.stop()
+        subprocess.run([cluster.program, "backup", "restore", backup, "--data", tmp_path / "restored"], check=True, timeout=time_limit(10))
+        cluster.environment = {**os.environ, "MAINSTAY_NODE_DATA": str(tmp_path / "restored")}
+        cluster.serve_node(0)
+        cluster.wait_ready(0)
+        check(cluster)
+        cli(cluster, "route", "delete", "--default")
+        cli(cluster, "import", export)
+        check(cluster)
+
+
+def test_the_metrics_of_the_aws_sdks_are_not_part_of_the_user_name(cluster, broker, registry, route, tmp_path):
+    metrics, device, files = "SDK=PythonV2&Version=1.31.0", registry.device(), certificate_files(tmp_path)
+    cluster.iot("device", "certificate", "add", "--device-id", device.user, "--certificate-file", files[0])
+    for name in "pump", "who?":
+        broker.user(name)
+    broker.user("pump?SDK=own", password="Other-password-2")
+    route(broker, "--default")
+    for name in f"pump?{metrics}", f"{broker.id}/pump?{metrics}", f"who?&{metrics}", f"{device.user}?{metrics}":
+        broker.client(Login(name, PASSWORD))
+    broker.client(Login(f"?{metrics}"), certificate=files, ca=cluster.ca)
+    broker.client(Login("pump?SDK=own", "Other-password-2"))
+    for name in "pump?SDK=own", "pump?other=1", f"pump&{metrics}":
+        assert broker.connect(Login(name, PASSWORD)).code == BAD_CREDENTIAL, name
+    assert broker.connect(Login(f"pump?{metrics}", "wrong")).code == BAD_CREDENTIAL
+    wait_for_log(broker, "login refused: wrong password", 'user: "pump"')
 
 
 def test_a_device_logs_in_by_its_login_name(cluster, registry, route, tmp_path):

@@ -42,12 +42,20 @@ def test_a_registry_keeps_the_payload_limit_of_256_kib(case):
     client.expect_closed()
 
 
+@pytest.mark.parametrize("path", ["/", "/ws", "/mqtt/"])
 @pytest.mark.parametrize("transport", ["ws", "wss"])
-def test_websocket_is_served_without_a_path(case, transport):
-    client = case.dial(transport=transport, path="/")
+def test_websocket_is_served_at_any_path(case, transport, path):
+    client = case.dial(transport=transport, path=path)
     assert client.status == 101
     client.connect(case.id())
-    assert case.dial(transport=transport, path="/other").status == 404
+
+
+@pytest.mark.parametrize("transport", ["ws", "wss"])
+def test_a_websocket_request_may_have_32_kib(case, transport):
+    client = case.dial(transport=transport, cookie="x" * 32_000)
+    assert client.status == 101
+    client.connect(case.id())
+    assert case.dial(transport=transport, cookie="x" * 32_768).status == 431
 
 
 def test_a_dropped_will_is_in_the_devices_log(case):

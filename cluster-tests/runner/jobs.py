@@ -176,7 +176,7 @@ def suites(is_long: bool) -> list[Job]:
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
-        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY if is_long else BUSY, "packages"),
+        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY if is_long else BUSY, "packages", "released-binary"),
         suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")

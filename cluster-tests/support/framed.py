@@ -11,8 +11,9 @@ MASK = b"\1\2\3\4"
 CONTINUED, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
 
 
-def upgrade_request(host: str = "broker", protocols: str = "mqtt", path: str = "/mqtt") -> bytes:
-    return (f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+def upgrade_request(host: str = "broker", protocols: str = "mqtt", path: str = "/mqtt", cookie: str = "") -> bytes:
+    cookie = cookie and f"Cookie: {cookie}\r\n"
+    return (f"GET {path} HTTP/1.1\r\nHost: {host}\r\n{cookie}Connection: Upgrade\r\nUpgrade: websocket\r\n"
             f"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\nSec-WebSocket-Protocol: {protocols}\r\n\r\n").encode()
 
 
@@ -43,11 +44,11 @@ class Framed(Client):
     """`buffer` has the MQTT bytes of the binary frames; `others` has the kind and payload of every other frame."""
 
     def __init__(self, address: str, login: packets.Login | None = None, context: ssl.SSLContext | None = None,
-                 seconds: float = WAIT, protocols: str = "mqtt", path: str = "/mqtt") -> None:
+                 seconds: float = WAIT, protocols: str = "mqtt", path: str = "/mqtt", cookie: str = "") -> None:
         super().__init__(address, login, context, seconds)
         self.frames = bytearray()
         self.others: list[tuple[int, bytes]] = []
-        self.send_raw(upgrade_request(protocols=protocols, path=path))
+        self.send_raw(upgrade_request(protocols=protocols, path=path, cookie=cookie))
         head = b""
         while not head.endswith(b"\r\n\r\n"):
             byte = self.socket.recv(1)

@@ -54,6 +54,8 @@ listeners:
     proxyProtocol: "off"
     # -- Networks (CIDR) that may send a PROXY header; required unless `proxyProtocol` is off. Never list client networks
     trustedNetworks: []
+    # -- Request a client certificate (default: true)
+    requestClientCertificate: null
   mqtt:
     # -- Enable MQTT without TLS (port 1883)
     enabled: false
@@ -64,17 +66,19 @@ listeners:
   wss:
     # -- Enable MQTT over WebSocket with TLS (port 8084)
     enabled: false
-    # -- URL path of the WebSocket endpoint
-    path: /mqtt
+    # -- URL path of the WebSocket endpoint; empty accepts any
+    path: ""
     # -- PROXY protocol for this listener: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
     # -- Networks (CIDR) that may send a PROXY header to this listener
     trustedNetworks: []
+    # -- Request a client certificate, which makes browsers fail (default: only while a certificate is registered or a CA trusted)
+    requestClientCertificate: null
   ws:
     # -- Enable MQTT over WebSocket without TLS (port 8083), for example behind an ingress that terminates TLS
     enabled: false
-    # -- URL path of the WebSocket endpoint
-    path: /mqtt
+    # -- URL path of the WebSocket endpoint; empty accepts any
+    path: ""
     # -- PROXY protocol for this listener: `"off"`, `"optional"` or `"required"`
     proxyProtocol: "off"
     # -- Networks (CIDR) that may send a PROXY header to this listener
@@ -223,8 +227,10 @@ config:
     cluster_spool_bytes: null
     # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864
-    # -- Maximum number of subscriptions per client (default: 1000)
+    # -- Maximum number of subscriptions per client of a device, registry or broker (default: 1000)
     session_subscriptions: null
+    # -- The same for a client of a user (default: 100000)
+    user_subscriptions: null
     # -- Bytes that a node buffers for slow consumers. Above this limit it disconnects the client that has been stalled longest (default: 268435456)
     unread_bytes: null
     # -- Disk space in bytes to keep free on each volume. Below it, writes that grow the state are rejected (default: 134217728)

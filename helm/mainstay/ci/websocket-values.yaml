@@ -2,6 +2,7 @@
 listeners:
   wss:
     enabled: true
+    requestClientCertificate: false
   ws:
     enabled: true
     path: /iot/mqtt

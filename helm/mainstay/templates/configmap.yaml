@@ -37,6 +37,9 @@ data:
 
     [listeners.mqtts]
     addresses = {{ include "mainstay.addresses" (dict "root" . "port" 8883) }}
+    {{- if kindIs "bool" .Values.listeners.mqtts.requestClientCertificate }}
+    request_client_certificate = {{ .Values.listeners.mqtts.requestClientCertificate }}
+    {{- end }}
     {{- include "mainstay.serverCertificate" . | nindent 4 }}
     {{- include "mainstay.proxy" (dict "name" "mqtts" "listener" .Values.listeners.mqtts) | nindent 4 }}
     {{- with include "mainstay.furtherCertificates" (list . "mqtts") }}
@@ -54,7 +57,12 @@ data:
 
     [listeners.{{ $name }}]
     addresses = {{ include "mainstay.addresses" (dict "root" $root "port" $port) }}
-    path = {{ toJson .path }}
+    {{- with .path }}
+    path = {{ toJson . }}
+    {{- end }}
+    {{- if kindIs "bool" .requestClientCertificate }}
+    request_client_certificate = {{ .requestClientCertificate }}
+    {{- end }}
     {{- if eq $name "wss" }}
     {{- include "mainstay.serverCertificate" $root | nindent 4 }}
     {{- end }}

@@ -64,9 +64,10 @@ pub fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Statu
         (Conflict::TooMany, AccessEdit::Revoke { .. }) => limit(format!(
             "an issuer has at most {ISSUER_REVOCATIONS} revoked certificates"
         )),
-        (Conflict::TooMany, AccessEdit::SetRoute { .. }) => {
-            limit(format!("a cluster has at most {LOGIN_ROUTES} routes"))
-        }
+        (
+            Conflict::TooMany,
+            AccessEdit::SetRoute { .. } | AccessEdit::SetRouteForAnyLogin { .. },
+        ) => limit(format!("a cluster has at most {LOGIN_ROUTES} routes")),
         (Conflict::NoParent, _) => {
             Status::not_found("space_id: the registry or broker does not exist")
         }

@@ -32,6 +32,11 @@ pub enum RouteCommand {
         /// Connect clients without credentials as the anonymous user; see `user add --anonymous`.
         #[arg(long)]
         allow_anonymous: bool,
+        /// Also connect clients with an unknown user name as the anonymous user, like Mosquitto without a password file.
+        ///
+        /// A known user still needs its password.
+        #[arg(long)]
+        allow_any_login: bool,
     },
     /// List routes.
     List,
@@ -60,15 +65,15 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
             key,
             space,
             allow_anonymous,
+            allow_any_login,
         } => {
-            let space = space.named(session).await?.ok_or_else(|| {
-                Error::Usage("select the route's target with --broker or --registry".into())
-            })?;
+            let space = space.resolve(session).await?;
             let request = SetRouteRequest {
                 server_name: key.server_name.clone().unwrap_or_default(),
                 listener: key.listener.clone().unwrap_or_default(),
                 space_id: space.id.clone(),
                 allow_anonymous: *allow_anonymous,
+                allow_any_login: *allow_any_login,
             };
             set(session, &space, &request).await
         }
@@ -97,6 +102,11 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
 async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) -> Result<(), Error> {
     let before = session.api().routes().await?;
     let route: Route = session.api().change(ACCESS, "SetRoute", request).await?;
+    // A node of 0.3 ignores the field.
+    if request.allow_any_login && !route.allow_any_login {
+        let problem = "the route is set without --allow-any-login, which this node does not support; upgrade all nodes";
+        return Err(Error::Usage(problem.into()));
+    }
     let key = key_text(&route.server_name, &route.listener);
     let value = show::value(session.printer(), &route)?;
     show::result(
@@ -173,10 +183,10 @@ async fn list(session: &Session<'_>) -> Result<(), Error> {
                 key_text(&route.server_name, &route.listener),
                 labels.get(&route.space_id).cloned().unwrap_or_default(),
                 route.space_id.clone(),
-                if route.allow_anonymous {
-                    "allowed"
-                } else {
-                    "refused"
+                match (route.allow_anonymous, route.allow_any_login) {
+                    (_, true) => "any login",
+                    (true, false) => "allowed",
+                    (false, false) => "refused",
                 }
                 .to_owned(),
             ]

@@ -304,6 +304,7 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
                 listener: route.listener,
                 space_id,
                 allow_anonymous: route.allow_anonymous,
+                allow_any_login: route.allow_any_login,
             };
             api.change(ACCESS, "SetRoute", &request).await
         }

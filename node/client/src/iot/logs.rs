@@ -1,7 +1,7 @@
 //! Connection logs, through the fleet service.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, SystemTime},
 };
 
@@ -12,7 +12,7 @@ use prost_types::Timestamp;
 use super::{
     Error, args::Level, fields, limit::Limit, reference::Reference, session::Session, times,
 };
-use crate::output::{Names, of_message};
+use crate::output::{Names, of_message, warn_of_missing_nodes};
 
 const SERVICE: &str = "mainstay.v1.FleetService";
 /// As many lines as the server gives at once.
@@ -51,32 +51,115 @@ pub struct LogLines {
     filter: Option<String>,
 }
 
+/// Whose lines.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ClientFilter {
+    /// Show only entries of this user.
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Show only entries with this client ID.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+}
+
+impl ClientFilter {
+    /// Each with the label that precedes it in a line.
+    fn fields(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let fields = [(", clientID: ", &self.client_id), (", user: ", &self.user)];
+        fields
+            .into_iter()
+            .filter_map(|(label, value)| Some((label, value.as_deref()?)))
+    }
+
+    /// Text that all matching lines contain, so that the nodes send few others.
+    fn common_text(&self) -> String {
+        let Some((label, value)) = self.fields().next() else {
+            return String::new();
+        };
+        let is_unescaped = |c: &char| (' '..='~').contains(c) && !['"', '\\'].contains(c);
+        let start: String = value.chars().take_while(is_unescaped).take(64).collect();
+        format!("{label}\"{start}")
+    }
+
+    fn matches(&self, message: &str) -> bool {
+        self.fields()
+            .all(|(label, value)| has_field(message, label, value))
+    }
+}
+
+/// A value is a JSON string, followed by `...` if it was cut. Quotes in it are escaped, so a client cannot forge a field.
+fn has_field(message: &str, label: &str, value: &str) -> bool {
+    message.match_indices(label).any(|(at, _)| {
+        let rest = &message[at + label.len()..];
+        let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+        let Some(Ok(shown)) = strings.next() else {
+            return false;
+        };
+        let is_cut = rest[strings.byte_offset()..].starts_with("... (");
+        shown == value || (is_cut && value.starts_with(&shown))
+    })
+}
+
 /// A line, by which it is known again. Several may be alike: times have milliseconds.
 type LineKey = (i64, i32, String, String);
 
-/// Prints them.
+/// Prints the log of a device, registry or broker.
 pub(super) async fn run(
     session: &Session<'_>,
     reference: &Reference,
     logs: &LogLines,
 ) -> Result<(), Error> {
+    // An invalid time is reported without a connection.
+    span(logs)?;
+    let id = reference.id(session).await?;
+    print_log(session, &id, logs, &ClientFilter::default(), str::to_owned).await
+}
+
+fn span(logs: &LogLines) -> Result<(Option<Timestamp>, Option<Timestamp>), Error> {
     let now = Timestamp::from(SystemTime::now());
     let moment = |text: &Option<String>| {
         let parsed = text.as_deref().map(|text| times::parse(text, now));
         parsed.transpose().map_err(Error::Usage)
     };
-    let (since, until) = (moment(&logs.since)?, moment(&logs.until)?);
-    let id = reference.id(session).await?;
+    Ok((moment(&logs.since)?, moment(&logs.until)?))
+}
+
+/// Prints some clients' lines of the log of a broker or registry.
+pub(super) async fn show(
+    session: &Session<'_>,
+    id: &str,
+    logs: &LogLines,
+    clients: &ClientFilter,
+) -> Result<(), Error> {
+    print_log(session, id, logs, clients, without_password_id).await
+}
+
+async fn print_log(
+    session: &Session<'_>,
+    id: &str,
+    logs: &LogLines,
+    clients: &ClientFilter,
+    message_text: fn(&str) -> String,
+) -> Result<(), Error> {
+    let (since, until) = span(logs)?;
     let held = logs.limit.wanted().max(PAGE);
-    let lines = read(session, &id, logs, (since, until), held).await?;
+    let (lines, mut missing) = read(session, id, (logs, clients), (since, until), held).await?;
     let is_cut = logs.limit.hides(lines.len());
     let skipped = lines.len().saturating_sub(logs.limit.most());
     let mut seen = BTreeMap::new();
     let mut newest = since.unwrap_or_default();
-    print(session, &lines, skipped, &mut seen, &mut newest)?;
+    print(
+        session,
+        &lines,
+        skipped,
+        &mut seen,
+        &mut newest,
+        message_text,
+    )?;
     if is_cut {
         Limit::note("newest");
     }
+    warn_of_missing_nodes(&missing);
     if !logs.follow {
         return Ok(());
     }
@@ -90,31 +173,34 @@ pub(super) async fn run(
             .filter(|since| since.seconds > from.seconds)
             .unwrap_or(from);
         seen.retain(|(seconds, ..), _| *seconds >= from.seconds);
-        let lines = read(session, &id, logs, (Some(from), None), usize::MAX).await?;
-        print(session, &lines, 0, &mut seen, &mut newest)?;
+        let (lines, missing_now) =
+            read(session, id, (logs, clients), (Some(from), None), usize::MAX).await?;
+        if missing_now != missing {
+            missing = missing_now;
+            warn_of_missing_nodes(&missing);
+        }
+        print(session, &lines, 0, &mut seen, &mut newest, message_text)?;
     }
 }
 
 /// All lines of the span, oldest first. Of more than `held` only the newest are kept, and those at which `--follow` looks
-/// again.
+/// again. Also returns the nodes whose lines are missing.
 async fn read(
     session: &Session<'_>,
     id: &str,
-    logs: &LogLines,
+    (logs, clients): (&LogLines, &ClientFilter),
     (since, until): (Option<Timestamp>, Option<Timestamp>),
     held: usize,
-) -> Result<Vec<DynamicMessage>, Error> {
-    let mut lines = Vec::new();
+) -> Result<(Vec<DynamicMessage>, Vec<String>), Error> {
+    let filter = logs.filter.clone().unwrap_or_else(|| clients.common_text());
+    let (mut lines, mut missing) = (Vec::new(), BTreeSet::new());
     let mut token = String::new();
     loop {
         let mut request = vec![
             ("resource_id", fields::text(id)),
             ("limit", Field::I32(i32::try_from(PAGE).unwrap_or(i32::MAX))),
             ("page_token", fields::text(&token)),
-            (
-                "filter",
-                fields::text(logs.filter.as_deref().unwrap_or_default()),
-            ),
+            ("filter", fields::text(&filter)),
         ];
         let levels = logs.levels.iter();
         let levels = levels
@@ -128,7 +214,11 @@ async fn read(
             request.push(("until", fields::time(until)?));
         }
         let mut page = session.api().call(SERVICE, "ListLog", request).await?;
-        lines.extend(fields::list_of(&mut page, "lines"));
+        let found = fields::list_of(&mut page, "lines").into_iter();
+        lines.extend(found.filter(|line| clients.matches(&fields::text_of(line, "message"))));
+        if let Some(Field::List(names)) = page.get_field_by_name("missing_nodes").as_deref() {
+            missing.extend(names.iter().filter_map(Field::as_str).map(str::to_owned));
+        }
         let mut older = lines.len().saturating_sub(held);
         if logs.follow {
             let newest = lines.iter().map(seconds_of).max().unwrap_or_default();
@@ -138,8 +228,17 @@ async fn read(
         lines.drain(..older);
         token = fields::text_of(&page, "next_page_token");
         if token.is_empty() {
-            return Ok(lines);
+            return Ok((lines, Vec::from_iter(missing)));
         }
+    }
+}
+
+/// Users have no command that lists their passwords, so only JSON shows the ID.
+fn without_password_id(message: &str) -> String {
+    let rest = message.strip_prefix("connected, passwordID: ");
+    match rest.and_then(|rest| rest.split_once(", ")) {
+        Some((_, rest)) => format!("connected, by password, {rest}"),
+        None => message.to_owned(),
     }
 }
 
@@ -159,6 +258,7 @@ fn print(
     skipped: usize,
     seen: &mut BTreeMap<LineKey, usize>,
     newest: &mut Timestamp,
+    message_text: fn(&str) -> String,
 ) -> Result<(), Error> {
     let mut here = BTreeMap::new();
     for (place, line) in lines.iter().enumerate() {
@@ -185,7 +285,7 @@ fn print(
         if place < skipped {
             continue;
         }
-        let text = format!("{time} {} {message}", part("level"));
+        let text = format!("{time} {} {}", part("level"), message_text(&message));
         let value = of_message(line, session.printer().names());
         session.printer().line(&value, &text)?;
     }

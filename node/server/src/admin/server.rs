@@ -70,6 +70,12 @@ pub async fn serve(
                 address: address.socket,
                 source,
             })?;
+        let address = listener.local_addr().unwrap_or(address.socket);
+        tracing::info!(
+            listener = "admin",
+            url = format!("http://{address}"),
+            "listening"
+        );
         bound.push(listener);
     }
     let tasks = tasks.clone();

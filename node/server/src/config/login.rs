@@ -28,8 +28,9 @@ pub struct Login {
     /// At the limit, a new connection replaces one that is older than five seconds, or waits to be accepted. Default: 4,000.
     #[schemars(range(min = 10, max = MOST_HALF_OPEN))]
     pub max_half_open: usize,
-    /// Maximum total size of the pending CONNECT packets that are larger than 4 KiB, at least `login.max_connect_bytes`. A packet
-    /// that would exceed it gets CONNACK 3. Each connection may also buffer 4 KiB and one TLS record. Default: 16,777,216.
+    /// Maximum total size of the pending CONNECT packets over 4 KiB and WebSocket requests over 8 KiB, at least
+    /// `login.max_connect_bytes`. A packet that would exceed it gets CONNACK 3.
+    /// Each connection may also buffer 4 KiB and one TLS record. Default: 16,777,216.
     pub max_held_bytes: usize,
     /// After a password has been verified once, check it with a faster keyed hash, also across restarts of the node. Default:
     /// true.

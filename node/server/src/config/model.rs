@@ -10,7 +10,7 @@ use crate::config::{
     Drain, Finalize, Integrations, Kubernetes, LogFormat, Login, Network, Seed, socket_address,
 };
 
-/// Where clients ask for a WebSocket, unless the configuration says.
+/// The customary path of a WebSocket.
 pub(super) const WEBSOCKET_PATH: &str = "/mqtt";
 /// More would not fit a frame between nodes with room to spare.
 const MAX_PAYLOAD: usize = 16 * 1024 * 1024;
@@ -22,6 +22,9 @@ const DEFAULT_BROKER_PAYLOAD: usize = 1024 * 1024;
 const MAX_SEND_WINDOW: u16 = 16_384;
 /// One `Expire` command ends 16 sessions with all their subscriptions, in one step of apply.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
+const DEFAULT_SUBSCRIPTIONS: usize = 1_000;
+/// Home Assistant subscribes to the topics of each entity, and ignores a refusal.
+const DEFAULT_USER_SUBSCRIPTIONS: usize = 100_000;
 /// What one client may have unread before it is closed; less than one of them would be of no use.
 const LEAST_UNREAD: usize = 64 * 1024 * 1024;
 /// A chunk is a sixteenth of a spool: a lower limit would write a file for every few messages.
@@ -76,11 +79,12 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
-    /// Node name, unique in the cluster: 1 to 63 letters, digits, `-` and `.`, starting with a letter or digit. `serve` requires
-    /// it, in the file or in the environment.
+    /// Node name, unique in the cluster: 1 to 63 letters, digits, `-` and `.`, starting with a letter or digit. Required in a
+    /// cluster; a single node is `n0` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Data directory. Only one process can use it at a time.
+    /// Data directory. Only one process can use it at a time. Without it, `serve` uses `MAINSTAY_DATA`, else
+    /// `/var/lib/mainstay` if that exists.
     pub data: PathBuf,
     /// Number of threads that serve clients; 0 means one per CPU core.
     #[serde(default)]
@@ -122,7 +126,7 @@ impl Listeners {
 }
 
 /// `[listeners.mqtts]`, `[listeners.mqtt]`, `[listeners.wss]` and `[listeners.ws]`
-#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Listener {
     /// Addresses to listen on.
@@ -137,8 +141,13 @@ pub struct Listener {
     /// Additional server certificates, one table each; only for `mqtts` and `wss`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<ServerCertificate>,
-    /// URL path for `wss` and `ws`: `/` followed by letters, digits, `/`, `-`, `.`, `_` and `~`. The path `/` is always
-    /// accepted too. Default: /mqtt.
+    /// Request a client certificate in the TLS handshake; only for `mqtts` and `wss`. Certificate logins need it, but
+    /// [browsers fail](../use/mqtt.md#websocket) with it. Default: true, but for `wss` only while a certificate is registered or a CA
+    /// trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_client_certificate: Option<bool>,
+    /// URL path for `wss` and `ws`: `/` followed by letters, digits, `/`, `-`, `.`, `_` and `~`. If it is set, only it
+    /// and `/` are accepted. Default: any path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Whether to accept a PROXY protocol header (version 1 or 2) from a [load balancer](../install/load-balancer.md). `"optional"`:
@@ -159,7 +168,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// The path of the WebSocket, given or not.
+    /// A path at which the WebSocket is accepted.
     pub fn websocket_path(&self) -> &str {
         self.path.as_deref().unwrap_or(WEBSOCKET_PATH)
     }
@@ -448,9 +457,13 @@ pub struct Limits {
     /// 67,108,864.
     #[schemars(range(min = 1024 * 1024))]
     pub queue_memory_bytes: usize,
-    /// Maximum subscriptions per client. Further ones get the SUBACK return code 0x80; existing ones stay. Default: 1,000.
+    /// Maximum subscriptions per client of a device, registry or broker. Further ones get the SUBACK return code 0x80; existing ones stay. Default: 1,000.
     #[schemars(range(min = 1, max = MAX_SUBSCRIPTIONS))]
     pub session_subscriptions: usize,
+    /// The same for a client of a user; a persistent session has at most 10,000. Default: 100,000, or
+    /// `limits.session_subscriptions` if that is below its default.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub user_subscriptions: Option<usize>,
     /// Maximum data buffered on this node for [slow consumers](../use/slow-consumers.md). Above it, the client that has been stalled
     /// longest is disconnected. Default: 268,435,456.
     #[schemars(range(min = LEAST_UNREAD))]
@@ -469,6 +482,15 @@ impl Limits {
     /// The payload limit of registries, from which the queue limits are derived.
     pub fn max_payload(&self) -> usize {
         self.max_payload_bytes.unwrap_or(DEFAULT_PAYLOAD)
+    }
+
+    /// A lowered `session_subscriptions` keeps limiting users.
+    pub fn max_user_subscriptions(&self) -> usize {
+        self.user_subscriptions
+            .unwrap_or(match self.session_subscriptions {
+                DEFAULT_SUBSCRIPTIONS.. => DEFAULT_USER_SUBSCRIPTIONS,
+                lowered => lowered,
+            })
     }
 
     pub fn broker_max_payload(&self) -> usize {
@@ -502,7 +524,8 @@ impl Default for Limits {
             space_retained_bytes: 1024 * 1024 * 1024,
             space_retained_topics: 4_000_000,
             queue_memory_bytes: 64 * 1024 * 1024,
-            session_subscriptions: 1_000,
+            session_subscriptions: DEFAULT_SUBSCRIPTIONS,
+            user_subscriptions: None,
             unread_bytes: 256 * 1024 * 1024,
             min_free_disk_bytes: 128 * 1024 * 1024,
             min_free_disk_percent: None,

@@ -56,6 +56,12 @@ impl Config {
                     format!("does not accept a certificate; use {key}s for TLS"),
                     &"certificate_file, key_file or certificates",
                 )?;
+                rule(
+                    listener.request_client_certificate.is_none(),
+                    &format!("{key}.request_client_certificate"),
+                    "applies only to the TLS listeners, listeners.mqtts and listeners.wss",
+                    &"a value",
+                )?;
             }
             if let "wss" | "ws" = name {
                 check_path(key, listener.websocket_path())?;

@@ -181,13 +181,9 @@ impl Folder {
             .collect();
         let listener = |port| Listener {
             addresses: loopback(port),
-            certificate_file: None,
-            key_file: None,
-            certificates: Vec::new(),
-            path: None,
             proxy_protocol: ProxyProtocol::Optional,
             trusted_networks: trusted.clone(),
-            proxy_client_certificates: false,
+            ..Listener::default()
         };
         let secure = |port| Listener {
             certificate_file: Some(folder.join("server.crt")),

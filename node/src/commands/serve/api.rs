@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How old the answer of the health service may be.
-const HEALTH_EVERY: Duration = Duration::from_millis(500);
+const HEALTH_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts of the node that the API needs.
 pub(super) struct Parts {
@@ -98,6 +98,11 @@ pub(super) async fn listen(
     let slots = ConnectionSlots::new(files.for_api());
     for address in config.to_listen(&settings.addresses) {
         let server = Server::bind(address).await?;
+        tracing::info!(
+            listener = "api",
+            url = format!("https://{}", server.address()),
+            "listening"
+        );
         server.serve(tasks, (files, &slots), &tls, api.clone(), drain.clone());
     }
     Ok(drain)

@@ -80,6 +80,7 @@ fn write(state: &Replica, events: &ConnectionLogSink, session: &SessionKey) {
     if let Some(left_out) = logging::client_line() {
         tracing::warn!(
             client_id = &*client_id.0,
+            user = state.catalog().login_name(&principal.resource_id()),
             resource = %principal.resource_id(),
             left_out,
             "a queue is full, and its oldest messages are dropped"

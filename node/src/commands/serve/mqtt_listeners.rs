@@ -12,7 +12,7 @@ use crate::{
     },
     runtime::{
         tasks::{Kind, Tasks},
-        tls,
+        tls::{self, ClientAuth},
     },
 };
 
@@ -46,23 +46,37 @@ pub(super) fn open_listeners(
         (ListenerKind::Ws, &listeners.ws),
     ] {
         let Some(settings) = settings else { continue };
-        let tls = match server_certificates(kind, settings)? {
-            Some(certificates) => {
-                tasks.spawn(Kind::Watch, certificates.clone().watch(hangups.clone()));
-                let records = config.tls.max_record_bytes;
-                Some(tls::TlsServer::new(&certificates, expired, records)?)
-            }
-            None => None,
+        let certificates = server_certificates(kind, settings)?;
+        let server = |client_auth| {
+            let records = config.tls.max_record_bytes;
+            let server = |one| tls::TlsServer::with_client_auth(one, client_auth, expired, records);
+            certificates.as_ref().map(server).transpose()
         };
+        let (tls, tls_without_client_auth) = match (settings.request_client_certificate, kind) {
+            (Some(false), _) => (server(ClientAuth::Off)?, None),
+            (None, ListenerKind::Wss) => (server(ClientAuth::Offered)?, server(ClientAuth::Off)?),
+            _ => (server(ClientAuth::Offered)?, None),
+        };
+        if let Some(certificates) = certificates {
+            tasks.spawn(Kind::Watch, certificates.watch(hangups.clone()));
+        }
         let options = listener::Options {
             proxy: settings.proxy_protocol,
             trusted_networks: settings.trusted_networks.clone(),
             proxy_client_certificates: settings.proxy_client_certificates.then_some(expired),
             tls,
+            tls_without_client_auth,
             websocket: matches!(kind, ListenerKind::Ws | ListenerKind::Wss)
-                .then(|| settings.websocket_path().to_owned()),
+                .then(|| settings.path.clone().unwrap_or_default()),
         };
         let sockets = listener::bind(&config.to_listen(&settings.addresses))?;
+        for address in sockets.iter().filter_map(|socket| socket.local_addr().ok()) {
+            tracing::info!(
+                listener = kind.label(),
+                url = format!("{}://{address}", kind.name()),
+                "listening"
+            );
+        }
         listener::ClientListener::spawn(sockets, options, context.clone()).map_err(|source| {
             Error::Start {
                 what: "listener",

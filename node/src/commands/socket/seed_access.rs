@@ -20,7 +20,7 @@ use mainstay_proto::{
     internal::v1::Seeded,
     mainstay::v1::{
         self as proto, CreateUserRequest, NewPassword, Rule, SetIssuerRequest, SetRoleRequest,
-        UserSpec, new_password::Value,
+        SetRouteRequest, UserSpec, new_password::Value,
     },
 };
 use tonic::Status;
@@ -48,8 +48,8 @@ pub(super) struct SpaceAccess {
     roles: Vec<(String, (UserRole, UserLimits))>,
     users: Vec<(String, NewUser)>,
     issuers: Vec<(String, NewIssuer)>,
-    /// With `allow_anonymous`.
-    routes: Vec<(RouteKey, bool)>,
+    /// Their space is set when they are created.
+    routes: Vec<(RouteKey, LoginRoute)>,
 }
 
 struct NewIssuer {
@@ -112,10 +112,10 @@ impl SpaceSeeder<'_> {
             let created = self.issuer(&name, issuer).await;
             created.map_err(|status| failed("issuer", number, status))?;
         }
-        for (number, (key, allows_anonymous)) in (1..).zip(access.routes) {
+        for (number, (key, route)) in (1..).zip(access.routes) {
             let route = LoginRoute {
                 space: self.space,
-                allows_anonymous,
+                ..route
             };
             let created = self.route(key, route).await;
             created.map_err(|status| failed("route", number, status))?;
@@ -293,7 +293,7 @@ impl SpaceSeeder<'_> {
             RouteKey::Default => "default".into(),
         };
         if known.is_none() {
-            self.propose(AccessEdit::SetRoute { key, route }).await?;
+            self.propose(AccessEdit::set_route(key, route)).await?;
         }
         self.row(
             "route",
@@ -361,7 +361,9 @@ impl Checker<'_> {
                 &mut BTreeSet::new(),
                 |one| self.issuer(space, one),
             )?,
-            routes: check_each(&place("route"), tables.routes, &mut self.routes, route)?,
+            routes: check_each(&place("route"), tables.routes, &mut self.routes, |one| {
+                route(self.state, space, one)
+            })?,
         })
     }
 
@@ -443,9 +445,14 @@ impl Checker<'_> {
     }
 }
 
-fn route(route: &Route) -> Result<(RouteKey, bool), Status> {
+fn route(state: &Replica, space: SpaceId, route: &Route) -> Result<(RouteKey, LoginRoute), Status> {
     let key = access::route_key(&route.server_name, &route.listener)?;
-    Ok((key, route.allow_anonymous))
+    let request = SetRouteRequest {
+        allow_anonymous: route.allow_anonymous,
+        allow_any_login: route.allow_any_login,
+        ..Default::default()
+    };
+    Ok((key, access::login_route(state, space, &request)?))
 }
 
 fn rules(texts: &[String]) -> Result<Vec<Rule>, Status> {

@@ -145,6 +145,7 @@ pub struct Route {
     pub server_name: String,
     pub listener: String,
     pub allow_anonymous: bool,
+    pub allow_any_login: bool,
 }
 
 /// A seed file that cannot be used: where, and what was expected. Its text is never shown: it holds passwords.

@@ -97,6 +97,7 @@ pub(super) fn route(key: &RouteKey, route: LoginRoute) -> proto::Route {
         listener: listener.to_owned(),
         space_id: route.space.id().to_string(),
         allow_anonymous: route.allows_anonymous,
+        allow_any_login: route.allows_any_login,
     }
 }
 

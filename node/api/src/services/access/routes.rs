@@ -1,9 +1,12 @@
 //! The routes from connections to registries and brokers. All tenants share the listeners, so only an admin of all
 //! folders changes routes. An operation belongs to the registry or broker of its route.
 
-use mainstay_core::state::{
-    catalog::{AccessEdit, Edit, LoginRoute, Operation as StoredOperation, RouteKey},
-    replica::Replica,
+use mainstay_core::{
+    ids::SpaceId,
+    state::{
+        catalog::{AccessEdit, Edit, LoginRoute, Operation as StoredOperation, RouteKey},
+        replica::Replica,
+    },
 };
 use mainstay_proto::{
     mainstay::v1::{DeleteRouteRequest, ListRoutesResponse, Route, SetRouteRequest},
@@ -60,6 +63,23 @@ pub fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> 
     }
 }
 
+/// The route of a request, to `space`.
+pub fn login_route(
+    state: &Replica,
+    space: SpaceId,
+    request: &SetRouteRequest,
+) -> Result<LoginRoute, Status> {
+    if request.allow_any_login {
+        lookup::check_release_0_4(state.level(), "allow_any_login")?;
+        return Ok(LoginRoute::for_any_login(space));
+    }
+    Ok(LoginRoute {
+        space,
+        allows_anonymous: request.allow_anonymous,
+        allows_any_login: false,
+    })
+}
+
 pub(super) fn list(caller: &AuthenticatedRequest, state: &Replica) -> ListRoutesResponse {
     let catalog = state.catalog();
     let visible = catalog
@@ -84,21 +104,22 @@ pub(super) async fn set(
             ("server_name or listener", part_of(kept) == name),
             (
                 "allow_anonymous",
-                made.allow_anonymous == request.allow_anonymous,
+                made.allow_anonymous == (request.allow_anonymous || request.allow_any_login),
+            ),
+            (
+                "allow_any_login",
+                made.allow_any_login == request.allow_any_login,
             ),
         ]))
     };
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
-        let route = LoginRoute {
-            space,
-            allows_anonymous: request.allow_anonymous,
-        };
+        let route = login_route(state, space, request)?;
         let key = key.clone();
         let change = PlannedChange {
             part: name.clone(),
             response: to_proto::any(&messages::route(&key, route)),
-            edit: Edit::Access(Box::new(AccessEdit::SetRoute { key, route })),
+            edit: Edit::Access(Box::new(AccessEdit::set_route(key, route))),
         };
         Ok((space.id(), folder, change))
     };

@@ -34,4 +34,6 @@ pub(super) struct SpaceAccess {
     pub(super) revoked: OrdMap<ResourceId, OrdSet<SerialHash>>,
     /// How many routes to it allow anonymous clients.
     pub(super) anonymous_routes: u32,
+    /// How many of these allow any login.
+    pub(super) any_login_routes: u32,
 }

@@ -35,9 +35,10 @@ pub enum AccessRecord {
     Issuer(SpaceId, Arc<Issuer>),
     Revoked(SpaceId, ResourceId, SerialHash),
     Route(RouteKey, LoginRoute),
-    /// From feature level 8 on, as the next one.
+    /// From feature level 8 on, as the next two.
     RoleLimits(SpaceId, Arc<str>, UserLimits),
     IssuerOptions(SpaceId, ResourceId, IssuerOptions),
+    RouteForAnyLogin(RouteKey, SpaceId),
 }
 
 impl Catalog {
@@ -96,7 +97,10 @@ impl Catalog {
         });
         let routes = self
             .routes()
-            .map(|(key, route)| AccessRecord::Route(key.clone(), route));
+            .map(|(key, route)| match route.allows_any_login {
+                true => AccessRecord::RouteForAnyLogin(key.clone(), route.space),
+                false => AccessRecord::Route(key.clone(), route),
+            });
         identities.chain(spaces).chain(routes)
     }
 
@@ -131,6 +135,10 @@ impl Catalog {
                     .is_none()
             }
             AccessRecord::Route(key, route) => {
+                self.route(&key).is_none() && self.insert_route(key, route).is_ok()
+            }
+            AccessRecord::RouteForAnyLogin(key, space) => {
+                let route = LoginRoute::for_any_login(space);
                 self.route(&key).is_none() && self.insert_route(key, route).is_ok()
             }
             AccessRecord::RoleLimits(space, role, limits) => {
@@ -213,7 +221,9 @@ impl Catalog {
     }
 
     fn insert_route(&mut self, key: RouteKey, route: LoginRoute) -> Result<(), Conflict> {
-        self.space_access(route.space)?.anonymous_routes += u32::from(route.allows_anonymous);
+        let own = self.space_access(route.space)?;
+        own.anonymous_routes += u32::from(route.allows_anonymous);
+        own.any_login_routes += u32::from(route.allows_any_login);
         self.access.routes.insert(key, route);
         Ok(())
     }
@@ -332,18 +342,15 @@ impl Editor {
                     },
                 )
             }
-            AccessEdit::SetRoute { key, route } if self.catalog.route(key) == Some(*route) => {
+            AccessEdit::SetRoute { key, route } => self.set_route(key, *route),
+            AccessEdit::SetRouteForAnyLogin { key, space } => {
+                self.set_route(key, LoginRoute::for_any_login(*space))
+            }
+            AccessEdit::DeleteRoute { key } => {
+                let old = self.remove_route(key).ok_or(Conflict::NotFound)?;
+                self.revoke_anonymous(old, None);
                 Ok(())
             }
-            AccessEdit::SetRoute { key, route } => {
-                if self.remove_route(key).is_none() {
-                    self.revoke_shadowed(key, *route);
-                }
-                within(self.catalog.access.routes.len() + 1, LOGIN_ROUTES)?;
-                self.change.is_changed = true;
-                self.catalog.insert_route(key.clone(), *route)
-            }
-            AccessEdit::DeleteRoute { key } => self.remove_route(key).ok_or(Conflict::NotFound),
         }
     }
 
@@ -709,41 +716,57 @@ impl Editor {
         Ok(())
     }
 
-    fn remove_route(&mut self, key: &RouteKey) -> Option<()> {
-        let LoginRoute {
-            space,
-            allows_anonymous,
-        } = self.catalog.access.routes.remove(key)?;
-        self.change.is_changed = true;
-        if allows_anonymous {
-            self.catalog.access.spaces.get_mut(&space)?.anonymous_routes -= 1;
-            self.revoke_anonymous(space);
+    fn set_route(&mut self, key: &RouteKey, route: LoginRoute) -> Result<(), Conflict> {
+        if self.catalog.route(key) == Some(route) {
+            return Ok(());
         }
-        Some(())
+        match self.remove_route(key) {
+            Some(old) => self.revoke_anonymous(old, Some(route)),
+            None => self.revoke_shadowed(key, route),
+        }
+        within(self.catalog.access.routes.len() + 1, LOGIN_ROUTES)?;
+        self.change.is_changed = true;
+        self.catalog.insert_route(key.clone(), route)
+    }
+
+    fn remove_route(&mut self, key: &RouteKey) -> Option<LoginRoute> {
+        let route = self.catalog.access.routes.remove(key)?;
+        self.change.is_changed = true;
+        if let Some(own) = self.catalog.access.spaces.get_mut(&route.space) {
+            own.anonymous_routes -= u32::from(route.allows_anonymous);
+            own.any_login_routes -= u32::from(route.allows_any_login);
+        }
+        Some(route)
     }
 
     /// A new route takes connections from the less specific ones, which may have admitted them anonymously.
     fn revoke_shadowed(&mut self, key: &RouteKey, new: LoginRoute) {
-        let shadowed = self.catalog.routes().filter(|(other, route)| {
-            let is_less_specific = matches!(
+        let shadowed = self.catalog.routes().filter(|(other, _)| {
+            matches!(
                 (key, other),
                 (_, RouteKey::Default) | (RouteKey::ServerName(_), RouteKey::Listener(_))
-            );
-            is_less_specific && route.allows_anonymous && *route != new
+            )
         });
-        for space in shadowed.map(|(_, route)| route.space).collect::<Vec<_>>() {
-            self.revoke_anonymous(space);
+        for old in shadowed.map(|(_, route)| route).collect::<Vec<_>>() {
+            self.revoke_anonymous(old, Some(new));
         }
     }
 
-    /// A connection does not remember its route, so all anonymous clients of the space have to connect again.
-    fn revoke_anonymous(&mut self, space: SpaceId) {
-        if let Some(id) = self.catalog.login_named(&space, "") {
-            let principal = Principal {
-                space,
-                actor: Actor::User(id),
-            };
-            self.revoke(RevokedAccess::Credential(principal, Credential::Anonymous));
+    /// Revokes what `old` admitted and `new` does not. A connection does not remember its route, so all such clients of the
+    /// space have to connect again.
+    fn revoke_anonymous(&mut self, old: LoginRoute, new: Option<LoginRoute>) {
+        let Some(id) = self.catalog.login_named(&old.space, "") else {
+            return;
+        };
+        let principal = Principal {
+            space: old.space,
+            actor: Actor::User(id),
+        };
+        let new = new.filter(|new| new.space == old.space);
+        for credential in old.anonymous_credentials() {
+            if !new.is_some_and(|new| new.anonymous_credentials().any(|kept| kept == credential)) {
+                self.revoke(RevokedAccess::Credential(principal, credential));
+            }
         }
     }
 }

@@ -84,7 +84,7 @@ pub enum AccessEdit {
     DeleteRoute {
         key: RouteKey,
     },
-    /// From feature level 8 on, as the next one. [`Self::SetRole`] removes the limits.
+    /// From feature level 8 on, as the next two. [`Self::SetRole`] removes the limits.
     SetRoleWithLimits {
         space: SpaceId,
         role: UserRole,
@@ -98,6 +98,11 @@ pub enum AccessEdit {
         expected: Option<LogPosition>,
         settings: IssuerSettings,
         options: IssuerOptions,
+    },
+    /// Sets [`LoginRoute::for_any_login`].
+    SetRouteForAnyLogin {
+        key: RouteKey,
+        space: SpaceId,
     },
 }
 
@@ -149,6 +154,15 @@ impl AccessEdit {
             settings,
             options,
         }
+    }
+
+    /// Needs feature level 8 only for any login.
+    pub fn set_route(key: RouteKey, route: LoginRoute) -> Self {
+        if route.allows_any_login {
+            let space = route.space;
+            return Self::SetRouteForAnyLogin { key, space };
+        }
+        Self::SetRoute { key, route }
     }
 
     /// How many bytes it takes in an entry.

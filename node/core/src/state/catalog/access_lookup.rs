@@ -8,7 +8,7 @@ use crate::{
     ids::{Actor, Principal, ResourceId, SpaceId},
     state::catalog::{
         Catalog, IGNORE_DENIED, Identity, Issuance, Issuer, LoginRoute, ON_DENIED_LABEL,
-        Reservations, RouteKey, SerialHash, UserLimits, UserRole,
+        Reservations, RouteKey, SerialHash, Trust, UserLimits, UserRole,
     },
 };
 
@@ -27,6 +27,19 @@ impl Catalog {
     /// Of a user or a device.
     pub fn identity(&self, id: &ResourceId) -> Option<&Arc<Identity>> {
         self.access.identities.get(id)
+    }
+
+    /// Empty for the anonymous user, a deleted one, and any other kind of login.
+    pub fn username(&self, actor: Actor) -> &str {
+        match actor {
+            Actor::User(id) => self.identity(&id).map_or("", |user| &user.settings.login),
+            _ => "",
+        }
+    }
+
+    /// The login name of a user or device, unless it is empty.
+    pub fn login_name(&self, id: &ResourceId) -> Option<&str> {
+        Some(&*self.identity(id)?.settings.login).filter(|name| !name.is_empty())
     }
 
     /// The user or device with this login name. The empty name is that of the anonymous user.
@@ -88,6 +101,12 @@ impl Catalog {
     pub fn all_issuers(&self) -> impl Iterator<Item = (SpaceId, &Arc<Issuer>)> {
         let spaces = self.access.spaces.iter();
         spaces.flat_map(|(space, own)| own.issuers.values().map(|issuer| (*space, issuer)))
+    }
+
+    /// Whether any certificate is registered, or any CA trusted.
+    pub fn has_certificate_logins(&self) -> bool {
+        let mut trusted = self.all_issuers().map(|(_, issuer)| &issuer.settings.trust);
+        !self.certificates.is_empty() || trusted.any(|trust| matches!(trust, Trust::Ca(_)))
     }
 
     pub fn issuer(&self, space: &SpaceId, id: &ResourceId) -> Option<&Arc<Issuer>> {
@@ -159,6 +178,11 @@ impl Catalog {
     pub(super) fn is_current(&self, principal: &Principal, issuance: Issuance) -> bool {
         self.issuer(&principal.space, &issuance.issuer)
             .is_some_and(|issuer| self.issuance(issuer, &principal.resource_id()) == issuance)
+    }
+
+    pub(super) fn admits_any_login(&self, principal: &Principal) -> bool {
+        let own = self.access.spaces.get(&principal.space);
+        own.is_some_and(|own| own.any_login_routes > 0) && self.admits_anonymous(principal)
     }
 
     pub(super) fn admits_anonymous(&self, principal: &Principal) -> bool {

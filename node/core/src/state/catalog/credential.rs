@@ -101,6 +101,8 @@ pub enum Credential {
     /// A JWT.
     Token(Issuance),
     Anonymous,
+    /// A login that matches nobody, on a route that admits it as the anonymous user. From feature level 8 on.
+    AnyLogin,
 }
 
 /// The state of issuer and identity that a login was checked against. It is invalid once either counter has moved on, also

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{Rule, RuleAction, RuleFilter},
+    state::catalog::{Credential, Rule, RuleAction, RuleFilter},
 };
 
 /// How a user or device logs in, and what a user may do. Every user has one; a device only if it needs one.
@@ -126,4 +126,24 @@ pub struct LoginRoute {
     pub space: SpaceId,
     /// Clients without credentials connect as the space's anonymous user.
     pub allows_anonymous: bool,
+    /// So do clients whose login matches nobody. Implies `allows_anonymous`, and is stored as another kind of edit and record.
+    #[serde(skip)]
+    pub allows_any_login: bool,
+}
+
+impl LoginRoute {
+    pub fn for_any_login(space: SpaceId) -> Self {
+        Self {
+            space,
+            allows_anonymous: true,
+            allows_any_login: true,
+        }
+    }
+
+    /// The credentials by which its clients connect as the anonymous user.
+    pub(super) fn anonymous_credentials(self) -> impl Iterator<Item = Credential> {
+        let anonymous = self.allows_anonymous.then_some(Credential::Anonymous);
+        let any_login = self.allows_any_login.then_some(Credential::AnyLogin);
+        anonymous.into_iter().chain(any_login)
+    }
 }

@@ -155,6 +155,7 @@ fn set_route(key: RouteKey, allows_anonymous: bool) -> AccessEdit {
         route: LoginRoute {
             space: space(),
             allows_anonymous,
+            allows_any_login: false,
         },
     }
 }
@@ -326,6 +327,36 @@ fn anonymous_clients_need_a_route_that_allows_them() {
         Ok(vec![revoked])
     );
     assert!(!cluster.admits("anon", Credential::Anonymous));
+}
+
+#[test]
+fn turning_any_login_off_revokes_only_what_it_admitted() {
+    let mut cluster = Cluster::new();
+    cluster.import(vec![user("anon", "", &[])]).unwrap();
+    let open = || AccessEdit::set_route(RouteKey::Default, LoginRoute::for_any_login(space()));
+    let revoked = |credential| RevokedAccess::Credential(principal("anon"), credential);
+    let (anonymous, any_login) = (
+        revoked(Credential::Anonymous),
+        revoked(Credential::AnyLogin),
+    );
+    cluster.edit(set_route(RouteKey::Default, true)).unwrap();
+    assert!(!cluster.admits("anon", Credential::AnyLogin));
+    assert_eq!(cluster.edit(open()), Ok(vec![]));
+    assert!(cluster.admits("anon", Credential::AnyLogin));
+
+    let listener = RouteKey::Listener("mqtt".into());
+    assert_eq!(cluster.edit(set_route(listener, true)), Ok(vec![any_login]));
+    assert_eq!(
+        cluster.edit(set_route(RouteKey::Default, true)),
+        Ok(vec![any_login])
+    );
+    assert!(!cluster.admits("anon", Credential::AnyLogin));
+    cluster.edit(open()).unwrap();
+    let key = RouteKey::Default;
+    assert_eq!(
+        cluster.edit(AccessEdit::DeleteRoute { key }),
+        Ok(vec![anonymous, any_login])
+    );
 }
 
 #[test]

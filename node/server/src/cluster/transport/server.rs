@@ -94,6 +94,7 @@ impl ClusterListener {
         let listener = sockets::listen(address).and_then(TcpListener::from_std);
         let listener = listener.map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
+        tracing::info!(listener = "cluster", %address, "listening");
         Ok(Self {
             listener,
             address,

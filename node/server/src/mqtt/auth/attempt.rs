@@ -42,12 +42,31 @@ pub(super) struct Candidate<'a> {
 }
 
 impl<'a> Attempt<'a> {
+    /// The AWS device SDKs append `?SDK=…` to the user name, or `&SDK=…` if it contains `?`. This removes that, unless somebody
+    /// has the whole name.
+    #[must_use]
+    pub fn without_sdk_metrics(self, catalog: &Catalog) -> Self {
+        let Some((name, query)) = self.username.and_then(|name| Some((name, name.find('?')?)))
+        else {
+            return self;
+        };
+        let rest = &name[query..];
+        match rest.find("?SDK=").or_else(|| rest.find("&SDK=")) {
+            Some(metrics) if self.candidates(catalog).next().is_none() => Self {
+                username: Some(&name[..query + metrics]),
+                ..self
+            },
+            _ => self,
+        }
+    }
+
     /// Whose login it would be: the owner of a certificate that is used, else the owner of the user name, which is not proven.
     pub fn named(&self, catalog: &Catalog) -> Option<Principal> {
         let fingerprint = self.fingerprint().filter(|_| self.password().is_none());
+        let attempt = self.without_sdk_metrics(catalog);
         fingerprint
             .and_then(|fingerprint| catalog.certificate_owner(&fingerprint))
-            .or_else(|| Some(self.candidates(catalog).next()?.principal))
+            .or_else(|| Some(attempt.candidates(catalog).next()?.principal))
     }
 
     /// Whether the login may turn out to be one of a principal that satisfies `is_wanted`. Costs no hash.
@@ -60,6 +79,67 @@ impl<'a> Attempt<'a> {
             || (!self.is_password_login_by_id(catalog)
                 && self.space(catalog).is_some_and(has_issuer))
             || (self.username().is_none() && self.password().is_none())
+            || self.any_login_space(catalog).is_some()
+    }
+
+    /// The space of the route, if that allows any login and this one names no identity and no other space. Whoever names an
+    /// identity must prove it, so that a wrong password never silently changes a client's permissions.
+    pub(super) fn any_login_space(&self, catalog: &Catalog) -> Option<SpaceId> {
+        let route = self.route(catalog).filter(|route| route.allows_any_login)?;
+        let owner = self
+            .fingerprint()
+            .and_then(|one| catalog.certificate_owner(&one));
+        let is_unknown = owner.is_none() && self.candidates(catalog).next().is_none();
+        self.space(catalog)
+            .filter(|space| is_unknown && *space == route.space)
+    }
+
+    /// The user name, unless it matches nobody and the client seems to have sent its secret in that field.
+    pub fn shown_username(&self, catalog: &Catalog) -> &'a str {
+        let is_known = self.candidates(catalog).next().is_some();
+        let may_be_secret = self.password().is_none() || self.may_be_swapped(catalog);
+        self.username
+            .filter(|_| is_known || !may_be_secret)
+            .unwrap_or_default()
+    }
+
+    /// Whether the password is somebody's user name.
+    fn may_be_swapped(&self, catalog: &Catalog) -> bool {
+        let Some(name) = self.password().and_then(|text| str::from_utf8(text).ok()) else {
+            return false;
+        };
+        let swapped = Self {
+            username: Some(name),
+            ..*self
+        };
+        let is_in_space = self
+            .space(catalog)
+            .is_some_and(|space| catalog.login_named(&space, name).is_some());
+        is_in_space || swapped.candidates(catalog).next().is_some()
+    }
+
+    /// Why the user name may be unknown. It never repeats the name, which may be a misplaced password.
+    pub fn unknown_name_hint(&self, catalog: &Catalog) -> String {
+        let ScopedName { space, name } = self.without_sdk_metrics(catalog).login_name(catalog);
+        let Some(space) = space else {
+            return "no device has this ID, and no route selects a broker for user names; see `mainstay route list`".to_owned();
+        };
+        let is_user = |name: &str| !name.is_empty() && catalog.login_named(&space, name).is_some();
+        let similar = [name.trim().to_owned(), name.trim().to_lowercase()];
+        if let Some(similar) = similar.iter().find(|name| is_user(name)) {
+            return format!("it differs from the user {similar} only in case or white space");
+        }
+        if self.may_be_swapped(catalog) {
+            return "the user name and the password may be swapped".to_owned();
+        }
+        let kind = match space {
+            SpaceId::Registry(_) => "registry",
+            SpaceId::Broker(_) => "broker",
+        };
+        let id = space.id();
+        let name = catalog.get(&id).map(|space| &*space.settings.name);
+        let name = name.filter(|name| !name.is_empty()).unwrap_or(id.as_str());
+        format!("the {kind} {name} has no such user; see `mainstay user list`")
     }
 
     /// Clients that always send both fields leave them empty to mean none.
@@ -84,7 +164,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// The space whose issuers the login is checked against.
-    pub(super) fn space(&self, catalog: &Catalog) -> Option<SpaceId> {
+    pub fn space(&self, catalog: &Catalog) -> Option<SpaceId> {
         self.login_name(catalog).space
     }
 

@@ -1,7 +1,7 @@
 //! Decides who a client is, from its password, token or certificate.
 //!
 //! A registered certificate costs a lookup, and an issued one or a token a signature check. Only a password needs the hashing
-//! threads. A failed login never becomes an anonymous one.
+//! threads. A failed login becomes an anonymous one only if it names nobody and its route allows any login.
 
 use std::sync::Arc;
 
@@ -141,7 +141,8 @@ impl Authenticator {
         catalog: &Catalog,
         attempt: Attempt<'_>,
     ) -> Result<Authenticated, LoginRefusal> {
-        let (method, result) = match (attempt.password(), attempt.certificate) {
+        let attempt = attempt.without_sdk_metrics(catalog);
+        let (mut method, mut result) = match (attempt.password(), attempt.certificate) {
             (Some(password), _) => self.with_password(catalog, &attempt, password).await,
             (None, Some(certificate)) => {
                 let issued = self.by_issued_certificate(catalog, &attempt).await;
@@ -153,6 +154,16 @@ impl Authenticator {
                 None => (Method::Password, Err(LoginRefusal::NoCredential)),
             },
         };
+        if let Err(
+            LoginRefusal::UnknownUser
+            | LoginRefusal::UnknownCertificate
+            | LoginRefusal::NoCredential,
+        ) = result
+            && let Some(space) = attempt.any_login_space(catalog)
+        {
+            method = Method::Anonymous;
+            result = anonymous_user(catalog, &space, Credential::AnyLogin);
+        }
         let result = result.and_then(|login| check_enabled(catalog, login));
         metrics::checked(method, result.as_ref().err());
         result
@@ -218,6 +229,10 @@ impl Authenticator {
         }
         if let Some(refusal) = refusal {
             return Err(refusal);
+        }
+        // The CONNACK of such a route shows which names exist, and there is no password to guess.
+        if attempt.any_login_space(catalog).is_some() {
+            return Err(LoginRefusal::UnknownUser);
         }
         // An unknown user takes as long as a wrong password, and has the same limit on guesses.
         let name = attempt.id().unwrap_or_else(|| attempt.login_name(catalog));
@@ -389,11 +404,15 @@ fn anonymously(catalog: &Catalog, attempt: &Attempt<'_>) -> Option<Checked> {
     if !route.allows_anonymous || attempt.username().is_some() {
         return None;
     }
-    let user = catalog.login_named(&route.space, "");
-    Some(match user.and_then(|id| catalog.login(&id)) {
-        Some((principal, _)) => Ok(Authenticated::new(principal, Credential::Anonymous)),
-        None => Err(LoginRefusal::NoAnonymousUser),
-    })
+    Some(anonymous_user(catalog, &route.space, Credential::Anonymous))
+}
+
+fn anonymous_user(catalog: &Catalog, space: &SpaceId, credential: Credential) -> Checked {
+    let user = catalog
+        .login_named(space, "")
+        .and_then(|id| catalog.login(&id));
+    let (principal, _) = user.ok_or(LoginRefusal::NoAnonymousUser)?;
+    Ok(Authenticated::new(principal, credential))
 }
 
 fn check_enabled(catalog: &Catalog, login: Authenticated) -> Checked {

@@ -13,7 +13,7 @@ use super::{
     admission,
     backlog::Backlog,
     half_open, metrics, pipe,
-    refusal_report::{self, NO_FILE},
+    refusal_report::{NO_FILE, Refusal},
 };
 use crate::{
     mqtt::listener::reject::Reject,
@@ -40,7 +40,7 @@ impl ClientListener {
         options: Options,
         context: ListenerContext,
     ) -> io::Result<()> {
-        let listener = Arc::new(Self { options, context });
+        let listener = Arc::new(Self::new(options, context));
         metrics::limit(listener.kind(), &listener.context.gate.bounds);
         for socket in sockets {
             socket.set_nonblocking(true)?;
@@ -78,7 +78,7 @@ impl ClientListener {
             };
             let peer = pipe::canonical(peer);
             let Some(file) = gate.files.for_connection() else {
-                refusal_report::report(self.kind(), peer, None, Reject::OpenFiles, NO_FILE);
+                Refusal::new(Reject::OpenFiles, NO_FILE).report(self, peer);
                 continue;
             };
             // While it waits no more are accepted: the backlog waits too.

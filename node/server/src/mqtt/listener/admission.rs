@@ -12,7 +12,7 @@ use std::{
 
 use mainstay_core::{
     cluster::routing_table::RoutingTable,
-    ids::{ClientId, SessionKey},
+    ids::SessionKey,
     protocol::codec::{Connect, Version},
     shard::{ConnectOptions, Login},
     state::{catalog::SerialHash, replica::FeatureLevel},
@@ -22,20 +22,20 @@ use tokio::{io::AsyncReadExt, sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
     ClientListener, ListenerContext,
-    bounds::{LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT},
+    bounds::{FREE_REQUEST_BYTES, LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT},
     connect::{self, ReceivedConnect},
     half_open::Place,
     pipe::{self, Pipe},
     proxied::{self, ProxyHeader},
-    refusal_report::{self, NO_FILE, RefusedLogin},
+    refusal_report::{NO_FILE, Refusal, RefusedLogin},
     socket::Socket,
 };
 use crate::{
     config::ProxyProtocol,
     mqtt::{
-        auth::{Attempt, LoginRefusal},
+        auth::Attempt,
         listener::reject::Reject,
-        shards::{CountedConnection, Handover, ShardSeat},
+        shards::{CountedConnection, Handover, ListenerKind, ShardSeat},
         websocket::{self, Upgrade},
     },
     runtime::{
@@ -59,26 +59,29 @@ pub(super) struct NewConnection {
 /// A connection that is not let in.
 struct RefusedConnection {
     /// None for a probe.
-    why: Option<Reject>,
-    cause: String,
-    /// Sent to the client. If it is empty, the client gets the CONNACK of `why`, if there is one.
+    refusal: Option<Box<Refusal>>,
+    /// Sent to the client. If it is empty, the client gets the CONNACK of the refusal, if there is one.
     answer: Vec<u8>,
 }
 
 impl RefusedConnection {
     fn new(why: Reject, cause: impl Into<String>) -> Self {
-        Self {
-            why: Some(why),
-            cause: cause.into(),
-            answer: Vec::new(),
-        }
+        Refusal::new(why, cause).into()
     }
 
     const PROBE: Self = Self {
-        why: None,
-        cause: String::new(),
+        refusal: None,
         answer: Vec::new(),
     };
+}
+
+impl From<Refusal> for RefusedConnection {
+    fn from(refusal: Refusal) -> Self {
+        Self {
+            refusal: Some(Box::new(refusal)),
+            answer: Vec::new(),
+        }
+    }
 }
 
 impl From<io::Error> for RefusedConnection {
@@ -105,7 +108,6 @@ pub(super) async fn admit(
     mut newcomer: NewConnection,
 ) {
     let mut client = newcomer.peer;
-    let kind = listener.kind();
     let mut proxy = ProxyHeader::default();
     let mut socket = Socket::Unregistered(stream);
     let opened = {
@@ -115,39 +117,32 @@ pub(super) async fn admit(
     let (first, incoming) = match opened {
         Ok(opened) => opened,
         Err(RefusedConnection {
-            why: Some(why),
-            cause,
+            refusal: Some(refusal),
             ..
-        }) => {
-            return refusal_report::report(kind, client, None, why, &cause);
-        }
+        }) => return refusal.report(listener, client),
         Err(_) => return,
     };
     let mut pipe = match incoming {
         Some(incoming) => Pipe::tls(socket, incoming),
         None => Pipe::plain(socket, first),
     };
-    let mut client_id = None;
-    let logging_in = log_in(
-        listener,
-        &mut pipe,
-        &mut newcomer,
-        (client, proxy),
-        &mut client_id,
-    );
-    match logging_in.await {
+    match log_in(listener, &mut pipe, &mut newcomer, (client, proxy)).await {
         Ok(accepted) => hand_over(listener, pipe, newcomer, client, accepted),
         Err(refused) => {
-            let Some(why) = refused.why else { return };
-            let client_id = client_id.as_ref().map(|ClientId(id)| &**id);
-            refusal_report::report(kind, client, client_id, why, &refused.cause);
+            let Some(mut refusal) = refused.refusal else {
+                return;
+            };
+            if refusal.why == Reject::ProtocolError && !pipe.is_websocket() {
+                refusal.remedy = wrong_listener(listener.kind(), pipe.bytes()).map(Into::into);
+            }
+            refusal.report(listener, client);
             // Without an answer the end says enough, but a WebSocket has one of its own.
             let mut answer = refused.answer;
             if answer.is_empty() {
                 answer = connect::refusal(
                     pipe.bytes(),
-                    why,
-                    &refused.cause,
+                    refusal.why,
+                    &refusal.cause,
                     listener.context.gate.bounds.mqtt5,
                 );
             }
@@ -155,6 +150,23 @@ pub(super) async fn admit(
                 Box::pin(pipe.refuse(&answer)).await;
             }
         }
+    }
+}
+
+/// The remedy if the first bytes are those of another listener's protocol.
+fn wrong_listener(kind: ListenerKind, bytes: &[u8]) -> Option<&'static str> {
+    use ListenerKind::{Plain, Tls, Ws, Wss};
+    match (kind, bytes) {
+        (Plain | Ws, [0x16, 0x03, ..]) => {
+            Some("the client uses TLS; connect it to the listener mqtts or wss")
+        }
+        (Plain | Tls, [b'G', b'E', b'T', ..]) => {
+            Some("the client uses HTTP or WebSocket; connect it to the listener ws or wss")
+        }
+        (Ws | Wss, [0x10, ..]) => {
+            Some("the client does not use WebSocket; connect it to the listener mqtt or mqtts")
+        }
+        _ => None,
     }
 }
 
@@ -218,13 +230,17 @@ async fn open(
             *proxy = header;
         }
     }
-    let Some(server) = &listener.options.tls else {
+    if listener.options.tls.is_none() {
         return Ok((first, None));
-    };
+    }
     let stream = socket.registered()?;
     if first.is_empty() && stream.read_buf(&mut first).await.unwrap_or(0) == 0 {
         return Err(RefusedConnection::PROBE);
     }
+    // Chosen only now, so that a probe causes no log line.
+    let Some(server) = listener.tls_server() else {
+        return Ok((first, None));
+    };
     let start = clock::nanos();
     // Boxed, or the task of a plain connection would have the size of both.
     let handshake = Box::pin(async { tls::shake_hands(stream, server, first).await.map(Box::new) });
@@ -236,11 +252,27 @@ async fn open(
         }
         Err(error) => {
             tls::metrics::handshake_failed(listener.kind().label());
-            Err(RefusedConnection::new(
-                Reject::TlsError,
-                WithCauses(&error).to_string(),
-            ))
+            Err(failed_handshake(listener.kind(), server, &error).into())
         }
+    }
+}
+
+fn failed_handshake(
+    kind: ListenerKind,
+    server: &tls::TlsServer,
+    error: &HandshakeError,
+) -> Refusal {
+    let tls::Diagnosis { cause, remedy } = server.diagnose(error);
+    let may_be_browser = kind == ListenerKind::Wss
+        && server.client_auth() == tls::ClientAuth::Offered
+        && matches!(error, HandshakeError::Closed | HandshakeError::Socket(_));
+    let remedy = remedy.map(|remedy| match may_be_browser {
+        true => format!("for browsers, set listeners.wss.request_client_certificate to false; otherwise {remedy}").into(),
+        false => remedy.into(),
+    });
+    Refusal {
+        remedy,
+        ..Refusal::new(Reject::TlsError, cause)
     }
 }
 
@@ -250,7 +282,6 @@ async fn log_in(
     pipe: &mut Pipe,
     newcomer: &mut NewConnection,
     (client, proxy): (SocketAddr, ProxyHeader),
-    client_id: &mut Option<ClientId>,
 ) -> Result<AcceptedLogin, RefusedConnection> {
     let _memory = {
         let connect = pin!(async {
@@ -283,15 +314,33 @@ async fn log_in(
         certificate: certificate.as_ref(),
         chain: pipe.session().map_or(&[][..], TlsSession::peer_chain),
     };
+    let accepted = accept(listener, newcomer, (&connect, frame.len), client, &attempt);
+    accepted.await.map_err(|mut refused| {
+        if let Some(refusal) = &mut refused.refusal {
+            refusal.identify(&context.shards, &attempt, connect.client_id);
+        }
+        refused
+    })
+}
+
+/// Checks the login and the connection limits. `used` is the length of the CONNECT.
+async fn accept(
+    listener: &ClientListener,
+    newcomer: &mut NewConnection,
+    (connect, used): (&Connect<'_>, usize),
+    client: SocketAddr,
+    attempt: &Attempt<'_>,
+) -> Result<AcceptedLogin, RefusedConnection> {
+    let context = &listener.context;
     let counted = context.gate.connections.add();
     let is_full = || RefusedConnection::new(Reject::Quota, "too many connections");
     // No password is hashed for a client that would not come in.
-    if counted.is_none() && !context.may_exceed_limit(&attempt, connect.client_id) {
+    if counted.is_none() && !context.may_exceed_limit(attempt, connect.client_id) {
         return Err(is_full());
     }
     let turn = pin!(async {
         newcomer.place.connect_arrived().await;
-        check(listener, &connect, client, &attempt, client_id).await
+        check(listener, connect, client, attempt).await
     });
     let (login, signers) = timeout(LOGIN_TIMEOUT, turn).await.unwrap_or_else(|_| {
         Err(RefusedConnection::new(
@@ -313,12 +362,15 @@ async fn log_in(
     let seat = context.shards.seat(&login.principal, limits, replaces);
     let seat = seat.map_err(|limit| {
         let resource = login.principal.resource_id();
-        RefusedConnection::new(Reject::Quota, format!("{resource}: {limit}"))
+        Refusal {
+            principal: Some(login.principal),
+            ..Refusal::new(Reject::Quota, format!("{resource}: {limit}"))
+        }
     })?;
     Ok(AcceptedLogin {
         login,
         signers,
-        used: frame.len,
+        used,
         counted,
         seat,
     })
@@ -329,6 +381,7 @@ async fn upgrade(listener: &ClientListener, pipe: &mut Pipe) -> Result<(), Refus
     let Some(path) = &listener.options.websocket else {
         return Ok(());
     };
+    let mut memory = None;
     loop {
         match websocket::read_upgrade(pipe.bytes(), path) {
             Ok(Upgrade::Granted { used, answer }) => {
@@ -337,7 +390,19 @@ async fn upgrade(listener: &ClientListener, pipe: &mut Pipe) -> Result<(), Refus
                     RefusedConnection::new(Reject::IoError, WithCauses(&error).to_string())
                 });
             }
-            Ok(Upgrade::Incomplete) => read_more(pipe).await?,
+            Ok(Upgrade::Incomplete) => {
+                if memory.is_none() && pipe.bytes().len() >= FREE_REQUEST_BYTES {
+                    let permit = listener.context.gate.room_for(websocket::REQUEST_BYTES);
+                    memory = permit.ok_or_else(|| {
+                        let refusal = websocket::Refusal::busy(path);
+                        RefusedConnection {
+                            answer: refusal.answer,
+                            ..RefusedConnection::new(Reject::Busy, refusal.cause)
+                        }
+                    })?;
+                }
+                read_more(pipe).await?;
+            }
             Err(refusal) => {
                 return Err(RefusedConnection {
                     answer: refusal.answer,
@@ -409,7 +474,6 @@ async fn check(
     connect: &Connect<'_>,
     client: SocketAddr,
     attempt: &Attempt<'_>,
-    client_id: &mut Option<ClientId>,
 ) -> Result<(Login, Vec<SerialHash>), RefusedConnection> {
     let mut random = [0; 16];
     if connect.client_id.is_empty() {
@@ -426,7 +490,6 @@ async fn check(
         report.log(LoginFailure::BadClientId);
         RefusedConnection::new(why, "client ID not allowed")
     })?;
-    *client_id = Some(id.clone());
     let will =
         connect::will(connect).map_err(|why| RefusedConnection::new(why, "will topic too long"))?;
     let table = serving_table(&listener.context, connect).await?;
@@ -439,7 +502,7 @@ async fn check(
     let checked = listener.context.auth.check(&table.catalog, *attempt).await;
     let login = checked.map_err(|refusal| {
         report.log_refusal(&refusal);
-        RefusedConnection::new(reject(&refusal), refusal.to_string())
+        Refusal::of_login(&table.catalog, attempt, &refusal)
     })?;
     let keep_alive = connect::keep_alive(connect);
     let checked = Login {
@@ -479,15 +542,6 @@ async fn serving_table(
     serving().await
 }
 
-fn reject(refusal: &LoginRefusal) -> Reject {
-    match refusal {
-        LoginRefusal::TooManyGuesses | LoginRefusal::WrongPastLimit => Reject::RateLimited,
-        _ if refusal.is_temporary() => Reject::Busy,
-        _ if refusal.is_disabled() => Reject::Disabled,
-        _ => Reject::BadCredential,
-    }
-}
-
 fn hand_over(
     listener: &ClientListener,
     pipe: Pipe,
@@ -508,8 +562,7 @@ fn hand_over(
     let parts = match parts {
         Ok(parts) => parts,
         Err(error) => {
-            let cause = error.to_string();
-            return refusal_report::report(listener.kind(), client, None, Reject::IoError, &cause);
+            return Refusal::new(Reject::IoError, error.to_string()).report(listener, client);
         }
     };
     let handover = Handover {

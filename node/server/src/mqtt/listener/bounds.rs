@@ -13,6 +13,8 @@ use crate::{
 
 /// Read at first; nearly every CONNECT fits. What needs more asks the shared budget.
 pub(super) const FIRST_BYTES: usize = 4 * 1024;
+/// A longer request for a WebSocket asks the same budget.
+pub(super) const FREE_REQUEST_BYTES: usize = 8 * 1024;
 /// From the accept to the whole PROXY header: a balancer sends it at once.
 pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 /// From the whole CONNECT to the hand-over: waiting for the hash included.
@@ -116,7 +118,7 @@ impl Gate {
         self.connections.open()
     }
 
-    /// Room for a CONNECT of `bytes`; `None` if there is none. Small ones are counted by their connection.
+    /// Room for a CONNECT or HTTP request of `bytes`; `None` if there is none. Small ones are counted by their connection.
     pub(super) fn room_for(&self, bytes: usize) -> Option<Option<OwnedSemaphorePermit>> {
         if bytes <= FIRST_BYTES {
             return Some(None);

@@ -1,6 +1,12 @@
 //! What all connections of one listener share.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use mainstay_core::ids::{ClientId, SessionKey};
 
@@ -23,7 +29,9 @@ pub struct Options {
     /// Whether a PROXY header can name the client's certificate, and what becomes of one that has expired.
     pub proxy_client_certificates: Option<tls::ExpiredPolicy>,
     pub tls: Option<tls::TlsServer>,
-    /// The path of its WebSocket, or MQTT without one.
+    /// Replaces `tls` while no login can use a certificate. A browser's WebSocket fails if it is asked for one.
+    pub tls_without_client_auth: Option<tls::TlsServer>,
+    /// The path of its WebSocket, empty for any; or MQTT without one.
     pub websocket: Option<String>,
 }
 
@@ -70,7 +78,10 @@ impl ListenerContext {
             })
         };
         let table = self.shards.serving();
-        table.is_some_and(|table| attempt.may_be(&table.catalog, is_connected))
+        table.is_some_and(|table| {
+            let attempt = attempt.without_sdk_metrics(&table.catalog);
+            attempt.may_be(&table.catalog, is_connected)
+        })
     }
 }
 
@@ -79,9 +90,49 @@ impl ListenerContext {
 pub struct ClientListener {
     pub(super) options: Options,
     pub(super) context: ListenerContext,
+    /// What the log last said of [`Options::tls_without_client_auth`].
+    is_requesting_certificates: AtomicBool,
 }
 
 impl ClientListener {
+    pub(super) fn new(options: Options, context: ListenerContext) -> Self {
+        Self {
+            options,
+            context,
+            is_requesting_certificates: AtomicBool::new(false),
+        }
+    }
+
+    /// The server for the next handshake.
+    pub(super) fn tls_server(&self) -> Option<&tls::TlsServer> {
+        let requesting = self.options.tls.as_ref()?;
+        let Some(other) = &self.options.tls_without_client_auth else {
+            return Some(requesting);
+        };
+        // The node may serve by the time of the CONNECT, and must not refuse a certificate login then.
+        let Some(table) = self.context.shards.serving() else {
+            return Some(requesting);
+        };
+        let is_needed = table.catalog.has_certificate_logins();
+        if self
+            .is_requesting_certificates
+            .swap(is_needed, Ordering::Relaxed)
+            != is_needed
+        {
+            let listener = self.kind().label();
+            if is_needed {
+                tracing::warn!(
+                    listener,
+                    "requesting client certificates, since one is registered or a CA is trusted; browsers may fail to \
+                     connect unless listeners.wss.request_client_certificate is false"
+                );
+            } else {
+                tracing::info!(listener, "no longer requesting client certificates");
+            }
+        }
+        Some(if is_needed { requesting } else { other })
+    }
+
     pub(super) fn kind(&self) -> ListenerKind {
         match (&self.options.tls, &self.options.websocket) {
             (None, None) => ListenerKind::Plain,

@@ -97,6 +97,8 @@ impl Pipe {
         self.send(answer).await?;
         self.websocket = Some(Box::default());
         self.buffer().drain(..used);
+        // A long request no longer counts against the budget.
+        self.buffer().shrink_to(FIRST_BYTES);
         self.take_frames(0);
         Ok(())
     }
@@ -141,6 +143,8 @@ impl Pipe {
 
     /// Sends the last bytes of a refused connection, and lets the client read them.
     pub(super) async fn refuse(mut self, answer: &[u8]) {
+        // What was read no longer counts against the budget.
+        *self.buffer() = Vec::new();
         // Whatever fails here, the connection is over.
         let _ = tokio::time::timeout(REFUSAL_TIMEOUT, self.try_refuse(answer)).await;
     }

@@ -3,7 +3,7 @@
 use std::{fmt::Display, sync::Arc};
 
 use mainstay_core::{
-    ids::{Epoch, Principal},
+    ids::{Actor, Epoch, Principal},
     protocol::reason::CloseReason,
     shard::{ClientActivity, PublishRefusal},
     state::{
@@ -73,7 +73,7 @@ impl Driver {
                 if let Some(principal) = self.core.principal(slot) {
                     let filters = RefusedFilters::new(filters.iter().map(|filter| &**filter));
                     let what = || EventKind::SubscribeFailed { filters };
-                    self.emit(principal, what);
+                    self.emit(slot, principal, what);
                 }
             }
             ClientActivity::SubscribedToAliases { slot } => self.hint_at_registry_topics(slot),
@@ -108,9 +108,11 @@ impl Driver {
             ClientActivity::PublishIgnored { slot, topic } => self.publish_ignored(slot, &topic),
             ClientActivity::WillDropped { slot, topic, why } => {
                 if let Some(principal) = self.core.principal(slot) {
-                    let topic = TopicText::new(&topic);
-                    self.emit(principal, || EventKind::WillDropped { topic, why });
-                    self.log_refusal(slot, &principal, why, "will dropped");
+                    self.emit(slot, principal, || EventKind::WillDropped {
+                        topic: TopicText::new(&topic),
+                        why,
+                    });
+                    self.log_refusal(slot, &principal, &topic, why, "will dropped");
                 }
             }
             ClientActivity::RuleBroken { slot, breach } => self.broke(slot, &breach, breach.rule()),
@@ -124,12 +126,12 @@ impl Driver {
         let key = (principal.resource_id(), why as u8);
         if let ThrottleDecision::Write { left_out } = self.refused_publishes.decide(&key, self.now)
         {
-            self.emit(principal, || EventKind::MessageRefused {
+            self.emit(slot, principal, || EventKind::MessageRefused {
                 topic: TopicText::new(topic),
                 why,
                 left_out,
             });
-            self.log_refusal(slot, &principal, why, "publish refused");
+            self.log_refusal(slot, &principal, topic, why, "publish refused");
         }
     }
 
@@ -142,24 +144,32 @@ impl Driver {
         let key = (principal.resource_id(), why as u8);
         if let ThrottleDecision::Write { left_out } = self.refused_publishes.decide(&key, self.now)
         {
-            self.emit(principal, || EventKind::MessageIgnored {
+            self.emit(slot, principal, || EventKind::MessageIgnored {
                 topic: TopicText::new(topic),
                 left_out,
             });
-            self.log_refusal(slot, &principal, why, "publish ignored");
+            self.log_refusal(slot, &principal, topic, why, "publish ignored");
         }
     }
 
-    /// The topic is the tenant's data, so only the connection log has it.
-    fn log_refusal(&self, slot: u32, principal: &Principal, why: PublishRefusal, what: &str) {
+    fn log_refusal(
+        &self,
+        slot: u32,
+        principal: &Principal,
+        topic: &str,
+        why: PublishRefusal,
+        what: &str,
+    ) {
         if let Some(Some(conn)) = self.conns.get(slot as usize)
             && let Some(left_out) = logging::client_line()
         {
             tracing::info!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
+                user = self.user_name(slot),
                 resource = %principal.resource_id(),
                 cause = why.reason().text,
+                topic = TopicText::new(topic).as_str(),
                 left_out,
                 "{what}"
             );
@@ -179,6 +189,7 @@ impl Driver {
             tracing::info!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
+                user = self.user_name(slot),
                 resource = %principal.resource_id(),
                 left_out,
                 "a subscription to # receives nothing in a registry without aliases; subscribe to $devices/# and $registries/#"
@@ -191,7 +202,7 @@ impl Driver {
         let Some(principal) = self.core.principal(slot) else {
             return;
         };
-        self.emit(principal, || event);
+        self.emit(slot, principal, || event);
         let Some(Some(conn)) = self.conns.get(slot as usize) else {
             return;
         };
@@ -200,6 +211,7 @@ impl Driver {
             tracing::warn!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
+                user = self.user_name(slot),
                 resource = %principal.resource_id(),
                 left_out,
                 "a client {what}"
@@ -213,7 +225,7 @@ impl Driver {
             return;
         };
         let refused = || RefusedFilters::new(filters.iter().map(|filter| &**filter));
-        self.emit(principal, || EventKind::TooManySubscriptions {
+        self.emit(slot, principal, || EventKind::TooManySubscriptions {
             filters: refused(),
         });
         let Some(Some(conn)) = self.conns.get(slot as usize) else {
@@ -224,9 +236,13 @@ impl Driver {
             tracing::warn!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
+                user = self.user_name(slot),
                 listener = conn.info.listener.label(),
                 refused = filters.len(),
-                setting = "limits.session_subscriptions",
+                setting = match principal.actor {
+                    Actor::User(_) => "limits.user_subscriptions",
+                    _ => "limits.session_subscriptions",
+                },
                 left_out,
                 "a client has reached its subscription limit; further subscriptions are refused"
             );
@@ -250,6 +266,7 @@ impl Driver {
             tracing::info!(
                 client = %conn.info.client,
                 client_id = &*conn.info.client_id.0,
+                user = self.user_name(slot),
                 listener = conn.info.listener.label(),
                 %cause,
                 rule,
@@ -290,15 +307,20 @@ impl Driver {
     pub(super) fn disconnected(
         &mut self,
         (principal, epoch): (Principal, Epoch),
+        client_id: &str,
         why: CloseReason,
         denied: Option<Box<TopicText>>,
     ) {
-        self.emit(principal, || EventKind::Disconnected {
-            reason: match denied {
-                Some(topic) => DisconnectCause::PublishDenied { topic: *topic },
-                None => DisconnectCause::Closed(why),
-            },
-        });
+        let (catalog, now) = (self.core.catalog(), clock::wall_millis());
+        self.log
+            .emit_of_client(catalog, now, principal, Some(client_id), || {
+                EventKind::Disconnected {
+                    reason: match denied {
+                        Some(topic) => DisconnectCause::PublishDenied { topic: *topic },
+                        None => DisconnectCause::Closed(why),
+                    },
+                }
+            });
         self.seen(&principal, Some((epoch, why)), |activity| {
             let now = clock::wall_millis();
             activity.last_online = Some(now);
@@ -306,9 +328,22 @@ impl Driver {
         });
     }
 
-    fn emit(&self, principal: Principal, what: impl FnOnce() -> EventKind) {
-        self.log
-            .emit(self.core.catalog(), clock::wall_millis(), principal, what);
+    fn emit(&self, slot: u32, principal: Principal, what: impl FnOnce() -> EventKind) {
+        let conn = self.conns.get(slot as usize).and_then(Option::as_ref);
+        let client_id = conn.map(|conn| &*conn.info.client_id.0);
+        self.log.emit_of_client(
+            self.core.catalog(),
+            clock::wall_millis(),
+            principal,
+            client_id,
+            what,
+        );
+    }
+
+    /// The login name of a connection's user or device, if it has one.
+    pub(super) fn user_name(&self, slot: u32) -> Option<&str> {
+        let id = self.core.principal(slot)?.resource_id();
+        self.core.catalog()?.login_name(&id)
     }
 
     /// `closed` is the connection that has just ended.

@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
-use mainstay_core::{ids::SessionKey, protocol::reason::CloseReason};
+use mainstay_core::{
+    ids::{Principal, SessionKey},
+    protocol::reason::CloseReason,
+};
 
 use super::{
     conn::{Conn, write_bytes},
     disconnects::Disconnect,
     driver::Driver,
 };
-use crate::runtime::{sockets, tasks::clock};
+use crate::{
+    runtime::{logging, sockets, tasks::clock},
+    storage::connection_log::{TopicText, close_words},
+};
 
 /// How long a connection that core has closed may take to read its last bytes.
 const LINGER: Duration = Duration::from_secs(5);
@@ -112,13 +118,7 @@ impl Driver {
         }
         self.meter
             .closed(conn.info.listener, conn.info.version, why);
-        tracing::debug!(
-            client = %conn.info.client,
-            client_id = &*conn.info.client_id.0,
-            listener = conn.info.listener.label(),
-            why = why.label(),
-            "connection closed"
-        );
+        self.log_close(&conn, principal, why);
         // One that never had its session was never connected.
         if let Some(principal) = principal.filter(|_| conn.info.credential.is_none()) {
             let denied = conn.info.denied.take();
@@ -131,9 +131,38 @@ impl Driver {
                 reason: why,
                 address: conn.info.client,
             });
+            let client_id = conn.info.client_id.clone();
             drop(conn);
-            self.disconnected((principal, epoch), why, denied);
+            self.disconnected((principal, epoch), &client_id.0, why, denied);
         }
+    }
+
+    fn log_close(&self, conn: &Conn, principal: Option<Principal>, why: CloseReason) {
+        let resource = principal.map(|principal| principal.resource_id());
+        let user = || self.core.catalog()?.login_name(resource.as_ref()?);
+        let is_by_node = !matches!(why, CloseReason::ClientDisconnect | CloseReason::IoError);
+        if is_by_node && let Some(left_out) = logging::close_line() {
+            tracing::info!(
+                client = %conn.info.client,
+                client_id = &*conn.info.client_id.0,
+                user = user(),
+                resource = resource.as_ref().map(tracing::field::display),
+                listener = conn.info.listener.label(),
+                why = why.label(),
+                cause = close_words(why),
+                topic = conn.info.denied.as_deref().map(TopicText::as_str),
+                left_out,
+                "connection closed by the node"
+            );
+        }
+        tracing::debug!(
+            client = %conn.info.client,
+            client_id = &*conn.info.client_id.0,
+            user = user(),
+            listener = conn.info.listener.label(),
+            why = why.label(),
+            "connection closed"
+        );
     }
 }
 

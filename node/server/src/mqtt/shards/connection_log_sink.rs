@@ -9,7 +9,9 @@ use mainstay_core::{
 };
 use tokio::sync::mpsc;
 
-use crate::storage::connection_log::{self, ConnectionEvent, EventKind, ShortText};
+use crate::storage::connection_log::{
+    self, ClientIdText, ConnectionEvent, EventKind, EventUser, ShortText,
+};
 
 /// Where events go. A clone leads to the same place; the default takes nothing.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +50,18 @@ impl ConnectionLogSink {
         principal: Principal,
         what: impl FnOnce() -> EventKind,
     ) {
+        self.emit_of_client(catalog, wall, principal, None, what);
+    }
+
+    /// As [`Self::emit`], for an event that does not name its client.
+    pub(super) fn emit_of_client(
+        &self,
+        catalog: Option<&Catalog>,
+        wall: WallTime,
+        principal: Principal,
+        client_id: Option<&str>,
+        what: impl FnOnce() -> EventKind,
+    ) {
         if matches!(self.end, End::Nowhere)
             || catalog.is_some_and(|catalog| is_off(catalog, &principal))
         {
@@ -56,7 +70,10 @@ impl ConnectionLogSink {
         let event = ConnectionEvent {
             wall,
             principal,
-            user: user_name(catalog, &principal),
+            user: user_name(catalog, &principal).map(|name| EventUser {
+                name,
+                client_id: client_id.map(ClientIdText::new),
+            }),
             what: what(),
         };
         match &self.end {

@@ -10,4 +10,4 @@ mod upgrade;
 mod session_test;
 
 pub use session::{End, Session, Violation};
-pub use upgrade::{Refusal, Upgrade, read_upgrade};
+pub use upgrade::{REQUEST_BYTES, Refusal, Upgrade, read_upgrade};

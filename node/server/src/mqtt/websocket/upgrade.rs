@@ -11,8 +11,10 @@ use tungstenite::{
     http::{HeaderValue, StatusCode, header::SEC_WEBSOCKET_PROTOCOL},
 };
 
-/// The longest request: as much as web servers commonly take, since a browser sends its cookies along.
-const REQUEST_BYTES: usize = 8 * 1024;
+/// The longest request. A browser sends the cookies of all applications on the host.
+pub const REQUEST_BYTES: usize = 32 * 1024;
+/// Of a path that is not found.
+const SHOWN_PATH_BYTES: usize = 256;
 /// The sub-protocol that a client must offer [MQTT-6.0.0-3] and the answer must name [MQTT-6.0.0-4].
 /// Clients of MQTT 3.1 offer only the second.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
@@ -34,7 +36,18 @@ pub struct Refusal {
     pub answer: Vec<u8>,
 }
 
-/// Reads the request for a WebSocket at `path`, or at `/`, which a URL without a path asks for.
+impl Refusal {
+    /// There is no memory for a long request.
+    pub fn busy(path: &str) -> Self {
+        refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &"too many concurrent large requests",
+            path,
+        )
+    }
+}
+
+/// Reads the request for a WebSocket at `path`, or at `/`, which a URL without a path asks for. An empty `path` accepts any.
 ///
 /// # Errors
 ///
@@ -58,8 +71,14 @@ pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
         }
         Err(error) => return refuse_for(&error),
     };
-    if ![path, "/"].contains(&request.uri().path()) {
-        return refuse(StatusCode::NOT_FOUND, &"path not found");
+    // Without the query, which may hold a token.
+    let found = request.uri().path();
+    if !path.is_empty() && ![path, "/"].contains(&found) {
+        let found = &found[..found.floor_char_boundary(SHOWN_PATH_BYTES)];
+        return refuse(
+            StatusCode::NOT_FOUND,
+            &format_args!("path not found: {found}"),
+        );
     }
     let mut response = match create_response(&request) {
         Ok(response) => response,
@@ -100,7 +119,8 @@ fn status(rule: &ProtocolError) -> StatusCode {
 
 /// The headers say what is expected to programs (sections 4.2.2 and 4.4), the text to people.
 fn refusal(status: StatusCode, cause: &dyn Display, path: &str) -> Refusal {
-    let text = format!("{cause}; expected a WebSocket at {path} with the sub-protocol mqtt\n");
+    let at = if path.is_empty() { "" } else { " at " };
+    let text = format!("{cause}; expected a WebSocket{at}{path} with the sub-protocol mqtt\n");
     let answer = format!(
         "HTTP/1.1 {status}\r\n\
          Allow: GET\r\n\
@@ -108,6 +128,7 @@ fn refusal(status: StatusCode, cause: &dyn Display, path: &str) -> Refusal {
          Upgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\n\
          Content-Type: text/plain\r\n\
+         X-Content-Type-Options: nosniff\r\n\
          Content-Length: {}\r\n\r\n{text}",
         text.len()
     );

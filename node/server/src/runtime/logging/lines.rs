@@ -13,6 +13,7 @@ const LINES_PER_SECOND: u64 = 10;
 
 static CLIENTS: Lines = Lines::new();
 static LOGINS: Lines = Lines::new();
+static CLOSES: Lines = Lines::new();
 static API: Lines = Lines::new();
 static PANICS: Lines = Lines::new();
 
@@ -25,6 +26,11 @@ pub fn client_line() -> Option<u64> {
 /// As [`client_line`], for logins that succeed.
 pub fn login_line() -> Option<u64> {
     LOGINS.take(second())
+}
+
+/// As [`client_line`], for connections that the node closes.
+pub fn close_line() -> Option<u64> {
+    CLOSES.take(second())
 }
 
 /// As [`client_line`], for requests of the API that fail.

@@ -17,6 +17,8 @@ const RECORD_HEADER: usize = 5;
 #[derive(Clone, Debug)]
 pub struct TlsServer {
     config: Arc<ServerConfig>,
+    pub(super) certificates: ServerCertificates,
+    client_auth: ClientAuth,
     pub(super) expired: ExpiredPolicy,
     // Each connection has one: a larger number would cost it the next size of allocation.
     max_record_bytes: u16,
@@ -34,14 +36,34 @@ impl TlsServer {
         expired: ExpiredPolicy,
         max_record_bytes: usize,
     ) -> Result<Self, ConfigError> {
-        let mut config = Arc::unwrap_or_clone(certificates.config(&[], ClientAuth::Offered)?);
+        Self::with_client_auth(certificates, ClientAuth::Offered, expired, max_record_bytes)
+    }
+
+    /// As [`Self::new`]. Each server has its own ticket keys, so a client cannot resume the session of another one.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`].
+    pub fn with_client_auth(
+        certificates: &ServerCertificates,
+        client_auth: ClientAuth,
+        expired: ExpiredPolicy,
+        max_record_bytes: usize,
+    ) -> Result<Self, ConfigError> {
+        let mut config = Arc::unwrap_or_clone(certificates.config(&[], client_auth)?);
         // rustls counts the header with it, and what encryption adds not.
         config.max_fragment_size = Some(max_record_bytes + RECORD_HEADER);
         Ok(Self {
             config: Arc::new(config),
+            certificates: certificates.clone(),
+            client_auth,
             expired,
             max_record_bytes: u16::try_from(max_record_bytes).unwrap_or(u16::MAX),
         })
+    }
+
+    pub fn client_auth(&self) -> ClientAuth {
+        self.client_auth
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {

@@ -85,6 +85,11 @@ impl Table {
             .cloned()
     }
 
+    pub(super) fn key_types(&self) -> String {
+        let all = self.by_name.values().flatten().chain(&self.fallback);
+        key_types(all.map(|pair| pair.key.algorithm()))
+    }
+
     fn candidates(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<CertifiedKey>> {
         let named = name.and_then(|name| self.named(&name.to_ascii_lowercase()));
         named.into_iter().flatten().chain(&self.fallback)

@@ -157,6 +157,11 @@ impl ServerCertificates {
         }
     }
 
+    /// Such as `ECDSA, RSA`.
+    pub(super) fn key_types(&self) -> String {
+        self.inner.resolver.0.load().key_types()
+    }
+
     fn changes(&self) -> MutexGuard<'_, Changes> {
         let changes = self.inner.changes.lock();
         changes.unwrap_or_else(PoisonError::into_inner)

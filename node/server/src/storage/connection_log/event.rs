@@ -21,9 +21,17 @@ pub struct ConnectionEvent {
     pub wall: WallTime,
     /// Whose credentials the connection used.
     pub principal: Principal,
-    /// The login name, if the principal is a user; empty for the anonymous one.
-    pub user: Option<ShortText>,
+    /// If the principal is a user. Only its lines can gain fields: the others have the wording of Yandex IoT Core.
+    pub user: Option<EventUser>,
     pub what: EventKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventUser {
+    /// The login name; empty for the anonymous user.
+    pub name: ShortText,
+    /// Unless the event has it already.
+    pub client_id: Option<ClientIdText>,
 }
 
 /// What happened to a connection.
@@ -177,7 +185,7 @@ impl CredentialUsed {
             (Credential::Password(id), _) => return Self::Password(*id),
             (Credential::Issued(issuance, _), _) => return Self::Issued(name(&issuance.issuer)),
             (Credential::Token(issuance), _) => return Self::Token(name(&issuance.issuer)),
-            (Credential::Anonymous, _) => return Self::Anonymous,
+            (Credential::Anonymous | Credential::AnyLogin, _) => return Self::Anonymous,
             (Credential::Certificate(fingerprint), _) => fingerprint,
         };
         let resource = catalog.and_then(|catalog| catalog.get(&principal.resource_id()));

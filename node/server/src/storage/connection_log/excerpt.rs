@@ -66,6 +66,10 @@ impl TopicText {
     pub fn new(text: &str) -> Self {
         Self(Excerpt::new(text, SHOWN_TOPIC_BYTES))
     }
+
+    pub fn as_str(&self) -> &str {
+        &self.0.text
+    }
 }
 
 /// Filters that were refused, or the first of them.

@@ -19,6 +19,8 @@ const RETAINED_FULL: &str = "the registry or broker has as many retained message
 pub(super) const MESSAGE_BYTES: usize = 2_560;
 /// Bytes that the name of a user adds at most.
 pub(super) const USER_BYTES: usize = SHOWN_TEXT_BYTES + 32;
+/// The same for its client ID.
+pub(super) const CLIENT_ID_BYTES: usize = SHOWN_CLIENT_ID_BYTES + 40;
 
 // The beginnings by which `line_kind.rs` recognizes lines.
 pub(super) const CONNECTED: &str = "connected, ";
@@ -35,11 +37,15 @@ pub const LOGIN_REFUSED: &str = "login refused: ";
 
 const USER: &str = ", user: ";
 
-/// As [`message_of`], with the name of a user at the end.
+/// As [`message_of`], with the client ID and the name of a user at the end.
 pub(super) fn line_of(event: &ConnectionEvent) -> (Level, String) {
     let (level, mut line) = message_of(&event.what);
     if let Some(user) = &event.user {
-        push_field(&mut line, USER, user);
+        if let Some(client_id) = &user.client_id {
+            line.push_str(", clientID: ");
+            push_quoted(&mut line, &client_id.0, SHOWN_CLIENT_ID_BYTES);
+        }
+        push_field(&mut line, USER, &user.name);
     }
     (level, line)
 }
@@ -256,7 +262,8 @@ fn push_ending(line: &mut String, reason: &DisconnectCause) -> Level {
     }
 }
 
-pub(super) fn words(why: CloseReason) -> &'static str {
+/// Why a connection ended, in the words of the logs.
+pub fn words(why: CloseReason) -> &'static str {
     match why {
         CloseReason::ClientDisconnect => "client disconnected",
         CloseReason::KeepAliveTimeout => "keep-alive timed out",

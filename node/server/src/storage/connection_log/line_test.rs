@@ -13,7 +13,7 @@ use super::{
     ClientIdText, ConnectionEvent, CredentialUsed, DisconnectCause, EventKind, Level, LoginFailure,
     RefusedFilters, ShortText, TopicText,
     escape::shows,
-    line::{MESSAGE_BYTES, USER_BYTES, line_of, message_of},
+    line::{CLIENT_ID_BYTES, MESSAGE_BYTES, USER_BYTES, line_of, message_of},
 };
 
 const CERT: &str = "0102030405060708090a0b0c0d0e0f1011121314";
@@ -40,14 +40,20 @@ fn the_name_of_a_user_is_quoted_and_bounded() {
                 space: SpaceId::Broker(id),
                 actor: Actor::User(id),
             },
-            user: Some(ShortText::new(name)),
+            user: Some(super::EventUser {
+                name: ShortText::new(name),
+                client_id: Some(ClientIdText::new(name)),
+            }),
             what: denied("t"),
         };
         line_of(&event).1
     };
     let (_, message) = message_of(&denied("t"));
-    assert_eq!(line("a\n"), format!("{message}, user: \"a\\n\""));
-    assert!(line(&"\u{202e}".repeat(1_000)).len() <= message.len() + USER_BYTES);
+    assert_eq!(
+        line("a\n"),
+        format!("{message}, clientID: \"a\\n\", user: \"a\\n\"")
+    );
+    assert!(line(&"\u{202e}".repeat(1_000)).len() <= message.len() + CLIENT_ID_BYTES + USER_BYTES);
 }
 
 fn denied(topic: &str) -> EventKind {

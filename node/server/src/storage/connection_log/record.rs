@@ -9,11 +9,11 @@ use mainstay_core::{ids::ResourceId, time::WallTime};
 
 use super::{
     Level,
-    line::{MESSAGE_BYTES, USER_BYTES},
+    line::{CLIENT_ID_BYTES, MESSAGE_BYTES, USER_BYTES},
 };
 
 /// Bytes of a record at most: its message, and 8 + 20 + 20 + 20 + 4 with spaces and line break before it.
-pub(super) const RECORD_BYTES: usize = MESSAGE_BYTES + USER_BYTES + 96;
+pub(super) const RECORD_BYTES: usize = MESSAGE_BYTES + CLIENT_ID_BYTES + USER_BYTES + 96;
 
 /// A record, borrowed from the bytes that hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
