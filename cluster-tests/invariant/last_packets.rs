@@ -13,6 +13,9 @@ use crate::{conn::ConnNo, invariant::Promise, simulation::Simulation};
 
 /// For which a takeover waits at least.
 const PATIENCE: u64 = 1_000;
+/// After this time a takeover skips the publishes that wait in a space under `hold`. A shard cannot tell whether they wait
+/// for room or for a slow log.
+const HELD_PATIENCE: u64 = 500;
 
 /// A connection whose client has connected again as soon as its DISCONNECT was at the node.
 #[derive(Clone, Copy, Debug)]
@@ -65,8 +68,11 @@ impl Simulation {
         let mut states = self.raft.states.iter();
         let was_spool_held = states.any(|state| !state.spools().held().is_empty());
         let may_hold = self.p.holds || was_spool_held || self.p.tenants.is_some();
-        for PromptReconnect { conn, .. } in std::mem::take(&mut self.reconnects) {
+        let has_hold = self.p.groups.is_some_and(|groups| groups.holds);
+        for PromptReconnect { conn, at, .. } in std::mem::take(&mut self.reconnects) {
             let record = &self.conns[conn];
+            let is_overdue = record.closed_by_node >= Some(at + HELD_PATIENCE);
+            let may_hold = may_hold || (has_hold && is_overdue);
             // The node may have closed it for a reason of its own before it read the DISCONNECT.
             let is_orderly = matches!(
                 record.close_reason,
