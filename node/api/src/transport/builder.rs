@@ -49,7 +49,7 @@ impl ApiBuilder {
         let descriptors = Descriptors::public()?;
         let reporter = HealthReporter::new();
         let health = HealthServer::new(HealthService::from_health_reporter(reporter.clone()));
-        let reflection = ServerReflectionServer::new(Reflection::new(&descriptors, tasks.clone())?);
+        let reflection = ServerReflectionServer::new(Reflection::new(&descriptors, tasks.clone()));
         // Their requests come as the client sent them, and need no token.
         let routes = Routes::new(
             health

@@ -2,7 +2,10 @@
 //!
 //! Serves version 1; `grpc` sends the older name here too. It answers from a table that never changes.
 
-use std::pin::Pin;
+use std::{
+    pin::Pin,
+    sync::{Arc, OnceLock},
+};
 
 use prost_reflect::{DescriptorPool, FileDescriptor};
 use tokio::sync::mpsc;
@@ -15,7 +18,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_server::ServerReflection,
 };
 
-use super::descriptors::{Descriptors, Error};
+use super::descriptors::Descriptors;
 use crate::runtime::tasks::{Kind, Tasks};
 
 /// Answers of one stream that its client has not read: it asks one at a time.
@@ -24,28 +27,40 @@ const ANSWERS: usize = 4;
 /// Answers from the descriptors.
 #[derive(Clone, Debug)]
 pub(super) struct Reflection {
-    pool: DescriptorPool,
+    public: DescriptorPool,
+    /// With the health and reflection services. It is a copy of some megabytes, so the first request makes it.
+    all: Arc<OnceLock<DescriptorPool>>,
     tasks: Tasks,
 }
 
 impl Reflection {
-    pub(super) fn new(descriptors: &Descriptors, tasks: Tasks) -> Result<Self, Error> {
-        let mut pool = descriptors.pool.clone();
-        for more in [
-            tonic_health::pb::FILE_DESCRIPTOR_SET,
-            tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
-            tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
-        ] {
-            pool.decode_file_descriptor_set(more)
-                .map_err(Error::Decode)?;
+    pub(super) fn new(descriptors: &Descriptors, tasks: Tasks) -> Self {
+        Self {
+            public: descriptors.pool.clone(),
+            all: Arc::default(),
+            tasks,
         }
-        Ok(Self { pool, tasks })
+    }
+
+    fn pool(&self) -> &DescriptorPool {
+        self.all.get_or_init(|| {
+            let mut pool = self.public.clone();
+            for more in [
+                tonic_health::pb::FILE_DESCRIPTOR_SET,
+                tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+                tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+            ] {
+                pool.decode_file_descriptor_set(more)
+                    .expect("tonic embeds valid descriptors");
+            }
+            pool
+        })
     }
 
     fn answer(&self, request: &MessageRequest) -> Result<MessageResponse, String> {
         match request {
             MessageRequest::FileByFilename(name) => self
-                .pool
+                .pool()
                 .get_file_by_name(name)
                 .map(|file| files(&file))
                 .ok_or_else(|| format!("no file {name:?}")),
@@ -55,14 +70,14 @@ impl Reflection {
                 .ok_or_else(|| format!("no symbol {symbol:?}")),
             MessageRequest::FileContainingExtension(asked) => {
                 let number = u32::try_from(asked.extension_number).unwrap_or(0);
-                self.pool
+                self.pool()
                     .get_message_by_name(&asked.containing_type)
                     .and_then(|message| message.get_extension(number))
                     .map(|extension| files(&extension.parent_file()))
                     .ok_or_else(|| format!("no extension {number} of this type"))
             }
             MessageRequest::AllExtensionNumbersOfType(name) => {
-                let message = self.pool.get_message_by_name(name);
+                let message = self.pool().get_message_by_name(name);
                 let message = message.ok_or_else(|| format!("no message {name:?}"))?;
                 let numbers = message.extensions();
                 Ok(MessageResponse::AllExtensionNumbersResponse(
@@ -74,7 +89,7 @@ impl Reflection {
             }
             MessageRequest::ListServices(_) => {
                 let mut names: Vec<String> = self
-                    .pool
+                    .pool()
                     .services()
                     .map(|service| service.full_name().to_owned())
                     .collect();
@@ -89,7 +104,7 @@ impl Reflection {
 
     /// The file of a service, a method, a message, a field, an enum, or an extension.
     fn file_of(&self, symbol: &str) -> Option<FileDescriptor> {
-        let pool = &self.pool;
+        let pool = self.pool();
         let direct = |name: &str| {
             pool.get_service_by_name(name)
                 .map(|one| one.parent_file())

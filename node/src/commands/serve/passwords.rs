@@ -56,6 +56,9 @@ pub(super) async fn look_after(
         if changed.is_some() {
             seen.clone_from(&changed);
         }
+        if changed.is_none() && !ends && !remembered.has_unsaved() {
+            continue;
+        }
         let remembered = Arc::clone(&remembered);
         let saved = spawn_blocking(move || {
             if let Some(catalog) = &changed {

@@ -1,6 +1,6 @@
 //! Evidence of how far the log was written, kept apart from the log: `log-end.toml` in the data directory.
 //!
-//! A log that lost its last frames looks like one that never had them. This file is replaced once a second and at shutdown,
+//! A log that lost its last frames looks like one that never had them. This file is written once a second and at shutdown,
 //! outside the commit path, and a start refuses a log that ends earlier. It also records a loss that only peers could see.
 //! It counts only for the node and cluster that it names, so a restore or a recovery needs not remove it. 0.2.0 ignores it.
 
@@ -33,6 +33,9 @@ pub(super) struct LogEnd {
     cluster_id: String,
     /// The number of a frame that was synced.
     pub(super) frame: u64,
+    /// The same again. A torn overwrite leaves one of the two intact, so the lower one was synced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    frame_copy: Option<u64>,
     /// How a peer showed that this directory lacks acknowledged data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<String>,
@@ -45,13 +48,14 @@ impl LogEnd {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,
         };
-        let Ok(end) = toml::from_slice::<Self>(&bytes) else {
+        let Ok(mut end) = toml::from_slice::<Self>(&bytes) else {
             tracing::warn!(
                 file = root.path(NAME),
                 "the file is damaged, so the end of the log cannot be checked"
             );
             return Ok(None);
         };
+        end.frame = end.frame.min(end.frame_copy.unwrap_or(u64::MAX));
         let is_ours = |cluster: ClusterId| {
             end.node_id == file.node().to_string() && end.cluster_id == cluster.as_str()
         };
@@ -65,7 +69,7 @@ pub(super) struct LogEndFile {
     root: Arc<dyn Folder>,
     file: Arc<NodeFile>,
     log: Reader,
-    /// What was written last; held while the file is replaced.
+    /// What was written last; held while the file is written.
     written: Mutex<LogEnd>,
     /// Apart from `written`, so that it is tried again after a failed write.
     lost: OnceLock<String>,
@@ -121,17 +125,32 @@ impl LogEndFile {
             return Ok(());
         };
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let frame = self.log.last_sync().frame;
         let end = LogEnd {
             node_id: self.file.node().to_string(),
             cluster_id: cluster.as_str().to_owned(),
-            frame: self.log.last_sync().frame,
+            frame,
+            frame_copy: Some(frame),
             lost: self.lost.get().cloned(),
         };
         if end != *written {
             let text = toml::to_string(&end).map_err(io::Error::other)?;
-            self.root.replace(NAME, text.as_bytes())?;
+            let is_only_frame = written.cluster_id == end.cluster_id && written.lost == end.lost;
+            if !(is_only_frame && self.overwrite(text.as_bytes()).unwrap_or(false)) {
+                self.root.replace(NAME, text.as_bytes())?;
+            }
             *written = end;
         }
         Ok(())
+    }
+
+    /// Writes one block, where replacing the file writes 5 to 16. `false` if the length differs.
+    fn overwrite(&self, bytes: &[u8]) -> io::Result<bool> {
+        let file = self.root.open(NAME)?;
+        if file.size()? != bytes.len() as u64 {
+            return Ok(false);
+        }
+        file.write_at(bytes, 0)?;
+        file.sync().map(|()| true)
     }
 }

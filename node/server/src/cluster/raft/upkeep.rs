@@ -135,9 +135,11 @@ impl Upkeep {
 
     /// Tells the leader how disk and memory are, and learns how those of the cluster are.
     async fn report(&self) {
+        let mut view = self.shared.group_view.clone();
         loop {
+            // The channel closes only when the node stops.
+            let _ = view.wait_for(|view| !view.leads).await;
             if self.shared.disks.take_report_due()
-                && !self.shared.group_view.borrow().leads
                 && let Some((_, mut leader)) = self.shared.leader_client()
             {
                 let report = leader.report_disk(self.shared.disk_report());

@@ -68,8 +68,8 @@ fn phc(salt: &[u8], output: &[u8]) -> Result<String, HashError> {
     ))
 }
 
-/// Memory that one hashing thread uses again and again. It is kept: the allocator would not give blocks of this
-/// size back to the system, and a first login must not make the node grow.
+/// Memory that one hashing thread reuses while it has work. jemalloc returns a block of 8 MiB or more to the
+/// system as soon as it is freed.
 pub(super) struct Scratch(Vec<Block>);
 
 impl Scratch {

@@ -25,9 +25,11 @@ use crate::runtime::tasks::{Kind, Tasks, clock};
 /// time-out, so that the client gets an answer.
 const MAX_WAIT: Duration = Duration::from_secs(8);
 /// One core stays free of hashes: a thread that hashes does not always give way at once, whatever its priority, and
-/// messages would wait for it. No more threads than this: each keeps 8 MiB, and eight hash about a thousand logins
+/// messages would wait for it. No more threads than this: each needs 8 MiB, and eight hash about a thousand logins
 /// with different passwords a second.
 const MAX_THREADS: usize = 8;
+/// A thread that has had no work for this long frees its memory. Getting it again costs about half a hash.
+const IDLE: Duration = Duration::from_secs(1);
 /// Nice value of the threads of low priority.
 const NICENESS: i32 = 10;
 
@@ -124,8 +126,7 @@ impl Pool {
         self.submit(tenant, password, work).await
     }
 
-    /// A PHC string of a new password. In the memory that the threads have anyway: 8 MiB that were allocated and
-    /// freed for one hash stay with the allocator.
+    /// A PHC string of a new password.
     pub(super) async fn hash(
         &self,
         password: &[u8],
@@ -174,9 +175,8 @@ impl Shared {
             // Best effort: without it logins only compete harder with the shards.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
         }
-        // Only a burst of logins needs the threads of low priority, so they get their memory then.
-        let mut scratch = (priority == Priority::Normal).then(Scratch::new);
-        while let Some((tenant, job)) = self.next(priority) {
+        let mut scratch = None;
+        while let Some((tenant, job)) = self.next(priority, &mut scratch) {
             let scratch = scratch.get_or_insert_with(Scratch::new);
             let start = thread_cpu_time();
             let unfinished = job.advance(scratch, remembered);
@@ -187,12 +187,20 @@ impl Shared {
         }
     }
 
-    fn next(&self, priority: Priority) -> Option<(Tenant, Job)> {
+    fn next(&self, priority: Priority, scratch: &mut Option<Scratch>) -> Option<(Tenant, Job)> {
         let mut state = self.lock();
         let mut has_notified = false;
         while !state.is_closed {
             let now = clock::now();
-            if state.queue.is_empty() {
+            if state.queue.is_empty() && scratch.is_some() {
+                let woken = self.changed.wait_timeout(state, IDLE);
+                let (guard, waited) = woken.unwrap_or_else(PoisonError::into_inner);
+                drop(guard);
+                if waited.timed_out() {
+                    *scratch = None;
+                }
+                state = self.lock();
+            } else if state.queue.is_empty() {
                 let woken = self.changed.wait(state);
                 state = woken.unwrap_or_else(PoisonError::into_inner);
             } else if state.budget.allows(priority, now) {

@@ -141,6 +141,13 @@ impl ActivityTable {
         known.activity = known.activity.merge(saved);
     }
 
+    pub(super) fn has_unsaved(&self) -> bool {
+        self.inner.parts.iter().any(|part| {
+            let part = part.lock().unwrap_or_else(PoisonError::into_inner);
+            !part.unsaved.is_empty()
+        })
+    }
+
     /// What changed since it was saved, about `max` devices at most; they count as saved from now on.
     pub(super) fn take_unsaved(&self, max: usize) -> Vec<(ResourceId, Activity)> {
         let mut taken = Vec::new();

@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::ActivityTable;
-use crate::cluster::monitoring::Activity;
+use crate::{cluster::monitoring::Activity, runtime::tasks::sleep_aligned};
 
 /// Between two writes; what a killed node has not written yet is lost.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -98,9 +98,13 @@ impl ActivityFile {
                 true => INTERVAL_AFTER_FAILURE,
                 false => INTERVAL,
             };
-            let ends = tokio::time::timeout(interval, stop.cancelled())
+            let ends = stop
+                .run_until_cancelled(sleep_aligned(interval))
                 .await
-                .is_ok();
+                .is_none();
+            if !ends && self.file.is_some() && !table.has_unsaved() {
+                continue;
+            }
             let (table, is_known) = (table.clone(), is_known.clone());
             let saved = spawn_blocking(move || {
                 let saved = self.save(&table, &is_known, ends);

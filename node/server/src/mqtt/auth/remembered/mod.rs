@@ -136,6 +136,11 @@ impl KnownPasswords {
         Ok(())
     }
 
+    /// Whether [`Self::save`] has anything to write.
+    pub fn has_unsaved(&self) -> bool {
+        self.table().has_changed()
+    }
+
     /// The entry that the password would have with each of the hashes.
     fn entries<T: AsRef<str>>(
         &self,

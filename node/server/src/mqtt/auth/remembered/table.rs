@@ -96,6 +96,10 @@ impl Table {
         Some(bytes)
     }
 
+    pub(super) fn has_changed(&self) -> bool {
+        self.changed.iter().any(|word| *word != 0)
+    }
+
     /// A bucket is not in the file.
     pub(super) fn set_changed(&mut self, bucket: usize) {
         self.changed[bucket / 64] |= 1 << (bucket % 64);
