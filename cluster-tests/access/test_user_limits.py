@@ -148,3 +148,16 @@ def test_seeded_limits_and_issuer_options_survive_a_restore_and_an_import(cluste
         check(cluster)
     finally:
         cli(cluster, "route", "delete", "--default")
+
+
+def test_a_user_has_100_000_subscriptions_and_a_persistent_session_10_000(broker):
+    def granted(client, count):
+        filters = [f"home/sensor-{number}/state" for number in range(count)]
+        return sum(client.subscribe(*filters[first:first + 1000], qos=0).count(0) for first in range(0, count, 1000))
+
+    login = broker.user("homeassistant")
+    client = broker.client(login)
+    assert granted(client, 100_001) == 100_000
+    client.publish("home/sensor-99999/state", "21")
+    assert client.message().payload == b"21"
+    assert granted(broker.client(login, clean=False), 10_001) == 10_000

@@ -20,7 +20,9 @@ from servers.webhook import Webhook
 from source import Broker, new_api, unique
 from support.api import Api
 from support.cluster import Cluster
+from support.packets import Login
 from support.polling import until
+from support.spaces import PASSWORD, cli
 
 MANUAL = Path(__file__).parents[2] / "node/docs/integrate/webhooks.md"
 FAST_RETRIES = ["--retry-interval", "100ms"]
@@ -127,9 +129,58 @@ def test_connection_events_are_messages_of_their_own_types(registry, hook):
     assert disconnected["event_metadata"]["event_type"] == "mainstay.events.ClientDisconnected"
     address, connection = connected["details"]["address"], connected["details"]["connection_id"]
     assert address.startswith("127.0.0.1:") and connection.isdigit()
-    both = {"registry_id": registry.id, "device_id": device.id, "client_id": "meter", "connection_id": connection}
+    both = {"registry_id": registry.id, "device_id": device.id, "username": "", "client_id": "meter", "connection_id": connection}
     assert connected["details"] == both | {"event": "connected", "address": address, "protocol": "3.1.1"}
     assert disconnected["details"] == both | {"event": "disconnected", "reason": "client_disconnect"}
+
+
+def plain_bodies(hook, count):
+    requests = until(lambda: f"{count} requests: {hook.requests()}", lambda: len(all := hook.requests()) >= count and all, WAIT)
+    return [json.loads(request.body) for request in requests]
+
+
+def user_login(broker, name):
+    cli(broker.cluster, "user", "add", name, "--broker", broker.id, "--password", PASSWORD)
+    return Login(f"{broker.id}/{name}", PASSWORD)
+
+
+def test_the_plain_format_names_the_user_of_events_messages_and_wills(broker, hook):
+    login = user_login(broker, 'al"ice')
+    broker.integration(*hook.flags(), "--webhook-format", "plain", "--connection-events", "--mqtt-topic", "#")
+    client = broker.client("lamp", login, will=("status", "offline"))
+    client.publish("state", ' {"on": true} ', retain=True)
+    for payload in ("on", "21.5", "", "{broken", b"\xff\x00"):
+        client.publish("state", payload)
+    client.drop()
+
+    connected, *others = plain_bodies(hook, 9)
+    assert all(uuid.UUID(body.pop("id")) and datetime.fromisoformat(body.pop("time")) for body in (connected, *others))
+    who = {"device_id": "", "username": 'al"ice', "client_id": "lamp"}
+    message = who | {"event": "message", "topic": "state", "qos": 1, "retain": False}
+    assert connected.items() >= (who | {"event": "connected"}).items()
+    assert others[:6] == [
+        message | {"payload": {"on": True}, "retain": True},
+        *(message | {"payload": payload} for payload in ("on", 21.5, "", "{broken")),
+        message | {"payload": None, "payload_base64": "/wA="},
+    ]
+    assert {(body["event"], body["username"], body.get("payload")) for body in others[6:]} == {
+        ("message", 'al"ice', "offline"), ("disconnected", 'al"ice', None),
+    }
+
+
+def test_a_plain_batch_is_an_array_and_a_replayed_dead_letter_keeps_its_user(broker, hook):
+    integration = broker.integration(*hook.flags(), "--webhook-format", "plain", "--batch-size", "10")
+    hook.behave("400")
+    broker.publish("t", ["first"], user_login(broker, "bob"))
+    until("a dead letter", integration.dead_letters, WAIT)
+    hook.behave()
+    new_api(broker.cluster).good("POST", integration.path + "/deadLetters:replay", {})
+    delivered = until("the replay", lambda: [request for request in hook.requests() if request.status == 200], WAIT)
+    assert [(body["username"], body["payload"]) for body in json.loads(delivered[0].body)] == [("bob", "first")]
+
+    integration.cli("update", "--webhook-format", "trigger")
+    broker.publish("t", ["second"])
+    until("the body of a trigger", lambda: b'"mqtt_topic":"t"' in hook.requests()[-1].body, WAIT)
 
 
 def test_batches_keep_the_order_and_share_a_connection(broker, hook):

@@ -387,3 +387,46 @@ def test_tails_are_limited_and_survive_the_restart_of_a_node(broker):
         assert across_restart.result(WAIT).get("missingNodes") == [cluster.nodes[2]["name"]]
     assert [payload(message) for message in tail.read(1)] == [b"back"]
     until("the abandoned tails end", lambda: tail.call(cursor="")[0] == 200, WAIT, 0.2)
+
+
+def test_a_tail_names_the_publisher_on_either_path(broker):
+    tail, client = Tail(broker), broker.client(broker.user("alice"), "lamp", node=1)
+    client.publish("by/link", "x")
+    client.publish("by/log", "x", retain=True)
+    broker.cluster.apis[2].good("POST", path(broker, "messages:publish"), {"topic": "by/api", "qos": 1})
+    assert {message["topic"]: (message.get("username"), message.get("clientId")) for message in tail.read(3)} == {
+        "by/link": ("alice", "lamp"), "by/log": ("alice", "lamp"), "by/api": (None, None),
+    }
+
+
+def test_publish_sets_qos_retain_and_properties(broker):
+    api, subscriber = broker.cluster.apis[1], broker.client5(broker.own, node=2)
+    subscriber.subscribe("lamp")
+    user = [{"name": "site", "value": "north"}]
+    properties = {"contentType": "text/plain", "messageExpiryInterval": 600, "userProperties": user}
+    for body in ({"qos": 0}, {"qos": 1, "retain": True, "properties": properties}):
+        api.good("POST", path(broker, "messages:publish"), {"topic": "lamp", "payload": "b24=", **body})
+        message = subscriber.message()
+        assert (message.payload, message.qos) == (b"on", body["qos"])
+        assert retained(broker) == (["lamp"] if "retain" in body else [])
+    stored = api.get(path(broker, "retainedMessage"), topic="lamp")
+    assert (stored["contentType"], stored["userProperties"], "expiresIn" in stored) == ("text/plain", user, True)
+    api.good("POST", path(broker, "messages:publish"), {"topic": "lamp", "retain": True})
+    assert retained(broker) == []
+
+
+def test_publish_refuses_bad_input_and_callers_without_permission(broker):
+    def refusal(api, **fields):
+        status, error = api.call("POST", path(broker, "messages:publish"), {"topic": "t", "retain": True, "payload": "eA==", **fields})
+        return status, error["message"].split(":")[0]
+
+    cluster, api = broker.cluster, broker.cluster.apis[0]
+    assert refusal(api, topic="a/#") == (400, "topic")
+    assert refusal(api, topic="$SYS/broker/uptime") == (403, "topic")
+    assert refusal(api, qos=2) == (400, "qos")
+    assert refusal(api, payload=base64.b64encode(bytes(2**20 + 1)).decode()) == (400, "payload")
+    for properties in ({"responseTopic": "a/+"}, {"contentType": "\0"}, {"contentType": "x" * 70_000}):
+        assert refusal(api, properties=properties) == (400, "properties")
+    assert refusal(api_of(cluster, token(cluster, "viewer")))[0] == 403
+    assert refusal(api_of(cluster, token(cluster, "admin", "b1g00000000000000oth")))[0] in (403, 404)
+    assert retained(broker) == []

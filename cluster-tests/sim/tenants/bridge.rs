@@ -113,7 +113,7 @@ impl Simulation {
             confirmed: true,
             quota: None,
             bridged: Some(Box::new(Bridged {
-                spool: bridge.spool,
+                spool: Some(bridge.spool),
                 retain: self.pubs[no].stores,
                 properties: Bytes::new(),
                 expiry: None,

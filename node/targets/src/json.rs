@@ -45,6 +45,8 @@ pub(crate) fn write_event(out: &mut Vec<u8>, record: &IntegrationRecord<'_>) {
         ConnectionChange::Disconnected(_) => br#""event":"disconnected","device_id":"#,
     });
     write_string(out, record.device.as_ref().map_or("", ResourceId::as_str));
+    out.extend_from_slice(br#","username":"#);
+    write_string(out, record.username);
     out.extend_from_slice(br#","client_id":"#);
     write_string(out, record.client_id);
     write!(out, r#","connection_id":"{}","#, event.connection.0.0).expect(INFALLIBLE);
@@ -117,6 +119,7 @@ mod tests {
                 change,
             });
             let record = IntegrationRecord {
+                username: "u",
                 client_id: "c\"",
                 event,
                 ..IntegrationRecord::default()
@@ -129,7 +132,7 @@ mod tests {
         };
         assert_eq!(
             fields(ConnectionChange::Connected(Some(peer))),
-            r#""event":"connected","device_id":"","client_id":"c\"","connection_id":"7","address":"192.0.2.1:4000","protocol":"5""#
+            r#""event":"connected","device_id":"","username":"u","client_id":"c\"","connection_id":"7","address":"192.0.2.1:4000","protocol":"5""#
         );
         assert!(
             fields(ConnectionChange::Connected(None))
@@ -137,7 +140,7 @@ mod tests {
         );
         assert_eq!(
             fields(ConnectionChange::Disconnected(DisconnectReason::NodeDown)),
-            r#""event":"disconnected","device_id":"","client_id":"c\"","connection_id":"7","reason":"node_down""#
+            r#""event":"disconnected","device_id":"","username":"u","client_id":"c\"","connection_id":"7","reason":"node_down""#
         );
     }
 }

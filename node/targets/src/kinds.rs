@@ -6,7 +6,9 @@ use mainstay_core::{
     forwarding::TargetLimits,
     state::integrations::{EncodedTarget, Integration},
 };
-use mainstay_proto::mainstay::v1::{MqttTarget, PostgresTarget, Target, target::Kind};
+use mainstay_proto::mainstay::v1::{
+    MqttTarget, PostgresTarget, Target, target::Kind, webhook_target,
+};
 use prost::Message;
 
 use crate::{
@@ -84,6 +86,9 @@ pub fn check(target: &Target, context: SinkContext) -> Result<(), InvalidTarget>
 /// The first field that is set and that a node of release 0.3 would ignore.
 pub fn setting_of_0_4(target: &Target) -> Option<&'static str> {
     match &target.kind {
+        Some(Kind::Webhook(webhook)) if webhook.format() == webhook_target::Format::Plain => {
+            Some("webhook.format")
+        }
         Some(Kind::Kafka(kafka)) if kafka.max_request_bytes != 0 => Some("kafka.max_request_bytes"),
         Some(Kind::Mqtt(mqtt)) if mqtt.max_messages_per_second != 0 => {
             Some("mqtt.max_messages_per_second")

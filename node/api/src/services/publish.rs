@@ -70,35 +70,40 @@ impl DataServices {
             .publisher
             .publish(principal, name, data.clone())
             .await;
-        published.map_err(|why| match why {
-            NotPublished::NotAllowed => Status::permission_denied(format!(
-                "topic: {} {id} may not publish to {}",
-                kind.word(),
-                quoted(topic)
-            )),
-            NotPublished::NotServed => {
-                Status::failed_precondition(format!("{} {id} is deleted or disabled", kind.word()))
-            }
-            NotPublished::TooLong => Status::invalid_argument(format!(
-                "data: {} bytes exceed the payload limit",
-                data.len()
-            )),
-            NotPublished::OverQuota => {
-                Status::resource_exhausted(format!(
-                    "{id}: message or byte rate limit exceeded (limits.device_… and limits.space_…); try again"
-                ))
-            }
-            NotPublished::DisksFull => Status::resource_exhausted(Refusal::DiskFull.to_string()),
-            NotPublished::RetainedFull => {
-                Status::resource_exhausted(Refusal::RetainedFull.to_string())
-            }
-            NotPublished::Overloaded => Status::unavailable(
-                "overloaded: a full queue is blocking its publishers, or too many publishes are in progress; try again",
-            ),
-            NotPublished::Unavailable => Status::unavailable(
-                "the cluster has no quorum or this node is not serving; try again",
-            ),
-        })
+        published.map_err(|why| refusal(why, (kind, id), topic, ("data", data.len())))
+    }
+}
+
+/// `field` is the name of the payload in the request.
+pub(super) fn refusal(
+    why: NotPublished,
+    (kind, id): (ResourceKind, &str),
+    topic: &str,
+    (field, bytes): (&str, usize),
+) -> Status {
+    match why {
+        NotPublished::NotAllowed => Status::permission_denied(format!(
+            "topic: {} {id} may not publish to {}",
+            kind.word(),
+            quoted(topic)
+        )),
+        NotPublished::NotServed => {
+            Status::failed_precondition(format!("{} {id} is deleted or disabled", kind.word()))
+        }
+        NotPublished::TooLong => {
+            Status::invalid_argument(format!("{field}: {bytes} bytes exceed the payload limit"))
+        }
+        NotPublished::OverQuota => Status::resource_exhausted(format!(
+            "{id}: message or byte rate limit exceeded (limits.device_… and limits.space_…); try again"
+        )),
+        NotPublished::DisksFull => Status::resource_exhausted(Refusal::DiskFull.to_string()),
+        NotPublished::RetainedFull => Status::resource_exhausted(Refusal::RetainedFull.to_string()),
+        NotPublished::Overloaded => Status::unavailable(
+            "overloaded: a full queue is blocking its publishers, or too many publishes are in progress; try again",
+        ),
+        NotPublished::Unavailable => {
+            Status::unavailable("the cluster has no quorum or this node is not serving; try again")
+        }
     }
 }
 

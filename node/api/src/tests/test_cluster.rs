@@ -7,6 +7,7 @@ use bytes::Bytes;
 use mainstay_core::{
     ids::{FolderId, Incarnation, Index, LogPosition, NodeId, Principal, ResourceId},
     protocol::topic::TopicName,
+    shard::Submission,
     state::{
         catalog::{Change, Edit, Grant, Role, TokenParent},
         integrations::Integration,
@@ -208,12 +209,14 @@ struct Publisher(Arc<SingleNodeCluster>);
 
 #[tonic::async_trait]
 impl DataPublisher for Publisher {
-    async fn publish(
-        &self,
-        principal: Principal,
-        topic: TopicName,
-        payload: Bytes,
-    ) -> Result<(), NotPublished> {
+    async fn submit(&self, submission: Submission) -> Result<(), NotPublished> {
+        let Submission {
+            principal,
+            topic,
+            payload,
+            ..
+        } = submission;
+        let topic = TopicName::new(&topic).unwrap();
         let mut inner = self.0.0.lock().unwrap();
         inner.publish?;
         inner.published.push((principal, topic, payload));

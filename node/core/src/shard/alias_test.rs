@@ -196,6 +196,7 @@ fn an_alias_that_begins_a_plain_name_hides_it() {
     rig.send(unit, &send);
     assert_eq!(topics(&mut rig, back_end), [""; 0]);
     rig.event(ShardEvent::Deliver(Arc::new(Delivery {
+        client: None,
         space: device().space,
         topic: TopicName::new(&own("state/x")).unwrap(),
         body: bytes::Bytes::from("y").into(),

@@ -200,6 +200,7 @@ impl World {
                     outcome: Outcome::Done(Self::place(at)),
                 }),
                 Command::Live(message) => self.rig.event(ShardEvent::Deliver(Arc::new(Delivery {
+                    client: None,
                     space: broker().space,
                     topic: TopicName::new("a").unwrap(),
                     body: Bytes::from(message.to_string()).into(),

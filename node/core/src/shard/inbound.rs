@@ -66,6 +66,7 @@ impl Submission {
     /// In a broker, subscribers get an inbound message even if it cannot be retained.
     pub(super) fn is_retain_optional(&self) -> bool {
         self.principal.actor == Actor::Broker
+            && self.bridge().is_some()
             && self.bridged.as_ref().is_some_and(|bridged| bridged.retain)
     }
 

@@ -101,7 +101,7 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         0
     );
     let bridged = Bridged {
-        spool,
+        spool: Some(spool),
         retain: false,
         properties: Default::default(),
         expiry: None,

@@ -281,6 +281,7 @@ impl World {
                 ..
             } = store;
             self.rig.event(ShardEvent::Deliver(Arc::new(Delivery {
+                client: None,
                 space,
                 topic,
                 body,

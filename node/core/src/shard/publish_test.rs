@@ -203,6 +203,7 @@ fn mqtt_3_3_1_10_an_empty_payload_is_a_message_like_any_other() {
     rig.send(conn, &publish("t", b"", 2, true));
     let (_, store) = stores(&mut rig).remove(0);
     rig.event(ShardEvent::Deliver(Arc::new(Delivery {
+        client: None,
         space: store.space,
         topic: store.topic,
         body: store.body.payload.into(),
@@ -358,6 +359,7 @@ fn a_permanent_topic_goes_by_the_log_and_is_answered_when_stored() {
     );
     assert_eq!(rig.shard.counters().inflight_in, 2);
     let delivery = |qos| Delivery {
+        client: None,
         space: device().space,
         topic: TopicName::new(&topic).unwrap(),
         body: Bytes::from_static(b"on").into(),

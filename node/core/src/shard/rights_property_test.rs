@@ -283,6 +283,7 @@ fn publish_checked(
             if let ControlRequest::Publish { id, message: store } = request {
                 prop_assert_eq!(Some(store.topic.as_str()), canonical.as_deref());
                 rig.event(ShardEvent::Deliver(Arc::new(Delivery {
+                    client: None,
                     space: store.space,
                     topic: store.topic,
                     body: store.body.payload.into(),

@@ -74,7 +74,7 @@ impl Shard {
             );
         }
         self.counters.received[usize::from(message.qos.bits())] += 1;
-        self.tap_message(now, message);
+        self.tap_message(now, message, &publish.requester);
 
         let mut here = LocalDelivery {
             now,

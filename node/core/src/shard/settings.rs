@@ -4,9 +4,10 @@ use std::{hash::BuildHasher, sync::Arc};
 
 use crate::{
     ids::{Actor, Principal, ShardId, SpaceId},
-    limits::{Limits, PROPERTY_BYTES, TOPIC_BYTES},
+    limits::{Limits, PERSISTENT_SUBSCRIPTIONS, PROPERTY_BYTES, TOPIC_BYTES},
     protocol::topic::HashKey,
     session::SessionBug,
+    shard::connection::Connection,
     state::{catalog::Credential, injected_bug::InjectedBug, persistent_sessions::SessionLimits},
 };
 
@@ -56,6 +57,19 @@ impl ShardSettings {
     pub(super) fn max_packet(&self, space: &SpaceId, is_finalized: bool, is_mqtt5: bool) -> usize {
         let properties = if is_mqtt5 { PROPERTY_OVERHEAD } else { 0 };
         PUBLISH_OVERHEAD + TOPIC_BYTES + properties + self.max_payload(space, is_finalized)
+    }
+
+    pub(super) fn max_subscriptions(&self, connection: &Connection) -> usize {
+        match (
+            connection.key.principal.actor,
+            self.limits.user_subscriptions,
+        ) {
+            (Actor::User(_), Some(max)) if connection.persistent.is_some() => {
+                max.min(PERSISTENT_SUBSCRIPTIONS)
+            }
+            (Actor::User(_), Some(max)) => max,
+            _ => self.limits.max_subscriptions,
+        }
     }
 
     /// The send window of a client that does not have the default one.

@@ -17,11 +17,11 @@ pub struct Submission {
     pub bridged: Option<Box<Bridged>>,
 }
 
-/// What a message has that comes in by the MQTT target of an integration.
+/// The flags and properties of a message from a bridge, or from an API call that can set them.
 #[derive(Clone, Debug)]
 pub struct Bridged {
-    /// The backlog of that integration, which does not get the message.
-    pub spool: SpoolId,
+    /// The backlog of the bridge, which does not get the message.
+    pub spool: Option<SpoolId>,
     pub retain: bool,
     /// As in [`BodyRef`].
     pub properties: Bytes,
@@ -41,7 +41,7 @@ impl Submission {
     }
 
     pub(super) fn bridge(&self) -> Option<SpoolId> {
-        self.bridged.as_ref().map(|bridged| bridged.spool)
+        self.bridged.as_ref()?.spool
     }
 
     pub(super) fn is_spooled(&self) -> bool {

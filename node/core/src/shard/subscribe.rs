@@ -85,7 +85,7 @@ impl Ungranted {
                 ReasonCode::TOPIC_FILTER_INVALID.because("the filter exceeds 1024 bytes")
             }
             Self::TooMany => ReasonCode::QUOTA_EXCEEDED
-                .because("subscription limit reached (limits.session_subscriptions)"),
+                .because("subscription limit reached (limits.session_subscriptions, limits.user_subscriptions)"),
             Self::NoRoom => ReasonCode::QUOTA_EXCEEDED
                 .because("the retained messages do not fit into the session's queue"),
             Self::Gone => ReasonCode::UNSPECIFIED_ERROR.because("the node is not serving"),
@@ -108,8 +108,8 @@ impl Shard {
         // answered.
         let asked = connection.subscribing.iter().map(|one| one.asks.len());
         let asked = asked.sum::<usize>() + connection.subscriptions.len() + packet.count();
-        let is_open =
-            !connection.subscribing.is_empty() && asked > self.settings.limits.max_subscriptions;
+        let is_open = !connection.subscribing.is_empty()
+            && asked > self.settings.max_subscriptions(connection);
         if connection.subscribing.len() >= SUBSCRIBES_IN_FLIGHT || is_open {
             self.pause(now, slot, ReadPause::Subscribe);
             return PacketOutcome::Stop;
@@ -234,12 +234,14 @@ impl Shard {
             }
             (None, _) => {}
         }
-        let limits = &self.settings.limits;
         let is_new = self
             .subscription_lookup
             .position(slot, &connection.subscriptions, asked.as_str())
             .is_none();
-        let (max, live) = (limits.max_subscriptions, connection.subscriptions.len());
+        let (max, live) = (
+            self.settings.max_subscriptions(connection),
+            connection.subscriptions.len(),
+        );
         // A session may have more than a bound that was lowered. It keeps them, and may subscribe to them again.
         if in_packet >= max.max(live) || (is_new && new + live >= max) {
             return Err(Ungranted::TooMany);

@@ -10,11 +10,16 @@ use std::{
     },
 };
 
-use crate::{cluster::link::Message, shard::Shard, time::Moment};
+use crate::{
+    cluster::link::Message,
+    ids::SessionKey,
+    shard::{Shard, confirmations::Requester},
+    time::Moment,
+};
 
 pub trait MessageTap: fmt::Debug + Send + Sync {
-    /// Runs on the shard's thread.
-    fn handle_message(&self, now: Moment, message: &Message<'_>);
+    /// Runs on the shard's thread. `client` published the message, unless the API or a bridge did.
+    fn handle_message(&self, now: Moment, message: &Message<'_>, client: Option<&SessionKey>);
 }
 
 #[derive(Debug)]
@@ -30,11 +35,16 @@ impl Shard {
     }
 
     #[inline]
-    pub(super) fn tap_message(&self, now: Moment, message: &Message<'_>) {
+    pub(super) fn tap_message(&self, now: Moment, message: &Message<'_>, requester: &Requester) {
         if let Some(installed) = &self.tap
             && installed.is_active.load(Ordering::Acquire)
         {
-            installed.tap.handle_message(now, message);
+            let connection = match requester {
+                Requester::Publish(of, _) => self.connections.get(of.slot),
+                _ => None,
+            };
+            let client = connection.map(|connection| &connection.key);
+            installed.tap.handle_message(now, message, client);
         }
     }
 }

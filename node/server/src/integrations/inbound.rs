@@ -71,7 +71,7 @@ impl LocalNode for Inbound {
 impl Inbound {
     fn submission(&self, message: &InboundMessage) -> Submission {
         let bridged = Bridged {
-            spool: self.integration.spool,
+            spool: Some(self.integration.spool),
             retain: message.retain,
             properties: message.properties.clone(),
             expiry: message.expiry,

@@ -175,6 +175,7 @@ pub(super) fn core_limits(config: &Config) -> limits::Limits {
         backend_send_window: Some(config.limits.send_window),
         max_keep_alive: Some(config.limits.max_keep_alive_seconds).filter(|seconds| *seconds > 0),
         max_subscriptions: config.limits.session_subscriptions,
+        user_subscriptions: Some(config.limits.max_user_subscriptions()),
         unread_bytes: config.limits.unread_bytes,
         session_expiry: Duration::from_secs(config.limits.session_expiry_seconds.into()),
         queue_messages: config.limits.session_queue_messages,

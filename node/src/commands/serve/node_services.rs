@@ -2,8 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use bytes::Bytes;
-use mainstay_core::{ids::Principal, protocol::topic::TopicName, shard::ApiPublishError};
+use mainstay_core::shard::{ApiPublishError, Submission};
 
 use crate::{
     api::{DataPublisher, NotPublished},
@@ -48,13 +47,8 @@ pub(super) struct ThroughShards(pub(super) shards::Publisher);
 
 #[tonic::async_trait]
 impl DataPublisher for ThroughShards {
-    async fn publish(
-        &self,
-        principal: Principal,
-        topic: TopicName,
-        payload: Bytes,
-    ) -> Result<(), NotPublished> {
-        let published = self.0.publish(principal, topic.as_str(), payload, true);
+    async fn submit(&self, submission: Submission) -> Result<(), NotPublished> {
+        let published = self.0.submit_with_timeout(submission);
         published.await.map_err(|error| match error {
             PublishError::Unpublished(ApiPublishError::BadTopic | ApiPublishError::Denied) => {
                 NotPublished::NotAllowed

@@ -66,6 +66,9 @@ impl<'a> Encoder<'a> {
             .header("device_id", self.copy(device_id(source).as_bytes()))
             .header("client_id", self.copy(source.client_id.as_bytes()))
             .header("qos", self.copy(&[b'0' + source.qos as u8]));
+        if !source.username.is_empty() {
+            record = record.header("username", self.copy(source.username.as_bytes()));
+        }
         let properties =
             Properties::parse(source.body.properties, Kind::Publish).unwrap_or_default();
         for (_, value) in properties.iter() {

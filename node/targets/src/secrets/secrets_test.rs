@@ -40,6 +40,7 @@ fn every_secret_field_is_listed_redacted_and_scrubbed() {
         password: secret(),
         bearer_token: secret(),
         signing_secret: secret(),
+        format: 0,
         tls: tls(),
     };
     for (kind, expected) in [

@@ -1,4 +1,4 @@
-//! The JSON body of a request. Functions written for the service's triggers parse it, so its fields never change.
+//! The default body of a request. Functions written for Yandex Cloud triggers parse it, so its fields never change.
 
 use bytes::Bytes;
 use mainstay_core::{

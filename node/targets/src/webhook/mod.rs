@@ -4,6 +4,7 @@ mod body;
 mod connection;
 mod download;
 mod endpoint;
+mod plain_body;
 mod reply;
 mod sink;
 

@@ -13,13 +13,14 @@ use mainstay_core::{
     forwarding::{Message, Response, TargetFault, TargetLimits},
     state::integrations::Integration,
 };
-use mainstay_proto::mainstay::v1::{Target, WebhookTarget, target::Kind};
+use mainstay_proto::mainstay::v1::{Target, WebhookTarget, target::Kind, webhook_target::Format};
 use tokio::time::timeout;
 
 use super::{
     body,
     connection::{Connection, describe},
     endpoint::Endpoint,
+    plain_body,
     reply::Reply,
 };
 use crate::{
@@ -40,6 +41,7 @@ const IDLE_CHECK: Duration = Duration::from_secs(30);
 pub(crate) struct Webhook {
     integration: Arc<Integration>,
     endpoint: Endpoint,
+    format: Format,
     scrubber: Scrubber,
     /// The most recently used one last. A connection is opened only when there is none, so there are as many as requests.
     idle: Mutex<Vec<Connection>>,
@@ -56,6 +58,8 @@ impl Webhook {
         Ok(Self {
             integration: context.integration,
             endpoint: Endpoint::new(target, context.policy)?,
+            format: Format::try_from(target.format)
+                .map_err(|_| InvalidTarget::new("webhook.format", "expected TRIGGER or PLAIN"))?,
             scrubber: Scrubber::new(&Target {
                 kind: Some(Kind::Webhook(target.clone())),
             }),
@@ -64,7 +68,10 @@ impl Webhook {
     }
 
     async fn post(&self, messages: &[Message]) -> Result<Reply, PostError> {
-        let body = body::encode(&self.integration, messages);
+        let body = match self.format {
+            Format::Unspecified | Format::Trigger => body::encode(&self.integration, messages),
+            Format::Plain => plain_body::encode(&self.integration, messages),
+        };
         let Ok(exchanged) = timeout(REQUEST_TIMEOUT, self.exchange(body)).await else {
             // The others are unlikely to do better, and each would cost a timeout.
             self.idle().clear();

@@ -149,7 +149,7 @@ pub fn check_level(state: &Replica) -> Result<(), Status> {
 }
 
 /// `subject` begins the error, with its verb.
-pub(super) fn require_level(
+pub(crate) fn require_level(
     level: FeatureLevel,
     needed: FeatureLevel,
     subject: &str,

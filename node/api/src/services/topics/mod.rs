@@ -1,7 +1,8 @@
-//! TopicService: retained messages, the subscribers of a topic, and live messages.
+//! TopicService: publishing, retained messages, the subscribers of a topic, and live messages.
 //!
 //! A call that returns payloads or deletes a message writes an audit line; a tail writes one when it starts.
 
+mod publish;
 mod retained;
 mod subscribers;
 mod tail;
@@ -20,6 +21,12 @@ pub(crate) struct TopicHandler {
 
 #[tonic::async_trait]
 impl TopicService for TopicHandler {
+    async fn publish(&self, request: Request<v1::PublishRequest>) -> Reply<v1::PublishResponse> {
+        let caller = self.context.authenticate(&request).await?;
+        publish::publish(&self.context, &caller, request.get_ref()).await?;
+        Ok(Response::new(v1::PublishResponse {}))
+    }
+
     async fn list_retained(
         &self,
         request: Request<v1::ListRetainedRequest>,

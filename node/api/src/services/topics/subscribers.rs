@@ -112,8 +112,11 @@ fn integrations(state: &Replica, space: SpaceId, topic: &str) -> Entries {
         let mut filters = integration.settings.filters.iter();
         // In a registry, `#` covers the topics with `$` too.
         let filter = filters.find(|filter| filter.matches(topic));
+        let status = state.integrations().status(integration.spool);
+        let is_working = status.is_some_and(|status| !status.health.is_failing);
         let subscriber = v1::Subscriber {
             kind: "integration".to_owned(),
+            connected: is_working && !integration.is_paused,
             name: integration.settings.name.to_string(),
             subscription: Some(v1::Subscription {
                 filter: filter.map_or("#", TopicFilter::as_str).to_owned(),

@@ -5,8 +5,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mainstay_core::{
-    ids::ResourceId,
+    ids::{Actor, ResourceId},
     protocol::{body::BodyRef, codec::QoS},
+    state::catalog::Catalog,
     time::WallTime,
 };
 use mainstay_proto::{internal::v1::TailedMessage, mainstay::v1};
@@ -76,7 +77,7 @@ pub(super) async fn poll(
         cursor: tail.cursor.to_string(),
         restarted: tail.is_new && !request.cursor.is_empty(),
         missing_nodes: missing.into_iter().collect(),
-        ..response(&batch)
+        ..response(&batch, state.catalog())
     })
 }
 
@@ -116,9 +117,10 @@ async fn open(
 }
 
 /// What exceeds the size of a response counts as skipped.
-fn response(batch: &TailBatch) -> v1::TailResponse {
+fn response(batch: &TailBatch, catalog: &Catalog) -> v1::TailResponse {
     let mut bytes = 0;
-    let messages = batch.messages.iter().map(message).take_while(|message| {
+    let messages = batch.messages.iter().map(|tailed| message(tailed, catalog));
+    let messages = messages.take_while(|message| {
         bytes += message.encoded_len();
         bytes <= PAGE_BYTES
     });
@@ -131,7 +133,7 @@ fn response(batch: &TailBatch) -> v1::TailResponse {
     }
 }
 
-fn message(tailed: &TailedMessage) -> v1::TopicMessage {
+fn message(tailed: &TailedMessage, catalog: &Catalog) -> v1::TopicMessage {
     let body = BodyRef {
         payload: &tailed.payload,
         properties: &tailed.properties,
@@ -139,7 +141,12 @@ fn message(tailed: &TailedMessage) -> v1::TopicMessage {
     };
     let qos = u8::try_from(tailed.qos).ok().and_then(QoS::from_bits);
     let qos = qos.unwrap_or(QoS::AtMostOnce);
+    let user = tailed.user_id.parse().ok();
+    let username = user.map_or("", |id| catalog.username(Actor::User(id)));
     v1::TopicMessage {
+        username: username.to_owned(),
+        device_id: tailed.device_id.clone(),
+        client_id: tailed.client_id.clone(),
         payload_bytes: tailed.payload_bytes.into(),
         time: Some(to_proto::time(WallTime(tailed.time))),
         ..topic_message(&tailed.topic, body, qos, Payloads::Preview)

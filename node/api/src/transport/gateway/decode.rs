@@ -173,6 +173,11 @@ fn single(kind: &Kind, json: &Json, place: &str, secret: bool) -> Outcome<Value>
             let number = number.ok_or_else(|| expected("a 32-bit integer"))?;
             Ok(Value::I32(number))
         }
+        Kind::Uint32 => {
+            let number = integer(json).and_then(|number| u32::try_from(number).ok());
+            let number = number.ok_or_else(|| expected("an unsigned 32-bit integer"))?;
+            Ok(Value::U32(number))
+        }
         Kind::Enum(values) => {
             let number = enumerated(values, json);
             let what = format!("a value of {}", values.name());

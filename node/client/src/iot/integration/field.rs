@@ -34,6 +34,7 @@ pub(super) const BACKLOG_LIMIT: Field = delivery("backlog-limit", "backlog_bytes
 pub(super) const FULL_BACKLOG: Field = delivery("full-backlog", "full_backlog");
 
 pub(super) const WEBHOOK: Field = target("webhook", &[Webhook], "url");
+pub(super) const WEBHOOK_FORMAT: Field = target("webhook-format", &[Webhook], "format");
 pub(super) const HEADERS: Field = target("header", &[Webhook], "headers");
 pub(super) const BEARER_TOKEN: Field = target("bearer-token", &[Webhook], "bearer_token");
 pub(super) const SIGNING_SECRET: Field = target("signing-secret", &[Webhook], "signing_secret");
@@ -78,6 +79,7 @@ pub(super) const OPTIONAL: &[Field] = &[
     HEADERS,
     BEARER_TOKEN,
     SIGNING_SECRET,
+    WEBHOOK_FORMAT,
     KAFKA_FORMAT,
     SASL_MECHANISM,
     KAFKA_TLS,

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{ArgGroup, Args, ValueEnum};
 use http::{HeaderName, Uri};
 use mainstay_files::pem;
-use mainstay_proto::mainstay::v1::kafka_target;
+use mainstay_proto::mainstay::v1::{kafka_target, webhook_target};
 use prost_reflect::Value;
 
 use super::{
@@ -27,6 +27,9 @@ pub(super) struct TargetFlags {
     /// Send to a webhook: http://… or https://….
     #[arg(long, value_name = "URL")]
     webhook: Option<Secret>,
+    /// Webhook: the JSON of a request [default: trigger].
+    #[arg(long, value_name = "FORMAT", value_enum)]
+    webhook_format: Option<WebhookFormat>,
     /// Webhook: a request header; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
     header: Vec<Secret>,
@@ -126,6 +129,14 @@ pub(super) struct CredentialFlags {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
+enum WebhookFormat {
+    /// As a Yandex Cloud trigger sends it, with the payload in base64.
+    Trigger,
+    /// Topic, payload as JSON or text, user, client ID, QoS and retain flag.
+    Plain,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
 enum KafkaFormat {
     Json,
     Raw,
@@ -156,6 +167,11 @@ impl TargetFlags {
                  a handler written for a trigger finds no messages in it, and they are lost if it returns normally",
             );
         }
+        let format = self.webhook_format.map(|format| match format {
+            WebhookFormat::Trigger => webhook_target::Format::Trigger as i32,
+            WebhookFormat::Plain => webhook_target::Format::Plain as i32,
+        });
+        changes.set(field::WEBHOOK_FORMAT, format.map(Value::EnumNumber));
         let headers = self.headers()?;
         changes.set(
             field::HEADERS,

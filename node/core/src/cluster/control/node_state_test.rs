@@ -31,6 +31,7 @@ fn names(world: &TestCluster, n: usize) -> Vec<&'static str> {
 
 fn delivery() -> Effect {
     Effect::Deliver(Arc::new(Delivery {
+        client: None,
         space: SPACE(),
         topic: TopicName::new("t").unwrap(),
         body: Bytes::from_static(b"x").into(),

@@ -21,6 +21,7 @@ pub(super) fn topic(text: &str) -> TopicName {
 
 fn delivery(text: &str) -> Effect {
     Effect::Deliver(Arc::new(Delivery {
+        client: None,
         space: SPACE(),
         topic: topic(text),
         body: Bytes::from_static(b"x").into(),

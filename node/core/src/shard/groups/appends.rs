@@ -16,7 +16,7 @@ use crate::{
     },
     state::{
         integrations::IntegrationRecord,
-        replica::Outcome,
+        replica::{FeatureLevel, Outcome},
         spools::{Block, PartitionId, SpoolId, SpoolRecord},
     },
     time::{ClusterTime, Moment},
@@ -267,6 +267,9 @@ impl Shard {
             let record = IntegrationRecord {
                 at: self.cluster.wall_clock.read(now),
                 device: actor.and_then(Actor::device),
+                username: actor
+                    .filter(|_| table.level >= FeatureLevel::RELEASE_0_4)
+                    .map_or("", |actor| catalog.username(actor)),
                 client_id,
                 topic,
                 qos,

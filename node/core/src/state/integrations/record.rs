@@ -16,16 +16,19 @@ use crate::{
     state::{
         integrations::{ConnectionEvent, Integration},
         spools::Block,
+        stored_qos::StoredQos,
     },
     time::{ClusterTime, WallTime},
 };
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntegrationRecord<'a> {
     /// When it was published, on the clock of the publisher's node.
     pub at: WallTime,
     /// The device that published or connected; `None` for a registry or broker.
     pub device: Option<ResourceId>,
+    /// The user that published or connected, from feature level 8 on.
+    pub username: &'a str,
     /// Empty for a message of the API or of a bridge.
     pub client_id: &'a str,
     /// Canonical. Empty for an event.
@@ -33,12 +36,28 @@ pub struct IntegrationRecord<'a> {
     pub qos: QoS,
     pub is_retained: bool,
     /// Its expiry is the publisher's interval. Empty for an event.
-    #[serde(skip)]
     pub body: BodyRef<'a>,
     pub event: Option<ConnectionEvent>,
     /// Of a dead letter, also after it was replayed.
-    #[serde(borrow)]
     pub failure: Option<Failure<'a>>,
+}
+
+/// Stored by the position of its fields.
+#[derive(Serialize, Deserialize)]
+struct Header<'a> {
+    at: WallTime,
+    device: Option<ResourceId>,
+    client_id: &'a str,
+    topic: &'a str,
+    /// With the user name, if there is one.
+    #[serde(borrow)]
+    qos: StoredQos<&'a str>,
+    is_retained: bool,
+    event: Option<ConnectionEvent>,
+    #[serde(borrow)]
+    failure: Option<Failure<'a>>,
+    expiry: Option<u32>,
+    property_bytes: usize,
 }
 
 /// Why a message became a dead letter.
@@ -86,7 +105,19 @@ impl<'a> IntegrationRecord<'a> {
         let (start, body) = (out.len(), self.body);
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&SipHasher13::new().hash(self.key().as_bytes()).to_le_bytes());
-        let header = (self, body.expiry, body.properties.len());
+        let username = Some(self.username).filter(|name| !name.is_empty());
+        let header = Header {
+            at: self.at,
+            device: self.device,
+            client_id: self.client_id,
+            topic: self.topic,
+            qos: StoredQos::new(self.qos, username),
+            is_retained: self.is_retained,
+            event: self.event,
+            failure: self.failure,
+            expiry: body.expiry,
+            property_bytes: body.properties.len(),
+        };
         postcard::to_io(&header, &mut *out).expect("a Vec takes all bytes");
         out.extend_from_slice(body.properties);
         out.extend_from_slice(body.payload);
@@ -95,15 +126,25 @@ impl<'a> IntegrationRecord<'a> {
     }
 
     pub fn decode(record: &'a [u8]) -> Option<Self> {
-        let (header, rest) = postcard::take_from_bytes(record.get(12..)?).ok()?;
-        let (record, expiry, properties): (Self, _, usize) = header;
-        let (properties, payload) = rest.split_at_checked(properties)?;
-        let body = BodyRef {
-            payload,
-            properties,
-            expiry,
-        };
-        Some(Self { body, ..record })
+        let (header, rest): (Header<'a>, _) = postcard::take_from_bytes(record.get(12..)?).ok()?;
+        let (properties, payload) = rest.split_at_checked(header.property_bytes)?;
+        let (qos, username) = header.qos.into_parts();
+        Some(Self {
+            at: header.at,
+            device: header.device,
+            username: username.unwrap_or_default(),
+            client_id: header.client_id,
+            topic: header.topic,
+            qos,
+            is_retained: header.is_retained,
+            body: BodyRef {
+                payload,
+                properties,
+                expiry: header.expiry,
+            },
+            event: header.event,
+            failure: header.failure,
+        })
     }
 
     /// A hash of the [key](Self::key) of an encoded record.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::{
     ids::{
         ConnId, Epoch, Incarnation, Index, LogPosition, NodeId, NodeSet, NodeSlot, Principal,
-        SpaceId,
+        SessionKey, SpaceId,
     },
     protocol::{
         body::Body,
@@ -81,6 +81,8 @@ pub struct Delivery {
     pub is_retained: bool,
     /// For No Local.
     pub publisher: Option<Epoch>,
+    /// The client that published it, or whose will it is; for tails.
+    pub client: Option<SessionKey>,
     /// The position of the command.
     pub at: LogPosition,
 }

@@ -397,6 +397,7 @@ pub(super) fn deliver(topic: &str, payload: &'static [u8]) -> Effect {
     // Its place is looked at where the effects come from.
     Effect::Deliver(
         Delivery {
+            client: None,
             at: LogPosition::default(),
             space: space(),
             topic: TopicName::new(topic).unwrap(),

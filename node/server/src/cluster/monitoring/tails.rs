@@ -16,7 +16,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use mainstay_core::{
     cluster::link::Message,
-    ids::{FolderId, ResourceId},
+    ids::{Actor, FolderId, ResourceId, SessionKey},
     protocol::{body::BodyRef, codec::QoS, topic::TopicFilter},
     shard::{Buckets, MessageTap, Rates},
     state::replica::{AppliedEntry, Effect},
@@ -133,7 +133,8 @@ impl Tails {
             let (space, topic) = (message.space.id(), message.topic.as_str());
             for tail in tails.iter() {
                 if tail.includes_log.load(Ordering::Relaxed) && tail.matches(space, topic) {
-                    tail.push(now, topic, message.body.at(time), message.qos);
+                    let (body, client) = (message.body.at(time), message.client.as_ref());
+                    tail.push(now, topic, body, message.qos, client);
                 }
             }
         }
@@ -220,10 +221,10 @@ impl Tails {
 }
 
 impl MessageTap for Tails {
-    fn handle_message(&self, now: Moment, message: &Message<'_>) {
+    fn handle_message(&self, now: Moment, message: &Message<'_>, client: Option<&SessionKey>) {
         for tail in self.unexpired(now).iter() {
             if tail.matches(message.space.id(), message.topic) {
-                tail.push(now, message.topic, message.body, message.qos);
+                tail.push(now, message.topic, message.body, message.qos, client);
             }
         }
     }
@@ -239,13 +240,26 @@ impl Tail {
         self.spec.space == space && filter.is_none_or(|filter| filter.matches(topic))
     }
 
-    fn push(&self, now: Moment, topic: &str, body: BodyRef<'_>, qos: QoS) {
+    fn push(
+        &self,
+        now: Moment,
+        topic: &str,
+        body: BodyRef<'_>,
+        qos: QoS,
+        client: Option<&SessionKey>,
+    ) {
         let payload = &body.payload[..body.payload.len().min(self.spec.payload_bytes)];
-        let bytes = topic.len() + payload.len() + body.properties.len();
+        let client_id = client.map_or("", |key| &key.client_id.0);
+        let bytes = topic.len() + payload.len() + body.properties.len() + client_id.len();
         if self.buckets.try_charge(now, bytes) {
             let mut buffer = lock(&self.buffer);
             if buffer.bytes + bytes <= BUFFER_BYTES {
                 buffer.bytes += bytes;
+                let (user_id, device_id) = match client.map(|key| key.principal.actor) {
+                    Some(Actor::User(id)) => (id.to_string(), String::new()),
+                    Some(Actor::Device(id)) => (String::new(), id.to_string()),
+                    _ => Default::default(),
+                };
                 buffer.messages.push(TailedMessage {
                     time: clock::wall().0,
                     topic: topic.to_owned(),
@@ -254,6 +268,9 @@ impl Tail {
                     qos: qos.bits().into(),
                     properties: Bytes::copy_from_slice(body.properties),
                     expiry_seconds: body.expiry,
+                    user_id,
+                    device_id,
+                    client_id: client_id.to_owned(),
                 });
                 return;
             }

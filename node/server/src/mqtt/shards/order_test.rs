@@ -196,6 +196,7 @@ impl Far {
 fn send(shards: &Shards, mut far: Far) {
     let event = |number: u32| {
         ShardEvent::Deliver(Arc::new(Delivery {
+            client: None,
             space: principal().space,
             topic: TopicName::new("log").unwrap(),
             body: bytes::Bytes::copy_from_slice(&number.to_le_bytes()).into(),

@@ -74,6 +74,14 @@ impl Publisher {
             confirmed,
             quota: None,
         };
+        self.submit_with_timeout(submission).await
+    }
+
+    /// As [`Self::publish`], for a message that may have flags and properties.
+    ///
+    /// # Errors
+    /// As [`Self::publish`].
+    pub async fn submit_with_timeout(&self, submission: Submission) -> Result<(), PublishError> {
         match timeout(PUBLISH_TIMEOUT, self.submit(submission)).await {
             Ok(result) => Ok(result?),
             Err(_) => Err(PublishError::TimedOut),

@@ -3,13 +3,15 @@
 //! Events are made where a session changes its owner, so they are in order and cover the clients of a failed node.
 
 use crate::{
-    ids::{Epoch, SessionKey},
+    ids::{Actor, Epoch, SessionKey},
     protocol::codec::QoS,
     state::{
         integrations::{
             ConnectionChange, ConnectionEvent, ForwardingReport, Integration, IntegrationRecord,
         },
-        replica::{ApplyBug, Delivery, Outcome, Refusal, Replica, apply::CommandContext},
+        replica::{
+            ApplyBug, Delivery, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext,
+        },
         spools::{AtLimit, Block},
     },
     time::ClusterTime,
@@ -111,8 +113,20 @@ impl Replica {
         let takers = own
             .filter(|one| takes(one))
             .map(|one| (one.spool, one.settings.at_limit));
+        let takers: Vec<_> = takers.collect();
+        let user = match key.principal.actor {
+            Actor::User(id) if !takers.is_empty() && self.level >= FeatureLevel::RELEASE_0_4 => {
+                self.catalog.identity(&id).cloned()
+            }
+            _ => None,
+        };
+        let username = user.as_ref().map_or("", |user| &user.settings.login);
+        let record = IntegrationRecord {
+            username,
+            ..*record
+        };
         let mut block: Option<Block> = None;
-        for (spool, at_limit) in takers.collect::<Vec<_>>() {
+        for (spool, at_limit) in takers {
             let copied = block.as_ref().map_or(0, |block| block.data.len());
             let is_held = at_limit == AtLimit::HoldPublishers && self.refuses_will(spool);
             if is_held || copied > *step.will_copy_bytes {

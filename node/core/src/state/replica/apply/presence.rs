@@ -151,6 +151,7 @@ impl Replica {
             qos: QoS::AtLeastOnce,
             is_retained: false,
             publisher: None,
+            client: None,
             at: step.position,
         };
         self.deliver_from_apply(step, key, None, Arc::new(message), now);

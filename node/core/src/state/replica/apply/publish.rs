@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Incarnation, SpaceId},
+    ids::{Incarnation, SessionKey, SpaceId},
     protocol::{codec::PacketId, topic::TopicName},
     state::{
         persistent_sessions::SessionNumber,
@@ -23,6 +23,8 @@ use crate::{
 /// a message that differs only in its body is as permitted, and has the same receivers.
 pub(super) struct LastPublish<'a> {
     message: &'a LoggedPublish,
+    /// Only if apply delivers the message.
+    client: Option<SessionKey>,
     /// The publisher's persistent session, if the message has a packet identifier.
     session: Option<SessionNumber>,
     /// Identifiers that the publisher's session had received before a takeover ended it.
@@ -48,6 +50,7 @@ impl Replica {
         last: &mut Option<LastPublish<'a>>,
     ) -> Outcome {
         let LastPublish {
+            client,
             session,
             received,
             targets,
@@ -119,6 +122,7 @@ impl Replica {
                     Publisher::Session(epoch) => Some(epoch),
                     Publisher::Api(_) => None,
                 },
+                client: client.clone(),
                 at: step.position,
             })));
         }
@@ -176,6 +180,9 @@ impl Replica {
         let ended = former.filter(|_| session.is_none());
         Ok(LastPublish {
             message,
+            client: key
+                .filter(|_| !matches!(path, DeliveryPath::Links(_)))
+                .cloned(),
             session,
             received: ended
                 .map(|former| former.received.clone())

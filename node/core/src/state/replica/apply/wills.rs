@@ -86,6 +86,7 @@ impl Replica {
             qos: will.qos,
             is_retained: will.is_retained,
             publisher: None,
+            client: Some(key.clone()),
             at: step.position,
         };
         let Delivery {
