@@ -186,7 +186,7 @@ def test_a_stall_is_reported_within_30_seconds_with_its_cause_and_ends_with_it(l
         listed = broker.run("iot", "group", "list")[2]
         for one, remedy in [(offline, "start a worker"), (silent, "ack-timeout"), (suspended, "undo"), (damaged, "skip-damaged")]:
             assert all(re.search(f"{re.escape(one.filter)}\\b.* stalled for .*{remedy}", text) for text in (warnings, listed))
-        assert idle.filter not in warnings and f"integration status {hook}" in warnings
+        assert idle.filter not in warnings and f"integration status hook --broker {broker.name}" in warnings
         assert "keeps failing" in limited.apis[0].get(f"/mainstay/v1/integrations/{hook}/status")["stall"]
 
         assert "1 undelivered message and 0 dead letters" in limited.run("iot", "integration", "delete", hook)[2]

@@ -53,6 +53,7 @@ def follow(cluster, finding):
 @pytest.fixture(scope="module")
 def limited():
     limits = {"DEVICE_CONNECTIONS": "2", "DEVICE_SESSIONS": "1", "SESSION_QUEUE_MESSAGES": "1000"}
+    limits |= {"SESSION_SUBSCRIPTIONS": "2", "USER_SUBSCRIPTIONS": "3"}
     limits |= {"MAX_PAYLOAD_BYTES": "32768", "SESSION_QUEUE_BYTES": "8388608", "SPACE_QUEUE_BYTES": "10000000"}
     with Cluster(1, environment=os.environ | {f"MAINSTAY_LIMITS_{key}": value for key, value in limits.items()}) as cluster:
         with Space(cluster, "registry") as registry:
@@ -81,6 +82,7 @@ def test_no_credential_then_a_wrong_password_then_a_connection(cluster, registry
     finding = cause(explain, "wrong_password")
     assert finding["summary"] == 'The device "bare" is offline: a login had a wrong password.'
     assert refused.address() in finding["description"] and "Not-the" not in str(finding)
+    assert re.fullmatch(r'The attempt came from [\d.:]+, with the client ID "client-\d+"\.', finding["evidence"]), finding
 
     client = registry.client(Login(device.user, password))
     until("the refusal is outdated", lambda: "wrong_password" not in codes(explain()), WAIT)
@@ -144,6 +146,32 @@ def test_a_refused_filter_and_a_denied_publish(registry, broker):
     reader = broker.client5(broker.user("reader", "--role", "readonly"))
     reader.publish("home/door", wait=False)
     assert "mainstay user check reader" in cause(of_user(broker, "reader"), "publish_denied", online=True)["remedy"]
+
+
+def test_a_denied_topic_is_named_until_it_is_permitted_whatever_the_reconnects(broker):
+    user, explain = broker.user("plug", "--rule", "allow all home/#"), of_user(broker, "plug")
+    for _ in range(3):
+        client = broker.client(user, "plug")
+        client.publish("tele/plug/STATE", wait=False)
+        assert client.wait_closed(WAIT)
+    assert cause(explain, "publish_denied")["summary"].endswith('is offline: it published to "tele/plug/STATE" without permission.')
+    assert broker.client(user, "plug").subscribe("home/#") == [1]
+    finding = cause(explain, "publish_denied", online=True)
+    assert finding["topic"] == "tele/plug/STATE" and finding["topic"] in finding["description"] and "mainstay" not in finding["advice"]
+    assert broker.id not in finding["remedy"] and "clientID" not in finding["description"]
+    broker.cli("user", "update", "plug", "--rule", "allow all #")
+    assert follow(broker.cluster, finding)["allowed"] and "publish_denied" not in codes(explain())
+    broker.cli("user", "update", "plug", "--rule", "allow all home/#")
+    assert "publish_denied" in codes(explain())
+
+
+def test_the_subscription_limit_names_the_setting_of_the_login(limited):
+    device = limited.device()
+    assert limited.client(device).subscribe(*(f"{COMMANDS}/{number}" for number in range(3)))[-1] == 0x80
+    assert "limits.session_subscriptions" in cause(of_device(limited, device), "subscription_limit", online=True)["advice"]
+    with Space(limited.cluster) as broker:
+        assert broker.client(broker.user("hass")).subscribe("a", "b", "c", "d")[-1] == 0x80
+        assert "limits.user_subscriptions" in cause(of_user(broker, "hass"), "subscription_limit", online=True)["advice"]
 
 
 def test_a_topic_is_checked_against_subscriptions_aliases_and_rules(cluster, registry, broker):
@@ -228,6 +256,15 @@ def test_a_slow_consumer(broker):
     for _ in range(1_100):
         publisher.publish("load", wait=False)
     cause(of_user(broker, "slow"), "slow_consumer", online=True)
+
+
+def test_a_slow_consumer_among_many_clients_of_a_user(broker):
+    user = broker.user("fleet")
+    for number in range(20):
+        broker.client(user, f"a-{number}")
+    assert broker.client(user, "last", acknowledge=False).subscribe("load") == [1]
+    broker.client(broker.own).publish("load")
+    assert cause(of_user(broker, "fleet"), "slow_consumer", online=True)["client_id"] == "last"
 
 
 def test_a_disabled_connection_log_is_pointed_out(cluster):

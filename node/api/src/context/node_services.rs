@@ -7,6 +7,7 @@ use bytes::Bytes;
 use mainstay_core::{
     ids::{NodeId, Principal, ResourceId},
     protocol::topic::TopicName,
+    shard::Submission,
     state::integrations::Integration,
     time::WallTime,
 };
@@ -14,7 +15,7 @@ use mainstay_outbound::AddressPolicy;
 use mainstay_proto::{
     internal::v1::{
         BusiestConnectionsRequest, ConnectionDetails, ConnectionsRequest, DisconnectRecord,
-        DisconnectsRequest,
+        DisconnectsRequest, RefusalRecord, RefusalsRequest,
     },
     mainstay::v1::{ListLogRequest, ListLogResponse},
     yandex::cloud::iot::devices::v1::DeviceMonitoringData,
@@ -58,7 +59,20 @@ pub trait DataPublisher: fmt::Debug + Send + Sync + 'static {
         principal: Principal,
         topic: TopicName,
         payload: Bytes,
-    ) -> Result<(), NotPublished>;
+    ) -> Result<(), NotPublished> {
+        let submission = Submission {
+            principal,
+            topic: topic.as_str().to_owned(),
+            payload,
+            confirmed: true,
+            quota: None,
+            bridged: None,
+        };
+        self.submit(submission).await
+    }
+
+    /// As [`Self::publish`], for a message that may have another QoS, flags and properties.
+    async fn submit(&self, submission: Submission) -> Result<(), NotPublished>;
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,7 +80,7 @@ pub struct NoPublisher;
 
 #[tonic::async_trait]
 impl DataPublisher for NoPublisher {
-    async fn publish(&self, _: Principal, _: TopicName, _: Bytes) -> Result<(), NotPublished> {
+    async fn submit(&self, _: Submission) -> Result<(), NotPublished> {
         Err(NotPublished::Unavailable)
     }
 }
@@ -136,6 +150,11 @@ pub trait Monitoring: fmt::Debug + Send + Sync + 'static {
 
     /// The most recent first.
     async fn disconnects(&self, request: DisconnectsRequest) -> NodeRecords<DisconnectRecord>;
+
+    /// The most recent first.
+    async fn refusals(&self, _: RefusalsRequest) -> NodeRecords<RefusalRecord> {
+        NodeRecords::default()
+    }
 
     async fn subscribers(&self, query: SubscriberQuery) -> ConnectedSubscribers;
 

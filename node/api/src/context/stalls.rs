@@ -9,7 +9,7 @@ use mainstay_core::{
     },
 };
 
-use super::to_proto::quoted;
+use super::{command_line::CommandLine, to_proto::quoted};
 
 /// Further stalls are only counted in the status of the cluster.
 const LISTED: usize = 10;
@@ -18,10 +18,12 @@ const LISTED: usize = 10;
 pub(crate) fn text(state: &Replica, stalls: &Stalls, spool: SpoolId) -> String {
     let text = |stall: &Stall| {
         let seconds = stall.duration.as_secs();
-        format!(
-            "stalled for {seconds} s: {}",
-            advice(state, spool, stall.cause)
-        )
+        let Remedy {
+            cause,
+            advice,
+            command,
+        } = remedy(state, CommandLine::new(state.catalog()), spool, stall.cause);
+        format!("stalled for {seconds} s: {cause}; {advice}: `{command}`")
     };
     stalls.get(&spool).map(text).unwrap_or_default()
 }
@@ -43,7 +45,7 @@ pub(crate) fn warnings(state: &Replica, stalls: &Stalls) -> Vec<String> {
     let mut warnings: Vec<_> = spools.iter().take(LISTED).map(warning).collect();
     if spools.len() > LISTED {
         warnings.push(format!(
-            "{} more groups or integrations are stalled; see `mainstay iot group list` and `mainstay iot integration list`",
+            "{} more groups or integrations are stalled; see `mainstay group list` and `mainstay integration list`",
             spools.len() - LISTED
         ));
     }
@@ -72,22 +74,68 @@ pub(crate) fn name_of(state: &Replica, spool: SpoolId) -> String {
     format!("{name} of {kind} {}", space.id())
 }
 
-fn advice(state: &Replica, spool: SpoolId, cause: StallCause) -> String {
+/// Clauses in lower case. The advice leads to the command.
+#[derive(Debug)]
+pub(crate) struct Remedy {
+    pub(crate) cause: &'static str,
+    pub(crate) advice: &'static str,
+    pub(crate) command: String,
+}
+
+pub(crate) fn remedy(
+    state: &Replica,
+    commands: CommandLine<'_>,
+    spool: SpoolId,
+    cause: StallCause,
+) -> Remedy {
     let integration = state.integrations().of_spool(spool);
-    let command = |verb: &str| {
-        let id = integration
-            .map(|one| one.id.to_string())
-            .unwrap_or_default();
-        format!("`mainstay iot integration {verb} {id}`")
+    let (cause_text, advice, verb) = match cause {
+        StallCause::NoMember => (
+            "no member is connected",
+            "start a worker, or delete the members' sessions to discard the backlog",
+            "",
+        ),
+        StallCause::Suspended => (
+            "its members are disabled or lack permission",
+            "undo that change, or start a worker that may join",
+            "",
+        ),
+        StallCause::Unacknowledged if integration.is_some() => (
+            "the target does not respond",
+            "send it a test message",
+            "test",
+        ),
+        StallCause::Unacknowledged => (
+            "its members acknowledge nothing",
+            "check the workers, or set the label mainstay-group-ack-timeout if a message takes longer",
+            "",
+        ),
+        StallCause::DamagedFile => (
+            "a spool file is damaged and no node has supplied it",
+            "start the nodes that are down, or drop the file's messages",
+            "",
+        ),
+        StallCause::Paused => ("it is paused", "resume it", "resume"),
+        StallCause::Failing => (
+            "it keeps failing",
+            "repair the target or skip the blocking message; its status has the error",
+            "status",
+        ),
+        StallCause::DeadLettersFull => (
+            "its dead letters are full",
+            "replay or purge them",
+            "dead-letters list",
+        ),
     };
-    match cause {
-        StallCause::NoMember => "no member is connected; start a worker, or delete the members' sessions to discard the backlog".to_owned(),
-        StallCause::Suspended => "its members are disabled or lack permission; undo the change (`mainstay user check` shows the rule), or start a worker that may join".to_owned(),
-        StallCause::Unacknowledged if integration.is_some() => format!("the target does not respond; check it with {}", command("test")),
-        StallCause::Unacknowledged => "its members acknowledge nothing; check the workers, or set the label mainstay-group-ack-timeout if a message takes longer".to_owned(),
-        StallCause::DamagedFile => "a spool file is damaged and no node has supplied it; start members that are down, or drop its messages with `mainstay cluster skip-damaged`".to_owned(),
-        StallCause::Paused => format!("it is paused; resume it with {}", command("resume")),
-        StallCause::Failing => format!("it keeps failing; {} shows the error, and `skip` moves a blocking message to the dead letters", command("status")),
-        StallCause::DeadLettersFull => format!("its dead letters are full; replay or purge them, see {}", command("dead-letters list")),
+    let command = match (integration, state.groups().get(spool)) {
+        _ if cause == StallCause::DamagedFile => "mainstay cluster skip-damaged".to_owned(),
+        (Some(integration), _) => commands.integration(verb, integration),
+        (None, Some(group)) => commands.in_space("group list", group.space),
+        (None, None) => "mainstay status".to_owned(),
+    };
+    Remedy {
+        cause: cause_text,
+        advice,
+        command,
     }
 }

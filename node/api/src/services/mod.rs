@@ -78,7 +78,9 @@ impl ApiContext {
     #[must_use]
     pub fn add_cluster_to(&self, api: ApiBuilder, node: NodeParts) -> ApiBuilder {
         let context = self.clone();
-        api.with(ClusterServiceServer::new(ClusterHandler { context, node }))
+        api.with(ClusterServiceServer::new(ClusterHandler::new(
+            context, node,
+        )))
     }
 
     /// Adds all other services.

@@ -9,7 +9,7 @@ use mainstay_core::{
 use mainstay_proto::{
     internal::v1::{
         BusiestConnectionsRequest, ConnectionDetails, ConnectionsRequest, DisconnectRecord,
-        DisconnectsRequest,
+        DisconnectsRequest, RefusalRecord, RefusalsRequest,
     },
     mainstay::v1::{ListLogRequest, ListLogResponse, LogLine},
     yandex::cloud::iot::devices::v1::DeviceMonitoringData,
@@ -112,6 +112,10 @@ impl Monitoring for Observer {
 
     async fn disconnects(&self, request: DisconnectsRequest) -> NodeRecords<DisconnectRecord> {
         Self::disconnects(self, request).await
+    }
+
+    async fn refusals(&self, request: RefusalsRequest) -> NodeRecords<RefusalRecord> {
+        Self::refusals(self, request).await
     }
 
     async fn subscribers(&self, query: SubscriberQuery) -> ConnectedSubscribers {

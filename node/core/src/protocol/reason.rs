@@ -134,6 +134,18 @@ pub enum DropReason {
 }
 
 impl DropReason {
+    /// Whether a limit or a slow receiver caused it. The others are part of normal operation, or an operator's decision.
+    pub fn is_fault(self) -> bool {
+        !matches!(
+            self,
+            Self::NoSubscriber
+                | Self::SessionEnded
+                | Self::Expired
+                | Self::NotAuthorized
+                | Self::Damaged
+        )
+    }
+
     reason_labels! {
         pub
         NoSubscriber => "no_subscriber",

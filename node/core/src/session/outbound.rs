@@ -4,7 +4,7 @@
 //! read one by one as the client reads, never copied all at once. The queue of a persistent session is not here, see
 //! [`super::QueueDelivery`].
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ use crate::{
         SkippedCounts, UnackedMessages, packet_writer::PUMP_BYTES, retained_cursor::NextMatch,
     },
     state::catalog::{Catalog, Permissions, RuleAction},
-    time::ClusterTime,
+    time::{ClusterTime, Moment},
 };
 
 /// An empty queue keeps its memory if it has room for at most this many packets.
@@ -104,6 +104,11 @@ impl Outbound {
     /// How many sent messages the client has not acknowledged.
     pub fn inflight(&self) -> usize {
         self.unacked.len()
+    }
+
+    /// See [`UnackedMessages::waited`].
+    pub fn waited_for_ack(&self, now: Moment) -> Duration {
+        self.unacked.waited(now)
     }
 
     /// Whether the waiting messages can be sent only after acknowledgements. To be called right after a pump.

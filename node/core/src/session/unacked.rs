@@ -1,11 +1,12 @@
 //! The packet identifiers of messages that one client has not acknowledged: its send window. It only
 //! knows which identifiers are in use; what is sent again comes from `queue_delivery`.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use crate::{
     ids::Epoch,
     protocol::codec::{PacketId, QoS},
+    time::Moment,
 };
 
 /// An empty list keeps its memory if it has room for at most this many.
@@ -39,10 +40,17 @@ pub struct UnackedMessages {
     next: PacketId,
     /// How many may be in use.
     window: u16,
+    /// See [`second`]; 0 until a message is written. Two bytes, which the struct had to spare.
+    waiting_since: u16,
     /// Whether the client has acknowledged anything yet.
     has_any: bool,
     /// Whether the connection has had a shared subscription.
     pub(super) has_groups: bool,
+}
+
+/// The second of a moment, wrapped; never 0.
+fn second(now: Moment) -> u16 {
+    ((now.0 / 1_000) as u16).max(1)
 }
 
 impl UnackedMessages {
@@ -51,9 +59,31 @@ impl UnackedMessages {
             sent: VecDeque::new(),
             next: PacketId::MIN,
             window,
+            waiting_since: 0,
             has_any: false,
             has_groups: false,
         }
+    }
+
+    /// Starts the wait for an acknowledgement, unless one is running.
+    #[inline]
+    pub fn start_waiting(&mut self, now: Moment) {
+        if self.waiting_since == 0 {
+            self.restart_waiting(now);
+        }
+    }
+
+    #[inline]
+    pub fn restart_waiting(&mut self, now: Moment) {
+        self.waiting_since = if self.sent.is_empty() { 0 } else { second(now) };
+    }
+
+    /// How long the client has had messages and acknowledged none, in whole seconds. It starts over after 18 hours.
+    pub fn waited(&self, now: Moment) -> Duration {
+        if self.waiting_since == 0 || self.sent.is_empty() {
+            return Duration::ZERO;
+        }
+        Duration::from_secs(second(now).wrapping_sub(self.waiting_since).into())
     }
 
     /// Of a client that has acknowledged something.

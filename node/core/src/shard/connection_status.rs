@@ -1,9 +1,12 @@
 //! What the operator API shows of a connection. Nothing here changes the shard.
 
+use std::time::Duration;
+
 use crate::{
     ids::Epoch,
     protocol::{codec::QoS, topic::TopicFilter},
     shard::{Shard, connection::ANY_SILENCE},
+    time::Moment,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,21 @@ impl Shard {
                 + queue.map_or(0, |queue| queue.unacked()),
             pending_messages: connection.outbound.waiting(),
         })
+    }
+
+    /// How long the client has acknowledged nothing, read nothing, or been above its soft bound. The queue of a persistent
+    /// session does not count.
+    pub fn connection_stall(&self, now: Moment, slot: u32) -> Duration {
+        let Some(connection) = self.connections.get(slot) else {
+            return Duration::ZERO;
+        };
+        let unread = (!connection.outbound.is_idle()).then_some(connection.last_progress);
+        let above_bound = connection.slow.as_ref().map(|slow| slow.since);
+        let waits = unread
+            .into_iter()
+            .chain(above_bound)
+            .map(|since| now.since(since));
+        waits.fold(connection.outbound.waited_for_ack(now), Duration::max)
     }
 
     /// The filters as the client wrote them, including shared subscriptions.

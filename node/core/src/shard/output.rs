@@ -31,6 +31,7 @@ impl Shard {
             if bytes > 0 && !connection.outbound.waits_for_acks() {
                 connection.last_progress = now;
             }
+            connection.outbound.unacked().start_waiting(now);
             connection.outbound.writer.release(&mut self.buffers);
         }
         self.close_slow_consumers(now);

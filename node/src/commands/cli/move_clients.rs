@@ -91,7 +91,7 @@ async fn connections_left(data: &Path) -> Result<u64, Failure> {
 
 /// `None` if the node is up, but too busy to respond.
 async fn connections_left_on(name: &str, target: &Target) -> Result<Option<u64>, Failure> {
-    let request = GetClusterStatisticsRequest {};
+    let request = GetClusterStatisticsRequest::default();
     let ClusterStatistics { nodes, .. } = target.call("GetStatistics", &request).await?;
     match nodes.iter().find(|node| node.name == name) {
         Some(node) if node.draining => Ok(Some(node.connections)),

@@ -1,10 +1,16 @@
-//! Prints `mainstay cluster status`.
+//! Prints `mainstay cluster status`, and `mainstay status`, which adds listeners, clients and what needs attention.
 
 use mainstay_client::{
-    output::{Error, Printer, Table, Value, non_empty},
+    output::{Error, Printer, Table, Value, escape, non_empty},
     record,
 };
-use mainstay_proto::mainstay::v1::{ClusterMember, ClusterStatus};
+use mainstay_proto::mainstay::v1::{
+    AttentionItem, ClusterMember, ClusterStatistics, ClusterStatus, GetClusterStatisticsRequest,
+    GetClusterStatusRequest, ListAttentionRequest, ListAttentionResponse, NodeListener,
+};
+use tonic::Code;
+
+use crate::commands::cli::{Failure, target::Target};
 
 const HEADERS: [&str; 8] = [
     "NAME",
@@ -17,7 +23,130 @@ const HEADERS: [&str; 8] = [
     "ADDRESS",
 ];
 
+pub(super) async fn overview(target: &Target, printer: &Printer) -> Result<(), Failure> {
+    let has_code =
+        |error: &Failure, code| matches!(error, Failure::Api(error) if error.code() == Some(code));
+    let attention: ListAttentionResponse =
+        match target.call("ListAttention", &ListAttentionRequest {}).await {
+            // The node runs a release before 0.4.0.
+            Err(error) if has_code(&error, Code::Unimplemented) => {
+                return Ok(print(&target.status().await?, printer)?);
+            }
+            result => result?,
+        };
+    let cluster: Option<(ClusterStatus, ClusterStatistics)> = match target
+        .call("GetStatus", &GetClusterStatusRequest { ask_members: true })
+        .await
+    {
+        // A tenant sees only what needs attention in its folder.
+        Err(error) if has_code(&error, Code::PermissionDenied) => None,
+        status => Some((
+            status?,
+            target
+                .call("GetStatistics", &GetClusterStatisticsRequest::default())
+                .await?,
+        )),
+    };
+    let (status, statistics) = cluster
+        .as_ref()
+        .map(|(status, statistics)| (status, statistics))
+        .unzip();
+    let items = Value::list(&attention.items, |item| {
+        record!(item =>
+            kind, severity = item.severity().as_str_name(), description, advice, command, folder_id, space_id, space_name,
+            integration_id, group_name, group_filter, principal_id, client_id, issuer, node, reason,
+        )
+    });
+    let listeners = cluster.as_ref().map(|(status, statistics)| {
+        Value::list(
+            listeners(status, statistics),
+            |one| record!(one => name, address),
+        )
+    });
+    let report = record!(attention =>
+        cluster = status.map(value), listeners = listeners, connections = status.map(connections),
+        offline_sessions = statistics.map(|all| all.offline_sessions), attention = items, total_items, missing_nodes,
+        group_backlog_messages, integration_backlog_messages, dead_letters, refused_logins,
+    );
+    let overview = cluster
+        .as_ref()
+        .map(|(status, statistics)| cluster_text(status, statistics));
+    Ok(printer.report(
+        report,
+        &(overview.unwrap_or_default() + &attention_text(&attention)),
+    )?)
+}
+
 pub(super) fn print(status: &ClusterStatus, printer: &Printer) -> Result<(), Error> {
+    printer.report(value(status), &text(status))
+}
+
+/// Of the called node.
+fn listeners<'a>(status: &ClusterStatus, statistics: &'a ClusterStatistics) -> &'a [NodeListener] {
+    let own = statistics
+        .nodes
+        .iter()
+        .find(|node| node.name == status.node);
+    own.map_or(&[], |node| &node.listeners)
+}
+
+fn connections(status: &ClusterStatus) -> u64 {
+    status.members.iter().map(|member| member.connections).sum()
+}
+
+/// Without the reasons and warnings of `cluster status`, which the list of what needs attention has.
+fn cluster_text(status: &ClusterStatus, statistics: &ClusterStatistics) -> String {
+    let listeners = listeners(status, statistics)
+        .iter()
+        .map(|one| format!("{} {}", one.name, one.address));
+    let listeners = Vec::from_iter(listeners).join(", ");
+    let mut out = format!(
+        "cluster: {}\nlisteners: {}\nclients: {} connected, {} offline\n",
+        status.health,
+        non_empty(&listeners).unwrap_or("none"),
+        connections(status),
+        statistics.offline_sessions
+    );
+    for line in &status.under_way {
+        out += &format!("in progress: {line}\n");
+    }
+    let table = Table::of(HEADERS, &status.members, |member| row(member, status));
+    format!("{out}\n{}\n\n", table.plain().trim_end())
+}
+
+fn attention_text(attention: &ListAttentionResponse) -> String {
+    let mut out = match (
+        attention.items.is_empty(),
+        attention.missing_nodes.is_empty(),
+    ) {
+        (true, true) => "Nothing needs attention.\n",
+        (true, false) => "The nodes that responded know of nothing that needs attention.\n",
+        (false, _) => "Needs attention:\n",
+    }
+    .to_owned();
+    out.extend(attention.items.iter().map(item_text));
+    match attention.total_items - attention.items.len() as i64 {
+        ..=0 => out,
+        more => format!("{out}\nand {more} more\n"),
+    }
+}
+
+fn item_text(item: &AttentionItem) -> String {
+    let mut out = format!(
+        "\n{:<7} {}\n",
+        item.severity().as_str_name(),
+        escape::text(&item.description)
+    );
+    for line in [&item.advice, &item.command]
+        .into_iter()
+        .filter(|line| !line.is_empty())
+    {
+        out += &format!("        {}\n", escape::text(line));
+    }
+    out
+}
+
+fn value(status: &ClusterStatus) -> Value {
     let members = Value::list(&status.members, |member| {
         record!(member =>
             name, id = format!("{:016x}", member.id), role, state, incarnation, applied_index, lag,
@@ -29,12 +158,11 @@ pub(super) fn print(status: &ClusterStatus, printer: &Printer) -> Result<(), Err
     let waiting = waiting.map(|node| record!(node => name, address, reason, silent_seconds));
     let no_quorum = status.no_quorum.as_ref();
     let no_quorum = no_quorum.map(|found| record!(found => voters, answering, problem, advice));
-    let value = record!(status =>
+    record!(status =>
         cluster_id, leader = non_empty(&status.leader), members = members, waiting = Vec::from_iter(waiting),
         low_disks, low_memory, no_quorum = no_quorum, feature_level, under_way, warnings,
         health = non_empty(&status.health), health_reasons, draining_connections,
-    );
-    printer.report(value, &text(status))
+    )
 }
 
 pub(super) fn text(status: &ClusterStatus) -> String {

@@ -1,18 +1,22 @@
 //! This node as the API of any member sees it: its statistics and its drain.
 
-use std::{path::PathBuf, time::Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
 
 use mainstay_proto::{
     internal::v1::{SetDrainRequest, SetDrainResponse},
-    mainstay::v1::NodeStatistics,
+    mainstay::v1::{NodeCertificate, NodeListener, NodeStatistics},
 };
 use tonic::Status;
 
 use crate::{
     cluster::monitoring::{ClientSource, NodeSource},
+    config::Config,
     drain::Drainer,
     mqtt::shards::Shards,
-    runtime::process,
+    runtime::{process, tls},
     storage::raft_log::DiskSpace,
 };
 
@@ -21,6 +25,21 @@ pub(super) struct OwnProcess {
     pub(super) data: PathBuf,
     pub(super) shards: Shards,
     pub(super) drainer: Drainer,
+    pub(super) listeners: Vec<NodeListener>,
+}
+
+pub(super) fn listeners(config: &Config) -> Vec<NodeListener> {
+    let all = config
+        .listeners
+        .all()
+        .into_iter()
+        .flat_map(|(name, listener)| {
+            listener.addresses.iter().map(move |address| NodeListener {
+                name: name.to_owned(),
+                address: address.to_string(),
+            })
+        });
+    all.collect()
 }
 
 #[tonic::async_trait]
@@ -30,6 +49,14 @@ impl NodeSource for OwnProcess {
         let read = move || (process::usage(), DiskSpace::of(&data).ok());
         let (usage, disk) = tokio::task::spawn_blocking(read).await.ok()?;
         let totals = self.shards.totals().await;
+        let certificates = tls::metrics::certificate_expiries()
+            .into_iter()
+            .map(|(name, end)| NodeCertificate {
+                name: name.to_owned(),
+                expires_at: Some(
+                    (UNIX_EPOCH + Duration::from_secs(end.try_into().unwrap_or(0))).into(),
+                ),
+            });
         Some(NodeStatistics {
             name: String::new(),
             uptime_seconds: self.started.elapsed().as_secs_f64(),
@@ -43,6 +70,11 @@ impl NodeSource for OwnProcess {
             resident_bytes: usage.as_ref().map(|usage| usage.resident_bytes),
             disk_free_bytes: disk.map(|disk| disk.free.0),
             draining: self.drainer.remaining().is_some(),
+            refused_logins: self.shards.refusals().logins(),
+            history: self.shards.history(),
+            recent_drops: self.shards.recent_drops(),
+            listeners: self.listeners.clone(),
+            certificates: certificates.collect(),
         })
     }
 

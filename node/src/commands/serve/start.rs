@@ -62,7 +62,7 @@ use crate::{
         logging,
         open_files::Files,
         process, random,
-        tasks::{Kind, Tasks},
+        tasks::{Kind, Tasks, sleep_aligned},
         tls,
     },
     storage::{connection_log, queued_messages, raft_log, spools},
@@ -134,6 +134,7 @@ pub(super) async fn start(
         data: data.to_owned(),
         shards: shards.clone(),
         drainer: drainer.clone(),
+        listeners: super::own_process::listeners(config),
     });
     let observe = monitoring::ObserveService {
         log: log.clone(),
@@ -531,9 +532,7 @@ async fn keep_metrics(
     metrics: PrometheusHandle,
     files: Files,
 ) -> Result<(), tokio::task::JoinError> {
-    let mut ticks = tokio::time::interval(METRICS_UPKEEP);
     loop {
-        ticks.tick().await;
         let (metrics, files) = (metrics.clone(), files.clone());
         // It takes milliseconds, for which clients that log in here would wait.
         let upkeep = move || {
@@ -541,6 +540,7 @@ async fn keep_metrics(
             metrics.run_upkeep();
         };
         tokio::task::spawn_blocking(upkeep).await?;
+        sleep_aligned(METRICS_UPKEEP).await;
     }
 }
 

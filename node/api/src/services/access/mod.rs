@@ -34,7 +34,7 @@ pub use self::{
     lookup::check_level,
     new_user::NewUser,
     roles::role,
-    routes::route_key,
+    routes::{login_route, route_key},
 };
 pub use crate::context::access_conflict::status as conflict_status;
 use crate::context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest};
@@ -68,7 +68,7 @@ impl AccessService for AccessHandler {
         request: Request<v1::ListUsersRequest>,
     ) -> Reply<v1::ListUsersResponse> {
         let (caller, state) = self.read(&request).await?;
-        let page = users::list(&caller, &state, request.get_ref());
+        let page = users::list(&caller, state, request.get_ref()).await;
         if request.get_ref().with_password_hashes {
             // Audited like a backup.
             return caller.answer(page);

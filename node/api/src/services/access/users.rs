@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mainstay_core::{
     access,
-    ids::ResourceId,
+    ids::{ResourceId, SpaceId},
     limits::MAX_PASSWORDS,
     state::{
         catalog::{
@@ -31,9 +31,11 @@ use crate::{
         paging::{self, PageRequest},
         repeated_request::{self, Comparison, by_id_alone},
         resource_kind::ResourceKind,
+        sorted_list::{Direction, Search, natural_key},
         to_proto::{self, quoted},
     },
     identity::rights::Action,
+    runtime::tasks::blocking,
     services::access::{
         fields::{self, invalid, within},
         lookup, messages,
@@ -41,6 +43,9 @@ use crate::{
         passwords::NewPasswords,
     },
 };
+
+/// Of one user in a list: counting takes a step for each.
+const COUNTED_CONNECTIONS: usize = 10_000;
 
 pub(super) fn get(
     caller: &AuthenticatedRequest,
@@ -55,12 +60,12 @@ pub(super) fn get(
     ))
 }
 
-pub(super) fn list(
+pub(super) async fn list(
     caller: &AuthenticatedRequest,
-    state: &Replica,
+    state: Arc<Replica>,
     request: &ListUsersRequest,
 ) -> Result<ListUsersResponse, Status> {
-    let (space, _) = lookup::space(caller, state, Action::Read, &request.space_id)?;
+    let (space, _) = lookup::space(caller, &state, Action::Read, &request.space_id)?;
     if request.with_password_hashes {
         let checked = caller.identity.check_admin();
         checked.map_err(|denied| {
@@ -70,7 +75,35 @@ pub(super) fn list(
     if request.anonymous && !request.name.is_empty() {
         return Err(invalid("name", "the anonymous user has no name"));
     }
-    let (catalog, parent) = (state.catalog(), ResourceParent::User(space));
+    let request = request.clone();
+    let list = move || {
+        let (users, next_page_token) = page(state.catalog(), space, &request)?;
+        let counted = users.iter().filter(|_| request.with_connections);
+        let connections = counted.filter_map(|user| {
+            let principal = state.catalog().get(&user.id.parse().ok()?)?.principal();
+            let count = state
+                .connections_of(&principal)
+                .take(COUNTED_CONNECTIONS)
+                .count();
+            (count > 0).then(|| (user.id.clone(), to_proto::signed(count as u64)))
+        });
+        Ok(ListUsersResponse {
+            connections: connections.collect(),
+            users,
+            next_page_token,
+        })
+    };
+    blocking(list)
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn page(
+    catalog: &Catalog,
+    space: SpaceId,
+    request: &ListUsersRequest,
+) -> Result<(Vec<User>, String), Status> {
+    let parent = ResourceParent::User(space);
     let message = |user: &Arc<Resource>| {
         let mut message = messages::user(catalog, user, catalog.identity(&user.id)?);
         if request.with_password_hashes {
@@ -84,27 +117,39 @@ pub(super) fn list(
         let named = catalog.login_named(&space, &request.name);
         let named = named.and_then(|id| catalog.get(&id));
         let user = named.filter(|one| one.parent == parent).and_then(message);
-        return Ok(ListUsersResponse {
-            users: user.into_iter().collect(),
-            next_page_token: String::new(),
-        });
+        return Ok((user.into_iter().collect(), String::new()));
     }
+    let search = Search::new(&request.search);
+    let matching = |after| {
+        let users = catalog
+            .list(&parent, after)
+            .filter(|user| !catalog.is_deleting(user));
+        let named =
+            users.filter_map(|user| Some((user, &*catalog.identity(&user.id)?.settings.login)));
+        named.filter(|(_, name)| search.matches(name))
+    };
     let page = PageRequest {
-        list: "users",
+        list: if request.order_by_name {
+            "users by name"
+        } else {
+            "users"
+        },
         of: &request.space_id,
         size: request.page_size,
         token: &request.page_token,
     };
-    let (users, next_page_token) = page.read(
+    if request.order_by_name {
+        let keyed = matching(None)
+            .map(|(user, name)| (natural_key(&[name], user.id.as_str().as_bytes()), user));
+        let direction = Direction::new(request.descending);
+        return page.read_sorted(direction, keyed, |user| message(user).unwrap_or_default());
+    }
+    page.read(
         paging::id,
-        |after| catalog.list(&parent, after).filter_map(message),
+        |after| matching(after).filter_map(|(user, _)| message(user)),
         |last: &User| last.id.as_bytes().to_vec(),
         Message::encoded_len,
-    )?;
-    Ok(ListUsersResponse {
-        users,
-        next_page_token,
-    })
+    )
 }
 
 pub(super) fn check_access(

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The clients of one principal that Explain examines.
-const PRINCIPAL_CLIENTS: usize = 20;
+pub(super) const PRINCIPAL_CLIENTS: usize = 20;
 /// Of the subscriptions of all clients in one response: half of gRPC's default message size.
 const SUBSCRIPTION_BYTES: usize = 2 * 1024 * 1024;
 

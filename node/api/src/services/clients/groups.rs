@@ -3,22 +3,24 @@
 //! Subscribers with different permissions form different groups of the same name, so the spool breaks ties.
 
 use mainstay_core::{
-    ids::SpaceId,
     state::{groups::Group, replica::Replica, spools::SpoolId, stalls::Stalls},
     time::ClusterTime,
 };
 use mainstay_proto::mainstay::v1::{self, GroupMember, ListGroupsRequest, ListGroupsResponse};
-use prost::Message;
 use tonic::Status;
 
 use crate::{
     context::{
-        api_context::ApiContext, authenticated_request::AuthenticatedRequest, paging::PageRequest,
-        stalls, to_proto::signed,
+        api_context::ApiContext, authenticated_request::AuthenticatedRequest,
+        command_line::space_names, paging::PageRequest, sorted_list::Direction, stalls,
+        to_proto::signed,
     },
     identity::rights::Action,
     runtime::tasks::blocking,
-    services::clients::messages::principal_name,
+    services::clients::{
+        messages::principal_name,
+        scope::{Scope, Selection},
+    },
 };
 
 const SHOWN_MEMBERS: usize = 100;
@@ -29,17 +31,20 @@ pub(super) async fn list(
     request: &ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Status> {
     let state = context.cluster().read().await?;
-    let (space, _) = caller.space(&state, Action::Read, &request.space_id)?;
+    let scope = match request.space_id.as_str() {
+        "-" => Scope::new(caller, &state, Selection::default())?,
+        id => Scope::Space(caller.space(&state, Action::Read, id)?.0),
+    };
     let (request, now) = (request.clone(), context.cluster().cluster_time());
     let stalls = context.cluster().stalls();
-    let page = blocking(move || page(&state, &stalls, space, &request, now)).await;
+    let page = blocking(move || page(&state, &stalls, &scope, &request, now)).await;
     page.map_err(|error| Status::internal(error.to_string()))?
 }
 
 fn page(
     state: &Replica,
     stalls: &Stalls,
-    space: SpaceId,
+    scope: &Scope,
     request: &ListGroupsRequest,
     now: ClusterTime,
 ) -> Result<ListGroupsResponse, Status> {
@@ -48,29 +53,22 @@ fn page(
         let asked = group.name.asked.as_str().as_bytes();
         [asked, &[0], &spool.0.0.to_be_bytes()].concat()
     };
-    let groups = state.groups().of_space(&space);
-    let mut groups: Vec<_> = groups
-        .map(|(spool, group)| (place(spool, group), spool, group))
-        .collect();
-    groups.sort_by(|one, other| one.0.cmp(&other.0));
+    let groups = scope
+        .spaces(state.catalog())
+        .flat_map(|space| state.groups().of_space(&space));
+    let groups = groups.map(|(spool, group)| (place(spool, group), (spool, group)));
     let paging = PageRequest {
         list: "groups",
         of: &request.space_id,
         size: request.page_size.into(),
         token: &request.page_token,
     };
-    let (groups, next_page_token) = paging.read(
-        |place| Ok(place.to_vec()),
-        |after| {
-            let rest = groups.into_iter();
-            rest.filter(move |(place, ..)| after.as_ref().is_none_or(|after| place > after))
-                .map(|(place, spool, group)| (place, message(state, stalls, spool, group, now)))
-        },
-        |(place, _)| place.clone(),
-        |(_, group)| group.encoded_len(),
-    )?;
+    let (groups, next_page_token) =
+        paging.read_sorted(Direction::Ascending, groups, |(spool, group)| {
+            message(state, stalls, spool, group, now)
+        })?;
     Ok(ListGroupsResponse {
-        groups: groups.into_iter().map(|(_, group)| group).collect(),
+        groups,
         next_page_token,
     })
 }
@@ -99,7 +97,11 @@ fn message(
     });
     let backlog = state.spools().partition(spool.partition());
     let oldest = backlog.and_then(|backlog| backlog.oldest_time());
+    let (space_name, folder_id) = space_names(state.catalog(), group.space);
     v1::Group {
+        space_id: group.space.id().to_string(),
+        space_name,
+        folder_id,
         name: group.name.group().to_owned(),
         filter: group.name.filter.as_str().to_owned(),
         members: members.collect(),

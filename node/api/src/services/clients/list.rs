@@ -1,6 +1,9 @@
-//! ListClients. The page token is the key at which the next page starts.
+//! ListClients. The page token is the key at which the next page starts, or in the order of names that of the last client.
 
-use std::sync::Arc;
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
 
 use mainstay_core::{
     ids::{ClientId, SessionKey},
@@ -14,6 +17,7 @@ use crate::{
         api_context::ApiContext,
         authenticated_request::AuthenticatedRequest,
         paging::{PageRequest, invalid_token},
+        sorted_list::{Direction, Search, first_after, natural_key},
         to_proto::quoted,
     },
     runtime::tasks::blocking,
@@ -40,12 +44,32 @@ pub(super) async fn list(
         scope: Scope::new(caller, &state, selection)?,
         client_id: client_id.map(|id| ClientId(id.into())),
         search: request.search.clone(),
+        query: Search::new(&request.query),
         state: state_filter(&state, request)?,
     };
+    let (scanned, asked) = (Arc::clone(&state), request.clone());
+    let found = blocking(move || page(&scanned, &filter, &asked)).await;
+    let (keys, page) = found.map_err(|error| Status::internal(error.to_string()))??;
+    let (connections, missing_nodes) = ask_owners(context, &state, &keys, 0).await;
+    let clients = keys.iter().zip(&connections);
+    let clients = clients.map(|(key, own)| messages::client(context, &state, key, own.as_ref()));
+    Ok(ListClientsResponse {
+        clients: clients.collect(),
+        missing_nodes,
+        ..page
+    })
+}
+
+/// The keys of a page, and the rest of the response that needs no node.
+fn page(
+    state: &Replica,
+    filter: &Filter,
+    request: &ListClientsRequest,
+) -> Result<(Vec<SessionKey>, ListClientsResponse), Status> {
     let of = [
-        selection.folder_id,
-        selection.space_id,
-        selection.principal_id,
+        &*request.folder_id,
+        &request.space_id,
+        &request.principal_id,
     ];
     let paging = PageRequest {
         list: "clients",
@@ -53,24 +77,50 @@ pub(super) async fn list(
         size: request.page_size.into(),
         token: &request.page_token,
     };
+    let by_name = PageRequest {
+        list: "clients by name",
+        ..paging
+    };
+    // A list keeps the order of its first page.
+    if let Some(after) = by_name.place().ok().filter(|_| request.order_by_name) {
+        let all = scan(state, filter, &Scope::lowest_key(), usize::MAX);
+        if all.next.is_none() || after.is_some() {
+            let keyed = all.keys.into_iter().map(|key| (name_key(state, &key), key));
+            let (direction, size) = (Direction::new(request.descending), paging.limit());
+            let mut first = first_after(keyed, after.as_deref(), direction, size + 1);
+            let last = (first.len() > size).then(|| by_name.token_at(&first[size - 1].0));
+            first.truncate(size);
+            let page = ListClientsResponse {
+                next_page_token: last.unwrap_or_default(),
+                ordered_by_name: true,
+                ..Default::default()
+            };
+            return Ok((first.into_iter().map(|(_, key)| key).collect(), page));
+        }
+    }
     let from: SessionKey = match paging.place()? {
         Some(place) => postcard::from_bytes(&place).map_err(|_| invalid_token())?,
         None => Scope::lowest_key(),
     };
-    let (scanned, size) = (Arc::clone(&state), paging.limit());
-    let page = blocking(move || scan(&scanned, &filter, &from, size)).await;
-    let page = page.map_err(|error| Status::internal(error.to_string()))?;
-    let next = page.next.as_ref().map(postcard::to_allocvec).transpose();
+    let found = scan(state, filter, &from, paging.limit());
+    let next = found.next.as_ref().map(postcard::to_allocvec).transpose();
     let next = next.map_err(|error| Status::internal(error.to_string()))?;
+    let next_page_token = next.map_or_else(String::new, |next: Vec<u8>| paging.token_at(&next));
+    Ok((
+        found.keys,
+        ListClientsResponse {
+            next_page_token,
+            ..Default::default()
+        },
+    ))
+}
 
-    let (connections, missing_nodes) = ask_owners(context, &state, &page.keys, 0).await;
-    let clients = page.keys.iter().zip(&connections);
-    let clients = clients.map(|(key, own)| messages::client(context, &state, key, own.as_ref()));
-    Ok(ListClientsResponse {
-        clients: clients.collect(),
-        next_page_token: next.map_or_else(String::new, |next: Vec<u8>| paging.token_at(&next)),
-        missing_nodes,
-    })
+fn name_key(state: &Replica, key: &SessionKey) -> Vec<u8> {
+    // The key itself would make a page token too long.
+    let mut unique = DefaultHasher::new();
+    key.hash(&mut unique);
+    let name = messages::principal_name(state.catalog(), &key.principal);
+    natural_key(&[&name, &key.client_id.0], &unique.finish().to_be_bytes())
 }
 
 fn state_filter(state: &Replica, request: &ListClientsRequest) -> Result<StateFilter, Status> {

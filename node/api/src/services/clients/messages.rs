@@ -1,6 +1,6 @@
 //! A client as the API shows it: its session from the replicated state, and its connection from its node.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use mainstay_core::{
     ids::{Actor, NodeId, Principal, SessionKey},
@@ -20,10 +20,14 @@ use tonic::Status;
 use crate::{
     context::{
         api_context::ApiContext,
+        command_line::{principal_kind, space_names},
         to_proto::{self, quoted, signed},
     },
     storage::connection_log::CredentialUsed,
 };
+
+/// A connected client that keeps up acknowledges within a round trip.
+const SLOW_AGE: Duration = Duration::from_secs(10);
 
 pub(super) fn not_found(key: &SessionKey) -> Status {
     let (principal, client_id) = (key.principal.resource_id(), quoted(&key.client_id.0));
@@ -81,7 +85,7 @@ pub(super) fn client(
     let (catalog, principal) = (state.catalog(), &key.principal);
     let sessions = state.persistent_sessions();
     let (owner, session) = (live_owner(state, key), sessions.number(key));
-    let space = catalog.get(&principal.space.id());
+    let (space_name, folder_id) = space_names(catalog, principal.space);
     // Before the cluster had a clock, sessions expired by the wall clock.
     let time_left = session
         .filter(|_| state.time().is_some())
@@ -89,26 +93,45 @@ pub(super) fn client(
     let connection = owner.zip(details).map(|((owner, _), details)| {
         connection(details, credential(catalog, principal, &owner.credential))
     });
+    let queue = session.and_then(|number| queue(context, state, number));
+    let slow = details
+        .filter(|_| connection.is_some())
+        .is_some_and(|details| {
+            // A client that has just come back is not to blame for the age of its queue.
+            let connected = context
+                .cluster()
+                .now()
+                .since(WallTime(details.connected_at));
+            let queued = duration(queue.and_then(|queue| queue.age)).min(connected);
+            // The label declares that a message of a group may take this long.
+            let allowed = catalog
+                .group_ack_timeout(&principal.space)
+                .unwrap_or_default();
+            queued >= SLOW_AGE
+                || Duration::from_secs(details.unacknowledged_seconds) >= SLOW_AGE.max(allowed)
+        });
     Client {
         space_id: principal.space.id().to_string(),
-        space_name: space.map_or_else(String::new, |space| space.name().to_string()),
+        space_name,
+        folder_id,
         principal_id: principal.resource_id().to_string(),
-        principal_kind: match principal.actor {
-            Actor::Registry => "registry",
-            Actor::Device(_) => "device",
-            Actor::Broker => "broker",
-            Actor::User(_) => "user",
-        }
-        .to_owned(),
+        principal_kind: principal_kind(principal).to_owned(),
         principal_name: principal_name(catalog, principal),
         client_id: key.client_id.0.to_string(),
         state: owner.map_or(State::Offline, |_| State::Connected).into(),
         node: owner.map_or_else(String::new, |(_, node)| node.name.to_string()),
         persistent: session.is_some(),
-        queue: session.and_then(|number| queue(context, state, number)),
+        queue,
+        slow,
         connection,
         expires_in: time_left.and_then(|left| left.try_into().ok()),
     }
+}
+
+pub(super) fn duration(duration: Option<prost_types::Duration>) -> Duration {
+    duration
+        .and_then(|one| one.try_into().ok())
+        .unwrap_or_default()
 }
 
 pub(crate) fn principal_name(catalog: &Catalog, principal: &Principal) -> String {
@@ -166,6 +189,10 @@ fn connection(details: &ConnectionDetails, credential: String) -> Connection {
         sent_bytes_per_second: details.sent_bytes_per_second,
         inflight_messages: signed(details.inflight_messages),
         pending_messages: signed(details.pending_messages),
+        unacknowledged_age: (details.unacknowledged_seconds > 0).then(|| prost_types::Duration {
+            seconds: signed(details.unacknowledged_seconds),
+            nanos: 0,
+        }),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Which clients exist comes from the replicated state. Addresses, rates and disconnect reasons come from the nodes, through
 //! `cluster::monitoring`.
 
+pub(crate) mod backlogs;
 mod details;
 mod end_session;
 mod explain;
@@ -11,8 +12,9 @@ mod list;
 mod messages;
 mod presence;
 mod queue;
+pub(crate) mod refusals;
 mod scan;
-mod scope;
+pub(crate) mod scope;
 mod top;
 
 use mainstay_proto::mainstay::v1::{self, client_service_server::ClientService};
@@ -80,6 +82,15 @@ impl ClientService for ClientHandler {
         let caller = self.context.authenticate(&request).await?;
         let top = top::list(&self.context, &caller, request.get_ref()).await;
         top.map(Response::new)
+    }
+
+    async fn list_refusals(
+        &self,
+        request: Request<v1::ListRefusalsRequest>,
+    ) -> Reply<v1::ListRefusalsResponse> {
+        let caller = self.context.authenticate(&request).await?;
+        let page = refusals::list(&self.context, &caller, request.get_ref()).await;
+        page.map(Response::new)
     }
 
     async fn list_groups(

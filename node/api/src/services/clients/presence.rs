@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use mainstay_core::state::{
-    catalog::{Resource, ResourceParent},
-    replica::Replica,
+use mainstay_core::{
+    ids::ResourceId,
+    state::{
+        catalog::{Resource, ResourceParent},
+        replica::Replica,
+    },
 };
 use mainstay_proto::mainstay::v1;
 use tonic::Status;
@@ -15,9 +18,11 @@ use crate::{
         authenticated_request::AuthenticatedRequest,
         paging::{self, PageRequest},
         resource_kind::ResourceKind,
+        sorted_list::{Direction, Search, natural_key},
         to_proto::{self, quoted},
     },
     identity::rights::Action,
+    runtime::tasks::blocking,
 };
 
 pub(super) async fn list(
@@ -39,7 +44,18 @@ pub(super) async fn list(
         })?;
         selected.insert(id);
     }
-    let (catalog, parent) = (state.catalog(), ResourceParent::Device(space.id()));
+    let request = request.clone();
+    let page = blocking(move || page(&state, space.id(), &selected, &request)).await;
+    page.map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn page(
+    state: &Replica,
+    registry: ResourceId,
+    selected: &BTreeSet<ResourceId>,
+    request: &v1::ListPresenceRequest,
+) -> Result<v1::ListPresenceResponse, Status> {
+    let (catalog, parent) = (state.catalog(), ResourceParent::Device(registry));
     let devices = |after| -> Box<dyn Iterator<Item = &Arc<Resource>>> {
         if selected.is_empty() {
             return Box::new(catalog.list(&parent, after));
@@ -48,16 +64,34 @@ pub(super) async fn list(
         let found = ids.filter_map(|id| catalog.get(id));
         Box::new(found.filter(|device| device.parent == parent))
     };
+    let search = Search::new(&request.search);
+    let matching = |after| devices(after).filter(|device| search.matches(device.name()));
     let page = PageRequest {
-        list: "presence",
+        list: if request.order_by_name {
+            "presence by name"
+        } else {
+            "presence"
+        },
         of: &request.space_id,
         size: request.page_size.into(),
         token: &request.page_token,
     };
-    // 1,000 entries are far below the size limit of a page.
-    let (devices, next_page_token) = page.read(paging::id, devices, paging::place_of, |_| 0)?;
+    let (devices, next_page_token) = if request.order_by_name {
+        let keyed =
+            matching(None).map(|one| (natural_key(&[one.name()], one.id.as_str().as_bytes()), one));
+        page.read_sorted(Direction::new(request.descending), keyed, |one| {
+            presence(state, one)
+        })?
+    } else {
+        // 1,000 entries are far below the size limit of a page.
+        let (devices, token) = page.read(paging::id, matching, paging::place_of, |_| 0)?;
+        (
+            devices.iter().map(|one| presence(state, one)).collect(),
+            token,
+        )
+    };
     Ok(v1::ListPresenceResponse {
-        devices: devices.iter().map(|one| presence(&state, one)).collect(),
+        devices,
         next_page_token,
     })
 }
@@ -77,6 +111,7 @@ fn presence(state: &Replica, device: &Resource) -> v1::Presence {
     v1::Presence {
         device_id: device.id.to_string(),
         device_name: device.name().to_string(),
+        device_description: device.settings.description.to_string(),
         online: presence.is_online,
         time: presence.time.map(to_proto::time),
         reason: presence.reason().unwrap_or_default().to_owned(),

@@ -5,10 +5,16 @@
 use mainstay_core::{
     ids::{ClientId, Incarnation, SessionKey},
     limits::CLIENT_ID_BYTES,
-    state::replica::{Replica, SessionOwner},
+    state::{
+        catalog::Catalog,
+        replica::{Replica, SessionOwner},
+    },
 };
 
-use crate::services::clients::scope::Scope;
+use crate::{
+    context::sorted_list::Search,
+    services::clients::{principal_name, scope::Scope},
+};
 
 /// The keys that one page may read.
 const SCAN_BUDGET: usize = 50_000;
@@ -21,6 +27,8 @@ pub(super) struct Filter {
     pub(super) client_id: Option<ClientId>,
     /// A part of the client ID.
     pub(super) search: String,
+    /// A part of the client ID or of the principal's name.
+    pub(super) query: Search,
     pub(super) state: StateFilter,
 }
 
@@ -55,7 +63,7 @@ pub(super) fn scan(state: &Replica, filter: &Filter, from: &SessionKey, size: us
                 }
                 (principal, run) = (key.principal, 0);
             }
-            let matches = filter.matches(key, owner);
+            let matches = filter.matches(catalog, key, owner);
             if budget == 0 || (matches && keys.len() == size) {
                 let next = Some(key.clone());
                 return Page { keys, next };
@@ -112,7 +120,7 @@ impl Filter {
         })
     }
 
-    fn matches(&self, key: &SessionKey, owner: Option<&SessionOwner>) -> bool {
+    fn matches(&self, catalog: &Catalog, key: &SessionKey, owner: Option<&SessionOwner>) -> bool {
         let is_on =
             |nodes: &[Incarnation]| owner.is_some_and(|one| nodes.contains(&one.incarnation));
         let has_state = match &self.state {
@@ -124,5 +132,7 @@ impl Filter {
         has_state
             && wanted.is_none_or(|wanted| key.client_id == *wanted)
             && key.client_id.0.contains(self.search.as_str())
+            && (self.query.matches(&key.client_id.0)
+                || self.query.matches(&principal_name(catalog, &key.principal)))
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// Each is a set of ranges of [`SessionKey`]s.
 #[derive(Clone, Debug)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     All,
     Folder(FolderId),
     Space(SpaceId),
@@ -25,16 +25,16 @@ pub(super) enum Scope {
     Empty,
 }
 
-/// The fields of a request; each may be empty.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Selection<'a> {
+/// The fields of a request; each may be empty. A space or principal may be given by its name.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Selection<'a> {
     pub(super) folder_id: &'a str,
     pub(super) space_id: &'a str,
     pub(super) principal_id: &'a str,
 }
 
 impl Scope {
-    pub(super) fn new(
+    pub(crate) fn new(
         caller: &AuthenticatedRequest,
         state: &Replica,
         selection: Selection<'_>,
@@ -45,12 +45,41 @@ impl Scope {
             scope = Self::Folder(caller.folder(Action::Read, selection.folder_id)?);
         }
         if !selection.space_id.is_empty() {
-            let (space, _) = caller.space(state, Action::Read, selection.space_id)?;
+            let name = selection.space_id;
+            let space = match caller.space(state, Action::Read, name) {
+                Ok((space, _)) => space,
+                Err(error) => {
+                    let is_named = |space: &SpaceId| {
+                        catalog
+                            .get(&space.id())
+                            .is_some_and(|one| **one.name() == *name)
+                    };
+                    only(
+                        caller,
+                        scope.spaces(catalog).filter(is_named),
+                        "space_id",
+                        error,
+                    )?
+                }
+            };
             let any = SessionKey::first_of(space, None).principal;
             scope = scope.narrowed(catalog, &any, Self::Space(space));
         }
         if !selection.principal_id.is_empty() {
-            let principal = caller.principal(state, Action::Read, selection.principal_id)?;
+            let name = selection.principal_id;
+            let principal = caller
+                .principal(state, Action::Read, name)
+                .or_else(|error| {
+                    let named = scope.spaces(catalog).filter_map(|space| {
+                        let device = catalog.named(&ResourceParent::Device(space.id()), name);
+                        Some(
+                            catalog
+                                .get(&device.or_else(|| catalog.login_named(&space, name))?)?
+                                .principal(),
+                        )
+                    });
+                    only(caller, named, "principal_id", error)
+                })?;
             scope = scope.narrowed(catalog, &principal, Self::Principal(principal));
         }
         // Last, so that an ID of another tenant is not found for any role.
@@ -72,6 +101,19 @@ impl Scope {
             Self::Principal(own) => principal == own,
             Self::Empty => false,
         }
+    }
+
+    /// Whether it has clients of this registry or broker.
+    pub(crate) fn has_space(&self, catalog: &Catalog, space: SpaceId) -> bool {
+        match self {
+            Self::Principal(principal) => principal.space == space,
+            _ => self.contains(catalog, &SessionKey::first_of(space, None).principal),
+        }
+    }
+
+    pub(super) fn spaces<'a>(&'a self, catalog: &'a Catalog) -> impl Iterator<Item = SpaceId> + 'a {
+        let all = catalog.spaces().map(|(space, _)| space);
+        all.filter(|space| self.has_space(catalog, *space))
     }
 
     /// Where a scan of all clients starts.
@@ -101,6 +143,25 @@ impl Scope {
         } else {
             Self::Empty
         }
+    }
+}
+
+/// The one that has a name. Without one, the error is that of the text as an ID.
+fn only<T>(
+    caller: &AuthenticatedRequest,
+    mut named: impl Iterator<Item = T>,
+    field: &str,
+    error: Status,
+) -> Result<T, Status> {
+    if !Action::Read.is_of(caller.identity.grant.role) {
+        return Err(error);
+    }
+    match (named.next(), named.next()) {
+        (Some(one), None) => Ok(one),
+        (None, _) => Err(error),
+        (Some(_), Some(_)) => Err(Status::invalid_argument(format!(
+            "{field}: several have this name; give the ID, or select a folder, registry or broker"
+        ))),
     }
 }
 

@@ -8,10 +8,19 @@ use mainstay_core::{
 };
 use mainstay_proto::mainstay::v1::{ClusterMember, ClusterStatus};
 
-use crate::cluster::raft::{MemberDetails, Verdict};
+use crate::{
+    cluster::raft::{MemberDetails, Verdict},
+    context::prose::counted,
+};
 
 /// Log entries that a member can lack without anybody having to hear of it: less than a second of work.
 pub(super) const USUAL_LAG: u64 = 1_000;
+
+pub(super) const NO_QUORUM: &str = "the cluster has no quorum";
+// These follow the name of a member.
+pub(super) const DRAINING: &str = "is draining";
+pub(super) const LOW_DISK: &str = "is low on disk space";
+pub(super) const LOW_MEMORY: &str = "is low on memory";
 
 /// One member's contribution to the cluster.
 struct Condition {
@@ -36,7 +45,7 @@ pub(super) fn judge(
     let conditions: Vec<Condition> = conditions.collect();
     let outage = match &status.no_quorum {
         _ if status.members.is_empty() => Some("this node has not joined a cluster yet"),
-        Some(_) => Some("the cluster has no quorum"),
+        Some(_) => Some(NO_QUORUM),
         None => None,
     };
     let no_leader = status.leader.is_empty().then_some("no leader is known");
@@ -49,11 +58,7 @@ pub(super) fn judge(
     }
     let mut reasons = general;
     reasons.extend(conditions.into_iter().flat_map(|one| one.problems));
-    reasons.extend(match status.warnings.len() {
-        0 => None,
-        1 => Some("1 warning".to_owned()),
-        count => Some(format!("{count} warnings")),
-    });
+    reasons.extend(count_of_warnings(status));
     status.health = match outage {
         Some(_) => "unavailable",
         None if reasons.is_empty() => "healthy",
@@ -61,6 +66,10 @@ pub(super) fn judge(
     }
     .to_owned();
     status.health_reasons = reasons;
+}
+
+pub(super) fn count_of_warnings(status: &ClusterStatus) -> Option<String> {
+    (!status.warnings.is_empty()).then(|| counted(status.warnings.len(), "warning"))
 }
 
 fn condition(
@@ -91,11 +100,11 @@ fn condition(
     let drains = told.is_some_and(|told| told.drains);
     let problems = [
         fault,
-        drains.then_some("is draining"),
+        drains.then_some(DRAINING),
         told.is_some_and(|told| told.has_lost_chunks)
             .then_some("has damaged spool files"),
-        (status.low_disks.contains(name)).then_some("is low on disk space"),
-        (status.low_memory.contains(name)).then_some("is low on memory"),
+        (status.low_disks.contains(name)).then_some(LOW_DISK),
+        (status.low_memory.contains(name)).then_some(LOW_MEMORY),
     ];
     let problems = problems.into_iter().flatten();
     Condition {

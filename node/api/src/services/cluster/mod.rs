@@ -2,6 +2,7 @@
 //!
 //! Unlike the other services it needs the node itself, not only the replicated state.
 
+mod attention;
 mod finalize;
 mod health;
 mod members;
@@ -19,10 +20,10 @@ use mainstay_proto::{
         ClusterStatistics, ClusterStatus, DrainNodeRequest, DrainNodeResponse,
         FinalizeClusterRequest, FinalizeClusterResponse, GetClusterStatisticsRequest,
         GetClusterStatusRequest, GetLogLevelRequest, LeaveClusterRequest, LeaveClusterResponse,
-        LogLevels, RebalanceClusterRequest, RebalanceClusterResponse, RemoveMemberRequest,
-        RemoveMemberResponse, SetLogLevelRequest, SkipDamagedRequest, SkipDamagedResponse,
-        UndrainNodeRequest, UndrainNodeResponse, VerifyClusterRequest, VerifyClusterResponse,
-        cluster_service_server::ClusterService,
+        ListAttentionRequest, ListAttentionResponse, LogLevels, RebalanceClusterRequest,
+        RebalanceClusterResponse, RemoveMemberRequest, RemoveMemberResponse, SetLogLevelRequest,
+        SkipDamagedRequest, SkipDamagedResponse, UndrainNodeRequest, UndrainNodeResponse,
+        VerifyClusterRequest, VerifyClusterResponse, cluster_service_server::ClusterService,
     },
 };
 use prost::Name;
@@ -51,8 +52,9 @@ pub struct NodeParts {
 
 #[derive(Debug)]
 pub(crate) struct ClusterHandler {
-    pub(crate) context: ApiContext,
-    pub(crate) node: NodeParts,
+    context: ApiContext,
+    node: NodeParts,
+    backlogs: attention::BacklogCache,
 }
 
 #[tonic::async_trait]
@@ -63,8 +65,7 @@ impl ClusterService for ClusterHandler {
     ) -> Result<Response<ClusterStatus>, Status> {
         self.check_operator(&request).await?;
         let (node, asks) = (&self.node, request.get_ref().ask_members);
-        let draining = node.drainer.remaining();
-        let found = status::status(&node.name, &node.control, &node.raft, draining, asks).await;
+        let found = status::status(node, &node.control.stalls(), asks).await;
         Ok(Response::new(found))
     }
 
@@ -73,8 +74,18 @@ impl ClusterService for ClusterHandler {
         request: Request<GetClusterStatisticsRequest>,
     ) -> Result<Response<ClusterStatistics>, Status> {
         self.check_operator(&request).await?;
-        let found = statistics::statistics(&self.node.control, &self.node.observer).await;
+        let found =
+            statistics::statistics(&self.node.control, &self.node.observer, request.get_ref())
+                .await;
         Ok(Response::new(found))
+    }
+
+    async fn list_attention(
+        &self,
+        request: Request<ListAttentionRequest>,
+    ) -> Result<Response<ListAttentionResponse>, Status> {
+        let caller = self.context.authenticate(&request).await?;
+        attention::list(self, &caller).await.map(Response::new)
     }
 
     async fn get_log_level(
@@ -195,6 +206,14 @@ impl ClusterService for ClusterHandler {
 }
 
 impl ClusterHandler {
+    pub(crate) fn new(context: ApiContext, node: NodeParts) -> Self {
+        Self {
+            context,
+            node,
+            backlogs: attention::BacklogCache::default(),
+        }
+    }
+
     async fn check_operator<T: Name>(&self, request: &Request<T>) -> Result<(), Status> {
         let caller = self.context.authenticate(request).await?;
         rights::check(&caller.identity.grant, Action::Monitor, None)

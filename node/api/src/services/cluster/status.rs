@@ -4,29 +4,27 @@ use std::collections::BTreeMap;
 
 use mainstay_core::{
     ids::{Index, NodeId},
-    state::replica::{Departure, FeatureLevel, NodeInfo},
+    state::{
+        replica::{Departure, FeatureLevel, NodeInfo},
+        stalls::Stalls,
+    },
 };
 use mainstay_proto::mainstay::v1::{AwaitedNode, ClusterMember, ClusterStatus, NoQuorum};
 
-use super::health::{self, USUAL_LAG};
+use super::{
+    NodeParts,
+    health::{self, USUAL_LAG},
+};
 use crate::{
-    cluster::{
-        control,
-        raft::{self, MemberDetails, Verdict},
-    },
+    cluster::raft::{self, MemberDetails, Verdict},
     context::stalls,
     runtime::tasks::clock,
 };
 
-/// Answers the command. `draining` has the clients that this node still has, if it drains. Without `asks_members`, what only
-/// the members can say is missing.
-pub(super) async fn status(
-    me: &str,
-    control: &control::Handle,
-    raft: &raft::RaftHandle,
-    draining: Option<usize>,
-    asks_members: bool,
-) -> ClusterStatus {
+/// Without `asks_members`, what only the members can say is missing. Each of `stalls` is a warning.
+pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool) -> ClusterStatus {
+    let (me, control, raft) = (&*node.name, &node.control, &node.raft);
+    let draining = node.drainer.remaining();
     let details = match asks_members {
         true => raft.member_details().await,
         false => Vec::new(),
@@ -178,7 +176,7 @@ pub(super) async fn status(
         warnings: [
             raft.consistency_warnings(),
             raft.warnings(&details),
-            stalls::warnings(&state, &control.stalls()),
+            stalls::warnings(&state, stalls),
         ]
         .concat(),
         draining_connections: draining.map(|left| left as u64),

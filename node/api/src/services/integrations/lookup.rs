@@ -17,7 +17,7 @@ use crate::{
         resource_kind::ResourceKind,
         to_proto::quoted,
     },
-    identity::rights::Action,
+    identity::rights::{self, Action},
     services::integrations::messages,
 };
 
@@ -74,20 +74,25 @@ pub(super) fn list(
 ) -> Result<ListIntegrationsResponse, Status> {
     let ids = [&asked.registry_id, &asked.broker_id, &asked.folder_id];
     let mut given = ids.into_iter().filter(|id| !id.is_empty());
-    let (Some(of), None) = (given.next(), given.next()) else {
-        let message = "exactly one of registry_id, broker_id, folder_id must be set";
+    let (of, None) = (given.next().map_or("", String::as_str), given.next()) else {
+        let message = "at most one of registry_id, broker_id, folder_id may be set";
         return Err(Status::invalid_argument(message));
     };
-    let mut found: Vec<&Arc<Integration>> = if asked.folder_id.is_empty() {
+    let mut found: Vec<&Arc<Integration>> = if of != asked.folder_id {
         let ids = (&*asked.registry_id, &*asked.broker_id);
         let (space, _) = find_space(caller, state, Action::Read, ids)?;
         state.integrations().of_space(&space).iter().collect()
     } else {
-        let folder = caller.folder(Action::Read, of)?;
+        let grant = &caller.identity.grant;
+        let folder = match of {
+            "" => grant.folder.clone(),
+            id => Some(caller.folder(Action::Read, id)?),
+        };
+        rights::check(grant, Action::Read, folder.as_ref())?;
         let catalog = state.catalog();
         let folder_of = |space| catalog.folder(catalog.get(&parent(space).1)?);
         let all = state.integrations().iter().map(|(one, _)| one);
-        all.filter(|one| folder_of(one.space).as_ref() == Some(&folder))
+        all.filter(|one| folder.is_none() || folder_of(one.space) == folder)
             .collect()
     };
     found.sort_by_key(|one| one.id);
@@ -110,5 +115,6 @@ pub(super) fn list(
     Ok(ListIntegrationsResponse {
         integrations,
         next_page_token,
+        statuses: Vec::new(),
     })
 }

@@ -11,7 +11,7 @@ mod field_mask;
 mod lookup;
 mod messages;
 mod repeated;
-mod settings;
+pub(super) mod settings;
 mod status;
 mod update;
 
@@ -70,6 +70,21 @@ impl IntegrationHandler {
         Ok((state, integration))
     }
 
+    async fn status(
+        &self,
+        caller: &AuthenticatedRequest,
+        state: &Replica,
+        id: &str,
+    ) -> Result<IntegrationStatus, Status> {
+        let (integration, _) = lookup::find(caller, state, Action::Read, id)?;
+        let may_read_payloads = lookup::find(caller, state, Action::ReadPayloads, id).is_ok();
+        let (stalls, now) = (
+            self.context.cluster().stalls(),
+            self.context.cluster().now(),
+        );
+        status::read(state, &stalls, integration, now, may_read_payloads).await
+    }
+
     async fn send_sample(
         &self,
         caller: &AuthenticatedRequest,
@@ -106,7 +121,16 @@ impl IntegrationService for IntegrationHandler {
     ) -> Answer<ListIntegrationsResponse> {
         let caller = self.context.authenticate(&request).await?;
         let state = self.context.cluster().read().await?;
-        lookup::list(&caller, &state, request.get_ref()).map(Response::new)
+        let mut page = lookup::list(&caller, &state, request.get_ref())?;
+        for listed in page
+            .integrations
+            .iter()
+            .filter(|_| request.get_ref().with_status)
+        {
+            page.statuses
+                .push(self.status(&caller, &state, &listed.id).await?);
+        }
+        Ok(Response::new(page))
     }
 
     async fn create(&self, request: Request<CreateIntegrationRequest>) -> Answer<Operation> {
@@ -143,13 +167,8 @@ impl IntegrationService for IntegrationHandler {
     ) -> Answer<IntegrationStatus> {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
-        let (state, integration) = self.find(&caller, Action::Read, id).await?;
-        let now = self.context.cluster().now();
-        let may_read_payloads = lookup::find(&caller, &state, Action::ReadPayloads, id).is_ok();
-        let stalls = self.context.cluster().stalls();
-        status::read(&state, &stalls, &integration, now, may_read_payloads)
-            .await
-            .map(Response::new)
+        let state = self.context.cluster().read().await?;
+        self.status(&caller, &state, id).await.map(Response::new)
     }
 
     async fn test(

@@ -41,6 +41,7 @@ impl Connection {
     #[inline]
     pub(in crate::shard) fn handle_acknowledged(&mut self, now: Moment) {
         self.last_progress = now;
+        self.outbound.unacked().restart_waiting(now);
         if let Some(slow) = &mut self.slow {
             slow.must_take = slow.must_take.saturating_sub(1);
         }

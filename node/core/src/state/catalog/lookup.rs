@@ -75,6 +75,7 @@ impl Catalog {
                 login().is_some() && self.is_current(principal, issuance)
             }
             Credential::Anonymous => login().is_some() && self.admits_anonymous(principal),
+            Credential::AnyLogin => login().is_some() && self.admits_any_login(principal),
         }
     }
 
@@ -158,6 +159,21 @@ impl Catalog {
                 _ => None,
             }
         })
+    }
+
+    /// All registries and brokers, without a look at their devices and users.
+    pub fn spaces(&self) -> impl Iterator<Item = (SpaceId, &FolderId)> {
+        let registries = self.places.iter().map_while(|(place, id)| match place {
+            ResourceParent::Registry(folder) => Some((SpaceId::Registry(*id), folder)),
+            _ => None,
+        });
+        let first_user = ResourceParent::User(SpaceId::Registry(ResourceId::LOWEST));
+        let before_users = self.places.range(..(first_user, ResourceId::LOWEST));
+        let brokers = before_users.rev().map_while(|(place, id)| match place {
+            ResourceParent::Broker(folder) => Some((SpaceId::Broker(*id), folder)),
+            _ => None,
+        });
+        registries.chain(brokers)
     }
 
     /// The folder of a resource.

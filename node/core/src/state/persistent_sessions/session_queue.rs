@@ -25,7 +25,7 @@ pub struct SessionQueue {
     pub limits: SessionLimits,
     pub messages: u32,
     /// Whether its client has no connection.
-    pub(super) is_away: bool,
+    pub is_away: bool,
     /// How many positions from `first` on may have been sent. A full queue never drops these.
     pub(super) window: u16,
     /// Bytes in it.
@@ -130,7 +130,7 @@ impl SessionQueue {
     }
 
     /// Whether messages that wait in front of others were dropped, since it was full.
-    pub(super) fn has_dropped(&self) -> bool {
+    pub fn has_dropped(&self) -> bool {
         self.dropped > self.window()
     }
 

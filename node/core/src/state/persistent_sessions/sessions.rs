@@ -479,6 +479,15 @@ impl PersistentSessions {
         with_dropped.filter_map(|(number, _)| Some((*number, &self.sessions.get(number)?.key)))
     }
 
+    /// The queues that are not empty. It looks at all sessions.
+    pub fn queues_with_messages(&self) -> impl Iterator<Item = (SessionNumber, &SessionQueue)> {
+        let queues = self
+            .queues
+            .iter()
+            .map(|(number, shared)| (*number, &*shared.queue));
+        queues.filter(|(_, queue)| queue.messages > 0)
+    }
+
     /// What the sessions of a space use.
     pub fn usage(&self, space: &SpaceId) -> Usage {
         self.spaces.get(space).copied().unwrap_or_default()

@@ -2,7 +2,7 @@
 
 use mainstay_proto::internal::v1::{
     BusiestConnectionsRequest, ConnectionDetails, ConnectionOrder, ConnectionsRequest,
-    DisconnectRecord, DisconnectsRequest,
+    DisconnectRecord, DisconnectsRequest, RefusalRecord, RefusalsRequest,
 };
 
 /// The disconnects of one client that the API shows.
@@ -20,6 +20,11 @@ pub trait ConnectionSource: Send + Sync + 'static {
 
     /// The most recent first; at most [`NODE_DISCONNECTS`].
     async fn disconnects(&self, request: DisconnectsRequest) -> Vec<DisconnectRecord>;
+
+    /// In no order.
+    fn refusals(&self, _: RefusalsRequest) -> Vec<RefusalRecord> {
+        Vec::new()
+    }
 }
 
 /// Keeps the `limit` connections with the highest rates, the highest first.
@@ -33,6 +38,10 @@ pub fn keep_busiest<T>(
         ConnectionOrder::ReceivedMessages => details(connection).received_messages_per_second,
         ConnectionOrder::ReceivedBytes => details(connection).received_bytes_per_second,
         ConnectionOrder::SentBytes => details(connection).sent_bytes_per_second,
+        ConnectionOrder::BacklogMessages => {
+            (details(connection).inflight_messages + details(connection).pending_messages) as f64
+        }
+        ConnectionOrder::BacklogAge => details(connection).unacknowledged_seconds as f64,
     };
     connections.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
     connections.truncate(limit);

@@ -1,11 +1,11 @@
-//! Asks the nodes about their connections and disconnects. Each question takes at most two seconds.
+//! Asks the nodes about their connections, disconnects and refusals. Each question takes at most two seconds.
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 use mainstay_core::ids::NodeId;
 use mainstay_proto::internal::v1::{
     BusiestConnectionsRequest, ConnectionDetails, ConnectionsRequest, DisconnectRecord,
-    DisconnectsRequest,
+    DisconnectsRequest, RefusalRecord, RefusalsRequest,
 };
 
 use super::{
@@ -81,6 +81,20 @@ impl Observer {
                 let response = client.disconnects(request).await.ok()?;
                 Some(response.into_inner().disconnects)
             })
+        };
+        let mut found = NodeRecords::from(self.ask_all(own, ask).await);
+        found.records.sort_by_key(|(_, one)| Reverse(one.time));
+        found
+    }
+
+    /// The most recent first.
+    pub async fn refusals(&self, request: RefusalsRequest) -> NodeRecords<RefusalRecord> {
+        let own = self.parts.connections.refusals(request);
+        let own: Reply<Vec<RefusalRecord>> = Box::pin(async move { Some(own) });
+        let ask = |_, mut client: ObserveStub| -> Reply<Vec<RefusalRecord>> {
+            Box::pin(
+                async move { Some(client.refusals(request).await.ok()?.into_inner().refusals) },
+            )
         };
         let mut found = NodeRecords::from(self.ask_all(own, ask).await);
         found.records.sort_by_key(|(_, one)| Reverse(one.time));

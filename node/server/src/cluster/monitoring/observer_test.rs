@@ -18,9 +18,9 @@ use mainstay_proto::internal::v1::{
     CountClientsRequest, CountClientsResponse, DisconnectRecord, DisconnectsRequest,
     DisconnectsResponse, LogFilterRequest, LogFilterResponse, MoveClientsRequest,
     MoveClientsResponse, NodeStatisticsRequest, NodeStatisticsResponse, PollTailRequest,
-    PollTailResponse, ReadLogRequest, ReadLogResponse, SetDrainRequest, SetDrainResponse,
-    SubscribersRequest, SubscribersResponse, TokenUsesRequest, TokenUsesResponse, TrafficRequest,
-    TrafficResponse, observe_server::Observe,
+    PollTailResponse, ReadLogRequest, ReadLogResponse, RefusalsRequest, RefusalsResponse,
+    SetDrainRequest, SetDrainResponse, SubscribersRequest, SubscribersResponse, TokenUsesRequest,
+    TokenUsesResponse, TrafficRequest, TrafficResponse, observe_server::Observe,
 };
 use tokio::{runtime::Handle, sync::mpsc};
 use tonic::{Code, Request as Call, Response, Status};
@@ -123,6 +123,12 @@ struct Silent;
 
 #[tonic::async_trait]
 impl Observe for Silent {
+    async fn refusals(
+        &self,
+        _: Call<RefusalsRequest>,
+    ) -> Result<Response<RefusalsResponse>, Status> {
+        std::future::pending().await
+    }
     async fn read_log(&self, _: Call<ReadLogRequest>) -> Result<Response<ReadLogResponse>, Status> {
         std::future::pending().await
     }

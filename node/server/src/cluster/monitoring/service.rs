@@ -11,8 +11,9 @@ use mainstay_proto::internal::v1::{
     CountClientsResponse, DisconnectsRequest, DisconnectsResponse, LogFilterRequest,
     LogFilterResponse, MoveClientsRequest, MoveClientsResponse, NodeStatisticsRequest,
     NodeStatisticsResponse, PollTailRequest, PollTailResponse, ReadLogRequest, ReadLogResponse,
-    SetDrainRequest, SetDrainResponse, SubscribersRequest, SubscribersResponse, TokenUse,
-    TokenUsesRequest, TokenUsesResponse, TrafficRequest, TrafficResponse, observe_server::Observe,
+    RefusalsRequest, RefusalsResponse, SetDrainRequest, SetDrainResponse, SubscribersRequest,
+    SubscribersResponse, TokenUse, TokenUsesRequest, TokenUsesResponse, TrafficRequest,
+    TrafficResponse, observe_server::Observe,
 };
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -198,6 +199,15 @@ impl Observe for ObserveService {
         check_cluster(&request)?;
         let disconnects = self.connections.disconnects(request.into_inner()).await;
         Ok(Response::new(DisconnectsResponse { disconnects }))
+    }
+
+    async fn refusals(
+        &self,
+        request: Request<RefusalsRequest>,
+    ) -> Result<Response<RefusalsResponse>, Status> {
+        check_cluster(&request)?;
+        let refusals = self.connections.refusals(request.into_inner());
+        Ok(Response::new(RefusalsResponse { refusals }))
     }
 
     async fn move_clients(

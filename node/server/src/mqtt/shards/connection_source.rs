@@ -9,7 +9,7 @@ use mainstay_core::{
 };
 use mainstay_proto::internal::v1::{
     BusiestConnectionsRequest, ConnectionDetails, ConnectionOrder, ConnectionSubscription,
-    ConnectionsRequest, DisconnectRecord, DisconnectsRequest,
+    ConnectionsRequest, DisconnectRecord, DisconnectsRequest, RefusalRecord, RefusalsRequest,
 };
 
 use super::{Shards, conn::Conn, mailbox::query_all, query::ShardView};
@@ -74,16 +74,29 @@ impl ConnectionSource for Shards {
         records.truncate(NODE_DISCONNECTS);
         records
     }
+
+    fn refusals(&self, request: RefusalsRequest) -> Vec<RefusalRecord> {
+        Shards::refusals(self).since(WallTime(request.since))
+    }
 }
 
 fn busiest(view: &ShardView<'_>, request: &BusiestConnectionsRequest) -> Vec<ConnectionDetails> {
     let order = request.order();
-    let rate = |conn: &Conn| {
-        let rates = conn.info.rates.rates(conn.info.accepted, view.now);
+    let rate = |slot: u32, conn: &Conn| {
+        let rates = || conn.info.rates.rates(conn.info.accepted, view.now);
         match order {
-            ConnectionOrder::ReceivedMessages => rates.received_messages,
-            ConnectionOrder::ReceivedBytes => rates.received_bytes,
-            ConnectionOrder::SentBytes => rates.sent_bytes,
+            ConnectionOrder::ReceivedMessages => rates().received_messages,
+            ConnectionOrder::ReceivedBytes => rates().received_bytes,
+            ConnectionOrder::SentBytes => rates().sent_bytes,
+            ConnectionOrder::BacklogMessages => {
+                let status = view.core.connection_status(slot);
+                status.map_or(0, |status| {
+                    status.inflight_messages + status.pending_messages
+                }) as f64
+            }
+            ConnectionOrder::BacklogAge => {
+                view.core.connection_stall(view.now, slot).as_secs() as f64
+            }
         }
     };
     let mut last_space: Option<(SpaceId, bool)> = None;
@@ -100,7 +113,7 @@ fn busiest(view: &ShardView<'_>, request: &BusiestConnectionsRequest) -> Vec<Con
     };
     let mut candidates: Vec<(f64, u32)> = (0..)
         .zip(view.conns)
-        .filter_map(|(slot, conn)| Some((rate(conn.as_ref()?), slot)))
+        .filter_map(|(slot, conn)| Some((rate(slot, conn.as_ref()?), slot)))
         .filter(|(rate, slot)| *rate > 0.0 && is_wanted(*slot))
         .collect();
     let limit = request.limit as usize;
@@ -140,6 +153,7 @@ fn details(view: &ShardView<'_>, slot: u32) -> Option<ConnectionDetails> {
         sent_bytes_per_second: rates.sent_bytes,
         inflight_messages: status.inflight_messages as u64,
         pending_messages: status.pending_messages as u64,
+        unacknowledged_seconds: view.core.connection_stall(view.now, slot).as_secs(),
         subscriptions: Vec::new(),
         subscription_count: 0,
     })

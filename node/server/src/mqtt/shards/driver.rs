@@ -136,6 +136,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(parts: Parts) -> Self {
+        let totals = parts.traffic.history().of_shard(parts.id);
         Self {
             id: parts.id,
             core: parts.core,
@@ -170,7 +171,7 @@ impl Driver {
                 plain: Vec::new(),
                 cipher: Vec::new(),
             },
-            meter: Meter::new(),
+            meter: Meter::new(totals),
             latency: LatencySampler::new(),
             now: clock::now(),
             stopped: false,
@@ -313,7 +314,6 @@ impl Driver {
                     core: &self.core,
                     conns: &self.conns,
                     disconnects: &self.disconnects,
-                    totals: &self.meter.totals,
                     now: self.now,
                 }),
                 Item::Statistics(statistics) => {
@@ -401,7 +401,7 @@ impl Driver {
         self.conns[slot as usize] = Some(conn);
         self.meter.opened(listener, options.version);
         if let Some(left_out) = logging::login_line() {
-            tracing::info!(%client, client_id = &*client_id.0, listener = listener.label(), left_out, "connected");
+            tracing::info!(%client, client_id = &*client_id.0, user = self.user_name(slot), resource = %principal.resource_id(), listener = listener.label(), left_out, "connected");
         }
         self.relist(slot);
         if registered.is_err() {

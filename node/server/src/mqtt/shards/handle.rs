@@ -39,7 +39,7 @@ use super::{
 };
 use crate::{
     cluster::links::carrier::{Carriers, LinkedPeers, Links, OpenStream, PeerEvent, ShardSender},
-    cluster::monitoring::Tails,
+    cluster::monitoring::{RecentRefusals, Tails},
     runtime::tasks::{Kind, Tasks, clock},
     storage::connection_log::{ClientIdText, ConnectionLimit, EventKind, LoginFailure, ShortText},
 };
@@ -91,6 +91,7 @@ struct Inner {
     statistics: Arc<StatisticsRequests>,
     events: ConnectionLogSink,
     refused_logins: RefusedLogins,
+    refusals: RecentRefusals,
     tails: Tails,
     /// Between `Serve` and the next `Fence` or `Drain`.
     serving: AtomicBool,
@@ -123,7 +124,8 @@ impl Shards {
         let placement = Arc::new(Placement::new(mailboxes.len()));
         let traffic = TrafficTable::new(mailboxes.len(), placement.clone(), mailboxes.clone());
         let statistics = Arc::new(StatisticsRequests::default());
-        tasks.spawn(Kind::Watch, traffic.clone().take_samples());
+        let refusals = RecentRefusals::default();
+        tasks.spawn(Kind::Watch, traffic.clone().take_samples(refusals.clone()));
         for (id, poll) in (0..count).map(ShardId).zip(polls) {
             let lease_end = options.lease_end.clone();
             let mut core = Shard::new(id, count, options.limits, lease_end, options.hash_key);
@@ -159,6 +161,7 @@ impl Shards {
             statistics,
             events: options.events,
             refused_logins: RefusedLogins::default(),
+            refusals,
             tails,
             serving: AtomicBool::new(false),
         };
@@ -244,6 +247,10 @@ impl Shards {
                 .emit(catalog, clock::wall_millis(), *principal, || event);
         }
         may_write
+    }
+
+    pub fn refusals(&self) -> &RecentRefusals {
+        &self.inner.refusals
     }
 
     /// Writes a refused login into the connection log of `named`, whose login it would have been; at a bounded rate.

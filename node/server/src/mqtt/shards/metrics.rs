@@ -1,6 +1,8 @@
 //! The metrics of connections and messages. What happens to messages is added up by each shard in plain integers, and
 //! published once a round; connections are counted at once.
 
+use std::sync::Arc;
+
 use mainstay_core::{
     protocol::{
         codec::Version,
@@ -14,7 +16,12 @@ use metrics::{
     gauge, histogram,
 };
 
-use super::{ListenerKind, conn::Conn, latency};
+use super::{
+    ListenerKind,
+    conn::Conn,
+    latency,
+    totals::{ShardTotals, increase},
+};
 use crate::runtime::logging::Throttle;
 
 const CONNECTIONS: &str = "mainstay_connections";
@@ -66,7 +73,7 @@ pub fn describe() {
     describe_counter!(
         BEYOND_SUBSCRIPTIONS,
         Unit::Count,
-        "Subscriptions refused because the client reached limits.session_subscriptions"
+        "Subscriptions refused because the client reached limits.session_subscriptions or limits.user_subscriptions"
     );
     describe_gauge!(
         UNREAD,
@@ -106,7 +113,7 @@ pub fn describe() {
     describe_gauge!(INFLIGHT, Unit::Count, "Messages awaiting acknowledgement");
     latency::describe();
     // Making the handles sets all combinations to zero.
-    Meter::new();
+    Meter::new(Arc::default());
 }
 
 /// The types of packets of section 2.2.1, by number.
@@ -153,7 +160,7 @@ pub(super) struct Meter {
     gauges: [Gauge; 3],
     /// What this shard has added to the gauges, which all shards share.
     last: [u64; 3],
-    pub(super) totals: Totals,
+    totals: Arc<ShardTotals>,
 }
 
 /// The connections of one protocol version on one listener.
@@ -175,7 +182,7 @@ struct ListenerMeter {
 }
 
 impl Meter {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(totals: Arc<ShardTotals>) -> Self {
         let qos =
             |name: &'static str| ["0", "1", "2"].map(|qos| zero(counter!(name, "qos" => qos)));
         let types = |name: &'static str| TYPES.map(|kind| zero(counter!(name, "type" => kind)));
@@ -198,7 +205,7 @@ impl Meter {
                 gauge!(UNREAD),
             ],
             last: [0; 3],
-            totals: Totals::default(),
+            totals,
         }
     }
 
@@ -235,13 +242,22 @@ impl Meter {
     /// Publishes the round's counts.
     pub(super) fn add(&mut self, counters: &mut Counters) {
         for listener in &mut self.listeners {
-            self.totals.received_bytes += add(&listener.received_bytes, &mut listener.received);
-            self.totals.sent_bytes += add(&listener.sent_bytes, &mut listener.sent);
+            increase(
+                &self.totals.received_bytes,
+                add(&listener.received_bytes, &mut listener.received),
+            );
+            increase(
+                &self.totals.sent_bytes,
+                add(&listener.sent_bytes, &mut listener.sent),
+            );
         }
         if counters.dropped[DropReason::SpoolFull as usize] > 0 {
             warn_of_spool_drops();
         }
-        self.totals.dropped_messages += add_all(&self.dropped, &mut counters.dropped);
+        let dropped = self.dropped.iter().zip(&mut counters.dropped);
+        for ((meter, count), total) in dropped.zip(&self.totals.dropped) {
+            increase(total, add(meter, count));
+        }
         add(&self.denied[0], &mut counters.denied_publish);
         add(&self.denied[1], &mut counters.denied_subscribe);
         add(
@@ -252,8 +268,14 @@ impl Meter {
         // The index is the type's number, which begins at 1.
         add_all(&self.packets_received, &mut counters.packets_in[1..]);
         add_all(&self.packets_sent, &mut counters.packets_out[1..]);
-        self.totals.received_messages += add_all(&self.received, &mut counters.received);
-        self.totals.sent_messages += add_all(&self.delivered, &mut counters.delivered);
+        increase(
+            &self.totals.received_messages,
+            add_all(&self.received, &mut counters.received),
+        );
+        increase(
+            &self.totals.sent_messages,
+            add_all(&self.delivered, &mut counters.delivered),
+        );
         add(&self.redelivered, &mut counters.redelivered);
         let now = [
             counters.inflight_in,

@@ -7,7 +7,7 @@ use std::fmt;
 use mainstay_core::{shard::Shard, time::Moment};
 use tokio::sync::oneshot;
 
-use super::{conn::Conn, disconnects::DisconnectHistory, metrics::Totals};
+use super::{conn::Conn, disconnects::DisconnectHistory};
 
 #[derive(Clone, Copy)]
 pub(super) struct ShardView<'a> {
@@ -15,7 +15,6 @@ pub(super) struct ShardView<'a> {
     /// By slot.
     pub(super) conns: &'a [Option<Conn>],
     pub(super) disconnects: &'a DisconnectHistory,
-    pub(super) totals: &'a Totals,
     pub(super) now: Moment,
 }
 

@@ -7,6 +7,8 @@ use std::{
 
 use mainstay_core::time::Moment;
 
+use super::totals::increase;
+
 /// Between two lines of the logs that say that a space has reached a limit.
 const LINE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -24,13 +26,13 @@ pub(super) struct SpaceCounters {
 impl SpaceCounters {
     #[inline]
     pub(super) fn add_received(&self, messages: u64, bytes: usize) {
-        add(&self.messages, messages);
-        add(&self.received_bytes, bytes as u64);
+        increase(&self.messages, messages);
+        increase(&self.received_bytes, bytes as u64);
     }
 
     #[inline]
     pub(super) fn add_sent(&self, bytes: usize) {
-        add(&self.sent_bytes, bytes as u64);
+        increase(&self.sent_bytes, bytes as u64);
     }
 
     /// Other threads may count too.
@@ -66,14 +68,6 @@ impl SpaceCounters {
             sent_bytes: read(&self.sent_bytes),
             limits_reached: read(&self.limits_reached),
         }
-    }
-}
-
-/// Adds without the cost of an atomic addition, which the only writer does not need.
-#[inline]
-fn add(counter: &AtomicU64, count: u64) {
-    if count > 0 {
-        counter.store(counter.load(Ordering::Relaxed) + count, Ordering::Relaxed);
     }
 }
 

@@ -20,9 +20,10 @@ use super::{
     placement::Placement,
     query::ShardView,
     space_counters::{Counts, SpaceCounters},
+    totals::TrafficHistory,
 };
 use crate::{
-    cluster::monitoring::{BrokerTotals, SpaceTraffic, TrafficSource},
+    cluster::monitoring::{BrokerTotals, RecentRefusals, SpaceTraffic, TrafficSource},
     runtime::tasks::clock,
 };
 
@@ -66,6 +67,7 @@ struct Inner {
     /// One for each shard, and a last one for threads that are no shard.
     parts: Vec<Mutex<HashMap<SpaceId, Sampled>>>,
     samples: Mutex<Samples>,
+    history: TrafficHistory,
     placement: Arc<Placement>,
     mailboxes: Vec<Arc<Mailbox>>,
 }
@@ -83,6 +85,7 @@ impl TrafficTable {
                 last: clock::now(),
                 totals: HashMap::new(),
             }),
+            history: TrafficHistory::new(shards),
             placement,
             mailboxes,
         };
@@ -105,9 +108,18 @@ impl TrafficTable {
         counters.may_write_line(clock::now())
     }
 
+    pub(super) fn history(&self) -> &TrafficHistory {
+        &self.inner.history
+    }
+
     /// Takes samples as long as the node runs.
-    pub(super) async fn take_samples(self) -> Result<(), Infallible> {
+    pub(super) async fn take_samples(self, refusals: RecentRefusals) -> Result<(), Infallible> {
         loop {
+            let connections = self.inner.placement.connections().into_iter();
+            let connections = connections.map(|(_, count)| u64::from(count)).sum();
+            self.inner
+                .history
+                .take_sample(connections, refusals.logins());
             tokio::time::sleep(INTERVAL).await;
             self.take_sample(clock::now());
         }

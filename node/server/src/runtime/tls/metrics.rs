@@ -1,6 +1,10 @@
 //! The metrics of TLS: handshakes of clients, and the certificates of listeners and between nodes.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -12,6 +16,9 @@ const RELOADS: &str = "mainstay_tls_certificate_reloads_total";
 const NOT_AFTER: &str = "mainstay_tls_certificate_not_after_timestamp_seconds";
 /// Handshakes happen on these listeners alone.
 const LISTENERS: [&str; 2] = ["tls", "wss"];
+
+/// What the gauge [`NOT_AFTER`] has, which cannot be read back.
+static EXPIRIES: Mutex<BTreeMap<&str, i64>> = Mutex::new(BTreeMap::new());
 
 /// Names, units and zeros.
 pub fn describe() {
@@ -57,7 +64,19 @@ pub(super) fn certificates_read(listener: &'static str, not_after: Option<i64>) 
 pub fn certificate_ends(listener: &'static str, not_after: Option<i64>) {
     if let Some(end) = not_after {
         gauge!(NOT_AFTER, "listener" => listener).set(end as f64);
+        EXPIRIES
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(listener, end);
     }
+}
+
+/// When the certificates in use expire, in Unix time, by the label of their listener.
+pub fn certificate_expiries() -> BTreeMap<&'static str, i64> {
+    EXPIRIES
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone()
 }
 
 /// Changed certificates were read, or could not be.

@@ -22,12 +22,20 @@ pub(super) fn findings(subject: &Subject<'_>, online: bool, now: WallTime) -> Ve
             "registry_disabled",
             "its registry is disabled",
         );
-        findings.push(finding.remedy(format!("Run `mainstay iot registry enable {space}`.")));
+        findings.push(
+            finding
+                .advice("Enable the registry.")
+                .command(format!("mainstay iot registry enable {space}")),
+        );
     }
     let identity = catalog.identity(&principal.resource_id());
     if identity.is_some_and(|identity| identity.settings.is_disabled) {
         let finding = Finding::new(Severity::Error, "disabled", "it is disabled");
-        findings.push(finding.remedy(format!("Run `{}`.", subject.command("enable"))));
+        findings.push(
+            finding
+                .advice("Enable it.")
+                .command(subject.command("enable")),
+        );
     }
     if !online && !subject.has_issuer() {
         findings.extend(lacks_credential(subject, now));
@@ -48,10 +56,8 @@ fn lacks_credential(subject: &Subject<'_>, now: WallTime) -> Option<Finding> {
             "anonymous_not_allowed",
             "no route allows anonymous clients",
         );
-        return Some(finding.remedy(format!(
-            "Run `mainstay route set --default {} --allow-anonymous`.",
-            subject.space_flag()
-        )));
+        let command = subject.space_command("route set --default --allow-anonymous");
+        return Some(finding.advice("Allow them on a route.").command(command));
     }
     let resource = subject
         .resource()
@@ -62,7 +68,11 @@ fn lacks_credential(subject: &Subject<'_>, now: WallTime) -> Option<Finding> {
             "no_credential",
             "it has no password and no certificate",
         );
-        return Some(finding.remedy(format!("Run `{}`.", subject.password_command())));
+        return Some(
+            finding
+                .advice("Give it a password.")
+                .command(subject.password_command()),
+        );
     }
     let now = to_proto::time(now).seconds;
     let is_expired =
@@ -78,9 +88,7 @@ fn lacks_credential(subject: &Subject<'_>, now: WallTime) -> Option<Finding> {
     Some(
         finding
             .evidence("Nodes refuse them if tls.refuse_expired_client_certificates is set.")
-            .remedy(format!(
-                "Install a new one, and run `{}`.",
-                subject.certificate_command()?
-            )),
+            .advice("Install a new certificate in the client, and register it.")
+            .command(subject.certificate_command()?),
     )
 }

@@ -1,7 +1,5 @@
 //! Why messages do not reach a principal's clients: subscriptions, permissions and queues.
 
-use std::time::Duration;
-
 use mainstay_core::{
     access::{self, GrantedFilters},
     ids::{Actor, ClientId},
@@ -17,15 +15,12 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::{Client, ClientDetails, client::State, finding::Severity};
 use tonic::Status;
 
-use super::{
-    finding::{Finding, without_backticks},
-    refusals,
-    subject::Subject,
+use super::{finding::Finding, refusals, subject::Subject};
+use crate::{
+    context::{to_proto::quoted, topic_argument::resolve_alias},
+    services::clients::backlogs,
 };
-use crate::context::{to_proto::quoted, topic_argument::resolve_alias};
 
-/// A connected client that keeps up acknowledges within a round trip.
-const SLOW_AGE: Duration = Duration::from_secs(10);
 /// Filters that a finding names.
 const SHOWN_FILTERS: usize = 5;
 
@@ -52,7 +47,7 @@ pub(super) fn findings(subject: &Subject<'_>, clients: &[ClientDetails]) -> Vec<
                 _ => "$devices/#",
             };
             let finding = Finding::new(Severity::Warning, "aliases_only", cause);
-            findings.push(finding.remedy(format!("Subscribe to {wanted} instead.")));
+            findings.push(finding.advice(format!("Subscribe to {wanted} instead.")));
         }
     }
     if sessions(clients).next().is_some()
@@ -63,7 +58,7 @@ pub(super) fn findings(subject: &Subject<'_>, clients: &[ClientDetails]) -> Vec<
             "no_subscriptions",
             "it has no subscriptions, so it receives nothing",
         );
-        findings.push(finding.remedy(
+        findings.push(finding.advice(
             "That is normal for a client that only publishes. Any other must subscribe after each connect without a stored session.",
         ));
     }
@@ -81,13 +76,12 @@ pub(super) fn check_topic(
     }
     let shown = quoted(topic.as_str());
     let not_readable = |evidence: String| {
-        Finding::new(
+        let finding = Finding::new(
             Severity::Error,
             "topic_not_readable",
             format!("it may not read {shown}"),
-        )
-        .evidence(evidence)
-        .remedy(refusals::readable_topics(subject))
+        );
+        refusals::not_readable(subject, finding.evidence(evidence), topic.as_str())
     };
     let Some(canonical) = canonical(subject, topic) else {
         return not_readable(String::new());
@@ -141,9 +135,9 @@ fn device_name_in(subject: &Subject<'_>, topic: &TopicName) -> Option<Finding> {
         "the topic has the device name {} where the device's ID belongs",
         quoted(name)
     );
-    let corrected = without_backticks(&quoted(&format!("$devices/{id}/{rest}")));
+    let corrected = quoted(&format!("$devices/{id}/{rest}"));
     let finding = Finding::new(Severity::Error, "topic_has_device_name", cause);
-    Some(finding.remedy(format!("Use the topic {corrected}.")))
+    Some(finding.advice(format!("Use the topic {corrected}.")))
 }
 
 fn unmatched(clients: &[ClientDetails], topic: &str) -> Finding {
@@ -156,7 +150,7 @@ fn unmatched(clients: &[ClientDetails], topic: &str) -> Finding {
         // The reason why it is offline comes first.
         0 => (
             Severity::Info,
-            "No connection or persistent session of it was found.".to_owned(),
+            "It has no connection and no persistent session.".to_owned(),
         ),
         _ if filters.is_empty() => (Severity::Error, "It has no subscriptions.".to_owned()),
         1 => (
@@ -173,7 +167,7 @@ fn unmatched(clients: &[ClientDetails], topic: &str) -> Finding {
     };
     Finding::new(severity, "topic_not_subscribed", format!("none of its subscriptions matches {topic}"))
         .evidence(evidence)
-        .remedy("Subscribe to the topic. Topics are case-sensitive, and a leading or trailing / makes another topic.")
+        .advice("Subscribe to the topic. Topics are case-sensitive, and a leading or trailing / makes another topic.")
 }
 
 /// The clients whose subscriptions are known: persistent sessions, and connections on nodes that responded.
@@ -184,61 +178,48 @@ fn sessions(clients: &[ClientDetails]) -> impl Iterator<Item = (&Client, &Client
     clients.filter(|(client, _)| client.persistent || client.connection.is_some())
 }
 
-fn backlog(subject: &Subject<'_>, client: &Client) -> Option<Finding> {
+pub(super) fn backlog(subject: &Subject<'_>, client: &Client) -> Option<Finding> {
     let (id, queue) = (quoted(&client.client_id), client.queue.unwrap_or_default());
     let list = subject.client_command("queue", &client.client_id);
-    if queue.full {
+    let finding = if queue.full {
         let effect = if subject.catalog.holds_publishers(&subject.principal.space) {
             "Publishers are held until it has space."
         } else {
             "Messages are dropped."
         };
-        let finding = Finding::new(
-            Severity::Error,
-            "queue_full",
-            format!("the queue of {id} is full"),
-        );
-        return Some(finding.evidence(format!("It has {} messages and {} bytes. {effect}", queue.messages, queue.bytes)).remedy(format!(
-            "The client must connect and acknowledge its messages; `{list}` lists them. To discard them and the subscriptions, run `{}`. \
-             The limits are limits.session_queue_messages, limits.session_queue_bytes and, for all queues of its registry or broker, \
-             limits.space_queue_bytes.",
-            subject.client_command("delete-session", &client.client_id)
-        )));
-    }
-    let Some(connection) = &client.connection else {
-        let finding = Finding::new(
+        Finding::new(Severity::Error, "queue_full", format!("the queue of {id} is full"))
+            .evidence(format!("It has {} messages and {} bytes. {effect}", queue.messages, queue.bytes))
+            .advice(
+                "Let the client connect and acknowledge its messages, or delete its session. The limits are \
+                 limits.session_queue_messages, limits.session_queue_bytes and, for all queues of its registry or broker, \
+                 limits.space_queue_bytes. See what is queued.",
+            )
+            .command(list)
+    } else if client.slow
+        || client
+            .connection
+            .as_ref()
+            .is_some_and(|one| one.pending_messages > 0)
+    {
+        Finding::new(
+            Severity::Warning,
+            "slow_consumer",
+            format!("the client {id} does not keep up with its messages"),
+        )
+        .evidence(backlogs::describe(client))
+        .advice(backlogs::SLOW_ADVICE)
+    } else if client.connection.is_none() && queue.messages > 0 {
+        Finding::new(
             Severity::Info,
             "messages_queued",
             format!("messages are queued for {id}"),
-        );
-        return (queue.messages > 0).then(|| {
-            finding.remedy(format!(
-                "It gets them when it reconnects; `{list}` lists them."
-            ))
-        });
-    };
-    let age = queue
-        .age
-        .and_then(|age| Duration::try_from(age).ok())
-        .unwrap_or_default();
-    if connection.pending_messages == 0
-        && (age < SLOW_AGE || queue.messages <= connection.inflight_messages)
-    {
+        )
+        .advice("It gets them when it reconnects. See what is queued.")
+        .command(list)
+    } else {
         return None;
-    }
-    let finding = Finding::new(
-        Severity::Warning,
-        "slow_consumer",
-        format!("the client {id} does not keep up with its messages"),
-    );
-    Some(
-        finding
-            .evidence(format!(
-                "Unacknowledged: {}; waiting on its node: {}; in its queue: {}.",
-                connection.inflight_messages, connection.pending_messages, queue.messages
-            ))
-            .remedy("Make the client read and acknowledge faster, narrow its subscriptions, or raise limits.send_window."),
-    )
+    };
+    Some(finding.client_id(&client.client_id))
 }
 
 /// Resolves aliases and `$me`; `None` if no rule could let the principal read the topic.
@@ -253,7 +234,9 @@ fn canonical(subject: &Subject<'_>, topic: &TopicName) -> Option<TopicFilter> {
 
 /// Why the rules of a user deny reading the topic, if they do.
 fn rule_against(subject: &Subject<'_>, client_id: &str, topic: &str) -> Option<String> {
-    let Subject { catalog, principal } = subject;
+    let Subject {
+        catalog, principal, ..
+    } = subject;
     let permissions = catalog.permissions(principal, &ClientId(client_id.into()))?;
     if permissions.allows(RuleAction::Read, topic) {
         return None;

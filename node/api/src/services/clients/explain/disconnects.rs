@@ -9,12 +9,7 @@ use mainstay_core::{
 };
 use mainstay_proto::mainstay::v1::{ClientDetails, Disconnect, finding::Severity};
 
-use super::{
-    finding::{Finding, without_backticks},
-    history::History,
-    refusals,
-    subject::Subject,
-};
+use super::{finding::Finding, history::History, subject::Subject};
 use crate::{
     context::to_proto::{self, quoted},
     storage::connection_log::LineKind,
@@ -25,6 +20,8 @@ use crate::{
 const REPEATS: usize = 3;
 /// Long enough for three timeouts at a keep-alive of a few minutes.
 const WINDOW: Duration = Duration::from_secs(10 * 60);
+const STATUS: &str = "mainstay status";
+const REFUSALS: &str = "mainstay client refusals";
 const REPEATABLE: [CloseReason; 6] = [
     CloseReason::Takeover,
     CloseReason::KeepAliveTimeout,
@@ -34,11 +31,8 @@ const REPEATABLE: [CloseReason; 6] = [
     CloseReason::TooLarge,
 ];
 
-pub(super) fn repeated(
-    subject: &Subject<'_>,
-    clients: &[ClientDetails],
-    now: WallTime,
-) -> Vec<Finding> {
+/// `denied` is the finding for a connection that was closed for a denied publish, here and in [`last`].
+pub(super) fn repeated(clients: &[ClientDetails], denied: &Finding, now: WallTime) -> Vec<Finding> {
     let mut findings = Vec::new();
     for details in clients {
         let Some(client) = &details.client else {
@@ -52,7 +46,8 @@ pub(super) fn repeated(
                 .iter()
                 .filter(|one| one.reason == reason.label());
             let same: Vec<&Disconnect> = same.filter(is_recent).collect();
-            if same.len() < REPEATS {
+            if same.len() < REPEATS || (reason == CloseReason::NotAuthorized && !denied.is_fault())
+            {
                 continue;
             }
             let (client_id, count, minutes) =
@@ -75,17 +70,21 @@ pub(super) fn repeated(
                         "Its session was taken over at least {count} times in {minutes} minutes, between these addresses: {}.",
                         Vec::from_iter(addresses).join(", ")
                     ))
-                    .remedy("Give each client its own client ID. If there is only one, it opens a new connection without closing the old one.")
+                    .advice("Give each client its own client ID. If there is only one, it opens a new connection without closing the old one.")
             } else {
                 let evidence = format!(
                     "That closed the connection of {client_id} at least {count} times in {minutes} minutes."
                 );
-                closed(subject, reason)
+                closed(reason, denied)
                     .with_severity(Severity::Warning)
                     .evidence(evidence)
             };
             let latest = same.iter().filter_map(|one| time_of(one)).max();
-            findings.push(finding.at(latest.unwrap_or(now)));
+            findings.push(
+                finding
+                    .client_id(&client.client_id)
+                    .at(latest.unwrap_or(now)),
+            );
         }
     }
     findings
@@ -98,6 +97,7 @@ pub(super) fn last(
     history: &History,
     clients: &[ClientDetails],
     presence: Presence,
+    denied: &Finding,
 ) -> Vec<Finding> {
     let logged = history.lines.iter().filter_map(|line| match line.kind {
         LineKind::Closed(reason) => Some((line.time, reason.label())),
@@ -111,7 +111,7 @@ pub(super) fn last(
         Some((time, label)) if Some(time) >= history.last_connected => match reason_of(label) {
             // The connection that took over has ended too.
             Some(CloseReason::Takeover) => unrecorded(),
-            Some(reason) => closed(subject, reason).at(time),
+            Some(reason) => closed(reason, denied).at(time),
             None if label == DisconnectReason::NodeDown.label() => {
                 node_fault("its node went down").at(time)
             }
@@ -124,9 +124,12 @@ pub(super) fn last(
         let (kind, id) = (subject.space_kind(), subject.principal.space.id());
         let cause = format!("the log options of its {kind} hide events from this diagnosis");
         let finding = Finding::new(Severity::Info, "log_limited", cause);
-        findings.push(finding.remedy(format!(
-            "Run `mainstay iot {kind} update {id} --min-log-level info`."
-        )));
+        let command = format!("mainstay iot {kind} update {id} --min-log-level info");
+        findings.push(
+            finding
+                .advice("Set its log level to info.")
+                .command(command),
+        );
     }
     findings
 }
@@ -145,75 +148,65 @@ fn unrecorded() -> Finding {
     Finding::new(
         Severity::Warning,
         "disconnected",
-        "the reason of its last disconnect is not recorded",
+        "the reason for its last disconnect is unknown",
     )
-    .remedy("Its node may have stopped; see `mainstay cluster status`.")
+    .advice("Its node may have stopped. Check the nodes.")
+    .command(STATUS)
 }
 
 fn never_connected(subject: &Subject<'_>, history: &History) -> Finding {
     let finding = Finding::new(
         Severity::Warning,
         "never_connected",
-        "no connection of it is recorded",
+        "there is no record that it has ever connected",
     );
     // A refused login shows that address, TLS and user name are right.
     if !history.lines.is_empty() {
         return finding.with_severity(Severity::Info);
     }
-    let user_name = match subject.user_name() {
-        Some("") => "that it sends no credentials".to_owned(),
-        Some(name) => format!(
-            "its MQTT user name: {}, or {} where `mainstay route list` shows a route",
-            without_backticks(&quoted(&subject.mqtt_user_name())),
-            without_backticks(&quoted(name))
-        ),
-        None => format!(
-            "that its MQTT user name is the ID, {}",
-            subject.mqtt_user_name()
-        ),
+    let login = match subject.user_name() {
+        Some("") => "no credentials".to_owned(),
+        _ => format!("the user name {}", quoted(&subject.mqtt_user_name())),
     };
     finding
-        .evidence("A client that fails before its login, or sends an unknown user name, leaves no line in the connection log.")
-        .remedy(format!(
-            "Check the client's host, port and CA, and {user_name}. Then look for \"connection refused\" in the logs of the nodes."
-        ))
+        .advice(format!("Check the client's host, port and CA, and that it sends {login}. Then look for it among the refused connections."))
+        .command(REFUSALS)
 }
 
 fn node_fault(cause: &str) -> Finding {
     Finding::new(Severity::Warning, "node_down", cause)
-        .remedy("Run `mainstay cluster status`. The client must reconnect, at an address that reaches the other nodes too.")
+        .advice("The client must reconnect, at an address that reaches the other nodes too. Check the nodes.")
+        .command(STATUS)
 }
 
-fn closed(subject: &Subject<'_>, reason: CloseReason) -> Finding {
-    let reconnect = format!(
-        "The client must reconnect. If it tries to, look for refused logins in `{}`; repeated ones are logged at most once a minute.",
-        subject.logs_command()
-    );
-    let status = "Run `mainstay cluster status`.";
-    let (severity, cause, remedy) = match reason {
-        CloseReason::NotAuthorized => return refusals::publish_denied(subject),
+fn closed(reason: CloseReason, denied: &Finding) -> Finding {
+    let reconnect =
+        "The client must reconnect. If it tries to, look for it among the refused connections.";
+    let status = "Check the nodes.";
+    let (severity, cause, advice) = match reason {
+        CloseReason::NotAuthorized => return denied.clone(),
         CloseReason::Fence => return node_fault("its node lost contact with the cluster"),
-        CloseReason::ClientDisconnect => (Severity::Info, "it disconnected by itself", &*reconnect),
+        CloseReason::ClientDisconnect => (Severity::Info, "it disconnected by itself", reconnect),
         CloseReason::IoError => (
             Severity::Warning,
             "its connection was lost without a DISCONNECT",
-            &*reconnect,
+            reconnect,
         ),
         CloseReason::Takeover => return unrecorded(),
         CloseReason::Drain => (
             Severity::Warning,
             "its node was drained or shut down",
-            &*reconnect,
+            reconnect,
         ),
         CloseReason::Rebalance => (
             Severity::Warning,
             "it was disconnected to balance the nodes",
-            &*reconnect,
+            reconnect,
         ),
         CloseReason::AuthRevoked => (
             Severity::Warning,
             "its credential was revoked or its login disabled",
-            &*reconnect,
+            reconnect,
         ),
         CloseReason::AdminAction => (
             Severity::Info,
@@ -253,13 +246,13 @@ fn closed(subject: &Subject<'_>, reason: CloseReason) -> Finding {
         CloseReason::Quota => (
             Severity::Error,
             "its registry or broker reached a limit on retained messages or sessions",
-            "Run `mainstay cluster usage`, and delete what is unused or raise the limit.",
+            "Raise the limit, or delete what is unused.",
         ),
         CloseReason::NoQuorum => (Severity::Error, "the cluster was unavailable", status),
         CloseReason::Overload => (
             Severity::Error,
             "its node was overloaded",
-            "Find the busiest clients with `mainstay top`.",
+            "Find the busiest clients.",
         ),
         CloseReason::DiskFull => (
             Severity::Error,
@@ -267,5 +260,14 @@ fn closed(subject: &Subject<'_>, reason: CloseReason) -> Finding {
             status,
         ),
     };
-    Finding::new(severity, reason.label(), cause).remedy(remedy)
+    let command = match reason {
+        CloseReason::Quota => "mainstay cluster usage",
+        CloseReason::Overload => "mainstay top",
+        CloseReason::NoQuorum | CloseReason::DiskFull => STATUS,
+        _ if advice == reconnect => REFUSALS,
+        _ => "",
+    };
+    Finding::new(severity, reason.label(), cause)
+        .advice(advice)
+        .command(command)
 }

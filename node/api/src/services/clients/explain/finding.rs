@@ -6,7 +6,7 @@ use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::{self, finding::Severity};
 
 use super::subject::Subject;
-use crate::context::to_proto;
+use crate::context::{prose::capitalized, to_proto};
 
 /// Times this close have no reliable order: they come from several nodes, and presence is recorded after the disconnect.
 const SIMULTANEOUS: Duration = Duration::from_secs(1);
@@ -19,7 +19,11 @@ pub(super) struct Finding {
     cause: String,
     /// Whole sentences.
     evidence: String,
-    remedy: String,
+    /// Whole sentences without a command. The last one leads to `command`, if there is one.
+    advice: String,
+    command: String,
+    client_id: String,
+    topic: String,
     time: Option<WallTime>,
     /// It happened before the last disconnect, so it is not why the principal is offline.
     is_outdated: bool,
@@ -32,7 +36,10 @@ impl Finding {
             severity,
             cause: cause.into(),
             evidence: String::new(),
-            remedy: String::new(),
+            advice: String::new(),
+            command: String::new(),
+            client_id: String::new(),
+            topic: String::new(),
             time: None,
             is_outdated: false,
         }
@@ -45,11 +52,36 @@ impl Finding {
         }
     }
 
-    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
+    pub(super) fn advice(self, advice: impl Into<String>) -> Self {
         Self {
-            remedy: remedy.into(),
+            advice: advice.into(),
             ..self
         }
+    }
+
+    pub(super) fn command(self, command: impl Into<String>) -> Self {
+        Self {
+            command: command.into(),
+            ..self
+        }
+    }
+
+    pub(super) fn client_id(self, client_id: &str) -> Self {
+        Self {
+            client_id: client_id.to_owned(),
+            ..self
+        }
+    }
+
+    pub(super) fn topic(self, topic: &str) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            ..self
+        }
+    }
+
+    pub(super) fn is_fault(&self) -> bool {
+        self.severity > Severity::Info
     }
 
     pub(super) fn at(self, time: WallTime) -> Self {
@@ -75,11 +107,21 @@ impl Finding {
 
     fn into_message(self) -> v1::Finding {
         let description = format!("{}. {}", capitalized(&self.cause), self.evidence);
+        let advice = without_backticks(&self.advice);
+        let remedy = match self.command.as_str() {
+            "" => advice.clone(),
+            command => format!("{}: `{command}`.", advice.trim_end_matches('.')),
+        };
         v1::Finding {
             code: self.code.to_owned(),
             severity: self.severity.into(),
             description: without_backticks(description.trim_end()),
-            remedy: self.remedy,
+            evidence: without_backticks(&self.evidence),
+            remedy,
+            advice,
+            command: self.command,
+            client_id: self.client_id,
+            topic: self.topic,
             time: self.time.map(to_proto::time),
         }
     }
@@ -99,7 +141,7 @@ pub(super) fn explanation(
     let summary = match findings.first() {
         Some(first) if !online => format!("{name} is offline: {}.", first.cause),
         None if !online => format!("{name} is offline."),
-        Some(first) if first.severity > Severity::Info => {
+        Some(first) if first.is_fault() => {
             format!("{name} is online, but {}.", first.cause)
         }
         _ if missing_nodes.is_empty() => format!("{name} is online and healthy."),
@@ -114,14 +156,6 @@ pub(super) fn explanation(
 }
 
 /// Backticks mark the commands of a remedy, so text that a client chose must not contain any.
-pub(super) fn without_backticks(text: &str) -> String {
+fn without_backticks(text: &str) -> String {
     text.replace('`', r"\u{60}")
-}
-
-fn capitalized(text: &str) -> String {
-    let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
 }

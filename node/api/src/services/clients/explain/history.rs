@@ -1,4 +1,6 @@
 //! The lines of the connection log that a later successful connection has not outdated.
+//!
+//! Reconnecting repairs no permission, so denials stay for a day.
 
 use mainstay_core::{
     ids::{Actor, ResourceId},
@@ -16,18 +18,63 @@ use crate::{
 
 /// The largest page of the log.
 const LINES: i32 = 1_000;
+/// In nanoseconds. A client that was corrected instead of its rules is not blamed for longer.
+const DENIALS_KEPT: i64 = 24 * 3_600 * 1_000_000_000;
 
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) time: WallTime,
     pub(super) kind: LineKind,
-    pub(super) message: String,
+    message: String,
+}
+
+impl Line {
+    /// The quoted value that follows a label, such as `clientID: `.
+    pub(super) fn field(&self, label: &str) -> Option<String> {
+        let mut fields = self.fields();
+        fields.find_map(|(before, value)| before.ends_with(label).then_some(value))
+    }
+
+    /// The first quoted value, unless that is the address or the client's name: a topic, a filter, or the details of a refusal.
+    pub(super) fn subject(&self) -> Option<String> {
+        let (before, value) = self.fields().next()?;
+        let is_label = |label: &&str| before.ends_with(label);
+        (![", address: ", ", clientID: ", ", user: "]
+            .iter()
+            .any(is_label))
+        .then_some(value)
+    }
+
+    /// The node's own words after the first colon.
+    pub(super) fn reason(&self) -> &str {
+        let Some((_, words)) = self.message.split_once(": ") else {
+            return "";
+        };
+        match words.split_once('"') {
+            Some((words, _)) => words.rsplit_once(", ").map_or(words, |(words, _)| words),
+            None => words,
+        }
+    }
+
+    /// Each quoted value, which is a JSON string, with the text before it.
+    fn fields(&self) -> impl Iterator<Item = (&str, String)> {
+        let mut rest = self.message.as_str();
+        std::iter::from_fn(move || {
+            let (before, quoted) = rest.split_at(rest.find('"')?);
+            let mut values = serde_json::Deserializer::from_str(quoted).into_iter::<String>();
+            let value = values.next()?.ok()?;
+            rest = &quoted[values.byte_offset()..];
+            Some((before, value))
+        })
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// Newest first.
     pub(super) lines: Vec<Line>,
+    /// Denied topics and filters from before the last connection, newest first.
+    pub(super) earlier_denials: Vec<Line>,
     /// The newest certificate or token that an issuer of the space refused. Its name is not proven, so the line has no principal.
     pub(super) refused_by_issuer: Option<Line>,
     /// `None` if no connection is recorded.
@@ -71,7 +118,8 @@ impl History {
 
         let user = subject.user_name().map(connection_log::user_field);
         let log = if user.is_some() { space } else { id };
-        let since = history.last_connected.max(created);
+        let denials_since = WallTime(context.cluster().now().0 - DENIALS_KEPT);
+        let since = history.last_connected.min(Some(denials_since)).max(created);
         let page = history
             .page(context, log, user.as_deref().unwrap_or_default(), since)
             .await?;
@@ -79,12 +127,19 @@ impl History {
             Some(user) => line.message.ends_with(user),
             None => log != space || !connection_log::names_user(&line.message),
         };
+        let mut is_earlier = false;
         for line in page.into_iter().filter(is_own) {
-            if line.kind == LineKind::Connected {
-                history.last_connected = Some(line.time);
-                break;
+            is_earlier |= Some(line.time) < history.last_connected;
+            match line.kind {
+                LineKind::Connected if !is_earlier => {
+                    (history.last_connected, is_earlier) = (Some(line.time), true);
+                }
+                _ if !is_earlier => history.lines.push(line),
+                LineKind::PublishDenied | LineKind::FilterRefused if line.time >= denials_since => {
+                    history.earlier_denials.push(line);
+                }
+                _ => {}
             }
-            history.lines.push(line);
         }
         if subject.has_issuer() {
             let since = history.last_connected.max(created);

@@ -15,11 +15,18 @@ use mainstay_proto::mainstay::v1;
 use tonic::Status;
 
 use self::{history::History, subject::Subject};
-use super::details;
+use super::{
+    backlogs::{self, Ranking},
+    details,
+    scope::Scope,
+};
 use crate::{
     context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
     identity::rights::Action,
 };
+
+/// Nodes rank the connections of a whole registry or broker, so this includes those of other principals.
+const RANKED: usize = 100;
 
 pub(super) async fn explain(
     context: &ApiContext,
@@ -38,12 +45,13 @@ pub(super) async fn explain(
     missing_nodes.dedup();
 
     let (online, now) = (presence.is_online, context.cluster().now());
-    let mut refusals = refusals::findings(&subject, &history, online);
-    let mut repeated = disconnects::repeated(&subject, &clients, now);
+    let denied = refusals::closed_for_publish(&subject, &history, &clients);
+    let mut refusals = refusals::findings(&subject, &history, &clients, online);
+    let mut repeated = disconnects::repeated(&clients, &denied, now);
     let last = if online {
         Vec::new()
     } else {
-        disconnects::last(&subject, &history, &clients, presence)
+        disconnects::last(&subject, &history, &clients, presence, &denied)
     };
     if let Some(last) = last.first() {
         let earlier = refusals.iter_mut().filter(|one| one.precedes(last));
@@ -55,6 +63,24 @@ pub(super) async fn explain(
     let mut findings = credentials::findings(&subject, online, now);
     findings.extend(refusals.into_iter().chain(repeated).chain(last));
     findings.extend(delivery::findings(&subject, &clients));
+    if clients.len() == details::PRINCIPAL_CLIENTS {
+        // The one that lags may not be among those.
+        for ranking in [Ranking::FullQueues, Ranking::Slow] {
+            let (lagging, _) = backlogs::rank(
+                context,
+                &state,
+                &Scope::Principal(principal),
+                ranking,
+                RANKED,
+            )
+            .await?;
+            findings.extend(
+                lagging
+                    .first()
+                    .and_then(|client| delivery::backlog(&subject, client)),
+            );
+        }
+    }
     findings.extend(topic.map(|topic| delivery::check_topic(&subject, &clients, &topic)));
     Ok(finding::explanation(
         &subject,

@@ -3,21 +3,29 @@
 use std::fmt;
 
 use mainstay_core::{
-    ids::{Actor, Principal, SpaceId},
-    state::catalog::{Catalog, Resource},
+    ids::{Actor, Principal},
+    state::catalog::{Catalog, Resource, RouteKey},
 };
 
-use crate::context::to_proto::quoted;
+use crate::context::{
+    command_line::{CommandLine, argument, principal_kind},
+    resource_kind::ResourceKind,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) principal: Principal,
+    commands: CommandLine<'a>,
 }
 
 impl<'a> Subject<'a> {
     pub(super) fn new(catalog: &'a Catalog, principal: Principal) -> Self {
-        Self { catalog, principal }
+        Self {
+            catalog,
+            principal,
+            commands: CommandLine::new(catalog),
+        }
     }
 
     pub(super) fn resource(&self) -> Option<&'a Resource> {
@@ -28,12 +36,7 @@ impl<'a> Subject<'a> {
 
     /// Of a user; empty for the anonymous one.
     pub(super) fn user_name(&self) -> Option<&'a str> {
-        let Actor::User(id) = &self.principal.actor else {
-            return None;
-        };
-        self.catalog
-            .identity(id)
-            .map(|identity| &*identity.settings.login)
+        self.commands.user_name(&self.principal)
     }
 
     /// Whether an issuer of its space authenticates its kind of principal.
@@ -49,44 +52,27 @@ impl<'a> Subject<'a> {
 
     /// An MQTT user name that works on every listener.
     pub(super) fn mqtt_user_name(&self) -> String {
+        let (catalog, space) = (self.catalog, self.principal.space);
+        let is_routed = catalog.route(&RouteKey::Default).is_some()
+            && catalog.routes().all(|(_, route)| route.space == space);
         match self.user_name() {
+            Some(name) if is_routed => name.to_owned(),
             Some(name) => format!("{}/{name}", self.principal.space.id()),
             None => self.principal.resource_id().to_string(),
         }
     }
 
-    pub(super) fn kind(&self) -> &'static str {
-        self.resource()
-            .map_or("client", |resource| resource.parent.kind())
-    }
-
     pub(super) fn space_kind(&self) -> &'static str {
-        match self.principal.space {
-            SpaceId::Registry(_) => "registry",
-            SpaceId::Broker(_) => "broker",
-        }
+        ResourceKind::of(self.principal.space).word()
     }
 
-    /// Such as `--broker ID`.
-    pub(super) fn space_flag(&self) -> String {
-        format!("--{} {}", self.space_kind(), self.principal.space.id())
+    /// A command for its registry or broker.
+    pub(super) fn space_command(&self, command: &str) -> String {
+        self.commands.in_space(command, self.principal.space)
     }
 
-    /// Such as `mainstay user enable NAME --broker ID` or `mainstay iot device enable ID`.
     pub(super) fn command(&self, verb: &str) -> String {
-        match self.user_name() {
-            Some("") => format!("mainstay user {verb} --anonymous {}", self.space_flag()),
-            Some(name) => format!(
-                "mainstay user {verb} {} {}",
-                argument(name, "NAME"),
-                self.space_flag()
-            ),
-            None => format!(
-                "mainstay iot {} {verb} {}",
-                self.kind(),
-                self.principal.resource_id()
-            ),
-        }
+        self.commands.principal(verb, &self.principal)
     }
 
     pub(super) fn password_command(&self) -> String {
@@ -102,52 +88,30 @@ impl<'a> Subject<'a> {
         (!self.principal.is_user()).then(command)
     }
 
-    pub(super) fn space_logs_command(&self) -> String {
+    pub(super) fn client_command(&self, verb: &str, client_id: &str) -> String {
+        self.commands.client(verb, &self.principal, client_id)
+    }
+
+    /// Such as `mainstay user check NAME publish TOPIC`.
+    pub(super) fn check_command(&self, action: &str, topic: &str) -> String {
         format!(
-            "mainstay iot {} logs {}",
-            self.space_kind(),
-            self.principal.space.id()
+            "{} {action} {}",
+            self.command("check"),
+            argument(topic, "TOPIC")
         )
     }
 
-    pub(super) fn logs_command(&self) -> String {
-        if self.principal.is_user() {
-            return self.space_logs_command();
-        }
-        self.command("logs")
-    }
-
-    pub(super) fn client_command(&self, verb: &str, client_id: &str) -> String {
-        let (client, id) = (
-            argument(client_id, "CLIENT_ID"),
+    fn credential_command(&self, noun: &str, flags: &str) -> String {
+        let (kind, id) = (
+            principal_kind(&self.principal),
             self.principal.resource_id(),
         );
-        format!("mainstay iot client {verb} {client} --principal-id {id}")
-    }
-
-    fn credential_command(&self, noun: &str, flags: &str) -> String {
-        let (kind, id) = (self.kind(), self.principal.resource_id());
         format!("mainstay iot {kind} {noun} add --{kind}-id {id} {flags}")
     }
 }
 
 impl fmt::Display for Subject<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.resource().map_or("", |resource| &**resource.name());
-        match (self.user_name(), name) {
-            (Some(""), _) => write!(f, "the anonymous user"),
-            (None, "") => write!(f, "the {} {}", self.kind(), self.principal.resource_id()),
-            (Some(name), _) | (None, name) => write!(f, "the {} {}", self.kind(), quoted(name)),
-        }
-    }
-}
-
-/// Operators paste these commands into a shell, and clients choose their IDs: anything but a plain word becomes a placeholder.
-fn argument<'t>(text: &'t str, placeholder: &'t str) -> &'t str {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/".contains(c);
-    if text.len() <= 100 && !text.starts_with('-') && text.chars().all(is_plain) {
-        text
-    } else {
-        placeholder
+        f.write_str(&self.commands.describe(&self.principal))
     }
 }

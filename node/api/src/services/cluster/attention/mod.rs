@@ -1,0 +1,93 @@
+//! ListAttention: the one list of problems that `mainstay status` and the console show.
+//!
+//! Nothing is stored for it: each item follows from the replicated state, the cluster's status or what the nodes remember, and
+//! ends with its cause. It reads the node's own state, so it works without a quorum.
+
+mod backlogs;
+mod certificates;
+mod clients;
+mod item;
+mod nodes;
+mod refusals;
+
+use std::{cmp::Reverse, collections::HashMap};
+
+use mainstay_core::time::WallTime;
+use mainstay_proto::mainstay::v1::ListAttentionResponse;
+use tonic::Status;
+
+pub(super) use self::clients::BacklogCache;
+use super::ClusterHandler;
+use crate::{
+    context::{
+        authenticated_request::AuthenticatedRequest, command_line::CommandLine, to_proto::signed,
+    },
+    identity::rights::{self, Action},
+    runtime::tasks::blocking,
+    services::clients::{
+        self as client_service,
+        scope::{Scope, Selection},
+    },
+};
+
+/// Of each kind, so that many of one do not hide the others.
+const LISTED: usize = 10;
+/// How long a refusal counts, in nanoseconds.
+const RECENT: i64 = 15 * 60 * 1_000_000_000;
+
+pub(super) async fn list(
+    handler: &ClusterHandler,
+    caller: &AuthenticatedRequest,
+) -> Result<ListAttentionResponse, Status> {
+    let context = &handler.context;
+    let (state, now) = (context.cluster().newest(), context.cluster().now());
+    let scope = Scope::new(caller, &state, Selection::default())?;
+    let of_nodes = async {
+        match rights::check(&caller.identity.grant, Action::Monitor, None) {
+            Ok(()) => nodes::items(&handler.node, now).await,
+            Err(_) => Vec::new(),
+        }
+    };
+    let (mut items, clients, (refused, mut missing_nodes)) = tokio::join!(
+        of_nodes,
+        handler.backlogs.clients(context, &state, &scope),
+        client_service::refusals::since(context, &state, &scope, WallTime(now.0 - RECENT)),
+    );
+    let (clients, silent) = clients?;
+    missing_nodes.extend(silent);
+    missing_nodes.sort();
+    missing_nodes.dedup();
+
+    let stalls = context.cluster().stalls();
+    let describe = move || {
+        let (state, commands) = (&*state, CommandLine::new(state.catalog()));
+        let mut response = backlogs::report(state, commands, &stalls, &scope);
+        items.append(&mut response.items);
+        items.extend(
+            clients
+                .iter()
+                .filter_map(|client| clients::item(commands, client)),
+        );
+        items.extend(refusals::items(state, commands, &refused));
+        items.extend(certificates::of_issuers(commands, &scope, now));
+        items.sort_by_key(|item| Reverse(item.severity));
+        let total_items = signed(items.len() as u64);
+        let mut listed: HashMap<String, usize> = HashMap::new();
+        items.retain(|item| {
+            let count = listed.entry(item.kind.clone()).or_default();
+            *count += 1;
+            *count <= LISTED
+        });
+        let logins = refused.iter().filter(|one| one.is_login);
+        ListAttentionResponse {
+            items,
+            total_items,
+            missing_nodes,
+            refused_logins: logins.map(|one| one.message.count).sum(),
+            ..response
+        }
+    };
+    blocking(describe)
+        .await
+        .map_err(|error| Status::internal(error.to_string()))
+}

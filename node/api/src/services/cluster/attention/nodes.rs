@@ -1,0 +1,145 @@
+//! What only operators see: the health and warnings of `cluster status`, the nodes' certificates, and dropped messages.
+
+use mainstay_core::{protocol::reason::DropReason, state::stalls::Stalls, time::WallTime};
+use mainstay_proto::mainstay::v1::{
+    AttentionItem, ClusterStatus, NodeStatistics, attention_item::Severity,
+};
+
+use super::{certificates, item};
+use crate::{
+    context::prose::counted,
+    services::cluster::{NodeParts, health, status},
+};
+
+pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem> {
+    // Stalls have items of their own.
+    let no_stalls = Stalls::new();
+    let (status, (nodes, _)) = tokio::join!(
+        status::status(node, &no_stalls, true),
+        node.observer.node_statistics()
+    );
+    let mut items = of_status(&status);
+    items.extend(
+        nodes
+            .iter()
+            .flat_map(|node| certificates::of_node(node, now)),
+    );
+    items.extend(
+        DropReason::ALL
+            .into_iter()
+            .filter_map(|reason| drops(&nodes, reason)),
+    );
+    items
+}
+
+fn of_status(status: &ClusterStatus) -> Vec<AttentionItem> {
+    let mut items = Vec::new();
+    let count = health::count_of_warnings(status);
+    for reason in status
+        .health_reasons
+        .iter()
+        .filter(|reason| Some(*reason) != count.as_ref())
+    {
+        let problem = |name: &str| reason.strip_prefix(name)?.strip_prefix(' ');
+        let of_member = status
+            .members
+            .iter()
+            .find_map(|member| Some((&member.name, problem(&member.name)?)));
+        let found = match (of_member, &status.no_quorum) {
+            (Some((name, problem)), _) => {
+                let (severity, kind, advice) = match problem {
+                    health::LOW_DISK => (
+                        Severity::Error,
+                        "low_disk",
+                        "free or add disk space, or delete backlogs and retained messages",
+                    ),
+                    health::LOW_MEMORY => (
+                        Severity::Error,
+                        "low_memory",
+                        "raise its memory limit, or delete sessions and retained messages",
+                    ),
+                    health::DRAINING => (
+                        Severity::Warning,
+                        "node_unhealthy",
+                        "undrain it when its maintenance is done",
+                    ),
+                    _ => (
+                        Severity::Warning,
+                        "node_unhealthy",
+                        "check its process and its log, and stop no other node meanwhile",
+                    ),
+                };
+                AttentionItem {
+                    node: name.clone(),
+                    ..item::new(severity, kind, &format!("the node {reason}"), advice)
+                }
+            }
+            (None, Some(found)) if reason == health::NO_QUORUM => {
+                item::new(Severity::Error, "no_quorum", &found.problem, &found.advice)
+            }
+            (None, _) => item::new(Severity::Warning, "cluster_warning", reason, ""),
+        };
+        items.push(found);
+    }
+    // A warning has its remedy, and may begin with the name of a node, which must keep its case.
+    items.extend(status.warnings.iter().map(|text| AttentionItem {
+        description: format!("{text}."),
+        ..item::new(Severity::Warning, "cluster_warning", "", "")
+    }));
+    items
+}
+
+/// `None` also for a reason that is no [fault](DropReason::is_fault).
+fn drops(nodes: &[NodeStatistics], reason: DropReason) -> Option<AttentionItem> {
+    let (cause, advice, command) = match reason {
+        DropReason::NoSubscriber
+        | DropReason::SessionEnded
+        | DropReason::Expired
+        | DropReason::NotAuthorized
+        | DropReason::Damaged => return None,
+        DropReason::Qos0Slow => (
+            "subscribers were too slow",
+            "make them faster, or use QoS 1, which slows publishers down instead",
+            "mainstay top --sort backlog",
+        ),
+        DropReason::QueueFull => (
+            "queues of persistent sessions were full",
+            "let their clients catch up, or delete sessions that nobody uses",
+            "mainstay top --sort backlog",
+        ),
+        DropReason::LinkFull => (
+            "a link between nodes was overloaded",
+            "check the network and the load of the nodes, or use QoS 1",
+            "mainstay top",
+        ),
+        DropReason::Quota => (
+            "a registry or broker reached its limit of retained messages",
+            "delete retained messages, or raise the limit",
+            "mainstay cluster usage",
+        ),
+        DropReason::TooLarge => (
+            "they exceeded a subscriber's Maximum Packet Size",
+            "raise it in the client, or publish smaller messages",
+            "",
+        ),
+        DropReason::SpoolFull => (
+            "the backlog of a group or integration was full",
+            "make its workers or its target catch up, or raise limits.spool_bytes",
+            "",
+        ),
+    };
+    let counts = nodes
+        .iter()
+        .filter_map(|node| node.recent_drops.get(reason.label()));
+    let count = Some(counts.sum::<u64>()).filter(|count| *count > 0)?;
+    let verb = if count == 1 { "was" } else { "were" };
+    let description = format!(
+        "{} {verb} dropped in the last 15 minutes, because {cause}",
+        counted(count, "message")
+    );
+    Some(AttentionItem {
+        command: command.to_owned(),
+        reason: reason.label().to_owned(),
+        ..item::new(Severity::Warning, "dropped_messages", &description, advice)
+    })
+}
