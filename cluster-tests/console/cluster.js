@@ -42,6 +42,18 @@ export function createBroker(fields) {
   return api("POST", "/iot-broker/v1/brokers", { folderId: dev.folder_id, name: unique("home"), password: PASSWORD, ...fields });
 }
 
+/** A broker in a folder of its own. It is deleted when the test ends, so that its problems do not reach later tests. */
+export async function createTenant(t, fields) {
+  const broker = await createBroker({ folderId: unique("tenant"), ...fields });
+  t.after(() => api("DELETE", `/iot-broker/v1/brokers/${broker.id}`));
+  return broker;
+}
+
+export function createUser(space, name, fields) {
+  const user = { name, roles: ["readwrite"], passwords: [{ text: PASSWORD }], ...fields };
+  return api("POST", `/mainstay/v1/spaces/${space.id}/users`, { user });
+}
+
 export async function createToken(role, folderId) {
   return (await api("POST", "/mainstay/v1/tokens", { name: unique(role), grant: { role, folderId } })).secret;
 }

@@ -1,5 +1,6 @@
 // Visits every route and tab, with markup in all text that a client or an editor chooses.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
 
 import {
@@ -10,26 +11,30 @@ import {
   createDevice,
   createRegistry,
   createToken,
+  createUser,
   dev,
   leaveSession,
-  PASSWORD,
   webhook,
 } from "./cluster.js";
 import { MARKUP, openTab } from "./tab.js";
 
 const PAYLOAD = `confidential ${MARKUP}`;
 const LONG_ID = `${MARKUP}${"x".repeat(200)}`;
-const READING_BUTTONS = /^(Copy|Refresh|Check|Members of|Previous|Next)/;
+const READING_BUTTONS = /^(Copy|Refresh|Check|Filters|Show |Previous|Next)/;
 
-/** Returns the address of an example of each route. */
+/** Returns the broker, and the address of an example of each route. */
 async function populate(t) {
   const description = MARKUP;
   const [registry, broker] = [await createRegistry({ description }), await createBroker({ description })];
   const device = await createDevice(registry, { description, topicAliases: { [`${MARKUP}/`]: "$devices/{id}/" } });
-  const user = { name: MARKUP, description, roles: ["readwrite"], attributes: { a: MARKUP }, passwords: [{ text: PASSWORD }] };
+  const user = { description, attributes: { a: MARKUP } };
   const rules = [{ effect: "DENY", action: "READ", filter: MARKUP }];
-  const createUser = (space, fields) => api("POST", `/mainstay/v1/spaces/${space.id}/users`, { user: { ...user, ...fields } });
-  const [registryUser, brokerUser] = [await createUser(registry), await createUser(broker, { rules })];
+  const [registryUser, brokerUser] = [await createUser(registry, MARKUP, user), await createUser(broker, MARKUP, { ...user, rules })];
+  await api("POST", `/mainstay/v1/spaces/${broker.id}/roles/marked`, { description, rules });
+  const jwt = { keys: [{ id: MARKUP, secret: btoa(LONG_ID) }], issuer: LONG_ID, audience: MARKUP };
+  await api("POST", `/mainstay/v1/spaces/${broker.id}/issuers/apps`, { spec: { description, jwt, loginField: MARKUP } });
+  await api("POST", "/mainstay/v1/tokens", { name: MARKUP, grant: { role: "viewer" } });
+  await assert.rejects(connect(t, `${broker.id}/${MARKUP}`, { clientId: LONG_ID, password: "an-old-password" }));
   const target = { webhook: { url: (await webhook(t, 400)).url } };
   const hook = await api("POST", "/mainstay/v1/integrations", {
     brokerId: broker.id,
@@ -48,11 +53,12 @@ async function populate(t) {
   await member.publishAsync(topic, PAYLOAD, { qos: 1, retain: true });
 
   const inFolder = `?folder=${dev.folder_id}`;
-  return {
+  const examples = {
     "/": "#/",
     "/nodes": "#/nodes",
     "/clients": `#/clients?space=${broker.id}`,
     "/clients/:principal": `#/clients/${broker.id}?id=${encodeURIComponent(LONG_ID)}`,
+    "/groups/:space": `#/groups/${broker.id}?name=${encodeURIComponent(MARKUP)}&filter=${encodeURIComponent("hall/#")}`,
     "/topics": `#/topics?space=${broker.id}&topic=${encodeURIComponent(topic)}`,
     "/registries": `#/registries${inFolder}`,
     "/registries/:id": `#/registries/${registry.id}`,
@@ -63,9 +69,15 @@ async function populate(t) {
     "/brokers/:id": `#/brokers/${broker.id}`,
     "/brokers/:space/users/:id": `#/brokers/${broker.id}/users/${brokerUser.id}`,
     "/users": `#/users?space=${broker.id}`,
+    "/roles": `#/roles?space=${broker.id}`,
+    "/issuers": `#/issuers?space=${broker.id}`,
+    "/issuers/:space/:name": `#/issuers/${broker.id}/apps`,
+    "/routes": "#/routes",
+    "/tokens": "#/tokens",
     "/integrations": `#/integrations${inFolder}`,
     "/integrations/:id": `#/integrations/${hook.id}`,
   };
+  return { broker, examples };
 }
 
 async function visit(tab, hashes, check) {
@@ -81,7 +93,7 @@ async function visit(tab, hashes, check) {
 }
 
 test("every page", async (t) => {
-  const examples = await populate(t);
+  const { broker, examples } = await populate(t);
 
   await t.test("is accessible, fits a phone and shows markup as text", async (t) => {
     const tab = await openTab(t, consoleLink());
@@ -97,7 +109,7 @@ test("every page", async (t) => {
 
   await t.test("shows a viewer neither payloads nor controls that change something", async (t) => {
     const tab = await openTab(t, consoleLink(await createToken("viewer")));
-    const hashes = Object.values(examples).filter((hash) => hash !== "#/nodes");
+    const hashes = Object.values(examples).filter((hash) => !["#/nodes", "#/tokens"].includes(hash));
     await visit(tab, hashes, async () => {
       const names = await tab.main.locator(".button:not(a)").evaluateAll((all) => all.map((one) => one.ariaLabel ?? one.textContent));
       assert.deepEqual(
@@ -117,14 +129,23 @@ test("every page", async (t) => {
     await tab.see("Listening");
     await tab.submit("Publish", { Topic: "from/console", Payload: "grüße" });
     await tab.see("grüße", tab.row("from/console"));
+    const publisher = await connect(t, `${broker.id}/${MARKUP}`, { clientId: "thermostat" });
+    await publisher.publishAsync("from/user", "21", { qos: 1 });
+    await tab.see(MARKUP, tab.row("from/user").filter({ hasText: "thermostat" }));
 
     await tab.selectTab("Retained");
     await tab.see(PAYLOAD);
     await tab.submit(`Delete hall/${LONG_ID}`, {}, "Delete");
     await tab.see("No retained messages");
+    await publisher.subscribeAsync("mode", { qos: 1 });
+    const received = once(publisher, "message");
+    await tab.submit("Publish", { Topic: "mode", Payload: "eco", QoS: "0: at most once", Retain: true });
+    assert.equal((await received)[2].qos, 0);
+    await tab.see("eco", tab.row("mode"));
 
     await tab.go(`${examples["/clients"]}&tab=groups`);
-    await tab.submit(`Members of ${MARKUP}`, {}, "Close");
+    await tab.main.getByRole("link", { name: MARKUP }).click();
+    await tab.see(MARKUP, tab.main.getByRole("table", { name: "Members" }));
 
     await tab.go(examples["/clients/:principal"]);
     await tab.submit("Delete session", {});

@@ -4,7 +4,19 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { api, connect, consoleLink, createBroker, createDevice, createRegistry, dev, PASSWORD, unique, webhook } from "./cluster.js";
+import {
+  api,
+  connect,
+  consoleLink,
+  createBroker,
+  createDevice,
+  createRegistry,
+  createTenant,
+  dev,
+  PASSWORD,
+  unique,
+  webhook,
+} from "./cluster.js";
 import { MARKUP, openTab } from "./tab.js";
 
 const BAD_LOGIN = { code: 0x86 };
@@ -32,10 +44,9 @@ test("a registry in a new folder", async (t) => {
   await tab.see("Expected the name of the registry", tab.dialog);
   assert.equal((await list()).length, 1);
   await tab.fill({ "Type factory to confirm": "factory" }, "Delete");
-  await tab.see("No registries yet");
-  assert.equal(await list(), undefined);
-  await tab.main.getByLabel("Folder").selectOption(dev.folder_id);
   await tab.row(dev.registry.id).waitFor();
+  assert.equal(await list(), undefined);
+  assert.equal(await tab.row(username).count(), 0);
 });
 
 test("renaming keeps the line breaks of a description", async (t) => {
@@ -74,9 +85,10 @@ test("publishing to a registry refuses a device of another", async (t) => {
   const tab = await openTab(t, consoleLink());
   await tab.go(`#/topics?space=${registry.id}`);
   await tab.see("Listening");
+  tab.expectStatus(404);
   await tab.click("Publish");
   await tab.fill({ Topic: `$devices/${foreign.id}/events` }, "Publish");
-  await tab.see("is in another registry", tab.dialog);
+  await tab.see(foreign.id, tab.dialog.getByRole("alert"));
   await tab.fill({ Topic: `$devices/${own.id}/events` }, "Publish");
   await tab.row(`$devices/${own.id}/events`).waitFor();
 });
@@ -86,6 +98,8 @@ test("a device and its credentials", async (t) => {
   const [device, other] = [await createDevice(registry), await createDevice(registry)];
   const address = `/iot-devices/v1/devices/${device.id}`;
   const tab = await openTab(t, consoleLink());
+  await tab.go(`#/devices?space=${registry.id}&device=${other.id}`);
+  await tab.seeColumn("Name", [other.name]);
   await tab.go(`#/devices?space=${registry.id}&device=${device.name}`);
   assert.equal(await tab.row(other.name).count(), 0);
   await tab.row(device.id).getByRole("link").click();
@@ -133,14 +147,16 @@ test("a broker and its user", async (t) => {
   await tab.click("Create user");
   await tab.fill({ Name: user, Rules: "forbid publish config/#" }, "Create");
   await tab.see("Rule 1: expected allow or deny", tab.dialog);
-  await tab.fill({ Rules: "deny publish config/#" }, "Create");
+  await tab.dialog.getByLabel("Rules").fill("deny publish config/#");
+  await tab.see("can neither publish nor subscribe", tab.dialog);
+  await tab.fill({ readwrite: true }, "Create");
   const { username, password } = await tab.takeLogin();
   await tab.seeHeading(user);
   const client = await connect(t, username, { password });
   await client.publishAsync("sensors/1", "", { qos: 1 });
   await assert.rejects(client.publishAsync("config/1", "", { qos: 1 }), { code: 0x87 });
 
-  await tab.submit("Edit", { Roles: "readonly", Rules: "allow publish config/#" }, "Save");
+  await tab.submit("Edit", { readwrite: false, readonly: true, Rules: "allow publish config/#" }, "Save");
   await client.publishAsync("config/1", "", { qos: 1 });
   await assert.rejects(client.publishAsync("sensors/1", "", { qos: 1 }), { code: 0x87 });
 
@@ -160,11 +176,17 @@ test("a broker and its user", async (t) => {
 });
 
 test("a webhook, its secret and its dead letters", async (t) => {
-  const [broker, hook] = [await createBroker(), await webhook(t, 400)];
+  const [broker, hook] = [await createTenant(t), await webhook(t, 400)];
   const publisher = await connect(t, broker.id);
   const tab = await openTab(t, consoleLink());
   await tab.go("#/integrations");
-  const fields = { Name: "hook", Source: `${broker.name} (broker)`, URL: hook.url, "Bearer token": "secret-1" };
+  const fields = {
+    Name: "hook",
+    Source: `${broker.name} (broker in ${broker.folderId})`,
+    URL: hook.url,
+    Format: "Plain JSON",
+    "Bearer token": "secret-1",
+  };
   await tab.submit("Create integration", fields, "Create");
   await tab.see("Nothing has matched its filters");
 
@@ -178,6 +200,7 @@ test("a webhook, its secret and its dead letters", async (t) => {
 
   for (const number of [1, 2]) await publisher.publishAsync(`sensors/${MARKUP}`, `${number} ${MARKUP}`, { qos: 1 });
   await tab.see("2 dead letters");
+  assert.equal(hook.requests.at(-1).body.topic, `sensors/${MARKUP}`);
   await tab.selectTab("Dead letters");
   await tab.see("HTTP 400", tab.row(`1 ${MARKUP}`));
   await tab.submit(`sensors/${MARKUP}`, {}, "Close");

@@ -47,6 +47,8 @@ test("a new tenant sees the next step, and nothing of another folder", async (t)
     "#/devices": "No registries yet",
     "#/brokers": "No brokers yet",
     "#/users": "No registries or brokers yet",
+    "#/roles": "No registries or brokers yet",
+    "#/routes": "No routes",
     "#/topics": "No registries or brokers yet",
     "#/integrations": "No integrations yet",
     "#/clients": "No clients found",

@@ -98,6 +98,22 @@ class Tab {
     return this.main.getByRole("row").filter({ hasText: text });
   }
 
+  /** Waits until the table's column starts with these texts. Only the first line of a cell counts. */
+  async seeColumn(title, texts) {
+    const matches = ([title, texts]) => {
+      const cells = document.querySelectorAll(`main td[data-label="${title}"]`);
+      return texts.every((text, index) => cells[index]?.innerText.split("\n")[0] === text);
+    };
+    await page.waitForFunction(matches, [title, texts]).catch(async () => {
+      assert.fail(`expected ${texts} in ${title}, found ${await this.main.locator(`td[data-label="${title}"]`).allInnerTexts()}`);
+    });
+  }
+
+  async onPhone(check) {
+    await page.setViewportSize(PHONE);
+    await check().finally(() => page.setViewportSize(DESKTOP));
+  }
+
   /** Fills the open dialog by the labels of its fields, and presses its button. */
   async fill(fields, action) {
     const dialog = await this.dialog.elementHandle();

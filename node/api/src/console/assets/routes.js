@@ -1,12 +1,16 @@
 // The pages of the console and the entries of its navigation.
 
+import { issuerPage } from "./pages/access/issuer.js";
+import { routesPage } from "./pages/access/routes.js";
+import { tokensPage } from "./pages/access/tokens.js";
 import { clientPage } from "./pages/clients/client.js";
 import { clientsPage } from "./pages/clients/clients.js";
+import { groupPage } from "./pages/clients/group.js";
 import { nodesPage } from "./pages/cluster/nodes.js";
 import { overviewPage } from "./pages/cluster/overview.js";
 import { integrationPage } from "./pages/integrations/integration.js";
 import { integrationsPage } from "./pages/integrations/integrations.js";
-import { devicesPage, usersPage } from "./pages/resources/contents.js";
+import { devicesPage, issuersPage, rolesPage, usersPage } from "./pages/resources/contents.js";
 import { devicePage } from "./pages/resources/device.js";
 import { BROKER, REGISTRY } from "./pages/resources/kinds.js";
 import { spacePage } from "./pages/resources/space.js";
@@ -20,6 +24,7 @@ export const ROUTES = [
   { path: "/nodes", section: "/nodes", render: nodesPage },
   { path: "/clients", section: "/clients", render: clientsPage },
   { path: "/clients/:principal", section: "/clients", render: clientPage },
+  { path: "/groups/:space", section: "/clients", render: groupPage },
   { path: "/topics", section: "/topics", render: topicsPage },
   { path: "/registries", section: "/registries", render: spacesPage(REGISTRY) },
   { path: "/registries/:id", section: "/registries", render: spacePage(REGISTRY) },
@@ -30,6 +35,11 @@ export const ROUTES = [
   { path: "/brokers/:id", section: "/brokers", render: spacePage(BROKER) },
   { path: "/brokers/:space/users/:id", section: "/users", render: userPage(BROKER) },
   { path: "/users", section: "/users", render: usersPage },
+  { path: "/roles", section: "/roles", render: rolesPage },
+  { path: "/issuers", section: "/issuers", render: issuersPage },
+  { path: "/issuers/:space/:name", section: "/issuers", render: issuerPage },
+  { path: "/routes", section: "/routes", render: routesPage },
+  { path: "/tokens", section: "/tokens", render: tokensPage },
   { path: "/integrations", section: "/integrations", render: integrationsPage },
   { path: "/integrations/:id", section: "/integrations", render: integrationPage },
 ];
@@ -43,16 +53,25 @@ export const NAVIGATION = [
       { path: "/nodes", label: "Nodes", icon: "node", needsOnAllFolders: "monitor" },
       { path: "/clients", label: "Clients", icon: "client" },
       { path: "/topics", label: "Topics", icon: "topic" },
+      { path: "/integrations", label: "Integrations", icon: "integration" },
     ],
   },
   {
-    title: "Manage",
+    title: "Access",
     entries: [
+      { path: "/users", label: "Users", icon: "user" },
+      { path: "/roles", label: "Roles", icon: "role" },
+      { path: "/issuers", label: "Issuers", icon: "issuer" },
+      { path: "/tokens", label: "Tokens", icon: "key", needsOnAllFolders: "administer" },
+    ],
+  },
+  {
+    title: "Tenants",
+    entries: [
+      { path: "/brokers", label: "Brokers", icon: "broker" },
       { path: "/registries", label: "Registries", icon: "registry" },
       { path: "/devices", label: "Devices", icon: "device" },
-      { path: "/brokers", label: "Brokers", icon: "broker" },
-      { path: "/users", label: "Users", icon: "user" },
-      { path: "/integrations", label: "Integrations", icon: "integration" },
+      { path: "/routes", label: "Routes", icon: "route" },
     ],
   },
 ];

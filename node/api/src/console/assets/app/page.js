@@ -2,6 +2,8 @@
 
 import { get } from "./api.js";
 
+export const MAX_PAGE_SIZE = 1000;
+
 export class Page {
   /**
    * @param {Record<string, string>} params The `:name` segments of the route.
@@ -44,6 +46,26 @@ export class Page {
    */
   get(address, query) {
     return get(address, query, this.signal);
+  }
+
+  /**
+   * All pages of a list.
+   * @template Row
+   * @param {string} address
+   * @param {string} field The rows of a response.
+   * @param {import("./api.js").Query} [query]
+   * @returns {Promise<Row[]>}
+   */
+  async getAll(address, field, query) {
+    const rows = [];
+    let pageToken = "";
+    do {
+      /** @type {Record<string, Row[]> & {nextPageToken?: string}} */
+      const response = await this.get(address, { ...query, pageSize: MAX_PAGE_SIZE, pageToken });
+      rows.push(...(response[field] ?? []));
+      pageToken = response.nextPageToken ?? "";
+    } while (pageToken);
+    return rows;
   }
 
   /**

@@ -59,3 +59,31 @@ export function copyButton(text, label = "Copy") {
 export function copyable(text, label) {
   return h("span", { class: "copyable" }, h("code", {}, text), copyButton(text, label));
 }
+
+/**
+ * A command or file with a copy button.
+ * @param {string} text
+ * @param {string} label
+ */
+export function copyableBlock(text, label) {
+  return h("div", { class: "command" }, h("pre", { tabindex: 0 }, text), copyButton(text, label));
+}
+
+/**
+ * The button that opens the dialog for a new resource.
+ * @param {string} noun
+ * @param {() => unknown} create
+ */
+export function createButton(noun, create) {
+  return button(`Create ${noun}`, create, { kind: "primary", icon: "plus" });
+}
+
+/**
+ * An icon in a row of a table.
+ * @param {"edit" | "trash"} name
+ * @param {string} label
+ * @param {() => unknown} action
+ */
+export function rowButton(name, label, action) {
+  return button(label, action, { kind: "quiet", icon: name, iconOnly: true });
+}

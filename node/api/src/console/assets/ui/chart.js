@@ -4,14 +4,14 @@ import { h, svg } from "./dom.js";
 import { clock } from "./format.js";
 
 /** @typedef {{time: number, values: number[]}} Point `time` is in milliseconds; there is one value per series. */
-/** @typedef {{title: string, series: string[], points: Point[], format: (value: number) => string, base?: 1000 | 1024}} Chart */
+/** @typedef {{title: string, series: string[], points: Point[], format: (value: number) => string, base?: 1000 | 1024, isFailure?: boolean}} Chart */
 
 const MIN_SPAN_MS = 60_000;
-/** Points further apart are not joined: the page was not polling. */
-export const GAP_MS = 15_000;
+/** Points further apart are not joined: nothing was sampled in between. */
+export const GAP_MS = 25_000;
 
 /** @param {Chart} options */
-export function chart({ title, series, points, format, base = 1000 }) {
+export function chart({ title, series, points, format, base = 1000, isFailure }) {
   const latest = points.at(-1);
   const end = latest?.time ?? Date.now();
   const span = Math.max(MIN_SPAN_MS, end - (points[0]?.time ?? end));
@@ -53,7 +53,7 @@ export function chart({ title, series, points, format, base = 1000 }) {
     );
   return h(
     "section",
-    { class: "card chart" },
+    { class: isFailure ? "card chart failures" : "card chart" },
     h("h2", {}, title),
     h("ul", { class: "legend" }, legend),
     h("div", { class: "plot" }, axis("y-axis", [top, top / 2, 0].map(format)), plot, axis("x-axis", [end - span, end].map(clock))),

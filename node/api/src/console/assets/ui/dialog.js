@@ -3,6 +3,7 @@
 import { button } from "./button.js";
 import { h, uniqueId } from "./dom.js";
 import { form, submitButton } from "./form.js";
+import { notice } from "./states.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
@@ -26,6 +27,18 @@ export function dialog(title, ...content) {
   document.body.append(element);
   element.showModal();
   return element;
+}
+
+/**
+ * Shows a secret that cannot be read again. Resolves when the dialog is closed.
+ * @param {string} title
+ * @param {string} warning
+ * @param {...Child} content
+ */
+export function secretDialog(title, warning, ...content) {
+  const done = button("Done", () => element.close(), { kind: "primary" });
+  const element = dialog(title, notice("warning", warning), content, h("div", { class: "actions end" }, done));
+  return new Promise((resolve) => element.addEventListener("close", resolve));
 }
 
 /** @param {HTMLDialogElement} element */

@@ -1,5 +1,6 @@
 // Labelled form fields. Their values are read by name from the form.
 
+import { button } from "./button.js";
 import { h, uniqueId } from "./dom.js";
 import { errorText } from "./format.js";
 import { notice } from "./states.js";
@@ -14,6 +15,8 @@ import { notice } from "./states.js";
  * @typedef {(name: string) => string} Values
  */
 
+/** The pause in typing after which a search runs. */
+const TYPING_MS = 250;
 const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
 /** @param {Field} field */
@@ -73,15 +76,30 @@ export function submitButton(label, kind = "primary") {
 }
 
 /**
+ * A field of a filter bar that applies while the user types.
+ * @param {import("../app/page.js").Page} page
+ * @param {string} name
+ * @param {string} placeholder What it matches.
+ */
+export function searchField(page, name, placeholder, label = "Search") {
+  return textField({
+    name,
+    label,
+    value: page.param(name),
+    attributes: { type: "search", placeholder, maxlength: 256, "data-instant": true },
+  });
+}
+
+/**
  * A row of fields that are kept in the URL's query under their names. A text field applies on Enter or when it is left.
+ * Of more than two fields, a phone shows the first, and the others on request or while one is set.
  * @param {import("../app/page.js").Page} page
  * @param {() => unknown} changed
  * @param {...Child} fields
  */
 export function filterBar(page, changed, ...fields) {
   const element = h("form", { class: "filters" }, ...fields);
-  const apply = (/** @type {Event} */ event) => {
-    event.preventDefault();
+  const apply = () => {
     const values = valuesOf(element);
     const names = [...new FormData(element).keys()].filter((name) => values(name) !== page.param(name));
     if (names.length === 0) return;
@@ -90,7 +108,52 @@ export function filterBar(page, changed, ...fields) {
   };
   // Clearing a search field with its button fires only `search`.
   for (const type of ["change", "search", "submit"]) element.addEventListener(type, apply);
+  element.addEventListener("submit", (event) => event.preventDefault());
+  let typing = 0;
+  element.addEventListener("input", ({ target }) => {
+    clearTimeout(typing);
+    if (target instanceof Element && target.hasAttribute("data-instant")) typing = setTimeout(apply, TYPING_MS);
+  });
+  const [first, ...others] = element.querySelectorAll(".field");
+  if (others.length > 1) {
+    const toggle = button("Filters", () => (toggle.ariaExpanded = String(toggle.ariaExpanded !== "true")), { icon: "filter" });
+    toggle.ariaExpanded = String([...new FormData(element).values()].slice(1).some(Boolean));
+    first?.after(toggle);
+  }
   return element;
+}
+
+/**
+ * Filters on the left, the main action on the right.
+ * @param {...Child} content
+ */
+export function toolbar(...content) {
+  return h("div", { class: "toolbar" }, content);
+}
+
+/**
+ * Fields that are seldom needed, behind their title.
+ * @param {string} title
+ * @param {...Child} fields
+ */
+export function section(title, ...fields) {
+  return h("details", { class: "section" }, h("summary", {}, title), h("div", { class: "form" }, fields));
+}
+
+/**
+ * A select, and the fields that belong to its current choice.
+ * @param {Field & {options: [value: string, label: string][]}} field
+ * @param {(value: string) => Child} dependent
+ */
+export function selectWithFields(field, dependent) {
+  const fields = (/** @type {string} */ value) => h("div", { class: "form" }, dependent(value));
+  let current = fields(field.value ?? field.options[0]?.[0] ?? "");
+  const onchange = (/** @type {Event} */ event) => {
+    const next = fields(/** @type {HTMLSelectElement} */ (event.currentTarget).value);
+    current.replaceWith(next);
+    current = next;
+  };
+  return [selectField({ ...field, attributes: { onchange } }), current];
 }
 
 /**

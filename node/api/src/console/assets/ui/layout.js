@@ -8,10 +8,10 @@ import { NONE } from "./format.js";
 
 /**
  * Every page starts with one. `parents` are the label and address of each page above it.
- * @param {{title: string, description?: Child, status?: Child, parents?: [string, string][], actions?: Child}} options
+ * @param {{title: string, description?: Child, status?: Child, parents?: ([string, string] | false)[], actions?: Child}} options
  */
 export function pageHeader({ title, description, status, parents, actions }) {
-  const trail = parents?.map(([label, href]) => h("a", { href }, label));
+  const trail = parents?.filter((parent) => parent !== false).map(([label, href]) => h("a", { href }, label));
   return h(
     "header",
     { class: "page-header" },
@@ -66,10 +66,16 @@ export function facts(rows) {
   return h("dl", { class: "facts" }, items);
 }
 
-/** @param {{label: string, value: string, detail?: Child}[]} items */
+/** @param {{label: string, value: string, detail?: Child, href?: string}[]} items */
 export function figures(items) {
-  const figure = (/** @type {(typeof items)[number]} */ { label, value, detail }) =>
-    h("div", {}, h("dt", {}, label), h("dd", { class: "figure" }, value), detail && h("dd", { class: "muted" }, detail));
+  const figure = (/** @type {(typeof items)[number]} */ { label, value, detail, href }) =>
+    h(
+      "div",
+      {},
+      h("dt", {}, href ? link(href, label) : label),
+      h("dd", { class: "figure" }, value),
+      detail && h("dd", { class: "muted" }, detail),
+    );
   return h("dl", { class: "figures" }, items.map(figure));
 }
 
@@ -79,7 +85,7 @@ export function figures(items) {
  * @param {Child} detail
  */
 export function twoLines(main, detail) {
-  return h("div", { class: "two-lines" }, h("div", {}, main), h("div", { class: "muted" }, detail));
+  return h("div", { class: "two-lines" }, h("div", {}, main), detail && h("div", { class: "muted" }, detail));
 }
 
 /**

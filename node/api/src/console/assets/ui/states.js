@@ -25,6 +25,17 @@ export function emptyState({ title, text, icon: name = "inbox", action }) {
 }
 
 /**
+ * The empty state of a list that can be searched.
+ * @param {import("../app/page.js").Page} page
+ * @param {string} name The parameter of the search.
+ * @param {Empty} empty Without a search.
+ * @returns {() => Empty}
+ */
+export function unlessSearched(page, name, empty) {
+  return () => (page.param(name).trim() ? { icon: "search", title: "Nothing matches this search" } : empty);
+}
+
+/**
  * @param {unknown} error
  * @param {() => unknown} [retry]
  */
@@ -44,6 +55,16 @@ export function loadingState() {
  */
 export function notice(tone, ...content) {
   return h("div", { class: `notice ${tone}`, "data-key": "notice" }, icon(tone), h("div", {}, ...content));
+}
+
+/**
+ * A problem and its explanation.
+ * @param {Parameters<typeof notice>[0]} tone
+ * @param {string} summary
+ * @param {Child} detail
+ */
+export function finding(tone, summary, detail) {
+  return notice(tone, h("strong", {}, summary), h("div", {}, detail));
 }
 
 /** @param {string[] | undefined} nodes The `missingNodes` of a response. */

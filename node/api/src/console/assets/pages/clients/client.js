@@ -9,13 +9,14 @@ import { h, patch } from "../../ui/dom.js";
 import { ago, byteRate, bytes, compact, count, duration, NONE, plural, words } from "../../ui/format.js";
 import { badge, card, code, columns, facts, link, pageHeader } from "../../ui/layout.js";
 import { live, POLL_MS } from "../../ui/live.js";
-import { emptyState, missingNodesNotice } from "../../ui/states.js";
+import { emptyState, finding, missingNodesNotice } from "../../ui/states.js";
 import { PAGE_SIZE, pagedTable, table } from "../../ui/table.js";
 import { tabs } from "../../ui/tabs.js";
 import { toast } from "../../ui/toast.js";
+import { findSpace, loadSpaces, spaceNoun, spaceTitle } from "../spaces.js";
 import { messageColumns, showMessage } from "../topics/message.js";
 import { diagnosisCard } from "./diagnosis.js";
-import { connectionBadge } from "./list.js";
+import { backlog, backlogAge, clientBadge, loginHref, loginName } from "./list.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
 /** @typedef {import("./list.js").Client} Client */
@@ -29,7 +30,8 @@ import { connectionBadge } from "./list.js";
  */
 
 /** @param {Page} page */
-export function clientPage(page) {
+export async function clientPage(page) {
+  const spaces = await loadSpaces(page);
   const [principalId, clientId] = [page.param("principal"), page.param("id")];
   const address = path`/mainstay/v1/clients/${principalId}`;
   // One request fills the header and the first tab.
@@ -38,14 +40,24 @@ export function clientPage(page) {
   const details = live(page, {
     load: () => page.get(address, { clientId }),
     render: (/** @type {Details} */ { client, subscriptions, subscriptionCount, disconnects, missingNodes }) => {
-      patch(status, connectionBadge(client.state === "CONNECTED"));
+      const space = findSpace(spaces, client.spaceId, client.spaceName);
+      patch(status, clientBadge(client));
       patch(actions, can("change") && [disconnectButton(client, details.refresh), deleteButton(client)]);
       if (!diagnosis.hasChildNodes() && ["device", "user"].includes(client.principalKind ?? "")) {
-        diagnosis.append(diagnosisCard(page, principalId));
+        diagnosis.append(
+          diagnosisCard(page, {
+            id: principalId,
+            kind: client.principalKind ?? "",
+            href: loginHref(client, space.kind),
+            spaceId: space.id,
+            clientId,
+          }),
+        );
       }
       return [
         missingNodesNotice(missingNodes),
-        columns(connectionCard(client), sessionCard(client)),
+        backlogFinding(client),
+        columns(connectionCard(client), sessionCard(client, space)),
         columns(subscriptionsCard(subscriptions ?? [], subscriptionCount), disconnectsCard(disconnects)),
       ];
     },
@@ -58,6 +70,18 @@ export function clientPage(page) {
       { id: "queue", label: "Queue", render: (tab) => queueCard(tab, address, clientId) },
     ]),
   ];
+}
+
+/** @param {Client} client */
+function backlogFinding(client) {
+  const age = backlogAge(client);
+  const waiting = `It has not acknowledged ${plural(backlog(client), "message")}${age ? `; the oldest has waited ${duration(age)}` : ""}.`;
+  const advice =
+    client.state === "CONNECTED"
+      ? "Check that the application reads and acknowledges them, narrow its subscriptions, or share them in a group."
+      : "Reconnect the client, or delete its session.";
+  if (client.queue?.full) return finding("error", "Its queue is full.", `${waiting} ${advice}`);
+  return client.slow && finding("warning", "It is a slow consumer.", `${waiting} ${advice}`);
 }
 
 /** @param {Client} client */
@@ -80,12 +104,16 @@ function connectionCard({ connection, node, state }) {
   return card({ title: "Connection" }, rows);
 }
 
-/** @param {Client} client */
-function sessionCard({ spaceId, spaceName, principalId, principalKind, principalName, persistent, expiresIn, queue }) {
+/**
+ * @param {Client} client
+ * @param {import("../spaces.js").Space} space
+ */
+function sessionCard(client, space) {
+  const { principalId, principalKind, persistent, expiresIn, queue } = client;
   const rows = facts([
-    ["Login", [link(withQuery("#/clients", { principal: principalId }), principalName || principalId), ` (${principalKind ?? ""})`]],
+    ["Login", [link(loginHref(client, space.kind), loginName(client)), ` (${principalKind ?? ""})`]],
     [`${words(principalKind)} ID`, copyable(principalId, "Copy ID")],
-    ["Registry or broker", link(withQuery("#/clients", { space: spaceId }), spaceName || spaceId)],
+    [spaceNoun([space]), link(withQuery("#/clients", { space: space.id }), spaceTitle(space))],
     ["Persistent", persistent ? "Yes" : "No"],
     expiresIn !== undefined && ["Expires in", duration(expiresIn)],
     queue && ["Queued messages", [`${count(queue.messages)} of ${count(queue.maxMessages)} `, queue.full && badge("Full", "error")]],
@@ -121,7 +149,7 @@ function disconnectsCard(disconnects) {
     empty: { icon: "ok", title: "No recent disconnects" },
     columns: [
       { title: "Reason", cell: (disconnect) => code(disconnect.reason) },
-      { title: "When", cell: (disconnect) => ago(disconnect.time) },
+      { title: "When", kind: "time", cell: (disconnect) => ago(disconnect.time) },
       { title: "Address", cell: (disconnect) => disconnect.address ?? NONE },
       { title: "Node", cell: (disconnect) => disconnect.node ?? NONE },
     ],

@@ -1,21 +1,22 @@
 // The groups of shared subscriptions.
 
-import { path } from "../../app/api.js";
-import { button } from "../../ui/button.js";
-import { dialog } from "../../ui/dialog.js";
-import { filterBar } from "../../ui/form.js";
-import { bytes, count, duration, NONE } from "../../ui/format.js";
-import { badge, card, code } from "../../ui/layout.js";
+import { path, withQuery } from "../../app/api.js";
+import { h } from "../../ui/dom.js";
+import { filterBar, searchField } from "../../ui/form.js";
+import { count, duration } from "../../ui/format.js";
+import { badge, card, code, twoLines } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
-import { emptyState, notice } from "../../ui/states.js";
-import { PAGE_SIZE, pagedTable, table } from "../../ui/table.js";
-import { loadSpaces, noSpaces, spaceField } from "../spaces.js";
-import { clientKey, clientLink, connectionBadge } from "./list.js";
+import { amount, matching } from "../../ui/sorting.js";
+import { unlessSearched } from "../../ui/states.js";
+import { pagedTable } from "../../ui/table.js";
+import { spaceColumn, spaceField } from "../spaces.js";
 
 /**
  * @typedef {object} Group
  * @property {string} name
  * @property {string} filter
+ * @property {string} spaceId
+ * @property {string} [spaceName]
  * @property {{principalId?: string, principalName?: string, clientId?: string, node?: string, qos?: number, suspended?: boolean}[]} [members]
  * @property {string} [memberCount]
  * @property {string} [connectedCount]
@@ -25,64 +26,67 @@ import { clientKey, clientLink, connectionBadge } from "./list.js";
  * @property {string} [stall]
  */
 
-/** @param {import("../../app/page.js").Page} page */
-export async function groupsTab(page) {
-  const spaces = await loadSpaces(page);
-  if (!spaces[0]) return card({}, emptyState(noSpaces()));
-  page.setQuery({ space: page.param("space") || spaces[0].id });
+const ALL_SPACES = "-";
+
+/**
+ * @param {import("../../app/page.js").Page} page
+ * @param {import("../spaces.js").Space[]} spaces
+ */
+export function groupsTab(page, spaces) {
   const groups = pagedTable(page, {
     label: "Groups",
     every: POLL_MS,
-    load: async (pageToken) => {
-      /** @type {{groups?: Group[], nextPageToken?: string}} */
-      const response = await page.get(path`/mainstay/v1/spaces/${page.param("space")}/groups`, { pageSize: PAGE_SIZE, pageToken });
-      return { ...response, rows: response.groups };
+    load: async () => {
+      const all = await loadGroups(page, page.param("space") || ALL_SPACES);
+      return { rows: matching(all, page.param("group"), (group) => [group.name, group.filter]) };
     },
-    key: (group) => `${group.name}/${group.filter}`,
-    empty: {
+    key: groupHref,
+    sortedBy: "Group",
+    empty: unlessSearched(page, "group", {
       icon: "client",
       title: "No shared subscriptions",
       text: ["Clients form a group by subscribing to ", code("$share/GROUP/FILTER"), "."],
-    },
+    }),
     columns: [
-      { title: "Group", cell: (group) => (group.stall ? [group.name, " ", badge("Stalled", "error")] : group.name) },
-      { title: "Filter", cell: (group) => code(group.filter) },
+      {
+        title: "Group",
+        sort: (group) => group.name,
+        cell: (group) => twoLines(h("a", { class: "clamped", href: groupHref(group) }, group.name), code(group.filter)),
+      },
+      spaceColumn(spaces),
+      { title: "State", kind: "status", sort: (group) => (group.stall ? 0 : group.connectedCount ? 2 : 1), cell: groupBadge },
       {
         title: "Connected",
-        cell: (group) => badge(`${count(group.connectedCount)} of ${count(group.memberCount)}`, group.connectedCount ? "ok" : "warning"),
+        kind: "number",
+        sort: (group) => amount(group.connectedCount),
+        cell: (group) => `${count(group.connectedCount)} of ${count(group.memberCount)}`,
       },
-      { title: "Backlog", kind: "number", cell: (group) => count(group.backlogMessages) },
-      { title: "Size", kind: "number", cell: (group) => bytes(group.backlogBytes) },
-      { title: "Oldest", kind: "number", cell: (group) => duration(group.backlogAge) },
-      {
-        title: "Actions",
-        kind: "actions",
-        cell: (group) => button("Members", () => showMembers(group), { name: `Members of ${group.name}` }),
-      },
+      { title: "Backlog", kind: "number", sort: (group) => amount(group.backlogMessages), cell: (group) => count(group.backlogMessages) },
+      { title: "Oldest", kind: "number", sort: (group) => amount(group.backlogAge), cell: (group) => duration(group.backlogAge) },
     ],
   });
-  return [filterBar(page, groups.reset, spaceField(page, spaces)), card({}, groups.element)];
+  return [
+    filterBar(page, groups.reset, searchField(page, "group", "Name or filter"), spaceField(page, spaces, "All")),
+    card({}, groups.element),
+  ];
 }
 
-/** @param {Group} group */
-function showMembers({ name, members = [], memberCount, stall }) {
-  const list = table(members, {
-    label: "Members",
-    key: clientKey,
-    empty: { title: "No members" },
-    columns: [
-      { title: "Client ID", cell: clientLink },
-      { title: "Login", cell: (member) => member.principalName },
-      { title: "State", cell: (member) => (member.suspended ? badge("Suspended", "error") : connectionBadge(Boolean(member.node))) },
-      { title: "Node", cell: (member) => member.node ?? NONE },
-      { title: "QoS", kind: "number", cell: (member) => member.qos ?? 0 },
-    ],
-  });
-  const isPartial = members.length < Number(memberCount ?? 0);
-  dialog(
-    `Members of ${name}`,
-    Boolean(stall) && notice("warning", `This group is ${stall ?? ""}.`),
-    isPartial && notice("info", `The first ${members.length} of ${count(memberCount)}.`),
-    card({}, list),
-  );
+/**
+ * @param {import("../../app/page.js").Page} page
+ * @param {string} spaceId
+ * @returns {Promise<Group[]>}
+ */
+export function loadGroups(page, spaceId) {
+  return page.getAll(path`/mainstay/v1/spaces/${spaceId}/groups`, "groups");
+}
+
+/** @param {{spaceId?: string, name?: string, filter?: string}} group */
+export function groupHref({ spaceId, name, filter }) {
+  return withQuery(path`#/groups/${spaceId}`, { name, filter });
+}
+
+/** @param {{stall?: string, connectedCount?: string | number}} group */
+export function groupBadge({ stall, connectedCount }) {
+  if (stall) return badge("Stalled", "error");
+  return connectedCount ? badge("Running", "ok") : badge("No member connected", "warning");
 }

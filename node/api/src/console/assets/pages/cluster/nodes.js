@@ -3,8 +3,8 @@ import { canOnAllFolders } from "../../app/session.js";
 import { button } from "../../ui/button.js";
 import { confirmDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
-import { bytes, duration, NONE, plural, rate, words } from "../../ui/format.js";
-import { badge, card, pageHeader, twoLines } from "../../ui/layout.js";
+import { bytes, dateTime, duration, NONE, plural, rate, words } from "../../ui/format.js";
+import { badge, card, code, pageHeader, twoLines } from "../../ui/layout.js";
 import { live, POLL_MS } from "../../ui/live.js";
 import { table } from "../../ui/table.js";
 import { toast } from "../../ui/toast.js";
@@ -14,6 +14,9 @@ import { clientsLink, healthNotice, lag, loadStatus, stateBadge } from "./status
 
 /** @typedef {import("./status.js").Member} Member */
 /** @typedef {Awaited<ReturnType<ReturnType<typeof statisticsSampler>>>} Sample */
+
+/** As for the list of what needs attention. */
+const EXPIRY_WARNING_MS = 14 * 86_400_000;
 
 /** @param {import("../../app/page.js").Page} page */
 export function nodesPage(page) {
@@ -28,6 +31,7 @@ export function nodesPage(page) {
         membersTable(status.members, () => region.refresh()),
       ),
       card({ title: "Load" }, loadTable(statistics)),
+      card({ title: "Listeners and certificates" }, listenersTable(statistics)),
     ],
     every: POLL_MS,
   });
@@ -45,7 +49,7 @@ function membersTable(members, refresh) {
     empty: { title: "This node has not joined a cluster yet" },
     columns: [
       { title: "Node", cell: ({ name, address, zone }) => twoLines(name, [address, zone].filter(Boolean).join(" · ")) },
-      { title: "State", cell: stateBadge },
+      { title: "State", kind: "status", cell: stateBadge },
       { title: "Role", cell: (member) => words(member.role) },
       { title: "Version", cell: (member) => member.version ?? NONE },
       { title: "Lag", kind: "number", cell: lag },
@@ -87,6 +91,27 @@ function drainButton({ name, state, draining, connections }, refresh) {
     });
   const label = draining ? "Undrain" : "Drain";
   return button(label, draining ? () => call("undrain") : drain, { name: `${label} ${name}`, disabled: state !== "up" });
+}
+
+/** @param {Sample} sample */
+function listenersTable({ nodes }) {
+  return table(nodes, {
+    label: "Listeners and certificates",
+    key: (node) => node.name,
+    empty: { title: "No node reported its listeners" },
+    columns: [
+      { title: "Node", cell: (node) => node.name },
+      { title: "Listeners", cell: (node) => node.listeners?.map(({ name, address }) => h("div", {}, `${name} `, code(address))) ?? NONE },
+      { title: "Certificates", cell: (node) => node.certificates?.map(certificate) ?? NONE },
+    ],
+  });
+}
+
+/** @param {{name: string, expiresAt?: string}} certificate */
+function certificate({ name, expiresAt = "" }) {
+  const left = Date.parse(expiresAt) - Date.now();
+  const state = left < EXPIRY_WARNING_MS && (left < 0 ? badge("Expired", "error") : badge("Expires soon", "warning"));
+  return h("p", {}, `${name}, until ${dateTime(expiresAt)} `, state);
 }
 
 /** @param {Sample} sample */

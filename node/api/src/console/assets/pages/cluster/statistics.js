@@ -2,9 +2,10 @@
 
 import { GAP_MS } from "../../ui/chart.js";
 
-/** @typedef {"receivedMessages" | "sentMessages" | "receivedBytes" | "sentBytes" | "droppedMessages" | "cpuSeconds"} Counter */
+/** @typedef {"receivedMessages" | "sentMessages" | "receivedBytes" | "sentBytes" | "droppedMessages" | "refusedLogins" | "cpuSeconds"} Counter */
 /**
  * @typedef {{name: string, uptimeSeconds?: number, connections?: string, residentBytes?: string, diskFreeBytes?: string}
+ *   & {listeners?: {name: string, address?: string}[], certificates?: {name: string, expiresAt?: string}[]}
  *   & Partial<Record<Counter, string | number>>} NodeStatistics
  */
 /**
@@ -16,18 +17,21 @@ import { GAP_MS } from "../../ui/chart.js";
  * @property {string} [queuedBytes]
  * @property {string} [retainedMessages]
  * @property {string} [retainedBytes]
+ * @property {Sample[]} [history]
  */
+/** @typedef {{time: string, connections?: string} & Partial<Record<`${Counter}PerSecond`, number>>} Sample */
 
 /**
  * Returns a function that loads the statistics, with the rates since its previous call.
  * @param {import("../../app/page.js").Page} page
+ * @param {{withHistory?: boolean}} [query]
  */
-export function statisticsSampler(page) {
+export function statisticsSampler(page, query) {
   /** @type {NodeStatistics[]} */
   let previous = [];
   return async () => {
     /** @type {Statistics} */
-    const statistics = await page.get("/mainstay/v1/cluster/statistics");
+    const statistics = await page.get("/mainstay/v1/cluster/statistics", query);
     const [before, nodes] = [previous, statistics.nodes ?? []];
     previous = nodes;
 

@@ -42,18 +42,37 @@ export function loadStatus(page) {
   return page.get("/mainstay/v1/cluster", { askMembers: true });
 }
 
-/** @param {Status} status */
-export function healthNotice({ health = "", healthReasons = [], members = [], leader, noQuorum, warnings = [], underWay = [] }) {
-  const up = members.filter((member) => member.state === "up").length;
+/**
+ * @param {Status} status
+ * @param {import("../../ui/dom.js").Child} [addition]
+ */
+export function healthNotice(status, addition) {
+  const { health = "", healthReasons = [], noQuorum, warnings = [], underWay = [] } = status;
   const details = [noQuorum?.problem, noQuorum?.advice, ...warnings, ...underWay].filter((text) => text && !healthReasons.includes(text));
   const items = details.map((text) => h("li", {}, withCode(text)));
   return notice(
     HEALTH_TONES[health] ?? "info",
     h("strong", {}, `The cluster is ${health || "running"}.`),
-    ` ${up} of ${plural(members.length, "node")} up, ${leader ? `led by ${leader}` : "no leader"}.`,
+    ` ${membersText(status)} `,
+    addition,
     healthReasons.length > 0 && h("p", {}, `Reasons: ${healthReasons.join("; ")}.`),
     items.length > 0 && h("ul", { class: "muted" }, items),
   );
+}
+
+/**
+ * Beside a list that has the reasons.
+ * @param {Status} status
+ */
+export function healthText(status) {
+  const { health = "" } = status;
+  return h("span", { class: `health ${HEALTH_TONES[health] ?? "info"}` }, `The cluster is ${health || "running"}. ${membersText(status)}`);
+}
+
+/** @param {Status} status */
+function membersText({ members = [], leader }) {
+  const up = members.filter((member) => member.state === "up").length;
+  return `${up} of ${plural(members.length, "node")} up, ${leader ? `led by ${leader}` : "no leader"}.`;
 }
 
 /** @param {Member} member */

@@ -42,7 +42,7 @@ export function blockingCard(page, id) {
     key: (message) => message.number,
     empty: { title: "The backlog is empty", text: "The first waiting message of each device or client appears here.", icon: "ok" },
     columns: [
-      { title: "Published", cell: (message) => ago(message.createdAt) },
+      { title: "Published", kind: "time", cell: (message) => ago(message.createdAt) },
       ...messageColumns(showMessage),
       { title: "Actions", kind: "actions", cell: skipButton },
     ],

@@ -5,10 +5,10 @@ import { navigate, reload } from "../../app/router.js";
 import { canOnAllFolders } from "../../app/session.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
-import { selectField } from "../../ui/form.js";
+import { section, selectField, selectWithFields } from "../../ui/form.js";
 import { toast } from "../../ui/toast.js";
 import { descriptionField, nameField, sendChanges } from "../resources/editing.js";
-import { nameOf } from "../resources/kinds.js";
+import { requiredChoice } from "../spaces.js";
 import { integrationHref, integrationPath, TARGET_NAMES, targetOf } from "./model.js";
 import { DELIVERY, fieldOf, requestOf, SOURCE, targetSettings, textOf } from "./settings.js";
 
@@ -16,15 +16,9 @@ import { DELIVERY, fieldOf, requestOf, SOURCE, targetSettings, textOf } from "./
 /** @typedef {import("./model.js").TargetKind} TargetKind */
 /** @typedef {import("./settings.js").Setting} Setting */
 
-/** @param {import("../resources/kinds.js").Space[]} spaces Those to choose from. */
+/** @param {import("../spaces.js").Space[]} spaces Those to choose from. */
 export async function createIntegration(spaces) {
-  /** @type {TargetKind} */
-  let kind = "webhook";
-  const target = h("div", { class: "form" }, targetFields(kind, {}));
-  const onchange = (/** @type {Event} */ event) => {
-    kind = /** @type {TargetKind} */ (/** @type {HTMLSelectElement} */ (event.currentTarget).value);
-    target.replaceChildren(...targetFields(kind, {}));
-  };
+  if (spaces.length === 0) throw new Error("Create a registry or a broker first: an integration forwards its messages.");
   const kinds = Object.entries(TARGET_NAMES).filter(([name]) => name !== "kafka" || canOnAllFolders("administer"));
   let id = "";
   const isCreated = await formDialog({
@@ -32,15 +26,15 @@ export async function createIntegration(spaces) {
     action: "Create",
     fields: [
       nameField(),
-      selectField({ name: "space", label: "Source", options: spaces.map((space) => [space.id, `${nameOf(space)} (${space.kind.noun})`]) }),
+      selectField({ name: "space", label: "Source", options: requiredChoice(spaces), attributes: { required: true } }),
       ...SOURCE.map((setting) => fieldOf(setting, { mqttTopics: ["#"] })),
-      selectField({ name: "kind", label: "Target", options: kinds, attributes: { onchange } }),
-      target,
-      section("Batches, retries and backlog", DELIVERY, {}),
+      selectWithFields({ name: "kind", label: "Target", options: kinds }, (kind) => targetFields(/** @type {TargetKind} */ (kind), {})),
+      settingsSection("Batches, retries and backlog", DELIVERY, {}),
     ],
     submit: async (values) => {
       const space = spaces.find((candidate) => candidate.id === values("space"));
-      const body = { [`${space?.kind.noun}Id`]: space?.id, name: values("name"), ...requestOf(allSettings(kind), values) };
+      const kind = /** @type {TargetKind} */ (values("kind"));
+      const body = { [`${space?.kind}Id`]: space?.id, name: values("name"), ...requestOf(allSettings(kind), values) };
       /** @type {{response: Integration}} */
       const operation = await send("POST", "/mainstay/v1/integrations", body);
       id = operation.response.id;
@@ -63,7 +57,7 @@ export async function editIntegration(integration) {
       descriptionField(integration.description),
       ...SOURCE.map((setting) => fieldOf(setting, integration)),
       ...targetFields(kind, integration),
-      section("Batches, retries and backlog", DELIVERY, integration),
+      settingsSection("Batches, retries and backlog", DELIVERY, integration),
       h("p", { class: "hint" }, "*** stands for a stored secret. If you change the address or the CA, enter the secrets again."),
     ],
     submit: (values) => {
@@ -99,7 +93,7 @@ function allSettings(kind) {
  */
 function targetFields(kind, integration) {
   const { address, security } = targetSettings(kind);
-  return [...address.map((setting) => fieldOf(setting, integration)), section("Authentication and TLS", security, integration)];
+  return [...address.map((setting) => fieldOf(setting, integration)), settingsSection("Authentication and TLS", security, integration)];
 }
 
 /**
@@ -107,7 +101,7 @@ function targetFields(kind, integration) {
  * @param {Setting[]} settings
  * @param {object} integration
  */
-function section(title, settings, integration) {
+function settingsSection(title, settings, integration) {
   const fields = settings.map((setting) => fieldOf(setting, integration));
-  return h("details", { class: "section" }, h("summary", {}, title), h("div", { class: "form" }, fields));
+  return section(title, fields);
 }

@@ -1,10 +1,9 @@
 // Says why an integration's target receives nothing, from its settings and status.
 
 import { withQuery } from "../../app/api.js";
-import { h } from "../../ui/dom.js";
 import { ago, bytes, count, duration, plural } from "../../ui/format.js";
-import { code, figures, link } from "../../ui/layout.js";
-import { notice } from "../../ui/states.js";
+import { code, figures, link, withCode } from "../../ui/layout.js";
+import { finding } from "../../ui/states.js";
 import { targetOf } from "./model.js";
 
 /** @typedef {import("./model.js").Status} Status */
@@ -34,7 +33,7 @@ export function findings(integration, space, status) {
   const liveView = link(withQuery("#/topics", { space: space.id }), "live messages");
   const problems = [
     status.deadLettersFull && finding("error", "The dead letters are full.", "Nothing is sent until you replay or delete some."),
-    status.state === "RUNNING" && status.stall && finding("error", "It makes no progress.", `It is ${status.stall}.`),
+    status.state === "RUNNING" && status.stall && finding("error", "It makes no progress.", withCode(`It is ${status.stall}.`)),
     isRetrying && !status.deadLettersFull && finding("error", "The target fails, and messages wait in the backlog.", lastError),
     status.holdsPublishers && finding("error", "The backlog is full.", "Publishers of matching messages are held until it shrinks."),
     status.state === "PAUSED" && finding("warning", "It is paused.", "Messages wait in the backlog until you resume it."),
@@ -43,7 +42,11 @@ export function findings(integration, space, status) {
       !targetOf(integration).settings.inboundTopics &&
       finding(hasSource ? "info" : "warning", "It has no topic filter.", "To forward messages, edit it and add one, such as #."),
     status.deadLetters &&
-      finding("warning", `It has ${plural(status.deadLetters, "dead letter")}.`, "The target rejected them, or their retries ran out."),
+      finding(
+        status.delivered ? "warning" : "error",
+        `It has ${plural(status.deadLetters, "dead letter")}${status.delivered ? "" : ", and has delivered nothing"}.`,
+        "The target rejected them, or their retries ran out.",
+      ),
     status.dropped && finding("warning", `It has dropped ${plural(status.dropped, "message")}.`, "They exceeded the backlog limit."),
     hasSource &&
       isUnused &&
@@ -57,13 +60,4 @@ export function findings(integration, space, status) {
   const healthy = finding("ok", "No problem found.", status.node && `Node ${status.node} forwards its messages${protocol}.`);
   const earlier = !isRetrying && status.lastError && finding("info", "The last error was:", lastError);
   return [...(problems.length > 0 ? problems : [healthy]), earlier];
-}
-
-/**
- * @param {Parameters<typeof notice>[0]} tone
- * @param {string} summary
- * @param {import("../../ui/dom.js").Child} detail
- */
-function finding(tone, summary, detail) {
-  return notice(tone, h("strong", {}, summary), h("div", {}, detail));
 }

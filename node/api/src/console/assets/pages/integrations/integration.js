@@ -12,7 +12,8 @@ import { codeLines } from "../../ui/lines.js";
 import { live, POLL_MS } from "../../ui/live.js";
 import { notice } from "../../ui/states.js";
 import { tabs } from "../../ui/tabs.js";
-import { BROKER, href, loadSpace, nameOf, REGISTRY } from "../resources/kinds.js";
+import { BROKER, href, loadSpace, REGISTRY } from "../resources/kinds.js";
+import { spaceTitle } from "../spaces.js";
 import { blockingCard } from "./blocking.js";
 import { deadLettersCard } from "./dead-letters.js";
 import { deleteIntegration, editIntegration } from "./editing.js";
@@ -30,12 +31,15 @@ export async function integrationPage(page) {
   const integration = await page.get(integrationPath(page.param("id")));
   const { id, registryId, brokerId } = integration;
   const space = await loadSpace(page, registryId ? REGISTRY : BROKER, registryId ?? brokerId);
-  const parent = withQuery("#/integrations", { folder: space.folderId });
+  const parent = "#/integrations";
   const header = pageHeader({
     title: integration.name,
     description: integration.description,
     status: live(page, { every: POLL_MS, load: () => loadStatus(page, id), render: stateBadge }).element,
-    parents: [["Integrations", parent]],
+    parents: [
+      ["Integrations", parent],
+      [spaceTitle(space), withQuery(href(space.kind, space.id), { tab: "integrations" })],
+    ],
     actions: can("change") && actions(page, integration, parent),
   });
   const content = tabs(page, [
@@ -90,7 +94,7 @@ function overview(page, integration, space) {
     render: (status) => h("div", { class: "stack" }, findings(integration, space, status), healthFigures(status)),
   });
   const source = facts([
-    [capitalize(space.kind.noun), link(href(space.kind, space.id), nameOf(space))],
+    [capitalize(space.kind.noun), link(href(space.kind, space.id), spaceTitle(space))],
     ["Topic filters", codeLines(integration.mqttTopics)],
     ["Connection events", integration.connectionEvents ? "Forwarded" : "Not forwarded"],
     integration.export && ["Data stream export", "Change or delete it through its export."],

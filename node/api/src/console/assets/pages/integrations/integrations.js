@@ -1,96 +1,117 @@
-// The integrations of a folder, or of one registry or broker, with their health and backlog.
+// The integrations of all folders, or of one registry or broker, with their health and backlog.
 
+import { MAX_PAGE_SIZE } from "../../app/page.js";
 import { can } from "../../app/session.js";
-import { button } from "../../ui/button.js";
+import { createButton } from "../../ui/button.js";
+import { h } from "../../ui/dom.js";
+import { filterBar, searchField, toolbar } from "../../ui/form.js";
 import { count, duration } from "../../ui/format.js";
-import { badge, card, code, link, pageHeader, twoLines } from "../../ui/layout.js";
+import { card, link, pageHeader, twoLines } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
+import { amount, matching } from "../../ui/sorting.js";
+import { unlessSearched } from "../../ui/states.js";
 import { pagedTable } from "../../ui/table.js";
-import { loadFolders } from "../resources/folders.js";
-import { ifFound, sortedPage, toSpace } from "../resources/kinds.js";
-import { loadSpaces } from "../spaces.js";
+import { folderField, loadFolderIds } from "../resources/folders.js";
+import { loadSpaces, spaceColumn } from "../spaces.js";
 import { createIntegration } from "./editing.js";
-import { integrationHref, loadStatus, stateBadge, TARGET_NAMES, targetOf } from "./model.js";
+import { integrationHref, stateBadge, stateOf, TARGET_NAMES, targetOf } from "./model.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
-/** @typedef {import("../resources/kinds.js").Space} Space */
 /** @typedef {import("./model.js").Integration} Integration */
+/** @typedef {import("./model.js").Status} Status */
+/** @typedef {Integration & {spaceId: string | undefined, status: Status | undefined}} Row */
 
-/** Each row costs a request for its status at every poll. */
-const PAGE_SIZE = 20;
+const TONE_ORDER = ["error", "warning", "neutral", "ok"];
 
 /** @param {Page} page */
 export async function integrationsPage(page) {
-  const folders = await loadFolders(page);
-  const list = integrationsTable(page, () => ({ folderId: folders.current() }));
+  const [folderIds, spaces] = await Promise.all([loadFolderIds(page), loadSpaces(page)]);
+  const list = integrationsTable(page, spaces, () => ({ folderId: page.param("folder") }));
   const header = pageHeader({
     title: "Integrations",
     description: "Forward messages to a webhook, Kafka, PostgreSQL or another broker.",
-    actions: createButton(() => createInAnySpace(page)),
+    actions: can("change") && createButton("integration", () => createIntegration(spaces)),
   });
-  return [header, folders.filter(list.reset), card({}, list.element)];
+  return [header, filterBar(page, list.reset, search(page), folderField(page, folderIds)), card({}, list.element)];
 }
 
 /**
  * @param {Page} page
- * @param {Space} space
+ * @param {import("../resources/kinds.js").Space} space
  */
-export function integrationsCard(page, space) {
-  const list = integrationsTable(page, () => ({ [`${space.kind.noun}Id`]: space.id }));
-  return card({ title: "Integrations", actions: createButton(() => createIntegration([space])) }, list.element);
+export function integrationsList(page, space) {
+  const list = integrationsTable(page, [], () => ({ [`${space.kind.noun}Id`]: space.id }));
+  const create = () => createIntegration([{ ...space, kind: space.kind.noun }]);
+  return [toolbar(filterBar(page, list.reset, search(page)), can("change") && createButton("integration", create)), card({}, list.element)];
 }
 
-/** @param {() => unknown} create */
-function createButton(create) {
-  return can("change") && button("Create integration", create, { kind: "primary", icon: "plus" });
+/** @param {Page} page */
+function search(page) {
+  return searchField(page, "integration", "Name, target or topic");
 }
 
 /**
  * @param {Page} page
+ * @param {import("../spaces.js").Space[]} spaces Those that the list covers, if they are several.
  * @param {() => Record<string, string>} scope
  */
-function integrationsTable(page, scope) {
-  const withStatus = async (/** @type {Integration} */ row) => ({ ...row, status: await ifFound(loadStatus(page, row.id)) });
+function integrationsTable(page, spaces, scope) {
+  const texts = (/** @type {Row} */ row) => [
+    row.name,
+    row.description,
+    targetOf(row).address,
+    TARGET_NAMES[targetOf(row).kind],
+    ...(row.mqttTopics ?? []),
+  ];
   return pagedTable(page, {
     label: "Integrations",
     every: POLL_MS,
     load: async (pageToken) => {
-      /** @type {{integrations?: Integration[], nextPageToken?: string}} */
-      const { integrations = [], nextPageToken } = await page.get("/mainstay/v1/integrations", {
-        ...scope(),
-        pageSize: PAGE_SIZE,
-        pageToken,
-      });
-      return sortedPage(await Promise.all(integrations.map(withStatus)), pageToken, nextPageToken);
+      const query = { ...scope(), withStatus: true, pageSize: MAX_PAGE_SIZE, pageToken };
+      /** @type {{integrations?: Integration[], statuses?: Status[], nextPageToken?: string}} */
+      const { integrations = [], statuses, nextPageToken } = await page.get("/mainstay/v1/integrations", query);
+      const rows = integrations.map((row, index) => ({ ...row, spaceId: row.registryId ?? row.brokerId, status: statuses?.[index] }));
+      return { rows: matching(rows, page.param("integration"), texts), nextPageToken };
     },
     key: (row) => row.id,
-    empty: {
+    sortedBy: "State",
+    empty: unlessSearched(page, "integration", {
       title: "No integrations yet",
       text: "An integration delivers each matching message at least once, and keeps a backlog while its target is down.",
       icon: "integration",
-    },
+    }),
     columns: [
-      { title: "Name", cell: (row) => twoLines(link(integrationHref(row.id), row.name), row.description) },
-      { title: "State", cell: (row) => stateBadge(row.status) },
-      { title: "Target", cell: (row) => twoLines(TARGET_NAMES[targetOf(row).kind], code(targetOf(row).address)) },
+      { title: "Name", sort: (row) => row.name, cell: (row) => twoLines(link(integrationHref(row.id), row.name), row.description) },
+      {
+        title: "State",
+        kind: "status",
+        sort: (row) => `${TONE_ORDER.indexOf(stateOf(row.status)[1])} ${row.name}`,
+        cell: (row) => stateBadge(row.status),
+      },
+      spaceColumn(spaces),
+      {
+        title: "Target",
+        sort: (row) => TARGET_NAMES[targetOf(row).kind],
+        cell: (row) => twoLines(TARGET_NAMES[targetOf(row).kind], h("span", { class: "clamped" }, targetOf(row).address)),
+      },
       {
         title: "Backlog",
         kind: "number",
+        sort: ({ status }) => amount(status?.backlogMessages),
         cell: ({ status }) => twoLines(count(status?.backlogMessages), status?.backlogAge && `oldest ${duration(status.backlogAge)}`),
       },
       {
         title: "Dead letters",
         kind: "number",
-        cell: ({ status }) => (status?.deadLetters ? badge(count(status.deadLetters), "warning") : 0),
+        sort: ({ status }) => amount(status?.deadLetters),
+        cell: ({ status }) => count(status?.deadLetters),
       },
-      { title: "Delivered", kind: "number", cell: (row) => count(row.status?.delivered) },
+      {
+        title: "Delivered",
+        kind: "number",
+        sort: ({ status }) => amount(status?.delivered),
+        cell: ({ status }) => count(status?.delivered),
+      },
     ],
   });
-}
-
-/** @param {Page} page */
-async function createInAnySpace(page) {
-  const spaces = await loadSpaces(page);
-  if (spaces.length === 0) throw new Error("Create a registry or a broker first: an integration forwards its messages.");
-  await createIntegration(spaces.map(toSpace));
 }

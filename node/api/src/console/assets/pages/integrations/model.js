@@ -68,9 +68,22 @@ export function targetOf({ target = {} }) {
   return { kind, settings, address: String(settings.url ?? settings.bootstrapServers ?? "") };
 }
 
+/**
+ * Green only if nothing is wrong: an integration whose target rejects every message is also RUNNING.
+ * @param {Status | undefined} status
+ * @returns {[text: string, tone: import("../../ui/layout.js").Tone]}
+ */
+export function stateOf(status) {
+  if (!status?.state) return ["Unknown", "neutral"];
+  if (status.state === "PAUSED") return ["Paused", "warning"];
+  if (status.stall || status.deadLettersFull) return ["Stalled", "error"];
+  if (status.state === "RETRYING") return ["Retrying", "error"];
+  if (status.holdsPublishers) return ["Backlog full", "error"];
+  if (status.deadLetters) return status.delivered ? ["Has dead letters", "warning"] : ["Failing", "error"];
+  return ["Running", "ok"];
+}
+
 /** @param {Status | undefined} status */
 export function stateBadge(status) {
-  if (status?.state === "RUNNING") return badge("Running", "ok");
-  if (status?.state === "RETRYING") return badge("Retrying", "error");
-  return status?.state === "PAUSED" ? badge("Paused", "warning") : badge("Unknown");
+  return badge(...stateOf(status));
 }

@@ -37,6 +37,16 @@ const TARGETS = {
         hint: "For a Yandex Cloud function, add ?integration=raw.",
         required: true,
       },
+      {
+        path: "format",
+        label: "Format",
+        hint: "Plain has the topic, the payload as JSON or text, and the publisher.",
+        options: [
+          ["", "Default (Yandex Cloud trigger)"],
+          ["PLAIN", "Plain JSON"],
+          ["TRIGGER", "Yandex Cloud trigger"],
+        ],
+      },
     ],
     security: [
       { path: "bearerToken", label: "Bearer token", type: "secret" },

@@ -1,10 +1,9 @@
 // Tells how a client logs in, and shows a new password once.
 
-import { button, copyable, copyButton } from "../../ui/button.js";
-import { dialog } from "../../ui/dialog.js";
+import { copyable, copyableBlock } from "../../ui/button.js";
+import { secretDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { card, facts } from "../../ui/layout.js";
-import { notice } from "../../ui/states.js";
 
 /**
  * `topic` is one on which the login may publish.
@@ -43,21 +42,15 @@ export function generatePassword() {
  * @param {string} password
  */
 export function showPassword(title, login, password) {
-  const element = dialog(
+  return secretDialog(
     title,
-    notice("warning", "Copy the password now. Only its hash is stored, so it cannot be shown again."),
+    "Copy the password now. Only its hash is stored, so it cannot be shown again.",
     facts([
       ["Username", copyable(login.username, "Copy the username")],
       ["Password", copyable(password, "Copy the password")],
     ]),
     example(login, password),
-    h(
-      "div",
-      { class: "actions end" },
-      button("Done", () => element.close(), { kind: "primary" }),
-    ),
   );
-  return new Promise((resolve) => element.addEventListener("close", resolve));
 }
 
 /**
@@ -75,7 +68,7 @@ export function connectCard(login, rows) {
  */
 function example({ username, topic }, password) {
   const command = [
-    `mosquitto_pub -h ${quote(location.hostname.replace(/^\[|\]$/g, ""))} -p 1883`,
+    `mainstay pub -h ${quote(location.hostname.replace(/^\[|\]$/g, ""))} -p 1883`,
     `-u ${quote(username)}`,
     `-P ${quote(password)}`,
     `-t ${quote(topic)} -m hello`,
@@ -83,8 +76,8 @@ function example({ username, topic }, password) {
   return h(
     "div",
     {},
-    h("div", { class: "command" }, h("pre", {}, command), copyButton(command, "Copy the command")),
-    h("p", { class: "hint" }, "The default ports are 1883, and 8883 with TLS."),
+    copyableBlock(command, "Copy the command"),
+    h("p", { class: "hint" }, "The default ports are 1883, and 8883 with TLS. mosquitto_pub takes the same flags."),
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { path, send } from "../../app/api.js";
 import { can } from "../../app/session.js";
-import { button } from "../../ui/button.js";
+import { button, rowButton } from "../../ui/button.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { textArea, textField } from "../../ui/form.js";
 import { dateTime } from "../../ui/format.js";
@@ -111,8 +111,7 @@ function credentialsCard(page, { noun, title, description, idTitle, load, addDia
     toast(`Deleted the ${noun}`);
     await list.refresh();
   }
-  const deleteButton = (/** @type {Credential} */ { id }) =>
-    button(`Delete ${noun} ${id}`, () => deleteDialog(id), { kind: "quiet", icon: "trash", iconOnly: true });
+  const deleteButton = (/** @type {Credential} */ { id }) => rowButton("trash", `Delete ${noun} ${id}`, () => deleteDialog(id));
   const list = live(page, {
     load,
     render: (rows) =>
@@ -122,7 +121,7 @@ function credentialsCard(page, { noun, title, description, idTitle, load, addDia
         empty: { title: `No ${noun}s`, icon: "key" },
         columns: [
           { title: idTitle, cell: (row) => code(row.id) },
-          { title: "Added", cell: (row) => dateTime(row.createdAt) },
+          { title: "Added", kind: "time", cell: (row) => dateTime(row.createdAt) },
           can("change") && { title: "Actions", kind: "actions", cell: deleteButton },
         ],
       }),

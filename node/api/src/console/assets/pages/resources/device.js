@@ -12,6 +12,7 @@ import { live, POLL_MS } from "../../ui/live.js";
 import { tabs } from "../../ui/tabs.js";
 import { diagnosisCard } from "../clients/diagnosis.js";
 import { clientsTable } from "../clients/list.js";
+import { spaceTitle } from "../spaces.js";
 import { connectCard, loginOf } from "./connect.js";
 import { resourceCredentials } from "./credentials.js";
 import { detailsCard, liveLink, resourceActions } from "./details.js";
@@ -50,7 +51,7 @@ export async function devicePage(page) {
     status: status.element,
     parents: [
       ["Registries", "#/registries"],
-      [nameOf(registry), parent],
+      [spaceTitle(registry), parent],
     ],
     actions: [liveLink(registry.id, `$devices/${id}/#`), ...resourceActions(DEVICE, device, parent, disableButton(device, login))],
   });
@@ -71,11 +72,11 @@ export async function devicePage(page) {
 function overview(page, device, registry, login) {
   const { id } = device;
   return [
-    diagnosisCard(page, id),
+    diagnosisCard(page, { id, kind: "device", href: href(DEVICE, id), spaceId: registry.id }),
     card({ title: "Clients" }, clientsTable(page, () => ({ principalId: id })).element),
     columns(
       detailsCard(device, [
-        ["Registry", link(href(REGISTRY, registry.id), nameOf(registry))],
+        ["Registry", link(href(REGISTRY, registry.id), spaceTitle(registry))],
         ["Login name", login.name && code(login.name)],
         ["Topic aliases", codeLines(pairLines(device.topicAliases))],
       ]),

@@ -2,19 +2,21 @@
 
 import { path } from "../../app/api.js";
 import { can } from "../../app/session.js";
-import { button } from "../../ui/button.js";
-import { h } from "../../ui/dom.js";
-import { filterBar, textField } from "../../ui/form.js";
+import { createButton } from "../../ui/button.js";
+import { filterBar, searchField, toolbar } from "../../ui/form.js";
 import { ago, NONE, words } from "../../ui/format.js";
 import { badge, card, code, link, twoLines } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
-import { PAGE_SIZE, pagedTable } from "../../ui/table.js";
+import { instant } from "../../ui/sorting.js";
+import { unlessSearched } from "../../ui/states.js";
+import { pagedTable, SORTABLE_ROWS } from "../../ui/table.js";
+import { spaceTitle } from "../spaces.js";
 import { createResource } from "./editing.js";
-import { apiPath, DEVICE, href, ifFound, nameOf, sortedPage } from "./kinds.js";
+import { DEVICE, href, ifFound } from "./kinds.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
-/** @typedef {import("./kinds.js").Resource} Resource */
-/** @typedef {{deviceId?: string, online?: boolean, time?: string, reason?: string}} Presence */
+/** @typedef {{deviceId: string, deviceName?: string, deviceDescription?: string, online?: boolean, time?: string, reason?: string}} Presence */
+/** @typedef {{devices?: Presence[], nextPageToken?: string}} Devices */
 
 /** @type {import("../../ui/states.js").Empty} */
 const NO_DEVICES = {
@@ -22,66 +24,52 @@ const NO_DEVICES = {
   text: "Create a device to get its username, its password and a command that publishes its first message.",
   icon: "device",
 };
+const DEVICE_ID = /^[a-z0-9]{20}$/;
 
 /**
  * @param {Page} page
- * @param {() => Resource} registry
- * @param {Node} [registryField] The filter that changes `registry`.
+ * @param {() => import("./kinds.js").Space} registry
+ * @param {import("../../ui/dom.js").Child} [registryField] The filter that changes `registry`.
  */
 export function devicesList(page, registry, registryField) {
   const list = pagedTable(page, {
     label: "Devices",
     every: POLL_MS,
-    load: (pageToken) => load(page, registry().id, pageToken),
-    key: (device) => device.id,
-    empty: () =>
-      page.param("device") ? { title: "No device has this name or ID", text: "It must match exactly.", icon: "search" } : NO_DEVICES,
+    load: async (pageToken, descending) => {
+      const [address, search] = [path`/mainstay/v1/spaces/${registry().id}/presence`, page.param("device").trim()];
+      /** @type {Devices} */
+      const named = await page.get(address, { search, orderByName: true, descending, pageSize: SORTABLE_ROWS, pageToken });
+      /** @type {Devices | undefined} */
+      const found = !named.devices && DEVICE_ID.test(search) ? await ifFound(page.get(address, { deviceIds: search })) : named;
+      return { ...found, rows: found?.devices };
+    },
+    key: (device) => device.deviceId,
+    sortedBy: "Name",
+    apiSorts: true,
+    empty: unlessSearched(page, "device", NO_DEVICES),
     columns: [
-      { title: "Name", cell: (device) => twoLines(link(href(DEVICE, device.id), nameOf(device)), device.description) },
-      { title: "State", cell: (device) => presenceBadge(device.presence) },
-      { title: "Last change", cell: ({ presence }) => (presence?.time ? twoLines(words(presence.reason), ago(presence.time)) : NONE) },
-      { title: "ID", cell: (device) => code(device.id) },
+      {
+        title: "Name",
+        sort: (device) => device.deviceName ?? "",
+        cell: ({ deviceId, deviceName, deviceDescription }) =>
+          twoLines(link(href(DEVICE, deviceId), deviceName || deviceId), deviceDescription),
+      },
+      { title: "State", kind: "status", sort: (device) => !device.online, cell: presenceBadge },
+      {
+        title: "Last change",
+        kind: "time",
+        sort: ({ time }) => instant(time),
+        cell: ({ time, reason }) => (time ? twoLines(words(reason), ago(time)) : NONE),
+      },
+      { title: "ID", minor: true, cell: (device) => code(device.deviceId) },
     ],
   });
-  const search = textField({ name: "device", label: "Find by name or ID", value: page.param("device"), attributes: { type: "search" } });
-  const create = () => createResource(page, DEVICE, { registryId: registry().id });
-  const action = can("change") && button("Create device", create, { kind: "primary", icon: "plus" });
-  return [h("div", { class: "toolbar" }, filterBar(page, list.reset, registryField, search), action), card({}, list.element)];
+  const create = () => createResource(page, DEVICE, { registryId: registry().id }, `Create device in ${spaceTitle(registry())}`);
+  const filters = filterBar(page, list.reset, searchField(page, "device", "Part of a name, or an ID"), registryField);
+  return [toolbar(filters, can("change") && createButton("device", create)), card({}, list.element)];
 }
 
-/** @param {Presence | undefined} presence */
-export function presenceBadge(presence) {
-  return presence?.online ? badge("Online", "ok") : badge("Offline");
-}
-
-/**
- * @param {Page} page
- * @param {string} registryId
- * @param {string} pageToken
- */
-async function load(page, registryId, pageToken) {
-  const search = page.param("device").trim();
-  /** @type {{devices?: Resource[], nextPageToken?: string}} */
-  const { devices = [], nextPageToken } = search
-    ? { devices: await find(page, registryId, search) }
-    : await page.get(DEVICE.api, { registryId, pageSize: PAGE_SIZE, pageToken });
-  const deviceIds = devices.map(({ id }) => id);
-  /** @type {{devices?: Presence[]}} */
-  const presence = devices.length > 0 ? await page.get(path`/mainstay/v1/spaces/${registryId}/presence`, { deviceIds }) : {};
-  const rows = devices.map((device) => ({ ...device, presence: presence.devices?.find(({ deviceId }) => deviceId === device.id) }));
-  return sortedPage(rows, pageToken, nextPageToken);
-}
-
-/**
- * @param {Page} page
- * @param {string} registryId
- * @param {string} nameOrId
- */
-async function find(page, registryId, nameOrId) {
-  if (!/^[\w-]{1,50}$/.test(nameOrId)) return [];
-  /** @type {Resource | undefined} */
-  const device =
-    (await ifFound(page.get(`${DEVICE.api}:getByName`, { registryId, deviceName: nameOrId }))) ??
-    (await ifFound(page.get(apiPath(DEVICE, nameOrId))));
-  return device?.registryId === registryId ? [device] : [];
+/** @param {Presence} presence */
+export function presenceBadge({ online }) {
+  return online ? badge("Online", "ok") : badge("Offline");
 }

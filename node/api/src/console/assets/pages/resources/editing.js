@@ -8,6 +8,7 @@ import { h } from "../../ui/dom.js";
 import { checkbox, textArea, textField } from "../../ui/form.js";
 import { pairLines, parsePairs } from "../../ui/lines.js";
 import { toast } from "../../ui/toast.js";
+import { spaceTitle } from "../spaces.js";
 import { generatePassword, loginOf, showPassword } from "./connect.js";
 import { apiPath, DEVICE, href, nameOf } from "./kinds.js";
 
@@ -19,8 +20,9 @@ import { apiPath, DEVICE, href, nameOf } from "./kinds.js";
  * @param {import("../../app/page.js").Page} page
  * @param {Kind} kind
  * @param {{folderId: string} | {registryId: string}} parent
+ * @param {string} [title]
  */
-export async function createResource(page, kind, parent) {
+export async function createResource(page, kind, parent, title = `Create ${kind.noun}`) {
   const folder =
     "folderId" in parent &&
     !caller().folderId &&
@@ -35,7 +37,7 @@ export async function createResource(page, kind, parent) {
   let created;
   let password = "";
   await formDialog({
-    title: `Create ${kind.noun}`,
+    title,
     action: "Create",
     fields: [
       nameField(),
@@ -114,7 +116,7 @@ export async function sendChanges(address, before, values, body) {
 export async function deleteResource(kind, resource, parentHref) {
   const name = nameOf(resource);
   const isDeleted = await formDialog({
-    title: `Delete ${name}?`,
+    title: `Delete ${spaceTitle(resource)}?`,
     action: "Delete",
     destructive: true,
     fields: [

@@ -1,22 +1,38 @@
-// The API lists registries, brokers and integrations by folder.
+// The folders that the token may read. Each is a tenant.
 
 import { caller } from "../../app/session.js";
-import { filterBar, selectField } from "../../ui/form.js";
+import { selectField } from "../../ui/form.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
 
 /** As the command line names the first folder. A folder exists as soon as it holds a registry or broker. */
 const DEFAULT_FOLDER = "default";
 
-/**
- * `current` is the folder that the URL names, or else the first. `filter` has no content if there is only one folder.
- * @param {Page} page
- */
-export async function loadFolders(page) {
+/** @param {Page} page */
+export async function loadFolderIds(page) {
   /** @type {{folderIds?: string[]}} */
   const { folderIds = [] } = await page.get("/mainstay/v1/folders");
-  const current = () => page.param("folder") || folderIds[0] || caller().folderId || DEFAULT_FOLDER;
-  const ids = [...new Set([...folderIds, current()])];
-  const field = selectField({ name: "folder", label: "Folder", value: current(), options: ids.map((id) => [id, id]) });
-  return { current, filter: (/** @type {() => unknown} */ changed) => ids.length > 1 && filterBar(page, changed, field) };
+  return folderIds;
+}
+
+/**
+ * The filter `folder`, which is empty for all; nothing if there is no choice.
+ * @param {Page} page
+ * @param {string[]} folderIds
+ */
+export function folderField(page, folderIds) {
+  const value = page.param("folder");
+  const ids = [...new Set([...folderIds, value])].filter(Boolean);
+  /** @type {[string, string][]} */
+  const options = ids.map((id) => [id, id]);
+  return ids.length > 1 && selectField({ name: "folder", label: "Folder", value, options: [["", "All"], ...options] });
+}
+
+/**
+ * Where a new resource goes unless the user names another folder. Empty if the user must choose.
+ * @param {Page} page
+ * @param {string[]} folderIds
+ */
+export function proposedFolder(page, folderIds) {
+  return caller().folderId || page.param("folder") || (folderIds.length > 1 ? "" : (folderIds[0] ?? DEFAULT_FOLDER));
 }

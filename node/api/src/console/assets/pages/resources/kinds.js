@@ -1,6 +1,7 @@
 // Registries, brokers and devices, whose APIs differ in little more than their addresses.
 
 import { ApiError, path } from "../../app/api.js";
+import { loadFolderIds } from "./folders.js";
 
 /**
  * @typedef {object} Resource
@@ -18,7 +19,7 @@ import { ApiError, path } from "../../app/api.js";
  * `plural` is the route and the field of a list response. `contents` is what is deleted with a resource.
  * @typedef {{noun: "registry" | "broker" | "device", plural: string, api: string, contents: string}} Kind
  */
-/** @typedef {Resource & {kind: Kind}} Space A registry or broker. */
+/** @typedef {Resource & {kind: Kind, tenant: string | undefined}} Space A registry or broker, with its folder if the token sees several. */
 
 /** @type {Kind} */
 export const REGISTRY = {
@@ -67,33 +68,23 @@ export function nameOf(resource) {
 }
 
 /**
- * The API orders by ID. A list that fits one page is ordered by name instead.
- * @template {{name?: string}} Row
- * @param {Row[] | undefined} rows
- * @param {string} pageToken
- * @param {string | undefined} nextPageToken
- */
-export function sortedPage(rows, pageToken, nextPageToken) {
-  if (!pageToken && !nextPageToken) rows?.sort((a, b) => (a.name ?? "").localeCompare(b.name ?? "", "en", { numeric: true }));
-  return { rows, nextPageToken };
-}
-
-/**
  * @param {import("../../app/page.js").Page} page
  * @param {Kind} kind
  * @param {string | undefined} id
  * @returns {Promise<Space>}
  */
 export async function loadSpace(page, kind, id) {
-  return { .../** @type {Resource} */ (await page.get(apiPath(kind, id))), kind };
+  /** @type {[Resource, string[]]} */
+  const [space, folderIds] = await Promise.all([page.get(apiPath(kind, id)), loadFolderIds(page)]);
+  return { ...space, kind, tenant: folderIds.length > 1 ? space.folderId : undefined };
 }
 
 /**
  * @param {import("../spaces.js").Space} usage
  * @returns {Space}
  */
-export function toSpace({ id, name = "", kind }) {
-  return { id, name, kind: kind === BROKER.noun ? BROKER : REGISTRY };
+export function toSpace({ id, name = "", kind, tenant }) {
+  return { id, name, tenant, kind: kind === BROKER.noun ? BROKER : REGISTRY };
 }
 
 /**

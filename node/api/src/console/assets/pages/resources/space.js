@@ -8,7 +8,8 @@ import { capitalize } from "../../ui/format.js";
 import { card, code, columns, pageHeader } from "../../ui/layout.js";
 import { tabs } from "../../ui/tabs.js";
 import { clientsTable } from "../clients/list.js";
-import { integrationsCard } from "../integrations/integrations.js";
+import { integrationsList } from "../integrations/integrations.js";
+import { spaceTitle } from "../spaces.js";
 import { usersList } from "../users/users.js";
 import { connectCard, loginOf } from "./connect.js";
 import { resourceCredentials } from "./credentials.js";
@@ -27,19 +28,19 @@ import { disabledBadge } from "./spaces.js";
 export function spacePage(kind) {
   return async (page) => {
     const space = await loadSpace(page, kind, page.param("id"));
-    const list = withQuery(`#/${kind.plural}`, { folder: space.folderId });
+    const list = `#/${kind.plural}`;
     const header = pageHeader({
       title: nameOf(space),
       description: space.description,
       status: disabledBadge(space),
-      parents: [[capitalize(kind.plural), list]],
+      parents: [[capitalize(kind.plural), list], space.tenant !== undefined && [space.tenant, withQuery(list, { folder: space.tenant })]],
       actions: [liveLink(space.id), ...resourceActions(kind, space, list, kind === REGISTRY && disableButton(space))],
     });
     const content = tabs(page, [
       kind === REGISTRY && { id: "devices", label: "Devices", render: (tab) => devicesList(tab, () => space) },
       { id: "users", label: "Users", render: (tab) => usersList(tab, () => space) },
       { id: "clients", label: "Clients", render: (tab) => card({}, clientsTable(tab, () => ({ spaceId: space.id })).element) },
-      { id: "integrations", label: "Integrations", render: (tab) => integrationsCard(tab, space) },
+      { id: "integrations", label: "Integrations", render: (tab) => integrationsList(tab, space) },
       { id: "credentials", label: "Credentials", render: (tab) => resourceCredentials(tab, kind, space.id) },
       { id: "log", label: "Log", render: (tab) => logCard(tab, kind, space.id) },
       { id: "details", label: "Details", render: () => details(space) },
@@ -67,7 +68,7 @@ function disableButton(registry) {
   if (registry.status === "DISABLED") return button("Enable", () => send("POST", `${address}:enable`, {}).then(reload), { icon: "play" });
   const disable = () =>
     confirmDialog({
-      title: `Disable ${nameOf(registry)}?`,
+      title: `Disable ${spaceTitle(registry)}?`,
       text: "This closes the connections of all its devices and users, and refuses new ones until you enable it.",
       action: "Disable",
       submit: () => send("POST", `${address}:disable`, {}),

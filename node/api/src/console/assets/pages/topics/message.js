@@ -4,8 +4,9 @@ import { button } from "../../ui/button.js";
 import { dialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { bytes, dateTime, duration } from "../../ui/format.js";
-import { code, facts } from "../../ui/layout.js";
+import { code, facts, link } from "../../ui/layout.js";
 import { payloadPreview, payloadView } from "../../ui/payload.js";
+import { DEVICE, href } from "../resources/kinds.js";
 
 /**
  * @typedef {object} Message
@@ -17,6 +18,9 @@ import { payloadPreview, payloadView } from "../../ui/payload.js";
  * @property {string} [contentType]
  * @property {{name?: string, value?: string}[]} [userProperties]
  * @property {string} [expiresIn]
+ * @property {string} [username] The publisher of a live message, like the next two.
+ * @property {string} [deviceId]
+ * @property {string} [clientId]
  */
 /** @typedef {{messages?: Message[], nextPageToken?: string}} Messages */
 
@@ -30,16 +34,19 @@ export function messageColumns(open) {
   return [
     { title: "Topic", cell: (message) => (open ? button(topic(message), () => open(message), { kind: "link" }) : topic(message)) },
     open && { title: "Payload", cell: payloadPreview },
-    { title: "Size", kind: "number", cell: (message) => bytes(message.payloadBytes) },
+    { title: "Size", kind: "number", minor: true, cell: (message) => bytes(message.payloadBytes) },
   ];
 }
 
 /** @param {Message} message */
 export function showMessage(message) {
-  const { topic, qos, time, contentType, userProperties, expiresIn } = message;
+  const { topic, qos, time, contentType, userProperties, expiresIn, username, deviceId, clientId } = message;
   const rows = facts([
     ["Topic", code(topic)],
     time !== undefined && ["Time", dateTime(time)],
+    username !== undefined && ["User", code(username)],
+    deviceId !== undefined && ["Device", link(href(DEVICE, deviceId), deviceId)],
+    clientId !== undefined && ["Client ID", code(clientId)],
     ["QoS", qos ?? 0],
     contentType !== undefined && ["Content type", contentType],
     expiresIn !== undefined && ["Expires in", duration(expiresIn)],

@@ -1,6 +1,6 @@
 import { path, send } from "../../app/api.js";
 import { can } from "../../app/session.js";
-import { button } from "../../ui/button.js";
+import { button, rowButton } from "../../ui/button.js";
 import { confirmDialog } from "../../ui/dialog.js";
 import { card, code } from "../../ui/layout.js";
 import { PAGE_SIZE, pagedTable } from "../../ui/table.js";
@@ -35,7 +35,7 @@ export function retainedTab(page, spaces) {
           await messages.refresh();
         },
       });
-    return button("Delete", ask, { kind: "quiet", icon: "trash", iconOnly: true, name: `Delete ${topic}` });
+    return rowButton("trash", `Delete ${topic}`, ask);
   }
 
   /** @type {ReturnType<typeof pagedTable>} */

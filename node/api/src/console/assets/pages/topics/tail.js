@@ -4,7 +4,7 @@ import { isTemporary, path, send } from "../../app/api.js";
 import { button } from "../../ui/button.js";
 import { h, patch } from "../../ui/dom.js";
 import { clock, errorText, plural } from "../../ui/format.js";
-import { badge, card } from "../../ui/layout.js";
+import { badge, card, twoLines } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
 import { errorState, notice } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
@@ -34,6 +34,13 @@ export function tailTab(page, spaces) {
   const tail = new Tail(page);
   tail.restart();
   return [topicFilters(page, spaces, "filter", () => tail.restart()), tail.element];
+}
+
+/** @param {Row} message */
+function publisher({ username, deviceId, clientId }) {
+  const [login, client] = [username || deviceId, clientId].map((text) => text && h("span", { class: "clamped" }, text));
+  if (!login) return client || h("span", { class: "muted" }, "API or bridge");
+  return twoLines(login, clientId !== (username || deviceId) && client);
 }
 
 class Tail {
@@ -135,7 +142,11 @@ class Tail {
       label: "Live messages",
       key: (row) => String(row.number),
       empty: { icon: "topic", title, text: "Messages appear here as they are published. Watching never delays a publisher." },
-      columns: [...messageColumns(showMessage), { title: "Time", kind: "number", cell: (row) => row.time && clock(row.time) }],
+      columns: [
+        ...messageColumns(showMessage),
+        { title: "Publisher", cell: publisher },
+        { title: "Time", kind: "number", cell: (row) => row.time && clock(row.time) },
+      ],
     });
   }
 }

@@ -1,9 +1,10 @@
+import { reload } from "../../app/router.js";
 import { can } from "../../app/session.js";
 import { button } from "../../ui/button.js";
 import { card, pageHeader } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { tabs } from "../../ui/tabs.js";
-import { loadSpaces, noSpaces } from "../spaces.js";
+import { chooseSpace, loadSpaces, noSpaces } from "../spaces.js";
 import { publishDialog } from "./publish.js";
 import { retainedTab } from "./retained.js";
 import { subscribersTab } from "./subscribers.js";
@@ -12,10 +13,10 @@ import { tailTab } from "./tail.js";
 /** @param {import("../../app/page.js").Page} page */
 export async function topicsPage(page) {
   const spaces = await loadSpaces(page);
-  const busiest = spaces[0];
-  if (!busiest) return [pageHeader({ title: "Topics" }), card({}, emptyState(noSpaces()))];
-  page.setQuery({ space: page.param("space") || busiest.id });
-  const publish = () => publishDialog(spaces.find((space) => space.id === page.param("space")) ?? busiest);
+  const chosen = chooseSpace(page, spaces);
+  if (!chosen) return [pageHeader({ title: "Topics" }), card({}, emptyState(noSpaces()))];
+  // The list of retained messages does not poll.
+  const publish = async () => (await publishDialog(chosen())) && page.param("tab") === "retained" && reload();
   return [
     pageHeader({ title: "Topics", actions: can("publish") && button("Publish", publish, { kind: "primary", icon: "send" }) }),
     tabs(page, [

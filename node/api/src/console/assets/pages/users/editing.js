@@ -4,11 +4,16 @@ import { path, send } from "../../app/api.js";
 import { navigate, reload } from "../../app/router.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { checkbox, textArea, textField } from "../../ui/form.js";
-import { pairLines, parseLines, parsePairs } from "../../ui/lines.js";
+import { pairLines, parsePairs } from "../../ui/lines.js";
 import { toast } from "../../ui/toast.js";
+import { parseRoles } from "../access/role-choice.js";
+import { loadRoles } from "../access/roles.js";
+import { parseRules, ruleLines } from "../access/rules.js";
 import { generatePassword, showPassword } from "../resources/connect.js";
 import { descriptionField, sendChanges } from "../resources/editing.js";
-import { parseRules, ruleLines, userHref, userLogin, userName, userPath } from "./model.js";
+import { spaceTitle } from "../spaces.js";
+import { loadLogin, userHref, userName, userPath } from "./model.js";
+import { permissionFields } from "./permission-fields.js";
 
 /** @typedef {import("./model.js").User} User */
 
@@ -20,18 +25,19 @@ export async function createUser(page, space) {
   const hint = "Leave it empty to generate one.";
   /** @type {User | undefined} */
   let created;
-  let generated = "";
+  let [generated, login] = ["", { username: "", topic: "" }];
   await formDialog({
-    title: "Create user",
+    title: `Create user in ${spaceTitle(space)}`,
     action: "Create",
     fields: [
       nameField(),
       descriptionField(),
       textField({ name: "password", label: "Password", hint, attributes: { type: "password", autocomplete: "new-password" } }),
-      ...permissionFields({ roles: "readwrite", rules: "" }),
+      permissionFields(await loadRoles(page, space.id), undefined),
     ],
     submit: async (values) => {
       generated = values("password") ? "" : generatePassword();
+      login = await loadLogin(page, space, values("name"));
       const user = { ...specOf(values), passwords: [{ text: generated || values("password") }] };
       /** @type {{response: User}} */
       const operation = await send("POST", path`/mainstay/v1/spaces/${space.id}/users`, { user });
@@ -39,16 +45,19 @@ export async function createUser(page, space) {
     },
   });
   if (!created) return;
-  if (generated) await showPassword(`Created ${userName(created)}`, userLogin(space, created), generated);
+  if (generated) await showPassword(`Created ${userName(created)}`, login, generated);
   if (!page.signal.aborted) navigate(userHref(space, created));
 }
 
-/** @param {User} user */
-export async function editUser(user) {
+/**
+ * @param {import("../../app/page.js").Page} page
+ * @param {User} user
+ */
+export async function editUser(page, user) {
   const before = {
     name: user.name ?? "",
     description: user.description ?? "",
-    roles: user.roles?.join(", ") ?? "",
+    roles: user.roles?.join(",") ?? "",
     rules: ruleLines(user.rules).join("\n"),
     attributes: pairLines(user.attributes).join("\n"),
     disabled: user.disabled ? "on" : "",
@@ -60,7 +69,7 @@ export async function editUser(user) {
     fields: [
       user.name && nameField(user.name),
       descriptionField(before.description),
-      ...permissionFields(before),
+      permissionFields(await loadRoles(page, user.spaceId), user),
       textArea({ name: "attributes", label: "Attributes", value: before.attributes, hint, attributes: { rows: 2, class: "mono" } }),
       checkbox({ name: "disabled", label: "Disabled", checked: user.disabled, hint: "Closes its connections and refuses new ones." }),
     ],
@@ -90,26 +99,12 @@ function nameField(value) {
   return textField({ name: "name", label: "Name", value, attributes: { required: true } });
 }
 
-/** @param {{roles: string, rules: string}} values */
-function permissionFields({ roles, rules }) {
-  return [
-    textField({ name: "roles", label: "Roles", value: roles, hint: "Separated by commas. readonly and readwrite are built in." }),
-    textArea({
-      name: "rules",
-      label: "Rules",
-      value: rules,
-      hint: "One on each line, checked before the roles. The first that matches decides.",
-      attributes: { rows: 3, class: "mono", placeholder: "deny publish config/#" },
-    }),
-  ];
-}
-
 /** @param {import("../../ui/form.js").Values} values */
 function specOf(values) {
   return {
     name: values("name"),
     description: values("description"),
-    roles: parseLines(values("roles").replaceAll(",", "\n")),
+    roles: parseRoles(values("roles")),
     rules: parseRules(values("rules")),
     attributes: parsePairs(values("attributes"), "Attributes"),
     disabled: values("disabled") !== "",

@@ -1,11 +1,10 @@
-// A user as the API has it, and its rules as the command line writes them.
+// A user as the API has it.
 
 import { path } from "../../app/api.js";
-import { parseLines } from "../../ui/lines.js";
+import { loadRoutes } from "../access/routes.js";
 import { loginOf } from "../resources/connect.js";
 import { href } from "../resources/kinds.js";
 
-/** @typedef {{effect?: string, action?: string, filter?: string}} Rule */
 /**
  * @typedef {object} User
  * @property {string} id
@@ -13,14 +12,13 @@ import { href } from "../resources/kinds.js";
  * @property {string} [name] Absent for the anonymous user.
  * @property {string} [description]
  * @property {string} [createdAt]
- * @property {Rule[]} [rules]
+ * @property {import("../access/rules.js").Rule[]} [rules]
  * @property {string[]} [roles]
  * @property {Record<string, string>} [attributes]
  * @property {boolean} [disabled]
- * @property {{maxConnections?: string, messagesPerSecond?: string, bytesPerSecond?: string}} [limits] From its roles.
+ * @property {import("../access/rules.js").Limits} [limits] From its roles.
  * @property {{id: string, createdAt?: string}[]} [passwords]
  */
-/** @typedef {{name: string, description?: string, rules?: Rule[]}} Role */
 /** @typedef {import("../resources/kinds.js").Space} Space */
 
 /** @param {string} id */
@@ -42,28 +40,14 @@ export function userName(user) {
 }
 
 /**
- * With the prefix, a username works without a route.
+ * The username needs a prefix unless the route of the plain listener leads to its space.
+ * @param {import("../../app/page.js").Page} page
  * @param {Space} space
- * @param {User} user
+ * @param {string} name
+ * @returns {Promise<import("../resources/connect.js").Login>}
  */
-export function userLogin(space, user) {
-  return { ...loginOf(space.kind, space.id), username: `${space.id}/${user.name ?? ""}` };
-}
-
-/** @param {Rule[] | undefined} rules */
-export function ruleLines(rules = []) {
-  return rules.map(({ effect = "", action = "", filter = "" }) => `${effect.toLowerCase()} ${action.toLowerCase()} ${filter}`);
-}
-
-/**
- * @param {string} text
- * @returns {Rule[]}
- */
-export function parseRules(text) {
-  return parseLines(text).map((line, index) => {
-    const [, effect, action, filter] = /^(allow|deny)\s+(publish|read|all|join)\s+(.+)$/i.exec(line) ?? [];
-    if (!effect || !action)
-      throw new Error(`Rule ${index + 1}: expected allow or deny, then publish, read or all, then a topic filter; or join and a group.`);
-    return { effect: effect.toUpperCase(), action: action.toUpperCase(), filter };
-  });
+export async function loadLogin(page, space, name) {
+  const routes = await loadRoutes(page);
+  const route = routes.find(({ listener }) => listener === "mqtt") ?? routes.find(({ listener, serverName }) => !listener && !serverName);
+  return { ...loginOf(space.kind, space.id), username: route?.spaceId === space.id ? name : `${space.id}/${name}` };
 }

@@ -3,18 +3,22 @@
 import { path, send, withQuery } from "../../app/api.js";
 import { can } from "../../app/session.js";
 import { button, copyable } from "../../ui/button.js";
-import { byteRate, capitalize, dateTime, NONE, plural, words } from "../../ui/format.js";
-import { badge, card, code, columns, facts, pageHeader } from "../../ui/layout.js";
+import { capitalize, dateTime, NONE, words } from "../../ui/format.js";
+import { badge, card, code, columns, facts, link, pageHeader } from "../../ui/layout.js";
 import { codeLines, pairLines } from "../../ui/lines.js";
 import { table } from "../../ui/table.js";
 import { tabs } from "../../ui/tabs.js";
+import { roleLinks } from "../access/roles.js";
+import { limitsText } from "../access/rules.js";
 import { diagnosisCard } from "../clients/diagnosis.js";
 import { clientsTable } from "../clients/list.js";
+import { topicCheck } from "../clients/topic-check.js";
 import { connectCard } from "../resources/connect.js";
 import { passwordsCard } from "../resources/credentials.js";
-import { href, loadSpace, nameOf } from "../resources/kinds.js";
+import { href, loadSpace } from "../resources/kinds.js";
+import { spaceTitle } from "../spaces.js";
 import { deleteUser, editUser } from "./editing.js";
-import { userLogin, userName, userPath } from "./model.js";
+import { loadLogin, userHref, userName, userPath } from "./model.js";
 import { disabledBadge } from "./users.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
@@ -37,10 +41,10 @@ export function userPage(kind) {
       status: disabledBadge(user),
       parents: [
         [capitalize(kind.plural), `#/${kind.plural}`],
-        [nameOf(space), parent],
+        [spaceTitle(space), parent],
       ],
       actions: can("change") && [
-        button("Edit", () => editUser(user), { icon: "edit" }),
+        button("Edit", () => editUser(page, user), { icon: "edit" }),
         button("Delete", () => deleteUser(user, parent), { kind: "danger", icon: "trash" }),
       ],
     });
@@ -58,31 +62,22 @@ export function userPage(kind) {
  * @param {Space} space
  * @param {User} user
  */
-function overview(page, space, user) {
+async function overview(page, space, user) {
+  const login = await loadLogin(page, space, user.name ?? "");
   const details = facts([
     ["ID", copyable(user.id, "Copy the ID")],
-    ["Roles", user.roles?.join(", ")],
-    ["Limits per node", limitsText(user)],
+    ["Roles", roleLinks(space.id, user.roles)],
+    ["Limits per node", limitsText(user.limits)],
     ["Attributes", codeLines(pairLines(user.attributes))],
     ["Created", dateTime(user.createdAt)],
   ]);
-  const alone = `The name alone works where a route leads to this ${space.kind.noun}.`;
+  const alone = ["The name alone works where a ", link("#/routes", "route"), ` leads to this ${space.kind.noun}.`];
+  const connect = user.name && connectCard(login, login.username === user.name ? [] : [["Without the prefix", alone]]);
   return [
-    diagnosisCard(page, user.id),
+    diagnosisCard(page, { id: user.id, kind: "user", href: userHref(space, user), spaceId: space.id }),
     card({ title: "Clients" }, clientsTable(page, () => ({ principalId: user.id })).element),
-    columns(card({ title: "Details" }, details), user.name && connectCard(userLogin(space, user), [["Without the prefix", alone]])),
+    columns(card({ title: "Details" }, details), connect),
   ];
-}
-
-/** @param {User} user */
-function limitsText({ limits = {} }) {
-  const [connections, messages, bytes] = [limits.maxConnections, limits.messagesPerSecond, limits.bytesPerSecond].map(Number);
-  const parts = [
-    connections && plural(connections, "connection"),
-    messages && `${plural(messages, "message")}/s`,
-    bytes && byteRate(bytes),
-  ];
-  return parts.filter(Boolean).join(", ");
 }
 
 /**
@@ -90,9 +85,9 @@ function limitsText({ limits = {} }) {
  * @param {User} user
  */
 async function permissions(page, user) {
-  /** @type {import("./model.js").Role[]} */
+  /** @type {import("../access/roles.js").Role[]} */
   const roles = await Promise.all((user.roles ?? []).map((name) => page.get(path`/mainstay/v1/spaces/${user.spaceId}/roles/${name}`)));
-  const rules = [{ name: NONE, rules: user.rules }, ...roles].flatMap(({ name, rules = [] }) => rules.map((rule) => ({ ...rule, name })));
+  const rules = [{ name: "", rules: user.rules }, ...roles].flatMap(({ name, rules = [] }) => rules.map((rule) => ({ ...rule, name })));
   const list = table(rules, {
     label: "Rules",
     key: () => undefined,
@@ -101,10 +96,13 @@ async function permissions(page, user) {
       { title: "Effect", cell: (rule) => badge(words(rule.effect), rule.effect === "ALLOW" ? "ok" : "error") },
       { title: "Action", cell: (rule) => words(rule.action) },
       { title: "Topic filter", cell: (rule) => code(rule.filter) },
-      { title: "From the role", cell: (rule) => rule.name },
+      { title: "From the role", cell: (rule) => (rule.name ? roleLinks(user.spaceId, [rule.name]) : NONE) },
     ],
   });
-  return card({ title: "Rules", description: "The first rule that matches decides. If none matches, access is denied." }, list);
+  return [
+    card({ title: "Rules", description: "The first rule that matches decides. If none matches, access is denied." }, list),
+    card({ title: "Check a topic" }, topicCheck(page, { id: user.id, kind: "user" })),
+  ];
 }
 
 /**
@@ -112,7 +110,8 @@ async function permissions(page, user) {
  * @param {Space} space
  * @param {User} user
  */
-function passwords(page, space, user) {
+async function passwords(page, space, user) {
+  const login = await loadLogin(page, space, user.name ?? "");
   const load = async () => /** @type {User} */ (await page.get(userPath(user.id))).passwords;
   /**
    * @param {{text: string}[]} added
@@ -122,5 +121,5 @@ function passwords(page, space, user) {
     const keepPasswordIds = (await load())?.map(({ id }) => id).filter((id) => id !== removedId);
     return send("PATCH", userPath(user.id), { updateMask: "passwords", user: { passwords: added }, keepPasswordIds });
   }
-  return passwordsCard(page, { login: userLogin(space, user), load, add: (text) => replace([{ text }]), remove: (id) => replace([], id) });
+  return passwordsCard(page, { login, load, add: (text) => replace([{ text }]), remove: (id) => replace([], id) });
 }
