@@ -58,7 +58,8 @@ def route(cluster):
     keys = set()
 
     def set_route(space, *key, anonymous=False, any_login=False):
-        space.cli("route", "set", *key, *(["--allow-anonymous"] if anonymous else []), *(["--allow-any-login"] if any_login else []))
+        flags = ["--allow-any-login"] if any_login else ["--allow-anonymous"] if anonymous else []
+        space.cli("route", "set", *key, *flags)
         keys.add(key)
 
     yield set_route
@@ -228,12 +229,14 @@ def test_a_route_for_any_login_admits_only_logins_that_name_nobody(cluster, brok
     guests.append(broker.client(certificate=certificate_files(tmp_path), ca=cluster.ca))
     for guest in guests:
         assert guest.subscribe("public/#", "private/#", qos=0) == [0, 0x80]
-    members = [broker.client(Login("pump", PASSWORD)), broker.client(device), broker.client(registry.login("neighbor")), broker.client()]
+    members = [broker.client(login) for login in (Login("pump", PASSWORD), device, registry.login("neighbor"), None)]
     assert members[0].subscribe("private/#", qos=0) == [0]
-    for login in Login("pump", "wrong"), Login("pump"), Login(device.user, "x"), registry.login("neighbor", "x"), registry.login("nobody"):
+    strangers = Login(device.user, "x"), registry.login("neighbor", "x"), registry.login("nobody")
+    for login in Login("pump", "wrong"), Login("pump"), *strangers:
         assert broker.connect(login).code == BAD_CREDENTIAL, login
     assert broker.connect(Login("retired", PASSWORD)).code == DISABLED
-    assert broker.connect(tasmota, certificate=ca.issue("CN=expired", days=(-9, -1)).files(), ca=cluster.ca).code == BAD_CREDENTIAL
+    expired = ca.issue("CN=expired", days=(-9, -1)).files()
+    assert broker.connect(tasmota, certificate=expired, ca=cluster.ca).code == BAD_CREDENTIAL
 
     route(broker, "--default", anonymous=True)
     assert all(guest.wait_closed(time_limit(1)) for guest in guests)
@@ -263,7 +266,8 @@ def test_a_route_for_any_login_is_seeded_stored_backed_up_and_exported(tmp_path)
         cli(cluster, "export", export, "--folder-id", "open")
         cli(cluster, "route", "set", "--default", "--broker", cli(cluster, "route", "list")[0]["space_id"])
         cluster.stop()
-        subprocess.run([cluster.program, "backup", "restore", backup, "--data", tmp_path / "restored"], check=True, timeout=time_limit(10))
+        restore = [cluster.program, "backup", "restore", backup, "--data", tmp_path / "restored"]
+        subprocess.run(restore, check=True, timeout=time_limit(10))
         cluster.environment = {**os.environ, "MAINSTAY_NODE_DATA": str(tmp_path / "restored")}
         cluster.serve_node(0)
         cluster.wait_ready(0)

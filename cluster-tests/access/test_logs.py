@@ -46,7 +46,8 @@ def test_lines_name_a_known_user_and_never_an_unknown_one(cluster: Cluster, brok
     client = broker.client(alice, "laptop")
     log_lines(cluster, "connected", client_id="laptop", user="alice")
     client.publish("secret/door", wait=False)
-    log_lines(cluster, "connection closed by the node", client_id="laptop", user="alice", topic="secret/door", why="not_authorized")
+    (closed,) = log_lines(cluster, "connection closed by the node", client_id="laptop", user="alice")
+    assert (closed["why"], closed["topic"]) == ("not_authorized", "secret/door")
 
     broker.connect(broker.login("alice", "wrong"), "typo")
     log_lines(cluster, "connection refused", client_id="typo", user="alice", cause="wrong password for alice")

@@ -42,12 +42,12 @@ test("a page connects over wss, with 9 kB of cookies", { timeout: 120_000 }, asy
   const port = await startNode(t);
   const browser = await launch();
   t.after(() => browser.close());
-  const context = await browser.newContext({ ignoreHTTPSErrors: true });
-  await context.addCookies(["a", "b", "c"].map((name) => ({ name, value: "x".repeat(3000), url: "https://127.0.0.1/", sameSite: "None" })));
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, bypassCSP: true });
   const page = await context.newPage();
-  // Any page from loopback will do: Chromium keeps others from connecting there.
-  await page.goto(`http://${dev.nodes[0].admin}/livez`);
+  // Any HTTPS page of the same host will do.
+  await page.goto(`https://${dev.nodes[0].api}/console/`);
   await page.addScriptTag({ path: createRequire(import.meta.url).resolve("mqtt/dist/mqtt.min") });
+  await context.addCookies(["a", "b", "c"].map((name) => ({ name, value: "x".repeat(3000), url: "https://localhost/" })));
 
   const received = await page.evaluate(
     async ({ url, username, password }) => {
@@ -57,7 +57,7 @@ test("a page connects over wss, with 9 kB of cookies", { timeout: 120_000 }, asy
       await client.publishAsync("dashboard/door", "open");
       return message;
     },
-    { url: `wss://127.0.0.1:${port}/ws`, username: "dashboard", password: PASSWORD },
+    { url: `wss://localhost:${port}/ws`, username: "dashboard", password: PASSWORD },
   );
   assert.equal(received, "open");
 });

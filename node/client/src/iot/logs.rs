@@ -53,7 +53,7 @@ pub struct LogLines {
 
 /// Whose lines.
 #[derive(Clone, Debug, Default, Args)]
-pub struct ClientFilter {
+pub(super) struct ClientFilter {
     /// Show only entries of this user.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
