@@ -306,7 +306,10 @@ def test_difference_no_password_file(site, both):
     site.configure(None, None, "allow_anonymous true")
     brokers = both()
     assert [broker.code(Login(None)) for broker in brokers] == [0, 0]
-    assert [broker.code(Login("anybody", "anything")) == 0 for broker in brokers] == [True, False]
+    for login in (Login("DVES_USER", "DVES_PASS"), Login("no password")):
+        assert [broker.code(login) for broker in brokers] == [0, 0]
+    site.cli("user", "add", "added")
+    assert [broker.code(Login("added", "anything")) == 0 for broker in brokers] == [True, False]
 
 
 def test_difference_no_acl_file(site, both):

@@ -1,15 +1,19 @@
 """`mainstay import mosquitto`: its arguments, the files that it reads or refuses, and repeated runs."""
 
 import json
+import socket
 import subprocess
 import time
+import tomllib
 
 import pytest
 from cryptography import x509
 from mosquitto_files import entry, installation, password_of
 from support import pki
 from support.client import Mqtt
-from support.cluster import LONG
+from support.cluster import LONG, Cluster
+from support.polling import until
+from support.ports import free_port
 from support.spaces import cli, unique
 
 NOTHING = {"created": 0, "updated": 0, "unchanged": 0, "removed": 0}
@@ -27,6 +31,8 @@ log_dest file /var/log/mosquitto/mosquitto.log
 include_dir conf.d
 """
 DOCKER_2_1 = "listener 1883\nallow_anonymous true\n\nlistener 9883\nprotocol http_api\nhttp_dir /usr/share/mosquitto/dashboard\n"
+LOOPBACK = "listener 1883 127.0.0.1\nallow_anonymous true\n"
+PASSWORD_PLUGIN, ACL_PLUGIN = "/usr/lib/mosquitto_password_file.so", "/usr/lib/mosquitto_acl_file.so"
 
 
 @pytest.fixture
@@ -140,13 +146,161 @@ def test_debians_files_are_read_through_the_local_socket(site, connect):
     assert "max_queued_messages: set `limits.session_queue_messages`" in notes and "a.conf:4: include_dir is skipped" in notes
 
 
-@pytest.mark.parametrize("config", ["", "# Docker's 2.0 has only comments\n", "port 1883\n", DOCKER_2_1])
+@pytest.mark.parametrize("config", ["", "# Docker's 2.0 has only comments\n", "port 1883\n", LOOPBACK])
 def test_a_configuration_without_users_needs_anonymous_on(site, connect, config):
     site.write("mosquitto.conf", config)
     code, _, err = site.attempt("--default")
     assert code == 1 and "add --anonymous-on mqtt" in err and not site.exists()
     site.load("--anonymous-on", "mqtt")
-    assert connect(None).code == 0
+    assert connect(None).code == connect("DVES_USER", "DVES_PASS").code == 0
+
+
+def test_an_open_mosquitto_admits_any_login_until_it_has_a_password_file(site, connect):
+    site.write("mosquitto.conf", DOCKER_2_1)
+    first = site.load()
+    assert first["routes"] == {**NOTHING, "created": 1} and "listener mqtt: as in Mosquitto, anybody" in first["stderr"]
+    tasmota = connect("DVES_USER", "DVES_PASS")
+    assert tasmota.code == connect(None).code == 0
+    assert site.load()["routes"] == {**NOTHING, "unchanged": 1}
+    tasmota.ping()
+
+    site.configure(entry("alice"), None, "allow_anonymous true")
+    assert site.load()["routes"] == {**NOTHING, "updated": 1}
+    tasmota.expect_closed()
+    assert [connect(name).code == 0 for name in ("alice", None, "DVES_USER")] == [True, True, False]
+
+
+def test_an_open_mosquitto_neither_opens_nor_displaces_a_broker_unasked(site, broker, connect):
+    cli(site.cluster, "route", "set", "--default", *broker.flags)
+    site.write("mosquitto.conf", DOCKER_2_1)
+    code, _, err = site.attempt()
+    assert code == 1 and f"lock out the users of the broker {broker.name}" in err and not site.exists()
+    code, _, err = site.cluster.run("import", "mosquitto", site.config)
+    assert code == 1 and "open the existing broker to everybody; to confirm, add --anonymous-on mqtt" in err
+    assert connect(None).code != 0
+
+
+def test_without_broker_it_uses_that_of_user_add(tmp_path):
+    (tmp_path / "mosquitto.conf").write_text("password_file passwd\n")
+    (tmp_path / "passwd").write_text(entry("alice"))
+    with Cluster(1) as cluster:
+        arguments = ["import", "mosquitto", tmp_path / "mosquitto.conf", "--format", "json"]
+        first = json.loads(cluster.local(*arguments))
+        cluster.local("user", "add", "bob", "--password", password_of("bob"))
+        second = json.loads(cluster.local(*arguments))
+        assert second["broker_id"] == first["broker_id"] and second["users"] == {**NOTHING, "unchanged": 1}
+        for name in ("alice", "bob"):
+            client = Mqtt(cluster.nodes[0], name, name, password_of(name))
+            client.drop()
+            assert client.code == 0
+
+
+def test_without_broker_a_tenant_gets_its_own(site, broker):
+    cli(site.cluster, "route", "set", "--default", *broker.flags)
+    site.configure(entry("alice"))
+    token = site.cluster.local("token", "create", "--role", "admin", "--folder", "tenant").split()[-1]
+    arguments = ["import", "mosquitto", site.config, "--folder-id", "tenant", "--format", "json"]
+    code, _, err = site.cluster.run(*arguments)
+    assert code == 2 and "not in tenant" in err, err
+    login = ["--endpoint", site.cluster.nodes[0]["api"], "--ca", site.cluster.ca, "--token", token]
+    done = subprocess.run([site.cluster.program, *arguments, *login], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0 and "only an admin of all folders can set the default route" in done.stderr, done.stderr
+    created = json.loads(done.stdout)["broker_id"]
+    assert site.cluster.iot("broker", "get", created)["folder_id"] == "tenant"
+    site.cluster.iot("broker", "delete", created)
+    assert [route["space_id"] for route in cli(site.cluster, "route", "list")] == [broker.id]
+
+
+def test_a_containers_paths_are_found_near_the_configuration(site, connect):
+    ca = pki.root(site.directory)
+    site.config = site.write("mosquitto/config/mosquitto.conf",
+                             "password_file /mosquitto/config/passwd\ninclude_dir /mosquitto/config/conf.d\n")
+    site.write("mosquitto/config/passwd", entry("alice"))
+    site.write("mosquitto/config/conf.d/a.conf", "acl_file /container/mosquitto/auth/acl\nlistener 1883\nlistener 8883\n"
+               "cafile /mosquitto/certs/ca.crt\ncertfile /mosquitto/certs/server.crt\nkeyfile /container/server.key\n"
+               "require_certificate true\nuse_identity_as_username true\n")
+    site.write("mosquitto/config/auth/acl", "user alice\ntopic right\n")
+    site.write("mosquitto/config/acl", "user alice\ntopic wrong\n")
+    site.write("mosquitto/certs/ca.crt", ca.pem().decode())
+    certificate, key = site.write("mosquitto/certs/server.crt", ""), site.write("mosquitto/config/server.key", "")
+    summary = site.load("--default")
+    assert f"/mosquitto/config/passwd does not exist; using {site.config.with_name('passwd')}" in summary["stderr"]
+    assert summary["issuers"]["created"] == 1 and connect("alice").code == 0
+    assert filters(users(site)["alice"]) == ["allow all right"]
+    tls = tomllib.loads(summary["listener_config"])["listeners"]["mqtts"]
+    assert (tls["certificate_file"], tls["key_file"]) == (str(certificate), str(key))
+
+
+def test_root_replaces_the_files_of_this_machine(site):
+    named = site.write("host/users", entry("host"))
+    site.write("mosquitto.conf", f"password_file {named}\ninclude_dir /container/more\n")
+    site.write(f"copy{named}", entry("container"))
+    site.write("copy/container/more/a.conf", "acl_file /container/rules\n")
+    site.write("copy/container/rules", "user container\ntopic a\n")
+    code, _, err = site.attempt()
+    assert code == 1 and "cannot read /container/more" in err and "--root DIR" in err
+    code, _, err = site.attempt("--root", str(site.directory / "mistyped"))
+    assert code == 2 and "--root: expected an existing directory" in err
+    site.load("--root", str(site.directory / "copy"))
+    assert {name: filters(user) for name, user in users(site).items()} == {"container": ["allow all a"]}
+
+
+@pytest.mark.parametrize("config", [
+    "listener 1883\nplugin {passwords}\nplugin {acl}\n",
+    "per_listener_settings true\nglobal_plugin {passwords}\nlistener 1883\nplugin {acl}\nlistener 1884\nacl_file acl\n",
+    "plugin_load p {passwords}\nplugin_load a {acl}\nplugin_load unused {passwords}.old\nallow_anonymous true\n"
+    "listener 1883\nlistener_allow_anonymous false\nplugin_use p\nplugin_use a\nlistener 9883\nprotocol http_api\n",
+])
+def test_the_plugins_of_mosquitto_2_1_are_imported(site, connect, config):
+    site.write("passwd", entry("alice"))
+    site.write("acl", "user alice\ntopic a\n")
+    config = config.format(passwords=f"{PASSWORD_PLUGIN}\nplugin_opt_password_file /mosquitto/config/passwd",
+                           acl=f"{ACL_PLUGIN}\nplugin_opt_acl_file acl")
+    site.write("mosquitto.conf", f"{config}global_plugin /usr/lib/mosquitto_persist_sqlite.so\nplugin_opt_sync normal\n")
+    assert "mosquitto_persist_sqlite is not needed" in site.load("--default")["stderr"]
+    assert {name: filters(user) for name, user in users(site).items()} == {"alice": ["allow all a"]}
+    assert (connect("alice").code, connect("alice", "wrong").code) == (0, 4)
+
+
+def test_a_node_serves_the_printed_listeners(site):
+    certificate, key = pki.root(site.directory).issue("CN=server").files()
+    ports = {name: free_port() for name in ("second", "mqtts", "ws", "wss")}
+    tls = f"certfile {certificate}\nkeyfile {key}\n"
+    site.configure(entry("alice"), None, f"listener {ports['second']} localhost # IPv4\n"
+                   f"listener {ports['mqtts']} 127.0.0.1\n{tls}listener {ports['ws']} 127.0.0.1\nprotocol websockets\n"
+                   f"listener {ports['wss']} 127.0.0.1\nprotocol websockets\n{tls}")
+    code, out, err = site.attempt("--dry-run")
+    assert code == 0, err
+    printed = out[out.index("# Mosquitto's listeners"):]
+    assert {name: section["addresses"] for name, section in tomllib.loads(printed)["listeners"].items()} == {
+        "mqtt": [site.address, f"127.0.0.1:{ports['second']}"],
+        **{name: [f"127.0.0.1:{ports[name]}"] for name in ("mqtts", "ws", "wss")},
+    }
+    node = site.processes.spawn([site.cluster.program, "serve", "-c", site.write("mainstay.toml", printed), "--data",
+                                 site.directory / "data", "--set", f"admin.addresses=127.0.0.1:{free_port()}"])
+
+    def accepts(port):
+        assert node.poll() is None, site.processes.output()
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    until("the node listens", lambda: all(map(accepts, [site.port, *ports.values()])), 60)
+
+
+def test_the_printed_addresses_are_never_wider_than_mosquittos(site):
+    site.write("passwd", entry("alice"))
+    for config, addresses, warning in [
+        ("", ["127.0.0.1:1883"], ""),
+        ("listener 1884\nport 1885\n", ["[::]:1885", "[::]:1884"], ""),
+        ("bind_address ::1\nlistener 1884\nsocket_domain ipv4\n", ["[::1]:1883", "0.0.0.0:1884"], ""),
+        ("listener 1883 broker.invalid\n", ["127.0.0.1:1883"], 'replace 127.0.0.1 with that of "broker.invalid"'),
+        ("listener 1883\nbind_interface eth0\n", ["127.0.0.1:1883"], 'replace 127.0.0.1 with that of "eth0"'),
+        ("listener 0 /run/mosquitto.sock\nlistener 1883\n", ["[::]:1883"], "no listener on a Unix socket"),
+    ]:
+        site.write("mosquitto.conf", f"password_file passwd\n{config}")
+        summary = site.load("--dry-run")
+        assert tomllib.loads(summary["listener_config"]) == {"listeners": {"mqtt": {"addresses": addresses}}}, config
+        assert warning in summary["stderr"]
 
 
 def test_anonymous_clients_need_both_the_setting_and_the_flag(site, connect):
@@ -205,6 +359,16 @@ REFUSED = [
         "use_username_as_clientid true", "use_subject_as_username true", "allow_zero_length_clientid false",
         "require_certificate true", "retain_available false", "max_qos 1", "accept_protocol_versions 4,5",
     ]),
+    ("mosquitto.conf", f"{GOOD}plugin {PASSWORD_PLUGIN}\n", ":3: expected plugin_opt_password_file"),
+    ("mosquitto.conf", f"plugin {ACL_PLUGIN}\nplugin_opt_acl_file acl\nplugin_opt_key hunter2\n",
+     ":3: unknown option plugin_opt_key"),
+    ("mosquitto.conf", f"{GOOD}plugin {ACL_PLUGIN}\nplugin_opt_acl_file passwords\n", ":4: a listener also has the file at"),
+    ("mosquitto.conf", f"{GOOD}plugin_opt_password hunter2\n", ":3: plugin_opt_password is valid only after `plugin`"),
+    ("mosquitto.conf", f"{GOOD}listener 1883\nplugin_use p\n", ':4: plugin_use: no earlier plugin_load has the name "p"'),
+    ("mosquitto.conf", f"per_listener_settings true\nplugin {PASSWORD_PLUGIN}\nauth_opt_password_file passwords\nlistener 1",
+     ":2: with per_listener_settings, plugin is valid only after `listener`"),
+    ("mosquitto.conf", f"{GOOD}listener 188300\n", ':3: listener: expected a port, found "188300"'),
+    ("mosquitto.conf", "password_file /one/passwords\nacl_file /two/passwords\n", ":2: acl_file: neither /two/passwords nor"),
     ("mosquitto.conf", f"{GOOD}alow_anonymous true\n", ":3: unknown setting alow_anonymous"),
     ("mosquitto.conf", f"{GOOD}alice:hunter2\n", ":3: expected a setting"),
     ("mosquitto.conf", f"{GOOD}allow_anonymous yes\n", ':3: allow_anonymous: expected true or false, found "yes"'),
@@ -252,12 +416,12 @@ def test_without_a_file_mosquitto_is_a_directory(site):
     (site.directory / "exported").rename(site.directory / "mosquitto")
     site.write("a.conf", "")
     code, err = run("a.conf")
-    assert code == 1 and "import mosquitto FILE --broker NAME" in err, err
+    assert code == 1 and "import mosquitto FILE" in err, err
     code, err = run("mosquitto", "--dry-run")
     assert code == 0 and "dry run" in err, err
     for arguments, message in [
-        (["mosquitto", "--broker", "a"], "<FILE>"),
-        (["mosquitto", "a.conf"], "import mosquitto FILE --broker NAME"),
+        (["mosquitto", "--broker", "a"], "import mosquitto FILE"),
+        (["mosquitto", "--default"], "<FILE>"),
         (["mosquitto", "a.conf", "--broker", "a", "--strict"], "--strict"),
         (["emqx", "a.conf", "--broker", "a"], "import mosquitto FILE"),
     ]:

@@ -10,7 +10,11 @@ use mainstay_files::{
 use mainstay_proto::mainstay::v1::CertificateTrust;
 use rustls::pki_types::CertificateDer;
 
-use super::config::{Listener, Setting, list};
+use super::{
+    config::{Listener, list},
+    paths::cannot_read,
+    source::Setting,
+};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Authority {
@@ -40,11 +44,8 @@ impl Authority {
         let mut certificates = Vec::new();
         for Setting { value, place } in ca_files(listener)? {
             let found = pem::certificates_of_file(&value);
-            certificates.extend(
-                found.map_err(|error| {
-                    format!("{place}: cannot read {}: {error}", value.display())
-                })?,
-            );
+            certificates
+                .extend(found.map_err(|error| format!("{place}: {}", cannot_read(&value, error)))?);
         }
         if certificates.is_empty() {
             return Err(format!(
@@ -68,8 +69,8 @@ impl Authority {
 fn ca_files(listener: &Listener) -> Result<Vec<Setting<PathBuf>>, String> {
     let mut files = Vec::from_iter(listener.cafile.clone());
     if let Some(Setting { value, place }) = &listener.capath {
-        let mut paths = list(value)
-            .map_err(|error| format!("{place}: cannot read {}: {error}", value.display()))?;
+        let mut paths =
+            list(value).map_err(|error| format!("{place}: {}", cannot_read(value, error)))?;
         // OpenSSL trusts only the files named HASH.N.
         paths.retain(|path| {
             let name = path
@@ -94,7 +95,7 @@ fn read_crls(
     Setting { value, place }: &Setting<PathBuf>,
     cas: &[CertificateDer<'_>],
 ) -> Result<Vec<Vec<u8>>, String> {
-    let failed = |reason: String| format!("{place}: cannot read {}: {reason}", value.display());
+    let failed = |reason: String| format!("{place}: {}", cannot_read(value, reason));
     let bytes = fs::read(value).map_err(|error| failed(error.to_string()))?;
     let blocks = pem::blocks(&bytes).map_err(|error| failed(error.to_string()))?;
     let crls = blocks.into_iter().filter(|block| block.label == "X509 CRL");

@@ -1,79 +1,21 @@
 //! Compares a plan with the cluster, and finds what must be written. It only reads.
 
-use std::collections::BTreeMap;
-
 use mainstay_proto::mainstay::v1::{
-    Issuer, IssuerSpec, ListUsersRequest, Role, Route, Rule, User, UserLimits, UserSpec,
-    issuer_spec::Trust,
+    IssuerSpec, Rule, User, UserLimits, UserSpec, issuer_spec::Trust,
 };
 
 use super::{
-    Error, Options,
+    Options,
     diagnostics::{Diagnostics, abridge},
+    existing::Existing,
     plan::{DESCRIPTION, NAME, Plan},
+    routes::Routes,
     summary::Summary,
 };
 use crate::{
     access::DEFAULT_CREATE_LIMIT,
     fleet::{Comparison, OnConflict, user_spec},
-    iot::{Session, Space},
 };
-
-/// What the cluster has before the import.
-#[derive(Debug, Default)]
-pub(super) struct Existing {
-    /// Empty if the broker is new.
-    broker_id: String,
-    users: Vec<User>,
-    role: Option<Role>,
-    issuer: Option<Issuer>,
-    /// Of all registries and brokers.
-    routes: Vec<Route>,
-    /// The targets of the default route and the listeners' routes, by ID.
-    targets: BTreeMap<String, Space>,
-}
-
-impl Existing {
-    pub(super) async fn read(
-        session: &Session<'_>,
-        broker_id: Option<&str>,
-    ) -> Result<Self, Error> {
-        let api = session.api();
-        let routes = api.routes().await?;
-        let mut targets = BTreeMap::new();
-        for route in routes.iter().filter(|route| route.server_name.is_empty()) {
-            let space = Box::pin(Space::with_id(session, &route.space_id)).await?;
-            targets.insert(route.space_id.clone(), space);
-        }
-        let Some(id) = broker_id else {
-            return Ok(Self {
-                routes,
-                targets,
-                ..Self::default()
-            });
-        };
-        let request = ListUsersRequest {
-            space_id: id.to_owned(),
-            ..Default::default()
-        };
-        Ok(Self {
-            broker_id: id.to_owned(),
-            users: api.users(request).await?,
-            role: api
-                .roles(id)
-                .await?
-                .into_iter()
-                .find(|role| role.name == NAME),
-            issuer: api
-                .issuers(id)
-                .await?
-                .into_iter()
-                .find(|issuer| issuer.name == NAME),
-            routes,
-            targets,
-        })
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Changes {
@@ -92,8 +34,7 @@ pub(super) struct Changes {
     pub(super) unlisted_users: Vec<UserSpec>,
     /// The ID of the anonymous user of an earlier import.
     pub(super) obsolete_anonymous: Option<String>,
-    /// By listener, or the empty name for the default route; and whether it allows anonymous clients.
-    pub(super) routes: Vec<(String, bool)>,
+    pub(super) routes: Routes,
     /// Of the users it counts only the removed ones.
     pub(super) summary: Summary,
 }
@@ -117,8 +58,17 @@ impl Changes {
             .then(|| plan.patterns.clone());
         changes.role_limits = existing.role.as_ref().and_then(|role| role.limits);
         changes.find_issuer(&plan, existing);
-        changes.find_routes(&plan, existing, options, diagnostics);
-        check_anonymous_routes(&plan, existing, options, diagnostics);
+        changes.routes = Routes::find(
+            &plan,
+            existing,
+            options,
+            &mut changes.summary.routes,
+            diagnostics,
+        );
+        changes
+            .summary
+            .listener_config
+            .clone_from(&plan.listener_config);
         changes.find_users(plan, existing, diagnostics);
         let role = existing
             .role
@@ -165,66 +115,6 @@ impl Changes {
         self.crls.clone_from(&authority.crls);
     }
 
-    fn find_routes(
-        &mut self,
-        plan: &Plan,
-        existing: &Existing,
-        options: &Options,
-        diagnostics: &mut Diagnostics,
-    ) {
-        let mut listeners: Vec<_> = options.anonymous_on.iter().map(String::as_str).collect();
-        listeners.extend(options.default.then_some(""));
-        listeners.sort_unstable();
-        listeners.dedup();
-        for &listener in &listeners {
-            let is_anonymous = !listener.is_empty();
-            let mut routes = existing.routes.iter();
-            let route =
-                routes.find(|route| route.server_name.is_empty() && route.listener == listener);
-            let other = route.filter(|route| route.space_id != existing.broker_id);
-            if let Some((id, space)) =
-                other.and_then(|route| existing.targets.get_key_value(&route.space_id))
-            {
-                let alternative = if space.is_broker() {
-                    format!("import into it with `{}`, or ", space.flag())
-                } else {
-                    String::new()
-                };
-                let (flag, key) = if is_anonymous {
-                    ("--anonymous-on", format!("--listener {listener}"))
-                } else {
-                    ("--default", "--default".to_owned())
-                };
-                let text = format!(
-                    "this route leads to {space} ({id}), whose users would be locked out; \
-                     {alternative}run `mainstay route delete {key}` first"
-                );
-                diagnostics.problem(flag, text);
-            } else if self
-                .summary
-                .routes
-                .count(route.map(|route| route.allow_anonymous || !is_anonymous))
-            {
-                self.routes.push((listener.to_owned(), is_anonymous));
-            }
-        }
-        let mut own = existing
-            .routes
-            .iter()
-            .filter(|route| route.space_id == existing.broker_id);
-        if listeners.is_empty() && own.clone().next().is_none() {
-            let text = "no route leads to it, so user names need the prefix BROKER_ID/; add --default to keep them unchanged";
-            diagnostics.warning("--broker", text);
-        }
-        if plan.users.contains_key("")
-            && options.anonymous_on.is_empty()
-            && !own.any(|route| route.allow_anonymous)
-        {
-            let text = "anonymous clients are refused unless you name their listener, as in --anonymous-on mqtt";
-            diagnostics.warning("allow_anonymous", text);
-        }
-    }
-
     fn find_users(&mut self, mut plan: Plan, existing: &Existing, diagnostics: &mut Diagnostics) {
         let (mut replaced, mut disabled) = (Vec::new(), Vec::new());
         let replace = |spec: &mut UserSpec, user: &User| {
@@ -268,36 +158,5 @@ impl Changes {
             }
         }
         self.users = plan.users.into_values().collect();
-    }
-}
-
-/// A route from before the import must not give Mosquitto's anonymous rules to clients that the flag does not name.
-fn check_anonymous_routes(
-    plan: &Plan,
-    existing: &Existing,
-    options: &Options,
-    diagnostics: &mut Diagnostics,
-) {
-    let mut users = existing.users.iter();
-    if !plan.users.contains_key("")
-        || users.any(|user| user.name.is_empty() && user.description == DESCRIPTION)
-    {
-        return;
-    }
-    for route in &existing.routes {
-        let is_open = route.space_id == existing.broker_id && route.allow_anonymous;
-        if !is_open || options.anonymous_on.contains(&route.listener) {
-            continue;
-        }
-        let key = match (route.server_name.as_str(), route.listener.as_str()) {
-            ("", "") => "--default".to_owned(),
-            ("", listener) => format!("--listener {listener}"),
-            (name, _) => format!("--server-name {name}"),
-        };
-        let text = format!(
-            "the route {key} accepts anonymous clients, which would get Mosquitto's rules; \
-             name its listener with --anonymous-on, or set the route without --allow-anonymous first"
-        );
-        diagnostics.problem("allow_anonymous", text);
     }
 }

@@ -14,8 +14,21 @@ pub enum Error {
     Access(#[from] access::Error),
     #[error(transparent)]
     Output(#[from] output::Error),
-    #[error("expected `import DIR` or `import mosquitto FILE --broker NAME`")]
+    #[error(
+        "expected `import DIR`, `import mosquitto FILE` (such as /etc/mosquitto/mosquitto.conf) or `import mosquitto --retained-from URL`"
+    )]
     Usage,
+    #[error("{0}")]
+    Argument(&'static str),
+    #[error(
+        "the broker {0:?} does not exist; import mosquitto.conf or run `mainstay user add` first"
+    )]
+    NoBroker(String),
+    #[error("nothing was written: cannot read retained messages from {address}: {reason}")]
+    Origin { address: String, reason: String },
+    /// The warnings have said why.
+    #[error("retained messages that are not copied: {0}; see the warnings above")]
+    Skipped(u64),
     #[error("cannot read {}", path.display())]
     File {
         path: PathBuf,
@@ -37,7 +50,7 @@ impl Error {
             Self::Api(error) => error.is_usage(),
             Self::Session(error) => error.is_usage(),
             Self::Access(error) => error.is_usage(),
-            Self::Usage => true,
+            Self::Usage | Self::Argument(_) => true,
             _ => false,
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use mainstay_proto::{
     mainstay::v1::{
         DeleteIssuerRequest, DeleteUserRequest, ImportUsersRequest, ImportUsersResponse,
-        IssuerSpec, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
+        IssuerSpec, RevokeCertificatesRequest, SetIssuerRequest, SetRoleRequest,
     },
     yandex::cloud::iot::broker::v1::{Broker, DeleteBrokerRequest, UpdateBrokerRequest},
 };
@@ -14,10 +14,13 @@ use tonic::Code;
 
 use super::{
     Error, Options,
-    changes::{Changes, Existing},
+    changes::Changes,
     diagnostics::Diagnostics,
+    existing::Existing,
     plan::{DESCRIPTION, NAME, Plan},
-    summary::Tally,
+    retained::{self, Origin},
+    summary::{Summary, Tally},
+    target::Target,
 };
 use crate::{
     access,
@@ -31,72 +34,175 @@ use crate::{
 const ON_DENIED_LABEL: &str = "mainstay-on-denied";
 const IGNORE_DENIED: &str = "ignore";
 
-/// Imports `options.file`, and prints a summary. `common` has the other arguments of `import`.
+/// Imports `options.file` and the retained messages, and prints a summary. `common` has the other arguments of `import`.
 ///
 /// # Errors
-/// Unless it is [`Error::Incomplete`] or [`Error::Output`], the cluster is as it was.
+/// Unless it is [`Error::Incomplete`], [`Error::Skipped`] or [`Error::Output`], the cluster is as it was.
 pub async fn run(
     common: &fleet::Import,
     options: &Options,
     flags: &Flags,
     printer: &Printer,
 ) -> Result<(), Error> {
-    let is_mosquitto = common.dir == Path::new("mosquitto");
-    let (true, Some(path), Some(name)) = (is_mosquitto, &options.file, &options.broker) else {
-        return Err(Error::Usage);
-    };
+    check_arguments(common, options)?;
+    let origin = options
+        .retained_from
+        .as_ref()
+        .map(Origin::parse)
+        .transpose()?;
     let settings = Settings::load(flags)?;
     let session = Session::open(&settings, printer)?;
-    let api = session.api();
     let mut diagnostics = Diagnostics::default();
-    let plan = Plan::read(path, &options.anonymous_on, &mut diagnostics);
-    let plan = plan.map_err(|source| Error::File {
-        path: path.clone(),
-        source,
-    })?;
+    let read = |path: &Path| {
+        let plan = Plan::read(path, options, &mut diagnostics);
+        plan.map_err(|source| Error::File {
+            path: path.to_owned(),
+            source,
+        })
+    };
+    let plan = options.file.as_deref().map(read).transpose()?;
     check(&mut diagnostics)?;
 
-    let broker = access::find_broker(&session, name).await?;
-    let broker_id = broker.as_ref().map(|broker| broker.id.as_str());
-    let existing = Existing::read(&session, broker_id).await?;
+    let mut target = Box::pin(Target::find(&session, options.broker.as_deref())).await?;
+    let certfiles = plan
+        .as_ref()
+        .map(|plan| plan.certfiles.clone())
+        .unwrap_or_default();
+    let changes = match plan {
+        Some(plan) => Some(Box::pin(compare(&session, plan, options, &target)).await?),
+        None if target.broker.is_none() => return Err(Error::NoBroker(target.name)),
+        None => None,
+    };
+    let snapshot = match &origin {
+        Some(origin) => Some(
+            Box::pin(retained::read(
+                origin,
+                &settings,
+                &certfiles,
+                &mut diagnostics,
+            ))
+            .await?,
+        ),
+        None => None,
+    };
+    let mut summary = match changes {
+        Some(changes) => {
+            Box::pin(import_access(
+                &session,
+                &mut target,
+                changes,
+                common.dry_run,
+            ))
+            .await?
+        }
+        None => Summary::default(),
+    };
+    if let Some(snapshot) = snapshot {
+        let store = retained::store(
+            session.api(),
+            target.id(),
+            snapshot,
+            common.dry_run,
+            &mut diagnostics,
+        );
+        let tally = Box::pin(store).await;
+        diagnostics.print();
+        summary.retained = Some(tally.map_err(|error| match common.dry_run {
+            true => Error::Api(error),
+            false => Error::Incomplete(error),
+        })?);
+    }
+    session.check_single_broker().await?;
+    match target.broker.as_ref().filter(|_| !common.dry_run) {
+        Some(broker) if session.omits_ids() => {
+            note(&format!("imported into the broker {}", broker.name))
+        }
+        Some(broker) => note(&format!(
+            "imported into the broker {} ({})",
+            broker.name, broker.id
+        )),
+        None => note("dry run: nothing was written"),
+    }
+    summary.print(target.id(), printer)?;
+    match summary.retained.map(|tally| tally.skipped) {
+        Some(skipped @ 1..) => Err(Error::Skipped(skipped)),
+        _ => Ok(()),
+    }
+}
+
+fn check_arguments(common: &fleet::Import, options: &Options) -> Result<(), Error> {
+    if common.dir != Path::new("mosquitto")
+        || options.file.is_none() && options.retained_from.is_none()
+    {
+        return Err(Error::Usage);
+    }
+    if common.passwords.is_some()
+        || common.skip_conflicts
+        || common.strict
+        || common.missing_file.is_some()
+    {
+        return Err(Error::Argument(
+            "--passwords, --skip-conflicts, --strict and --missing-file apply only to `import DIR`",
+        ));
+    }
+    if options.root.as_ref().is_some_and(|root| !root.is_dir()) {
+        return Err(Error::Argument("--root: expected an existing directory"));
+    }
+    Ok(())
+}
+
+async fn compare(
+    session: &Session<'_>,
+    plan: Plan,
+    options: &Options,
+    target: &Target,
+) -> Result<Changes, Error> {
+    let mut diagnostics = Diagnostics::default();
+    let existing = Existing::read(session, target.id()).await?;
     let mut changes = Changes::find(plan, &existing, options, &mut diagnostics);
-    let has_label = broker.as_ref().map(ignores_denied);
+    let has_label = target.broker.as_ref().map(ignores_denied);
     changes.summary.brokers.count(has_label);
     if has_label == Some(false) {
         let text = "it gets the label mainstay-on-denied=ignore: denied publishes of all its users are acknowledged and dropped";
         diagnostics.warning("--broker", text);
     }
     check(&mut diagnostics)?;
+    Ok(changes)
+}
+
+/// Unless it is a dry run, the target exists afterwards.
+async fn import_access(
+    session: &Session<'_>,
+    target: &mut Target,
+    mut changes: Changes,
+    is_dry_run: bool,
+) -> Result<Summary, Error> {
+    let api = session.api();
     let mut users = ImportUsersRequest {
-        space_id: broker_id.unwrap_or_default().to_owned(),
+        space_id: target.id().unwrap_or_default().to_owned(),
         users: std::mem::take(&mut changes.users),
         dry_run: true,
     };
-    let expected = match broker {
+    let mut response = match target.broker {
         Some(_) => api.import_users(&users).await?,
         None => ImportUsersResponse {
             created: users.users.len() as i64,
             ..Default::default()
         },
     };
-    if common.dry_run {
-        note("dry run: nothing was written");
-        record(&mut changes.summary.users, &expected);
-        return Ok(changes.summary.print(broker_id, printer)?);
+    if !is_dry_run {
+        let label = [(ON_DENIED_LABEL.to_owned(), IGNORE_DENIED.to_owned())];
+        let (broker, is_new) =
+            access::find_or_create_broker(session, &target.name, label.into()).await?;
+        (users.space_id, users.dry_run) = (broker.id.clone(), false);
+        response = match write(api, &broker, &changes, &users).await {
+            Ok(response) => response,
+            Err(error) => return Err(roll_back(api, is_new.then_some(broker.id), error).await),
+        };
+        target.broker = Some(broker);
     }
-
-    let label = [(ON_DENIED_LABEL.to_owned(), IGNORE_DENIED.to_owned())];
-    let (broker, is_new) = access::find_or_create_broker(&session, name, label.into()).await?;
-    (users.space_id, users.dry_run) = (broker.id.clone(), false);
-    match write(api, &broker, &changes, &users).await {
-        Ok(response) => record(&mut changes.summary.users, &response),
-        Err(error) => return Err(roll_back(api, is_new.then_some(broker.id), error).await),
-    }
-    note(&format!(
-        "imported into the broker {} ({})",
-        broker.name, broker.id
-    ));
-    Ok(changes.summary.print(Some(&broker.id), printer)?)
+    record(&mut changes.summary.users, &response);
+    Ok(changes.summary)
 }
 
 /// Prints and clears the diagnostics.
@@ -169,15 +275,7 @@ async fn write(
             .await?;
     }
     write_issuer(api, &broker.id, changes).await?;
-    for (listener, allow_anonymous) in changes.routes.iter().cloned() {
-        let request = SetRouteRequest {
-            listener,
-            allow_anonymous,
-            space_id: space_id(),
-            ..Default::default()
-        };
-        api.change::<()>(ACCESS, "SetRoute", &request).await?;
-    }
+    changes.routes.write(api, &broker.id).await?;
     Ok(response)
 }
 

@@ -1,7 +1,7 @@
-//! What Mosquitto's files amount to in one broker: users, the rules of a role, and an issuer. It calls no server.
+//! What Mosquitto's files amount to in one broker: users, the rules of a role, an issuer and listeners. It calls no server.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
@@ -10,12 +10,14 @@ use mainstay_files::ca_limits;
 use mainstay_proto::mainstay::v1::{NewPassword, Rule, UserSpec};
 
 use super::{
+    Options,
     acl_file::Acl,
     authority::Authority,
-    config::{self, Listener, Setting},
+    config::{self, Listener},
     diagnostics::{Diagnostics, abridge},
-    password_file,
-    source::{Place, Source},
+    listener_config, password_file,
+    paths::{cannot_read, canonical},
+    source::{Place, Setting, Source},
 };
 
 /// The name of the role and of the issuer.
@@ -29,20 +31,30 @@ pub(super) struct Plan {
     pub(super) users: BTreeMap<String, UserSpec>,
     pub(super) patterns: Vec<Rule>,
     pub(super) authority: Option<Authority>,
+    /// The node's listeners that get the anonymous user.
+    pub(super) anonymous_on: Vec<String>,
+    /// Without one, Mosquitto accepts any user name and password where it accepts anonymous clients.
+    pub(super) has_password_file: bool,
+    pub(super) listener_config: String,
+    /// The server certificates.
+    pub(super) certfiles: Vec<PathBuf>,
     has_acl_file: bool,
 }
 
 impl Plan {
-    /// `anonymous_on` is the value of that flag.
-    ///
     /// # Errors
     /// The main file cannot be read. Everything else is in `diagnostics`.
     pub(super) fn read(
         path: &Path,
-        anonymous_on: &[String],
+        options: &Options,
         diagnostics: &mut Diagnostics,
     ) -> io::Result<Self> {
-        let listeners = config::read(path, diagnostics)?;
+        let listeners = config::read(path, options.root.as_deref(), diagnostics)?;
+        let listener_config = listener_config::of(&listeners, diagnostics);
+        let certfiles = listeners
+            .iter()
+            .filter_map(|listener| listener.socket.certfile.as_ref());
+        let certfiles = certfiles.map(|file| file.value.clone()).collect();
         let authority = authority(&listeners, diagnostics);
         let acl_file = acl_file(&listeners, diagnostics);
         let acl = match acl_file {
@@ -61,16 +73,24 @@ impl Plan {
         let source = password_file.and_then(|file| open("password_file", file, diagnostics));
         let passwords = source.map(|source| password_file::parse(&source, diagnostics));
         let has_names = password_file.is_some() || authority.is_some();
-        let has_anonymous = allows_anonymous(path, &listeners, anonymous_on, diagnostics);
+        let mut anonymous_on = options.anonymous_on.clone();
+        let has_anonymous = allows_anonymous(path, &listeners, &anonymous_on, diagnostics);
+        if !has_names && anonymous_on.is_empty() {
+            anonymous_on = open_listeners(&listeners);
+        }
         // An earlier problem, such as a plugin, explains why there are no users.
         if !has_names && diagnostics.problems.is_empty() {
-            check_without_names(path, &acl, anonymous_on, diagnostics);
+            check_without_names(path, &acl, &anonymous_on, diagnostics);
         }
 
         let mut plan = Self {
             users: BTreeMap::new(),
             patterns: acl.patterns,
             authority,
+            anonymous_on,
+            has_password_file: password_file.is_some(),
+            listener_config,
+            certfiles,
             has_acl_file: acl_file.is_some(),
         };
         for (name, password) in passwords.unwrap_or_default() {
@@ -127,7 +147,10 @@ fn open(name: &str, file: &Setting<PathBuf>, diagnostics: &mut Diagnostics) -> O
             Some(source)
         }
         Err(error) => {
-            diagnostics.problem(&file.place, format!("{name}: cannot read {path}: {error}"));
+            diagnostics.problem(
+                &file.place,
+                format!("{name}: {}", cannot_read(&file.value, error)),
+            );
             None
         }
     }
@@ -159,7 +182,7 @@ fn acl_file<'a>(
     let (first, others) = listeners.split_first()?;
     let file = first.security.acl_file.as_ref();
     for listener in others {
-        if canonical(listener.security.acl_file.as_ref()) != canonical(file) {
+        if listener.security.acl_file.as_ref().map(canonical) != file.map(canonical) {
             differs("acl_file", listener, first, diagnostics);
         }
     }
@@ -177,20 +200,15 @@ fn password_file<'a>(
     for listener in listeners {
         let own = listener.security.password_file.as_ref();
         // A listener that accepts everybody also accepts the users of the file.
-        let is_open = own.is_none() && anonymous_setting(listener).is_some();
-        if !is_open && canonical(own) != canonical(file) {
+        if let Some(place) = anonymous_setting(listener).filter(|_| own.is_none()) {
+            let text = "without a password_file this listener accepts any user name and password; since another has one, \
+                        Mainstay accepts only its users, and anonymous clients must send neither";
+            diagnostics.warning(place, text);
+        } else if own.map(canonical) != file.map(canonical) {
             differs("password_file", listener, first, diagnostics);
         }
     }
     file
-}
-
-fn canonical(file: Option<&Setting<PathBuf>>) -> Option<PathBuf> {
-    file.map(|file| {
-        file.value
-            .canonicalize()
-            .unwrap_or_else(|_| file.value.clone())
-    })
 }
 
 fn differs(setting: &str, listener: &Listener, other: &Listener, diagnostics: &mut Diagnostics) {
@@ -233,15 +251,16 @@ fn allows_anonymous(
         let text = "--anonymous-on is given, but this configuration refuses anonymous clients";
         diagnostics.problem(path.display(), text);
     }
-    let mut unchecked = listeners
-        .iter()
-        .filter(|listener| listener.security.password_file.is_none());
-    if let Some(place) = unchecked.find_map(|listener| anonymous_setting(listener)) {
-        let text = "without a password_file Mosquitto accepts any user name and password; \
-                    Mainstay accepts only its users, and anonymous clients must send neither";
-        diagnostics.warning(place, text);
-    }
     is_explicit || is_requested
+}
+
+/// The node's listeners that are like one that Mosquitto opens to everybody on all addresses.
+fn open_listeners(listeners: &[&Listener]) -> Vec<String> {
+    let open = listeners
+        .iter()
+        .filter(|listener| anonymous_setting(listener).is_some() && listener.socket.is_public());
+    let names = BTreeSet::from_iter(open.map(|listener| listener.socket.listener_name()));
+    names.into_iter().map(str::to_owned).collect()
 }
 
 /// Checks a configuration that authenticates nobody.
@@ -255,8 +274,8 @@ fn check_without_names(
         let text = "rules for user names have no equivalent without a password_file: Mainstay does not accept unverified names";
         diagnostics.problem(place, text);
     } else if anonymous_on.is_empty() {
-        let text = "there is no password_file, so no client could connect; \
-                    to accept clients without credentials, add --anonymous-on mqtt";
+        let text = "there is no password_file, and no listener on all addresses with allow_anonymous true; \
+                    to accept any client that reaches the node, add --anonymous-on mqtt";
         diagnostics.problem(path.display(), text);
     }
 }

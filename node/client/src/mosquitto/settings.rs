@@ -10,7 +10,7 @@ pub(super) enum Handling {
     StopIf(bool, &'static str),
     /// As `Stop`, unless its value lists all of these.
     StopWithout(&'static [&'static str], &'static str),
-    /// It belongs to a bridge or plugin, which has stopped the import already.
+    /// It belongs to a bridge, which has stopped the import already.
     Dependent,
 }
 
@@ -18,12 +18,8 @@ use Handling::{Dependent, Report, Stop, StopIf, StopWithout};
 
 const SETTINGS: &[(&str, Handling)] = &[
     (
-        "plugin auth_plugin global_plugin plugin_load",
-        Stop("plugins cannot be loaded; create their users with `mainstay user`"),
-    ),
-    (
         "connection",
-        Stop("a bridge is not imported; create it with `mainstay iot integration create --mqtt`"),
+        Stop("a bridge is not imported; create it with `mainstay integration add NAME --mqtt URL`"),
     ),
     ("psk_file psk_hint", Stop("TLS-PSK is not supported")),
     (
@@ -54,18 +50,10 @@ const SETTINGS: &[(&str, Handling)] = &[
     ),
     (
         "address addresses cleansession clientid idle_timeout keepalive_interval local_cleansession local_clientid \
-         local_password local_username notification_topic notifications notifications_local_only password plugin_use \
+         local_password local_username notification_topic notifications notifications_local_only password \
          remote_clientid remote_password remote_username restart_timeout round_robin start_type threshold topic \
          try_private username",
         Dependent,
-    ),
-    (
-        "listener port bind_address bind_interface protocol socket_domain",
-        Report("set `addresses` in the node's [listeners.mqtt], mqtts, ws or wss"),
-    ),
-    (
-        "certfile keyfile",
-        Report("set `certificate_file` and `key_file` in [listeners.mqtts] or wss"),
     ),
     (
         "enable_proxy_protocol proxy_protocol_v2_require_tls",
@@ -78,7 +66,7 @@ const SETTINGS: &[(&str, Handling)] = &[
     (
         "persistence retained_persistence persistence_file persistence_location autosave_interval autosave_on_changes",
         Report(
-            "the node always persists to `node.data`; sessions and retained messages are not imported",
+            "the node always persists to `node.data`; sessions are not imported, and --retained-from copies retained messages",
         ),
     ),
     (
@@ -148,8 +136,7 @@ const SETTINGS: &[(&str, Handling)] = &[
 
 /// `None` for an unknown setting.
 pub(super) fn handling(name: &str) -> Option<Handling> {
-    let prefixes = ["bridge_", "auth_opt_", "plugin_opt_"];
-    if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+    if name.starts_with("bridge_") {
         return Some(Dependent);
     }
     let is_listed = |names: &str| names.split(' ').any(|listed| listed == name);

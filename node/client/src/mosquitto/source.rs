@@ -13,6 +13,12 @@ pub(super) struct Place {
     pub(super) line: usize,
 }
 
+#[derive(Clone, Debug)]
+pub(super) struct Setting<T> {
+    pub(super) value: T,
+    pub(super) place: Place,
+}
+
 #[derive(Debug)]
 pub(super) struct Source {
     path: Arc<Path>,

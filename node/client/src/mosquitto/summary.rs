@@ -23,6 +23,13 @@ impl Tally {
     }
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RetainedTally {
+    pub(super) stored: Tally,
+    /// Not sent by Mosquitto, or refused by the node.
+    pub(super) skipped: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     pub(super) brokers: Tally,
@@ -30,6 +37,9 @@ pub(super) struct Summary {
     pub(super) roles: Tally,
     pub(super) issuers: Tally,
     pub(super) routes: Tally,
+    pub(super) retained: Option<RetainedTally>,
+    /// TOML, or empty.
+    pub(super) listener_config: String,
 }
 
 impl Summary {
@@ -38,13 +48,15 @@ impl Summary {
         let mut table = Table::new(&["KIND", "CREATED", "UPDATED", "UNCHANGED", "REMOVED"]);
         let mut fields =
             Vec::from_iter(broker_id.map(|id| ("broker_id".to_owned(), Value::from(id))));
-        for (kind, tally) in [
+        let retained = self.retained.map(|tally| ("retained", tally.stored));
+        let kinds = [
             ("brokers", self.brokers),
             ("users", self.users),
             ("roles", self.roles),
             ("issuers", self.issuers),
             ("routes", self.routes),
-        ] {
+        ];
+        for (kind, tally) in kinds.into_iter().chain(retained) {
             let counts = [
                 ("created", tally.created),
                 ("updated", tally.updated),
@@ -61,6 +73,19 @@ impl Summary {
             let counts = counts.map(|(name, count)| (name.to_owned(), Value::from(count)));
             fields.push((kind.to_owned(), Value::Map(counts.into())));
         }
-        printer.list(&Value::Map(fields), &table)
+        if let Some(tally) = self.retained {
+            fields.push(("retained_skipped".to_owned(), tally.skipped.into()));
+        }
+        let config = self.listener_config.as_str();
+        if !config.is_empty() {
+            fields.push(("listener_config".to_owned(), config.into()));
+        }
+        printer.list(&Value::Map(fields), &table)?;
+        if printer.is_text() && !config.is_empty() {
+            let heading =
+                "# Mosquitto's listeners. Put them into a file for `mainstay serve -c FILE`:";
+            printer.raw(format!("\n{heading}\n{config}").as_bytes())?;
+        }
+        Ok(())
     }
 }
