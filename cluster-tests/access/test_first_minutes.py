@@ -1,4 +1,4 @@
-"""`mainstay serve --data` and `user add` as the README and home-assistant.md have them, with Mosquitto's clients.
+"""The first commands of a user with one broker, as the README and home-assistant.md have them.
 
 The default ports are opened only in a network namespace of the test's own.
 """
@@ -42,6 +42,21 @@ while True:
 """
 
 
+# Prints the body of each request.
+WEBHOOK = """
+import http.server
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        print(self.rfile.read(int(self.headers["content-length"])).decode(), flush=True)
+        self.send_response(204)
+        self.end_headers()
+server = http.server.HTTPServer(("127.0.0.1", 8000), Handler)
+print("up", flush=True)
+server.serve_forever()
+"""
+GENERATED_ID = re.compile(r"\bare[0-9a-v]{17}\b")
+
+
 class Machine:
     """A directory and a network in which commands run as a user types them."""
 
@@ -56,11 +71,15 @@ class Machine:
         words = shlex.split(line, comments=True)
         return [*self.enter, *(binary() if word == "mainstay" else word for word in words)]
 
-    def attempt(self, line):
-        return subprocess.run(self.command(line), check=False, env=self.environment, capture_output=True, text=True, timeout=WAIT)
+    def attempt(self, line, stdin=""):
+        return subprocess.run(self.command(line), check=False, env=self.environment, input=stdin, capture_output=True, text=True, timeout=WAIT)
 
-    def run(self, line):
-        done = self.attempt(line)
+    def export(self, line):
+        name, value = line.removeprefix("export ").split("=")
+        self.environment[name] = value
+
+    def run(self, line, stdin=""):
+        done = self.attempt(line, stdin)
         assert done.returncode == 0, f"{line}: {done.stdout}{done.stderr}\n{self.log()}"
         return done.stdout
 
@@ -113,11 +132,12 @@ def receives(subscriber, message):
 
 
 def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
-    (_, serve), (add,), (publish, subscribe), _ = commands("README.md", "Quick start")
+    (_, export, serve), (_, add), (publish, subscribe), *_ = commands("README.md", "Quick start")
+    machine.export(export)
     node, status = machine.serve(serve)
     assert "feature level 8" in status
     assert machine.ports() == {1883, 9464}
-    for login in ["", "-u homeassistant", "-u homeassistant -P guess"]:
+    for login in ["", "-u alice", "-u alice -P guess"]:
         refused = machine.attempt(f"mosquitto_pub {login} -t a -m b")
         assert refused.returncode != 0 and "Connection Refused" in refused.stderr, refused.stderr
 
@@ -129,8 +149,122 @@ def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
     assert machine.log().count(HINT) == 1
 
     machine.serve(serve)
-    assert machine.run(subscribe.replace("PASSWORD", password)) == "world\n"
+    assert machine.run(subscribe.replace("PASSWORD", f"{password} -C 1")) == "world\n"
     assert machine.log().count(HINT) == 1
+
+
+def test_the_readme_needs_no_other_program_and_shows_no_generated_id(machine):
+    (_, export, serve), (_, add), (publish, subscribe), (status, clients, get, integrate), _ = commands("README.md", "Quick start")
+    machine.export(export)
+    machine.serve(serve)
+    added = machine.attempt(add)
+    assert added.stderr.startswith("created the user alice with the role readwrite\n") and "route" not in added.stderr, added.stderr
+    publish, subscribe = (line.replace("PASSWORD", added.stdout.strip()) for line in (publish, subscribe))
+    subscriber = machine.processes.pipe(machine.command(subscribe), machine.environment)
+    machine.run(publish)
+    assert receives(subscriber, "world")
+    until("only the subscriber is connected", lambda: "clients: 1 connected" in machine.run(status), WAIT)
+    listed = machine.run(clients)
+    assert "| user alice |" in listed and "REGISTRY OR BROKER" not in listed, listed
+    assert machine.run(get) == "world"
+
+    webhook = machine.processes.pipe(machine.command(f"python3 -c {shlex.quote(WEBHOOK)}"), machine.environment)
+    assert webhook.stdout.readline() == "up\n"
+    printed = machine.run(integrate.replace("URL", "http://localhost:8000/hook"))
+    machine.run(publish)
+    assert "demo/hello" in webhook.stdout.readline()
+
+    client_id = re.search(r"mainstay-\w+", listed)[0]
+    logs = f"logs --user alice --client-id {client_id}"
+    until("the login is logged", lambda: client_id in machine.run(f"mainstay {logs}"), WAIT)
+    assert machine.attempt("mainstay pub -i guesser -u alice -P guess -t a -m b").returncode == 1
+    until("the refusal is listed", lambda: "guesser" in machine.run("mainstay client refusals"), WAIT)
+    for line in [
+        "status", f"client get {client_id}", logs, "top", "user get alice", "user explain alice", "topic subscribers demo/a",
+        "group list", "integration list", "integration status hook", "integration update hook --topic a --broker default",
+    ]:
+        printed += machine.run(f"mainstay {line}")
+    assert not GENERATED_ID.search(printed + added.stderr + listed), printed
+    assert GENERATED_ID.fullmatch(json.loads(machine.run("mainstay integration get hook --json"))["id"])
+    assert "REGISTRY OR BROKER" in machine.run("mainstay iot client list")
+    for change, has_column in [("add", True), ("remove", False)]:
+        machine.run(f"mainstay broker {change} second")
+        assert ("REGISTRY OR BROKER" in machine.run(clients)) == has_column
+
+
+def test_pub_and_sub_on_the_listeners_of_the_flags_of_serve(machine):
+    machine.export("export MAINSTAY_DATA=data")
+    machine.run("mainstay config certs --out certs --names localhost")
+    machine.serve("mainstay serve --tls-cert certs/server/tls.crt --tls-key certs/server/tls.key --ws 8083")
+    assert machine.ports() == {1883, 8883, 8083, 9464}
+    # The only broker gets the first user, and the default route.
+    machine.run("mainstay broker add home")
+    login = f"-u alice -P {machine.add_user('mainstay user create alice')}"
+    assert machine.run("mainstay broker list --jq '.[].name'") == "home\n"
+    machine.run(f"mainstay pub {login} -q 1 -r -t a/ready -m yes")
+    subscribers = [
+        machine.processes.pipe(machine.command(f"{client} {login} -t b -t 'a/#' -C 7 {flags}"), machine.environment)
+        for flags in ["", "-v"]
+        for client in ["stdbuf -oL mosquitto_sub", "mainstay sub -h localhost --cafile certs/server/ca.crt -V 5"]
+    ]
+    assert [one.stdout.readline() for one in subscribers] == ["yes\n"] * 2 + ["a/ready yes\n"] * 2
+    (machine.folder / "payload").write_text("file")
+    for flags in ["-t a/1 -m -5", "-t b -n", "-t a/2 -l", "-t a/3 -s", "-t a/4 -f payload -p 8883 --cafile certs/server/ca.crt"]:
+        machine.run(f"mainstay pub {login} -q 1 {flags}", "one\ntwo")
+    printed = [one.stdout.read() for one in subscribers]
+    assert printed[0] == printed[1] == "-5\none\ntwo\none\ntwo\nfile\n" and printed[2] == printed[3], printed
+    for line, status, said in [
+        (f"iot mqtt publish --mqtt-endpoint localhost:1883 --retry 0 {login} -t a -m b", 1, "add --plain"),
+        (f"pub -p 1884 --retry 0 {login} -t a -m b", 1, "-h and -p"),
+        (f"pub {login} -t a -m b -n", 2, "cannot be used with"),
+        (f"sub {login} -t nothing -W 1", 1, "timed out"),
+    ]:
+        done = machine.attempt(f"mainstay {line}")
+        assert done.returncode == status and said in done.stderr, done.stderr
+
+
+def test_the_data_directory_comes_from_any_position_a_variable_or_a_profile(machine):
+    (machine.folder / "node.toml").write_text('[listeners.mqtt]\naddresses = ["127.0.0.1:1884"]\n')
+    assert "node.name" not in machine.run("mainstay config check node.toml")
+    machine.serve("mainstay --data data serve -c node.toml")
+    assert '"WARN"' not in machine.log().splitlines()[0]
+    for line in ["--data data token list", "token --data data list", "--data data cluster status", "cluster --data data verify"]:
+        machine.run(f"mainstay {line}")
+    profiles = machine.folder / ".config/mainstay/profiles.toml"
+    profiles.parent.mkdir(parents=True)
+    profiles.write_text('[default]\ndata = "data"\n')
+    for line in ["user add alice", "token list", "cluster status", "backup create backup"]:
+        machine.run(f"mainstay {line}")
+    machine.export("export MAINSTAY_DATA=other")
+    assert "other" in machine.attempt("mainstay user list").stderr
+    machine.export("export MAINSTAY_DATA=data")
+    for line, said in [("user list --endpoint localhost:1", "a token"), ("user list --token t", "an address"), ("node leave", "its name")]:
+        done = machine.attempt(f"mainstay {line}")
+        assert done.returncode == 2 and said in done.stderr, done.stderr
+
+
+def test_rules_take_the_words_of_mosquitto_and_warn_if_they_only_deny(machine):
+    machine.export("export MAINSTAY_DATA=data")
+    machine.serve("mainstay serve")
+    warning = "only deny rules"
+    assert warning in machine.attempt("mainstay user add bob --rule 'deny readwrite secret/#'").stderr
+    done = machine.attempt("mainstay user update bob --rule 'allow write a' --rule 'allow subscribe b' --rule 'deny readwrite c'")
+    assert "- allow publish a\n- allow read b\n- deny all c\n" in done.stdout and warning not in done.stderr, done
+    assert machine.run("mainstay user check bob write a").startswith("allowed")
+
+
+def test_dev_prints_a_user(machine):
+    machine.processes.spawn(machine.command("mainstay dev"), machine.environment | {"TMPDIR": str(machine.folder)})
+    publish = until("the commands are printed", lambda: re.search(r"mosquitto_pub .* -u demo .*", machine.log()), WAIT)[0]
+    machine.run(f"{publish} -q 1")
+
+
+def test_the_help_has_groups_and_a_page_for_mosquitto(machine):
+    groups = re.findall(r"^ (\w+)", machine.run("mainstay --help"), re.MULTILINE)
+    assert groups == ["Run", "Access", "Traffic", "Move", "Operate", "Tenants", "Yandex"]
+    for line in ["import mosquitto --help", "help import mosquitto"]:
+        page = machine.run(f"mainstay {line}")
+        assert "Usage: mainstay import mosquitto" in page and "--anonymous-on" in page and "--skip-conflicts" not in page, page
 
 
 def test_the_logged_command_works_as_it_is(machine):
@@ -149,6 +283,7 @@ FILE = '[node]\nname = "n0"\ndata = "data"\n'
     "arguments, variables, ports",
     [
         ("--config node.toml", {}, set()),
+        ("--config node.toml", {"MAINSTAY_DATA": "other"}, set()),
         ("--config node.toml --data data", {"MAINSTAY_NODE_DATA": "other"}, set()),
         ("--config node.toml --set listeners.mqtt.addresses=127.0.0.1:1884", {}, {1884}),
         ("--data data --set listeners.ws.addresses=127.0.0.1:8083", {}, {8083}),
@@ -167,6 +302,8 @@ def test_port_1883_opens_only_without_a_file_and_a_listener(machine, arguments, 
     [("", 2, "--data"), ("--data ''", 1, "node.data: must be a path"), ("--config gone.toml --data data", 1, "gone.toml")],
 )
 def test_serve_says_what_is_missing(machine, arguments, status, said):
+    if not arguments and Path("/var/lib/mainstay").exists():
+        pytest.skip("this machine has the default data directory")
     done = machine.attempt(f"mainstay serve {arguments}")
     assert done.returncode == status and said in done.stderr, done.stderr
 

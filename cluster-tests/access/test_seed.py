@@ -210,7 +210,7 @@ USER = '[[broker.user]]\nname = "u"\n'
         (USER + 'password = ""', "line 5, column 12: password: expected 1 to"),
         (USER + f'password = "{mosquitto_hash("x")}"', "its key is password_hash"),
         (USER + 'password_hash = "hidden"', "line 5, column 17"),
-        (USER + 'rules = ["allow write a"]', "broker 1, user 1: rules[0]"),
+        (USER + 'rules = ["allow send a"]', "broker 1, user 1: rules[0]"),
         (USER + 'rules = ["allow read a/#/b"]', "broker 1, user 1: rules[0]"),
         (USER + f'description = "{"d" * 257}"', "description"),
         (USER + USER, "broker 1, user 2: an earlier table"),

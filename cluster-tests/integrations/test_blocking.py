@@ -65,7 +65,7 @@ def test_an_operator_moves_the_blocking_messages_to_the_dead_letters(cluster, br
     broker.publish("second", [b"bad", *numbered(3)])
     until("both keys have failed", lambda: len(hook.requests()) == 2, SOON)
     integration.wait_error("HTTP 500")
-    assert f"mainstay iot integration skip {integration.id} --number 1`" in text(integration, "status")
+    assert f"mainstay integration skip {integration.id} --number 1`" in text(integration, "status")
     blocking = integration.cli("blocking")
     assert [(one["number"], one["mqtt_topic"]) for one in blocking] == [("1", "first"), ("5", "second")]
     assert "second" in text(integration, "blocking")

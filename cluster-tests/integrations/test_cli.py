@@ -308,7 +308,7 @@ def test_bad_input_is_refused_in_words_and_without_its_secret(cluster, broker, u
 
 def test_what_is_missing_is_named(cluster, broker, unused):
     assert "--name" in refusal(cluster, "create", *broker.flags, "--webhook", f"http://{unused}/")
-    assert "--broker-id" in refusal(cluster, "create", "name", "--webhook", f"http://{unused}/")
+    assert "--broker or --registry" in refusal(cluster, "create", "name", "--webhook", f"http://{unused}/")
     for command in ("get", "status", "dead-letters", "dead-letters purge"):
         assert "name the integration" in refusal(cluster, *command.split())
 

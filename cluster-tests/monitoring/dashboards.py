@@ -130,7 +130,7 @@ def clients() -> Dashboard:
             graph("Waiting messages", "short", "Not yet acknowledged by a persistent session or a shared subscription",
                   {"session queues": "max(mainstay_queued_messages)", "groups": "max(mainstay_group_backlog_messages)"}),
         ], [
-            graph("Slowest group", "s", "Age of the oldest backlog of a shared subscription; see `mainstay iot group list`",
+            graph("Slowest group", "s", "Age of the oldest backlog of a shared subscription; see `mainstay group list`",
                   {"age": "max(mainstay_group_backlog_age_seconds)"}),
             graph("Slow consumers", "bytes", "Buffered for clients that read too slowly; limited by `limits.unread_bytes`",
                   {NODE: "mainstay_unread_bytes"}),
@@ -186,7 +186,7 @@ def integrations() -> Dashboard:
 
     return board("integrations", "Integrations", "Delivery to webhooks, Kafka, PostgreSQL and other brokers", {
         "Now": [[
-            number("Failing", "none", "Integrations whose target fails; `mainstay iot integration status` shows the error",
+            number("Failing", "none", "Integrations whose target fails; `mainstay integration status` shows the error",
                    total("mainstay_integration_failing"), ZERO_IS_GOOD),
             number("Paused", "none", "Their backlogs keep growing", total("mainstay_integration_paused"),
                    {None: "green", 1: "orange"}),

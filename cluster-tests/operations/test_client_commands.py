@@ -42,6 +42,7 @@ def test_each_selector_narrows_the_list(cluster, registry):
     offline_session(registry, device, "c", "$me/device/commands")
     for flags, expected in [
         ([], ["a", "b", "c", only]),
+        (["--search", "ANN"], ["b"]),
         (["--device", device.user], ["a", "c"]),
         (["--device", cluster.iot("device", "get", device.user)["name"], "--state", "connected"], ["a"]),
         (["--user", "ann"], ["b"]),
@@ -150,6 +151,21 @@ def test_top_ranks_clients_by_each_rate(cluster, broker):
     until("each client leads by its rate", leaders, WAIT)
     code, out, _ = cluster.run("top", "--sort", "sent", "--limit", "100")
     assert code == 0 and ESCAPED in out and "\x1b" not in out and out.count(f"broker {broker.name} ") >= 2, out
+
+
+def test_top_ranks_sessions_by_their_backlog(cluster, broker):
+    name = unique("lagging")
+    offline_session(broker, broker.own, name, "late")
+    publisher = broker.client(broker.own)
+    for _ in range(3):
+        publisher.publish("late", "x")
+
+    def waiting(sort):
+        rows = [line.split("|") for line in cluster.run("top", "--sort", sort, "--limit", "100")[1].splitlines() if name in line]
+        return [row[5].strip() for row in rows]
+
+    for sort in ("backlog", "age"):
+        until(f"top by {sort} shows the queue", lambda sort=sort: waiting(sort) == ["3"], WAIT)
 
 
 def test_top_refreshes_within_the_window_of_a_terminal(cluster):

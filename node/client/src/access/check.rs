@@ -2,7 +2,7 @@
 
 use mainstay_proto::mainstay::v1::{CheckAccessRequest, CheckAccessResponse, rule::Action};
 
-use super::{Error, show, user_flags};
+use super::{Error, rule::parse_action, show, user_flags};
 use crate::{
     api::ACCESS,
     iot::{Session, SpaceFlags},
@@ -39,12 +39,8 @@ pub(super) async fn run(session: &Session<'_>, flags: &CheckFlags) -> Result<(),
         [action, topic] if flags.anonymous => (None, action, topic),
         _ => return Err(usage()),
     };
-    let action = match action.as_str() {
-        "publish" => Action::Publish,
-        "read" => Action::Read,
-        "join" => Action::Join,
-        _ => return Err(usage()),
-    };
+    let action = parse_action(action).filter(|action| *action != Action::All);
+    let action = action.ok_or_else(usage)?;
     let space = flags.space.resolve(session).await?;
     let request = CheckAccessRequest {
         user_id: user_flags::find(session, &space, name).await?.id,

@@ -274,7 +274,7 @@ fn print(session: &Session<'_>, issuer: &Issuer) -> Result<(), Error> {
     if session.printer().is_text() {
         shown.warnings.clear();
     }
-    show::one(session.printer(), &shown, &[])?;
+    show::one(session, &shown, &[])?;
     warn_of_cas(issuer);
     Ok(())
 }

@@ -23,7 +23,7 @@ pub use issuer::IssuerCommand;
 pub use role::RoleCommand;
 pub use route::RouteCommand;
 pub use rule::{parse_rule, registry_warning, rule_text};
-pub(crate) use space::{find_broker, find_or_create_broker};
+pub(crate) use space::{DEFAULT_BROKER, find_broker, find_or_create_broker};
 pub use user::UserCommand;
 
 use crate::{
@@ -44,7 +44,7 @@ pub enum Command {
 /// [`Error::is_usage`] tells wrong arguments from failures.
 pub async fn run(command: &Command, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     let settings = Settings::load(flags)?;
-    let session = Session::open(&settings, printer)?;
+    let session = Session::open_concise(&settings, printer)?;
     match command {
         Command::User(command) => Box::pin(user::run(&session, command)).await,
         Command::Role(command) => Box::pin(role::run(&session, command)).await,

@@ -85,7 +85,7 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
             if role.limits != request.limits {
                 return Err(Error::ignored_by_node("the limits"));
             }
-            show::one(printer, &role, &role.rules)
+            show::one(session, &role, &role.rules)
         }
         RoleCommand::List(space) => {
             let roles = api.roles(&space.resolve(session).await?.id).await?;
@@ -107,7 +107,7 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
             };
             let role = api.query(ACCESS, "GetRole", &request).await;
             let role: Role = role.map_err(|error| space.with_list_hint(error, "role"))?;
-            show::one(printer, &role, &role.rules)
+            show::one(session, &role, &role.rules)
         }
         RoleCommand::Delete(which) => {
             let space = which.space.resolve(session).await?;

@@ -26,18 +26,12 @@ pub fn parse_rule(text: &str) -> Result<Rule, String> {
         "deny" => Effect::Deny,
         _ => return Err(format!("a rule begins with allow or deny; {EXPECTED}")),
     };
-    let action = match action {
-        "publish" => Action::Publish,
-        "read" => Action::Read,
-        "all" => Action::All,
-        "join" => Action::Join,
-        "" => return Err(format!("the action is missing; {EXPECTED}")),
-        _ => {
-            return Err(format!(
-                "unknown action {action:?}; expected publish, read (subscribe and receive), all, or join (a group)"
-            ));
-        }
-    };
+    if action.is_empty() {
+        return Err(format!("the action is missing; {EXPECTED}"));
+    }
+    let action = parse_action(action).ok_or_else(|| {
+        format!("unknown action {action:?}; expected publish, read (subscribe and receive), all, or join (a group)")
+    })?;
     if filter.is_empty() {
         return Err(format!("the topic filter is missing; {EXPECTED}"));
     }
@@ -46,6 +40,17 @@ pub fn parse_rule(text: &str) -> Result<Rule, String> {
         action: action.into(),
         filter: filter.to_owned(),
     })
+}
+
+/// Also takes the words of Mosquitto's ACL files, and `subscribe`.
+pub(super) fn parse_action(word: &str) -> Option<Action> {
+    match word {
+        "publish" | "write" => Some(Action::Publish),
+        "read" | "subscribe" => Some(Action::Read),
+        "all" | "readwrite" => Some(Action::All),
+        "join" => Some(Action::Join),
+        _ => None,
+    }
 }
 
 pub fn rule_text(rule: &Rule) -> String {
@@ -99,6 +104,18 @@ pub(super) fn warn_of_mistakes(rules: &[Rule], space: &Space) {
     }
 }
 
+/// Deny rules alone are usually meant as exceptions, but whatever no rule allows is denied too.
+pub(super) fn warn_if_nothing_is_allowed(rules: &[Rule], roles: &[String]) {
+    if roles.is_empty()
+        && !rules.is_empty()
+        && rules.iter().all(|rule| rule.effect() == Effect::Deny)
+    {
+        note(
+            "warning: with only deny rules and no role, a user can neither publish nor subscribe; to allow all other topics, add --role readwrite",
+        );
+    }
+}
+
 /// Whether an allow rule that ends in `#` covers all of a deny rule.
 fn overrides(allow: &Rule, deny: &Rule) -> bool {
     // `#` alone does not match topics that begin with `$`.
@@ -139,7 +156,7 @@ mod tests {
             ("", "begins with allow or deny"),
             ("topic read a", "begins with allow or deny"),
             ("allow", "action is missing"),
-            ("allow write a", "unknown action \"write\""),
+            ("allow send a", "unknown action \"send\""),
             ("allow read ", "filter is missing"),
         ] {
             let error = parse_rule(text).unwrap_err();

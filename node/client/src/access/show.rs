@@ -6,6 +6,7 @@ use prost::Name;
 use super::{Error, rule_text};
 use crate::{
     api,
+    iot::Session,
     output::{Printer, Table, Value, escape, of_message},
 };
 
@@ -27,13 +28,14 @@ pub(super) fn set_field(value: &mut Value, name: &str, new: Value) {
 }
 
 /// Prints a message whose field `rules`, if it has one, holds these.
-pub(super) fn one(printer: &Printer, message: &impl Name, rules: &[Rule]) -> Result<(), Error> {
+pub(super) fn one(session: &Session<'_>, message: &impl Name, rules: &[Rule]) -> Result<(), Error> {
+    let printer = session.printer();
     let mut value = value(printer, message)?;
     if printer.is_text() && !rules.is_empty() {
         let texts = rules.iter().map(|rule| rule_text(rule).into());
         set_field(&mut value, "rules", Value::List(texts.collect()));
     }
-    Ok(printer.one(&value)?)
+    Ok(session.print_value(value)?)
 }
 
 /// Prints the result of a change: `line` as text, otherwise `value`.

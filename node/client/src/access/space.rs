@@ -19,24 +19,31 @@ use crate::{
 };
 
 /// The broker that the first `user add` creates.
-const DEFAULT_BROKER: &str = "default";
+pub(crate) const DEFAULT_BROKER: &str = "default";
 
 impl SpaceFlags {
-    /// As [`Self::resolve`], but creates the broker `default` and the default route if there is no route.
+    /// As [`Self::resolve`], but without any route it sets the default route, to the only broker or to a new one, `default`.
     pub(super) async fn resolve_or_create(&self, session: &Session<'_>) -> Result<Space, Error> {
-        if let Some(space) = self.named_or_default(session).await? {
-            return Ok(space);
-        }
-        let (broker, is_new) =
-            find_or_create_broker(session, DEFAULT_BROKER, BTreeMap::new()).await?;
-        let space = Space {
-            id: broker.id,
-            name: broker.name,
-            folder: broker.folder_id,
-            kind: Kind::Broker,
+        let (space, is_new) = match self.named_or_default(session).await? {
+            Some(space) => (space, false),
+            None => {
+                let (broker, is_new) =
+                    find_or_create_broker(session, DEFAULT_BROKER, BTreeMap::new()).await?;
+                let space = Space {
+                    id: broker.id,
+                    name: broker.name,
+                    folder: broker.folder_id,
+                    kind: Kind::Broker,
+                };
+                (space, is_new)
+            }
         };
-        if is_new {
+        session.check_single_broker().await?;
+        if is_new && !session.omits_ids() {
             note(&format!("created {space} with the ID {}", space.id));
+        }
+        if self.is_given() || !session.api().routes().await?.is_empty() {
+            return Ok(space);
         }
         let request = SetRouteRequest {
             space_id: space.id.clone(),
@@ -47,6 +54,7 @@ impl SpaceFlags {
             .change::<()>(ACCESS, "SetRoute", &request)
             .await
         {
+            Ok(()) if session.omits_ids() => {}
             Ok(()) => note(&format!("set the default route to {space}")),
             Err(error) if error.code() == Some(Code::PermissionDenied) => note(&format!(
                 "note: only an admin of all folders can set the default route; add {} to other commands",
@@ -91,7 +99,14 @@ impl Space {
         if error.code() != Some(Code::NotFound) {
             return error.into();
         }
-        Error::refused(error, format!("see `mainstay {noun} list {}`", self.flag()))
+        // The server knows it only by its ID.
+        let reason = error
+            .to_string()
+            .replace(&format!("{} {}", self.kind.word(), self.id), &self.label());
+        Error::refused(
+            reason,
+            format!("see `mainstay {noun} list {}`", self.flag()),
+        )
     }
 }
 

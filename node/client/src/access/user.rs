@@ -11,7 +11,7 @@ use super::{
     Error,
     check::{self, CheckFlags},
     password::{PasswordFlags, Passwords},
-    rule::warn_of_mistakes,
+    rule::{warn_if_nothing_is_allowed, warn_of_mistakes},
     show,
     user_flags::{DEFAULT_ROLE, UserFlags, WhichUser, describe},
     user_import::{self, ImportFlags},
@@ -26,10 +26,10 @@ use crate::{
 pub enum UserCommand {
     /// Create a user and print its generated password.
     ///
-    /// Without --role and --rule, the user gets the role readwrite. Without --broker, --registry and any route, the
-    /// command first creates the broker `default` and the default route. Standard output is only the password.
+    /// Without --role and --rule, the user gets the role readwrite. The first user also gets a broker,
+    /// unless there is one. Standard output is only the password.
     #[command(after_help = "Examples:
-  mainstay user add homeassistant --data /var/lib/mainstay
+  mainstay user add homeassistant
   mainstay user add dashboard --role readonly
   mainstay user add sensor-17 --read-password --rule 'allow publish sensors/${username}/#'")]
     Add {
@@ -121,7 +121,7 @@ pub(super) async fn run(session: &Session<'_>, command: &UserCommand) -> Result<
         UserCommand::List { space, limit } => list(session, space, *limit).await,
         UserCommand::Get(which) => {
             let (_, user) = which.fetch(session).await?;
-            show::one(session.printer(), &user, &user.rules)
+            show::one(session, &user, &user.rules)
         }
         UserCommand::Update(flags) => update(session, flags).await,
         UserCommand::Passwd { which, password } => passwd(session, which, password).await,
@@ -175,7 +175,14 @@ async fn add(
         Err(error) if error.code() == Some(Code::AlreadyExists) => {
             let next_step =
                 "change an existing user with `mainstay user update` or `mainstay user passwd`";
-            return Err(Error::refused(error, next_step));
+            // The server's message has the ID of the name's owner, which in a registry may be a device.
+            let reason = match &which.name {
+                Some(name) if session.omits_ids() => {
+                    format!("ALREADY_EXISTS: the user {name:?} exists")
+                }
+                _ => error.to_string(),
+            };
+            return Err(Error::refused(reason, next_step));
         }
         created => created?,
     };
@@ -184,7 +191,12 @@ async fn add(
         [role] => format!(" with the role {role}"),
         roles => format!(" with the roles {}", roles.join(", ")),
     };
-    note(&format!("created {} in {space}{roles}", describe(&user)));
+    let place = match session.omits_ids() {
+        true => String::new(),
+        false => format!(" in {space}"),
+    };
+    note(&format!("created {}{place}{roles}", describe(&user)));
+    warn_if_nothing_is_allowed(&user.rules, &user.roles);
     let mut value = show::value(session.printer(), &user)?;
     if !which.anonymous {
         let username = space.login_prefix(&routes, &user.name) + &user.name;
@@ -263,13 +275,16 @@ async fn update(session: &Session<'_>, flags: &UpdateFlags) -> Result<(), Error>
     let only_allows =
         !spec.rules.is_empty() && spec.rules.iter().all(|rule| rule.effect() == Effect::Allow);
     let user = change(session, &flags.which, &paths, spec).await?;
+    if paths.contains(&"rules") || paths.contains(&"roles") {
+        warn_if_nothing_is_allowed(&user.rules, &user.roles);
+    }
     if only_allows && user.roles.iter().any(|role| role == DEFAULT_ROLE) {
         note(&format!(
             "note: the role {DEFAULT_ROLE} still allows all other topics; remove it with --clear-roles"
         ));
     }
     if passwords.generated.is_none() {
-        return show::one(session.printer(), &user, &user.rules);
+        return show::one(session, &user, &user.rules);
     }
     print_with_password(
         session.printer(),

@@ -6,7 +6,7 @@ use mainstay_proto::mainstay::v1::{ImportUsersRequest, ListUsersRequest, UserSpe
 
 use super::{
     Error,
-    rule::warn_of_mistakes,
+    rule::{warn_if_nothing_is_allowed, warn_of_mistakes},
     show,
     user_flags::{DEFAULT_ROLE, PermissionFlags},
 };
@@ -38,6 +38,7 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
     }
     let space = flags.space.resolve_or_create(session).await?;
     warn_of_mistakes(&flags.permissions.rule, &space);
+    warn_if_nothing_is_allowed(&flags.permissions.rule, &flags.permissions.role);
     let all = ListUsersRequest {
         space_id: space.id.clone(),
         ..Default::default()

@@ -12,9 +12,18 @@ const HEADING: &str = "Connection options";
 /// which reads the variables that the help names.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Flags {
-    /// Data directory of a node on this machine or of `mainstay dev`; replaces address, token and CA.
-    #[arg(long, global = true, help_heading = HEADING, value_name = "DIR")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = HEADING,
+        value_name = "DIR",
+        help = "Data directory of a node on this machine or of `mainstay dev`; replaces address, token and CA \
+                (default: /var/lib/mainstay) [env: MAINSTAY_DATA]"
+    )]
     pub data: Option<PathBuf>,
+    /// The running node in the data directory, which may be one of `mainstay dev`. The command line looks it up.
+    #[arg(skip)]
+    pub local_node: Option<PathBuf>,
     /// With `data`, the folders of the cluster, from which the default is chosen. The command line looks them up.
     #[arg(skip)]
     pub local_folders: Option<Vec<String>>,
@@ -31,7 +40,7 @@ pub struct Flags {
         global = true,
         help_heading = HEADING,
         value_name = "HOST:PORT",
-        help = "MQTT address for `iot mqtt` (default: --endpoint) [env: MAINSTAY_MQTT_ENDPOINT]"
+        help = "MQTT address for `pub` and `sub` (default: --endpoint) [env: MAINSTAY_MQTT_ENDPOINT]"
     )]
     pub mqtt_endpoint: Option<String>,
     #[arg(

@@ -46,7 +46,7 @@ pub use mainstay_outbound::{Address, ConnectError};
 pub use ports::{API_PORT, MQTT_PORT, PLAIN_MQTT_PORT};
 pub use retries::Retries;
 pub use secret::Secret;
-pub use settings::Settings;
+pub use settings::{DEFAULT_DATA, Settings};
 pub use trust::authorities;
 pub(crate) use typed::{dynamic, typed};
 pub use variables::variable;

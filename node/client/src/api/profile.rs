@@ -26,6 +26,7 @@ pub(super) const DEFAULT: &str = "default";
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Profile {
+    pub(super) data: Option<PathBuf>,
     pub(super) endpoint: Option<String>,
     pub(super) mqtt_endpoint: Option<String>,
     pub(super) token: Option<Secret>,

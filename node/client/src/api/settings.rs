@@ -2,9 +2,10 @@
 //!
 //! Flags count most, then a profile that was asked for by a flag, then variables, then the profile that a variable names or
 //! the default one. A source that says nothing about a value leaves it to the next.
-//! With `--data`, calls go to a node's local socket, and no profile is read: it describes another cluster.
+//! The first source with a data directory, an endpoint or a token decides whether calls go to a node's local socket or over
+//! the network. With `--data`, no profile is read: it describes another cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mainstay_proto::LOCAL_SOCKET;
 
@@ -14,6 +15,9 @@ use super::{
     variables::{self, Lookup},
 };
 
+/// The data directory of the packages, the image and the chart. It is used if it exists and nothing else is configured.
+pub const DEFAULT_DATA: &str = "/var/lib/mainstay";
+
 /// The folder that `--data` uses in a cluster that has none yet.
 const DEFAULT_FOLDER: &str = "default";
 
@@ -22,7 +26,8 @@ const DEFAULT_FOLDER: &str = "default";
 pub struct Settings {
     /// Those that count most first.
     sources: [Source; 3],
-    /// With `--data`.
+    data: Option<PathBuf>,
+    /// With `data`.
     pub(super) socket: Option<PathBuf>,
     local_folders: Option<Vec<String>>,
     /// The file of CAs, if one was named.
@@ -37,7 +42,13 @@ impl Settings {
     /// # Errors
     /// If the profile cannot be read or does not exist, or `--data` is combined with a flag for the network.
     pub fn load(flags: &Flags) -> Result<Self, Error> {
-        Self::resolve(flags, &variables::variable)
+        let mut settings = Self::resolve(flags, &variables::variable)?;
+        let is_configured =
+            settings.data.is_some() || settings.first(Source::selects_network).is_some();
+        if !is_configured && Path::new(DEFAULT_DATA).is_dir() {
+            settings.use_data(DEFAULT_DATA.into(), flags);
+        }
+        Ok(settings)
     }
 
     /// As [`Settings::load`], with variables from anywhere.
@@ -53,25 +64,61 @@ impl Settings {
         } else {
             profile::Profile::load(name.as_deref(), file.as_deref())?
         };
-        let profile = Source {
+        let mut profile = Source {
             given,
             origin: Origin::Profile(name.unwrap_or_else(|| profile::DEFAULT.to_owned())),
         };
         let variables = Source::of_variables(variable);
         let by_flags = Source::of_flags(flags);
+        let data = selected_data(match asked_for {
+            true => [&by_flags, &profile, &variables],
+            false => [&by_flags, &variables, &profile],
+        });
+        if data.is_some() && profile.given.endpoint.is_some() {
+            // Its folder and MQTT address are those of another cluster.
+            profile.given = profile::Profile::default();
+        }
         let ca = ca(&by_flags, &variables, &profile, asked_for).cloned();
-        Ok(Self {
+        let mut settings = Self {
             sources: if asked_for {
                 [by_flags, profile, variables]
             } else {
                 [by_flags, variables, profile]
             },
-            socket: flags.data.as_ref().map(|data| data.join(LOCAL_SOCKET)),
+            data: None,
+            socket: None,
             local_folders: flags.local_folders.clone(),
             ca,
             debug: flags.debug || flags.of_yc.debug_grpc,
             retries: Retries::of_flag(flags.retry),
-        })
+        };
+        if let Some(data) = data {
+            settings.use_data(data, flags);
+        }
+        Ok(settings)
+    }
+
+    fn use_data(&mut self, data: PathBuf, flags: &Flags) {
+        self.socket = Some(
+            flags
+                .local_node
+                .as_ref()
+                .unwrap_or(&data)
+                .join(LOCAL_SOCKET),
+        );
+        self.data = Some(data);
+    }
+
+    /// The data directory to whose node the calls go; `None` if they go over the network.
+    pub fn data(&self) -> Option<&Path> {
+        self.data.as_deref()
+    }
+
+    /// The data directory for a command that cannot use the network, so an endpoint does not override it.
+    pub fn data_of_local_command(&self) -> Option<&Path> {
+        let mut sources = self.sources.iter();
+        self.data()
+            .or_else(|| sources.find_map(|source| source.given.data.as_deref()))
     }
 
     /// Whether calls go to the local socket of a node (`--data`).
@@ -93,7 +140,7 @@ impl Settings {
         let endpoint = source.and_then(|source| source.given.endpoint.as_deref());
         let endpoint = endpoint.ok_or(Error::Missing {
             what: "an address",
-            how: "--endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile, or --data DIR for a node on this machine",
+            how: "--endpoint HOST:PORT, MAINSTAY_ENDPOINT or a profile, or --data DIR or MAINSTAY_DATA for a node on this machine",
         })?;
         Ok(Address::parse(endpoint, default_port)?)
     }
@@ -118,7 +165,7 @@ impl Settings {
         let endpoint = own.or(told).ok_or(Error::Missing {
             what: "the address of an MQTT listener",
             how: if self.is_local() {
-                "--mqtt-endpoint HOST:PORT or MAINSTAY_MQTT_ENDPOINT; --data reaches only the API"
+                "--mqtt-endpoint HOST:PORT or MAINSTAY_MQTT_ENDPOINT; --data reaches only the API; `mainstay pub` and `sub` default to localhost:1883"
             } else {
                 "--mqtt-endpoint HOST:PORT (or --endpoint), MAINSTAY_MQTT_ENDPOINT or a profile"
             },
@@ -182,6 +229,14 @@ impl Settings {
         }
         source.token()
     }
+}
+
+/// The data directory of the first source that has one, unless that source or an earlier one selects the network.
+fn selected_data(sources: [&Source; 3]) -> Option<PathBuf> {
+    let mut local = sources
+        .into_iter()
+        .take_while(|source| !source.selects_network());
+    local.find_map(|source| source.given.data.clone())
 }
 
 /// Checked here and not by the parser, which does not compare flags before and after a subcommand.

@@ -20,6 +20,8 @@ token = 'token-of-prod'
 ca = 'ca-of-prod'
 [address]
 endpoint = 'prod:1'
+[local]
+data = 'of-profile'
 [token]
 token = 'token-of-nobody'
 ";
@@ -292,6 +294,38 @@ fn flags_of_the_services_command_line_are_taken() {
         let error = error.unwrap_err().to_string();
         assert!(error.contains(flag) && error.contains(hint), "{error}");
     }
+}
+
+#[test]
+fn the_first_source_selects_the_socket_or_the_network() {
+    for (flags, variables, data) in [
+        ("", "MAINSTAY_DATA=d", Some("d")),
+        ("--data flag", "MAINSTAY_DATA=d", Some("flag")),
+        (
+            "--profile local",
+            "MAINSTAY_ENDPOINT=prod:1",
+            Some("of-profile"),
+        ),
+        ("", "MAINSTAY_PROFILE=local MAINSTAY_DATA=d", Some("d")),
+        ("", "MAINSTAY_PROFILE=local MAINSTAY_ENDPOINT=prod:1", None),
+        ("", "MAINSTAY_DATA=d MAINSTAY_ENDPOINT=prod:1", None),
+        ("--endpoint prod:1", "MAINSTAY_DATA=d", None),
+        ("--profile prod", "MAINSTAY_DATA=d", None),
+        ("--token t", "MAINSTAY_DATA=d", None),
+        ("", "MAINSTAY_DATA=", None),
+    ] {
+        let settings = settings(flags, variables).unwrap();
+        assert_eq!(
+            settings.data(),
+            data.map(AsRef::as_ref),
+            "{flags} {variables}"
+        );
+    }
+    // The default profile has the folder of another cluster.
+    assert_eq!(
+        settings("", "MAINSTAY_DATA=d").unwrap().folder_if_any(),
+        None
+    );
 }
 
 #[test]

@@ -31,6 +31,7 @@ impl Source {
         Self {
             origin: Origin::Flags,
             given: Profile {
+                data: flags.data.clone(),
                 endpoint: flags.endpoint.clone(),
                 mqtt_endpoint: flags.mqtt_endpoint.clone(),
                 token: flags.token.clone(),
@@ -47,6 +48,7 @@ impl Source {
         Self {
             origin: Origin::Variables,
             given: Profile {
+                data: variable("MAINSTAY_DATA").map(Into::into),
                 endpoint: text("MAINSTAY_ENDPOINT"),
                 mqtt_endpoint: text("MAINSTAY_MQTT_ENDPOINT"),
                 token: text("MAINSTAY_TOKEN").map(Secret::from),
@@ -59,6 +61,11 @@ impl Source {
 
     pub(super) fn has_token(&self) -> bool {
         self.given.token.is_some() || self.given.token_file.is_some()
+    }
+
+    /// A token counts too: its holder must not act as the local socket's admin by accident.
+    pub(super) fn selects_network(&self) -> bool {
+        self.given.endpoint.is_some() || self.has_token()
     }
 
     /// Its token, from its file if it names one.

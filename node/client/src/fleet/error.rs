@@ -20,7 +20,7 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    #[error("{} is not a directory; for a mosquitto.conf, use `mainstay import mosquitto FILE --broker NAME`", .0.display())]
+    #[error("{} is not a directory; for a mosquitto.conf, use `mainstay import mosquitto FILE`", .0.display())]
     NotDirectory(PathBuf),
     /// What was read cannot work; each problem has been reported.
     #[error("{}; nothing was written", counted(*count, "problem"))]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
 
 use super::{
     Error,
@@ -153,9 +153,12 @@ impl Owner for OfDevice {
     }
 }
 
-/// `--broker-id` or `--broker-name`.
+/// `--broker`, `--broker-id` or `--broker-name`.
 #[derive(Clone, Debug, Args)]
 pub struct OfBroker {
+    /// Broker, by name or ID.
+    #[arg(long, value_name = "NAME|ID", conflicts_with_all = ["broker_id", "broker_name"], value_parser = NonEmptyStringValueParser::new())]
+    broker: Option<String>,
     /// Broker ID.
     #[arg(long)]
     broker_id: Option<String>,
@@ -166,7 +169,8 @@ pub struct OfBroker {
 
 impl OfBroker {
     pub(super) fn given(&self) -> Option<Reference> {
-        let id = self.broker_id.clone().map(ResourceArgument::Id);
+        let either = self.broker.clone().map(ResourceArgument::Either);
+        let id = either.or_else(|| self.broker_id.clone().map(ResourceArgument::Id));
         let given = id.or_else(|| self.broker_name.clone().map(ResourceArgument::Name))?;
         Some(Reference::new(Kind::Broker, given))
     }
@@ -174,9 +178,9 @@ impl OfBroker {
 
 impl Owner for OfBroker {
     fn owner(&self) -> Result<OwnerReference, Error> {
-        self.given()
-            .map(OwnerReference)
-            .ok_or_else(|| Error::Usage("name the broker by --broker-id or --broker-name".into()))
+        self.given().map(OwnerReference).ok_or_else(|| {
+            Error::Usage("name the broker by --broker, --broker-id or --broker-name".into())
+        })
     }
 }
 

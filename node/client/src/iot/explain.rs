@@ -51,7 +51,23 @@ fn describe(explanation: &Explanation) -> String {
             text += &format!(" at {}", cells::moment(finding.time));
         }
         text += "\n";
-        for part in [&finding.description, &finding.remedy] {
+        // The summary may have the description's first sentence.
+        let first = finding
+            .description
+            .strip_suffix(&finding.evidence)
+            .unwrap_or_default()
+            .trim();
+        let is_in_summary = !first.is_empty()
+            && explanation
+                .summary
+                .to_lowercase()
+                .contains(&first.to_lowercase());
+        let description = if is_in_summary {
+            &finding.evidence
+        } else {
+            &finding.description
+        };
+        for part in [description, &finding.remedy] {
             if !part.is_empty() {
                 text += &format!("  {}\n", escape::text(part));
             }

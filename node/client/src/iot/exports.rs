@@ -100,7 +100,7 @@ pub(super) async fn run(session: &Session<'_>, command: &Exports) -> Result<(), 
             // Standard error may be closed.
             let _ = writeln!(
                 io::stderr(),
-                "note: the export delivers only while its database has a connection; see `mainstay iot integration connection`"
+                "note: the export delivers only while its database has a connection; see `mainstay integration connection`"
             );
             Ok(())
         }

@@ -29,10 +29,12 @@ mod reference;
 mod resources;
 pub(crate) mod secrets;
 mod session;
+mod single_broker;
 pub(crate) mod space;
 mod times;
 mod topic;
 mod tree;
+mod user_logs;
 
 #[cfg(test)]
 mod iot_test;
@@ -40,16 +42,20 @@ mod iot_test;
 mod logs_test;
 
 pub use args::PasswordFrom;
-pub use client::{TopFlags, top};
+pub use client::{ClientCommand, GroupCommand, TopFlags, top};
 pub use error::Error;
 pub(crate) use explain::ExplainFlags;
 pub(crate) use fields::text_of;
+pub use integration::IntegrationCommand;
 pub(crate) use kind::Kind;
 pub use limit::Limit;
+pub use mqtt::{Pub, Sub};
 pub(crate) use reference::{Reference, ResourceArgument};
 pub(crate) use session::Session;
 pub(crate) use space::{Space, SpaceFlags};
-pub use tree::IotCommand;
+pub use topic::TopicCommand;
+pub use tree::{Broker as BrokerCommand, IotCommand};
+pub use user_logs::LogFlags;
 
 use crate::{
     api::{Flags, Settings},
@@ -66,15 +72,33 @@ pub async fn run(command: &IotCommand, flags: &Flags, printer: &Printer) -> Resu
         IotCommand::Mqtt { command } => return mqtt::run(command, &settings, printer).await,
         other => other,
     };
-    let session = Session::open(&settings, printer)?;
+    call(&Session::open(&settings, printer)?, command).await
+}
+
+/// As [`run`], for the names without `iot`: text output omits generated IDs while there is one broker and no registry.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_concise(
+    command: &IotCommand,
+    flags: &Flags,
+    printer: &Printer,
+) -> Result<(), Error> {
+    let settings = Settings::load(flags)?;
+    let session = Session::open_concise(&settings, printer)?;
+    session.check_single_broker().await?;
+    call(&session, command).await
+}
+
+async fn call(session: &Session<'_>, command: &IotCommand) -> Result<(), Error> {
     match command {
-        IotCommand::Registry { command } => dispatch::registry(&session, command).await,
-        IotCommand::Device { command } => dispatch::device(&session, command).await,
-        IotCommand::Broker { command } => dispatch::broker(&session, command).await,
-        IotCommand::Integration { command } => Box::pin(integration::run(&session, command)).await,
-        IotCommand::Client { command } => Box::pin(command.run(&session)).await,
-        IotCommand::Group { command } => Box::pin(command.run(&session)).await,
-        IotCommand::Topic { command } => Box::pin(command.run(&session)).await,
+        IotCommand::Registry { command } => dispatch::registry(session, command).await,
+        IotCommand::Device { command } => dispatch::device(session, command).await,
+        IotCommand::Broker { command } => dispatch::broker(session, command).await,
+        IotCommand::Integration { command } => Box::pin(integration::run(session, command)).await,
+        IotCommand::Client { command } => Box::pin(command.run(session)).await,
+        IotCommand::Group { command } => Box::pin(command.run(session)).await,
+        IotCommand::Topic { command } => Box::pin(command.run(session)).await,
         IotCommand::Mqtt { .. } => Ok(()),
     }
 }

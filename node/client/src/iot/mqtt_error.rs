@@ -8,7 +8,7 @@ use mainstay_core::protocol::{
 };
 use mainstay_outbound::mqtt::{self, BrokerReason, RESPONSE_TIMEOUT};
 
-use crate::api::{ConnectError, advice};
+use crate::api::{self, ConnectError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum MqttError {
@@ -92,6 +92,8 @@ pub enum MqttError {
     /// A message that is not read to its end.
     #[error("a message of more than {max} bytes cannot be sent")]
     TooLong { max: u64 },
+    #[error("timed out")]
+    TimedOut,
     /// The broker does not answer.
     #[error("the broker did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
     Silent,
@@ -146,7 +148,9 @@ impl From<mqtt::Error> for MqttError {
             mqtt::Error::Timeout => Self::Silent,
             mqtt::Error::Socket(error) => Self::Socket(error),
             mqtt::Error::SpeaksHttp => Self::OtherProtocol("HTTP and not MQTT:"),
-            mqtt::Error::SpeaksTls => Self::OtherProtocol("TLS: leave --plain out, or"),
+            mqtt::Error::SpeaksTls => Self::OtherProtocol(
+                "TLS: leave --plain out, add --cafile FILE to `pub` and `sub`, or",
+            ),
             mqtt::Error::Protocol { version, error } => Self::Protocol {
                 version,
                 source: error,
@@ -159,7 +163,23 @@ impl From<mqtt::Error> for MqttError {
 
 /// Where the broker says why it has closed a connection.
 const LOGS: &str =
-    "its connection log has the reason (mainstay iot device logs ID, or registry, or broker)";
+    "its connection log has the reason (mainstay logs, or mainstay iot device logs ID)";
+
+/// The API's advice names flags and ports that do not apply to an MQTT listener.
+fn advice(fault: &ConnectError) -> &'static str {
+    match fault {
+        ConnectError::Refused | ConnectError::Name(_) | ConnectError::Silent(..) => {
+            "check the address (-h and -p, or --mqtt-endpoint), and whether a node listens there"
+        }
+        ConnectError::OtherProtocol | ConnectError::Closed => {
+            "if the port has no TLS, as is usual for 1883, add --plain; MQTT over TLS usually has port 8883"
+        }
+        ConnectError::OtherNames(_) => {
+            "connect to one of these names, or give the server a certificate that has the other"
+        }
+        other => api::advice(other),
+    }
+}
 
 /// Why a broker may refuse a message, the likeliest first.
 fn causes(topic: &str, bytes: usize) -> String {

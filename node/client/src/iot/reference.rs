@@ -131,7 +131,10 @@ impl Reference {
             .parent
             .as_ref()
             .map_or("folder", |parent| parent.kind.word());
-        let place = format!("{within} {}", id.as_str().unwrap_or_default());
+        let place = match self.parent.as_ref().map(|parent| &parent.given) {
+            Some(ResourceArgument::Either(given)) => format!("{within} {given}"),
+            _ => format!("{within} {}", id.as_str().unwrap_or_default()),
+        };
         let mut found = Vec::new();
         session
             .pages(
@@ -152,7 +155,7 @@ impl Reference {
             let advice = match (self.kind, &self.parent) {
                 // An export may have the name of another integration.
                 (_, Some(_)) => "give the ID",
-                (Kind::Integration, None) => "give the ID, or --registry-name or --broker-name too",
+                (Kind::Integration, None) => "give the ID, or --registry or --broker too",
                 (_, None) => "give --registry-id or --registry-name too",
             };
             return Err(Error::Usage(format!(

@@ -1,9 +1,11 @@
 //! One command's connection to the API, and how its answers are printed.
 
+use std::sync::OnceLock;
+
 use prost_reflect::{DynamicMessage, Kind, Value as Field};
 use tonic::Code;
 
-use super::{Error, fields, limit::Limit};
+use super::{Error, fields, limit::Limit, single_broker};
 use crate::{
     api::{self, ApiClient, Dynamic, Settings},
     output::{Names, Printer, Table, Value, of_message, warn_of_missing_nodes},
@@ -18,6 +20,8 @@ pub(crate) struct Session<'a> {
     api: ApiClient,
     settings: &'a Settings,
     printer: &'a Printer,
+    /// Unset until [`Self::check_single_broker`] has decided.
+    omits_ids: OnceLock<bool>,
 }
 
 /// A column: its header, and the field that it shows.
@@ -29,7 +33,32 @@ impl<'a> Session<'a> {
             api: ApiClient::connect(settings)?,
             settings,
             printer,
+            omits_ids: OnceLock::from(false),
         })
+    }
+
+    /// As [`Self::open`], but text output omits IDs once [`Self::check_single_broker`] has found a single broker.
+    pub(crate) fn open_concise(
+        settings: &'a Settings,
+        printer: &'a Printer,
+    ) -> Result<Self, Error> {
+        let mut session = Self::open(settings, printer)?;
+        if printer.is_text() {
+            session.omits_ids = OnceLock::new();
+        }
+        Ok(session)
+    }
+
+    pub(crate) async fn check_single_broker(&self) -> Result<(), Error> {
+        if self.omits_ids.get().is_none() {
+            let is_single = single_broker::find(self).await?.is_some();
+            self.omits_ids.get_or_init(|| is_single);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn omits_ids(&self) -> bool {
+        self.omits_ids.get() == Some(&true)
     }
 
     pub(crate) fn api(&self) -> &ApiClient {
@@ -233,11 +262,17 @@ impl<'a> Session<'a> {
         if let (Value::Map(entries), Some(made)) = (&mut value, made) {
             entries.push(("password".to_owned(), made.into()));
         }
-        Ok(self.printer.one(&value)?)
+        self.print_value(value)
     }
 
     pub(super) fn print(&self, message: &DynamicMessage) -> Result<(), Error> {
-        let value = of_message(message, self.printer.names());
+        self.print_value(of_message(message, self.printer.names()))
+    }
+
+    pub(crate) fn print_value(&self, mut value: Value) -> Result<(), Error> {
+        if self.omits_ids() {
+            single_broker::omit_ids(&mut value);
+        }
         Ok(self.printer.one(&value)?)
     }
 
@@ -273,6 +308,9 @@ impl<'a> Session<'a> {
             for message in &messages {
                 table.push(row(message)?);
             }
+        }
+        if self.omits_ids() {
+            table.remove_columns(single_broker::OMITTED_COLUMNS);
         }
         let names = self.printer.names();
         let values = messages.iter().map(|message| of_message(message, names));

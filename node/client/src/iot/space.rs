@@ -12,11 +12,12 @@ use super::{
     kind::Kind,
     reference::{Reference, ResourceArgument},
     session::Session,
+    single_broker,
 };
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct SpaceFlags {
-    /// Broker to use (default: the target of the default route, or of all routes).
+    /// Broker to use (default: the only one, or the target of the default route).
     #[arg(long, value_name = "NAME|ID")]
     broker: Option<String>,
     /// Registry to use instead of a broker.
@@ -52,7 +53,10 @@ impl SpaceFlags {
             Err(error @ Error::NoSuchName { .. }) => {
                 let next_step = match Box::pin(reference(other).fetch(session)).await {
                     Ok(_) => format!("it is a {0}, so use `--{0} {given}`", other.word()),
-                    Err(_) => format!("create it with `mainstay iot {} create NAME`", kind.word()),
+                    Err(_) if kind == Kind::Broker => {
+                        "create it with `mainstay broker create NAME`".to_owned()
+                    }
+                    Err(_) => "create it with `mainstay iot registry create NAME`".to_owned(),
                 };
                 let reason = error.to_string();
                 Err(Error::NotFound { reason, next_step })
@@ -62,13 +66,19 @@ impl SpaceFlags {
     }
 
     pub(crate) async fn resolve(&self, session: &Session<'_>) -> Result<Space, Error> {
-        self.named_or_default(session).await?.ok_or_else(|| {
+        let space = self.named_or_default(session).await?.ok_or_else(|| {
             Error::Usage(
-                "no route was found: select a broker or registry with --broker or --registry, or create the \
-                 broker `default` and its route with the first `mainstay user add NAME`"
+                "there is no default broker: create it with the first `mainstay user add NAME`, or select one with \
+                 --broker or --registry"
                     .into(),
             )
-        })
+        })?;
+        session.check_single_broker().await?;
+        Ok(space)
+    }
+
+    pub(crate) fn is_given(&self) -> bool {
+        self.broker.is_some() || self.registry.is_some()
     }
 
     pub(crate) async fn named_or_default(
@@ -84,7 +94,7 @@ impl SpaceFlags {
             routes.first(),
         ) {
             (Some(default), _) => default,
-            (None, None) => return Ok(None),
+            (None, None) => return Space::only_broker(session).await,
             (None, Some(first)) if routes.iter().all(|route| route.space_id == first.space_id) => {
                 first
             }
@@ -117,6 +127,13 @@ impl Space {
             folder: text_of(resource, "folder_id"),
             kind,
         }
+    }
+
+    async fn only_broker(session: &Session<'_>) -> Result<Option<Self>, Error> {
+        let broker = single_broker::find(session).await?;
+        let selected = session.settings().folder_if_any();
+        let space = broker.map(|broker| Self::of(Kind::Broker, &broker));
+        Ok(space.filter(|space| selected.is_none_or(|folder| folder == space.folder)))
     }
 
     pub(crate) async fn with_id(session: &Session<'_>, id: &str) -> Result<Self, Error> {

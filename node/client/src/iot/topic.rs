@@ -1,4 +1,4 @@
-//! `mainstay iot topic`: retained messages, the subscribers of a topic, and live messages.
+//! `mainstay topic`: retained messages, the subscribers of a topic, and live messages.
 
 use std::io::{self, IsTerminal};
 
@@ -49,8 +49,8 @@ pub enum TopicCommand {
     },
     /// Print messages as they are published, up to 200 per second from each node.
     #[command(after_help = "Examples:
-  mainstay iot topic tail 'home/+/temperature' --broker home
-  mainstay iot topic tail '$devices/+/events/#' --registry sensors --count 10 --format json")]
+  mainstay topic tail 'home/+/temperature'
+  mainstay topic tail '$devices/+/events/#' --registry sensors --count 10 --format json")]
     Tail {
         #[command(flatten)]
         filter: Filter,

@@ -42,31 +42,43 @@ pub enum IotCommand {
         #[command(subcommand)]
         command: Broker,
     },
-    /// Inspect and disconnect MQTT clients: connections, sessions and queues.
+    /// Same as `mainstay client`.
     Client {
         #[command(subcommand)]
         command: Box<ClientCommand>,
     },
-    /// Inspect the groups of shared subscriptions.
+    /// Same as `mainstay group`.
     Group {
         #[command(subcommand)]
         command: GroupCommand,
     },
-    /// Inspect topics: retained messages, subscribers and live messages.
+    /// Same as `mainstay topic`.
     Topic {
         #[command(subcommand)]
         command: Box<TopicCommand>,
     },
-    /// Manage integrations: forward messages to a webhook, Kafka, PostgreSQL or another MQTT broker.
+    /// Same as `mainstay integration`.
     Integration {
         #[command(subcommand)]
         command: Box<IntegrationCommand>,
     },
-    /// Publish and subscribe with the built-in MQTT client.
+    /// Same as `mainstay pub` and `sub`, with TLS by default; also test a cluster end to end.
     Mqtt {
         #[command(subcommand)]
         command: mqtt::MqttCommand,
     },
+}
+
+impl IotCommand {
+    /// Whether it needs the API; publishing and subscribing need only an MQTT listener.
+    pub fn calls_api(&self) -> bool {
+        !matches!(
+            self,
+            Self::Mqtt {
+                command: mqtt::MqttCommand::Publish(_) | mqtt::MqttCommand::Subscribe(_)
+            }
+        )
+    }
 }
 
 /// What a registry or broker is created with.
@@ -435,7 +447,7 @@ pub enum Device {
 #[derive(Debug, Subcommand)]
 pub enum Broker {
     /// Create a broker.
-    #[command(after_help = "Example:\n  mainstay iot broker create home --generate-password")]
+    #[command(after_help = "Example:\n  mainstay broker create home")]
     Create(Create),
     /// Show a broker.
     Get(ResourceSelector),

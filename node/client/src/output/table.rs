@@ -38,6 +38,16 @@ impl Table {
         table
     }
 
+    /// Removes the columns with these headers, if it has them.
+    pub(crate) fn remove_columns(&mut self, headers: &[&str]) {
+        while let Some(at) = self.headers.iter().position(|own| headers.contains(own)) {
+            self.headers.remove(at);
+            for row in &mut self.rows {
+                row.remove(at);
+            }
+        }
+    }
+
     fn widths(&self) -> Vec<usize> {
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| row[column].chars().count());

@@ -13,6 +13,9 @@ use crate::config::{
 /// Begins the name of every variable that is a setting.
 const PREFIX: &str = "MAINSTAY_";
 
+/// The default data directory of all commands. It is no typo of `MAINSTAY_NODE_DATA`, which overrides the file.
+const DATA: &str = "MAINSTAY_DATA";
+
 /// A variable that begins so is meant for the configuration.
 const SECTIONS: [&str; 14] = [
     "MAINSTAY_NODE_",
@@ -77,7 +80,7 @@ pub(super) fn unknown(origin: String, nearest: Option<String>) -> Error {
 pub(super) fn without_effect(environment: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let meant = |(name, value): (&String, &String)| {
         let start = name.get(..PREFIX.len())?;
-        let is_other = SECTIONS.iter().any(|section| name.starts_with(section));
+        let is_other = name == DATA || SECTIONS.iter().any(|section| name.starts_with(section));
         if !start.eq_ignore_ascii_case(PREFIX) || is_other || is_of_kubernetes(name, value) {
             return None;
         }
@@ -191,7 +194,7 @@ mod tests {
         ] {
             assert!(key_of(name, "x").unwrap().is_none(), "{name}");
             let noticed = without_effect(&BTreeMap::from([(name.to_owned(), "x".to_owned())]));
-            assert_eq!(noticed.is_empty(), name != "MAINSTAY_DATA", "{name}");
+            assert!(noticed.is_empty(), "{name}");
         }
     }
 

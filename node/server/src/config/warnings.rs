@@ -110,7 +110,11 @@ mod tests {
         let files = "ca_file = \"a\"\ncertificate_file = \"c\"\nkey_file = \"k\"";
         for (text, variable, part) in [
             ("", "HOME", "no MQTT client can connect"),
-            (mqtt, "MAINSTAY_DATA", "did you mean MAINSTAY_NODE_DATA?"),
+            (
+                mqtt,
+                "MAINSTAY_SHARDS",
+                "did you mean MAINSTAY_NODE_SHARDS?",
+            ),
             (
                 mqtt,
                 "MAINSTAY_NODE0_NAME",

@@ -1,13 +1,14 @@
-//! The configuration of `mainstay serve --data DIR`, which has no file.
+//! What `mainstay serve` adds to a configuration: the defaults without a file, and the listeners of its flags.
 //!
-//! Its defaults never apply to a file: a file without listeners opens no MQTT port.
+//! A file without listeners opens no MQTT port.
 
-use std::{collections::BTreeMap, net::Ipv6Addr};
+use std::{collections::BTreeMap, net::Ipv6Addr, path::PathBuf};
 
-use crate::config::{Config, Error, Listener, ProxyProtocol, parse};
+use crate::config::{Config, Error, Listener, parse};
 
 const NODE_NAME: &str = "n0";
 const MQTT_PORT: u16 = 1883;
+const MQTTS_PORT: u16 = 8883;
 
 /// A single node with MQTT on port 1883, unless the environment or the flags (`key=value`) name a cluster or a listener.
 ///
@@ -18,25 +19,54 @@ pub fn without_file(
     flags: &[String],
 ) -> Result<Config, Error> {
     let mut config = parse("from flags and variables", "", environment, flags)?;
-    // The members of a cluster must not share a name.
-    if config.cluster.is_none() {
-        config.node.name.get_or_insert_with(|| NODE_NAME.into());
-    }
+    config.name_single_node();
     // Otherwise a node with TLS could not turn off the unencrypted port.
     if config.listeners.all().is_empty() {
-        config.listeners.mqtt = Some(Listener {
-            addresses: vec![(Ipv6Addr::UNSPECIFIED, MQTT_PORT).into()],
-            certificate_file: None,
-            key_file: None,
-            certificates: Vec::new(),
-            path: None,
-            proxy_protocol: ProxyProtocol::Off,
-            trusted_networks: Vec::new(),
-            proxy_client_certificates: false,
-        });
+        config.listeners.mqtt = Some(listener_on(MQTT_PORT));
     }
     config.validate()?;
     Ok(config)
+}
+
+impl Config {
+    /// Gives a node its default name, unless it is in a cluster, whose members must not share one.
+    pub fn name_single_node(&mut self) {
+        if self.cluster.is_none() {
+            self.node.name.get_or_insert_with(|| NODE_NAME.into());
+        }
+    }
+
+    /// Sets the certificate of `listeners.mqtts`, which is added on port 8883 if it is missing.
+    ///
+    /// # Errors
+    /// If another listener has that port.
+    pub fn add_tls_listener(&mut self, certificate: PathBuf, key: PathBuf) -> Result<(), Error> {
+        let listener = self
+            .listeners
+            .mqtts
+            .get_or_insert_with(|| listener_on(MQTTS_PORT));
+        (listener.certificate_file, listener.key_file) = (Some(certificate), Some(key));
+        self.validate()
+    }
+
+    /// Sets the port of `listeners.ws`, which is added if it is missing.
+    ///
+    /// # Errors
+    /// If another listener has that port.
+    pub fn add_ws_listener(&mut self, port: u16) -> Result<(), Error> {
+        let listener = self.listeners.ws.get_or_insert_with(|| listener_on(port));
+        for address in &mut listener.addresses {
+            address.set_port(port);
+        }
+        self.validate()
+    }
+}
+
+fn listener_on(port: u16) -> Listener {
+    Listener {
+        addresses: vec![(Ipv6Addr::UNSPECIFIED, port).into()],
+        ..Listener::default()
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! The tree of commands and their flags.
 
-use std::{path::PathBuf, sync::LazyLock};
+use std::{ffi::OsString, path::PathBuf, sync::LazyLock};
 
 use clap::{
-    ArgGroup, Parser, Subcommand,
+    FromArgMatches, Parser, Subcommand,
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use mainstay_client::{
@@ -18,21 +18,25 @@ use super::{
     can_restart::CanRestart,
     client_flags::FlagsBeforeCommand,
     console::Console,
+    data_directory::{self, DataDirectory},
     invite::Invitation,
     log_level::LogLevel,
     move_clients::{Drain, Rebalance},
+    serve_args::Serve,
     target::{NodeTarget, Target},
+    tree,
 };
 use crate::commands::{authority::KeyType, dev};
 
 const BEFORE_HELP: &str =
-    "The connection options of user, iot, import and others, such as --profile, may also precede the command.
+    "Commands call the node in --data DIR, MAINSTAY_DATA or /var/lib/mainstay, or the API at --endpoint. These connection
+options may precede the command. `add` and `create` are synonyms, as are `delete` and `remove`.
 
 Examples:
-  mainstay dev
   mainstay serve --data data
-  mainstay user add homeassistant --data data
-  mainstay cluster status --data /var/lib/mainstay";
+  mainstay user add alice --data data
+  mainstay sub -u alice -P PASSWORD -t 'demo/#'
+  mainstay pub -u alice -P PASSWORD -t demo/hello -m world";
 
 /// The heading in `--help` of the flags that every command has.
 const GLOBAL: &str = "Global options";
@@ -68,8 +72,17 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
+    pub(super) fn from_words(words: &[OsString]) -> Result<Self, clap::Error> {
+        let mut command = tree::command();
+        let matches = command.try_get_matches_from_mut(words);
+        let mut matches =
+            matches.map_err(|error| tree::mosquitto_help(words, &error).unwrap_or(error))?;
+        Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    }
+
     pub(super) fn parse_or_exit() -> Self {
-        Self::try_parse().unwrap_or_else(|mut error| {
+        let words = Vec::from_iter(std::env::args_os());
+        Self::from_words(&words).unwrap_or_else(|mut error| {
             // As in --read-password=SECRET.
             if error.kind() == ErrorKind::TooManyValues {
                 error.insert(
@@ -117,27 +130,95 @@ pub(super) enum Command {
     /// Run a node.
     #[command(
         after_help = "Without --config, a single node serves MQTT without TLS on port 1883 of all addresses, unless --set or a
-variable configures a listener. It accepts no client until `mainstay user add` has created a user.
+variable configures a listener; --tls-cert and --ws add to it. It accepts no client until `mainstay user add` has created a user.
 
 Examples:
   mainstay serve --data data
-  mainstay serve --config /etc/mainstay/mainstay.toml"
+  mainstay serve --data data --tls-cert tls.crt --tls-key tls.key --ws 8083
+  mainstay serve -c /etc/mainstay/mainstay.toml"
     )]
-    #[command(group = ArgGroup::new("source").args(["config", "data"]).required(true).multiple(true))]
-    #[command(override_usage = "mainstay serve [--config <CONFIG>] [--data <DIR>] [OPTIONS]")]
-    Serve {
-        /// Configuration file (TOML).
-        #[arg(long)]
-        config: Option<PathBuf>,
-        /// Data directory, created if it is missing; overrides node.data.
-        #[arg(long, value_name = "DIR")]
-        data: Option<String>,
-        /// Override a configuration key, such as log.level=debug; can be repeated.
-        #[arg(long, value_name = "KEY=VALUE")]
-        set: Vec<String>,
-        /// Drain and exit when standard input is closed.
-        #[arg(long, hide = true)]
-        exit_with_stdin: bool,
+    Serve(Serve),
+    /// Show the cluster's health, its listeners and clients, and what needs attention.
+    #[command(after_help = "Example:\n  mainstay status")]
+    Status(Target),
+    /// Publish a message, with the flags of mosquitto_pub.
+    #[command(
+        args_override_self = true,
+        after_help = "Examples:
+  mainstay pub -u alice -P PASSWORD -t demo/hello -m world -r
+  mainstay pub -h mqtt.example.org --cafile ca.crt -u alice -P PASSWORD -q 1 -t demo/firmware -f image.bin"
+    )]
+    Pub {
+        #[command(flatten)]
+        options: Box<iot::Pub>,
+        #[command(flatten)]
+        remote: api::Flags,
+    },
+    /// Subscribe and print messages, with the flags of mosquitto_sub.
+    #[command(
+        args_override_self = true,
+        after_help = "Examples:
+  mainstay sub -u alice -P PASSWORD -t 'demo/#' -v
+  mainstay sub -h mqtt.example.org --cafile ca.crt -u alice -P PASSWORD -t demo/hello -t 'home/#' -C 1"
+    )]
+    Sub {
+        #[command(flatten)]
+        options: Box<iot::Sub>,
+        #[command(flatten)]
+        remote: api::Flags,
+    },
+    /// Inspect and disconnect MQTT clients: connections, sessions and queues.
+    #[command(args_override_self = true)]
+    Client {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: Box<iot::ClientCommand>,
+    },
+    /// Inspect topics: retained messages, subscribers and live messages.
+    #[command(args_override_self = true)]
+    Topic {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: Box<iot::TopicCommand>,
+    },
+    /// Inspect the groups of shared subscriptions.
+    #[command(args_override_self = true)]
+    Group {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: iot::GroupCommand,
+    },
+    /// Show the connection log: logins, refusals, denied topics and disconnects.
+    #[command(
+        args_override_self = true,
+        after_help = "Examples:
+  mainstay logs --user alice --since 2h
+  mainstay logs --client-id kitchen-sensor --follow"
+    )]
+    Logs {
+        #[command(flatten)]
+        options: iot::LogFlags,
+        #[command(flatten)]
+        remote: api::Flags,
+    },
+    /// Forward messages to a webhook, Kafka, PostgreSQL or another MQTT broker.
+    #[command(args_override_self = true)]
+    Integration {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: Box<iot::IntegrationCommand>,
+    },
+    /// Manage brokers: isolated topic spaces, each with its own users.
+    #[command(args_override_self = true)]
+    Broker {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: iot::BrokerCommand,
     },
     /// Validate a configuration; create TLS certificates.
     Config {
@@ -154,8 +235,8 @@ Examples:
     /// The link contains a short-lived token with the permissions of yours. With --data, the command itself serves the console on
     /// loopback until Ctrl-C, so the node needs no API listener.
     #[command(after_help = "Examples:
-  mainstay console --profile production
-  mainstay console --data /var/lib/mainstay")]
+  mainstay console
+  mainstay console --profile production")]
     Console(Console),
     /// Create, verify and restore backups.
     Backup {
@@ -200,7 +281,7 @@ Examples:
         command: access::RouteCommand,
     },
     // Of a flag that is given again the last counts, as wrappers of the service's command line expect.
-    /// Manage registries, devices, brokers and integrations; publish and subscribe.
+    /// Manage registries, devices and brokers with the commands of `yc iot`.
     #[command(args_override_self = true)]
     Iot {
         #[command(flatten)]
@@ -208,20 +289,24 @@ Examples:
         #[command(subcommand)]
         command: iot::IotCommand,
     },
-    /// Show the busiest clients, registries and brokers; on a terminal, refresh until interrupted.
+    /// Show the busiest clients; on a terminal, refresh until interrupted.
     #[command(args_override_self = true)]
-    #[command(after_help = "Example:\n  mainstay top --sort sent --data /var/lib/mainstay")]
+    #[command(after_help = "Example:\n  mainstay top --sort sent")]
     Top {
         #[command(flatten)]
         options: iot::TopFlags,
         #[command(flatten)]
         remote: api::Flags,
     },
-    /// Import registries, devices and brokers from export files, or users from Mosquitto.
-    #[command(after_help = "Examples:
+    /// Import users from Mosquitto (`import mosquitto`), or the files of an export.
+    #[command(
+        after_help = "`mainstay import mosquitto --help` describes the import from Mosquitto.
+
+Examples:
   mainstay import ./fleet --dry-run
   mainstay import ./fleet --passwords passwords.csv
-  mainstay import mosquitto mosquitto.conf --broker home --default --anonymous-on mqtt")]
+  mainstay import mosquitto mosquitto.conf"
+    )]
     #[command(args_override_self = true)]
     Import {
         #[command(flatten)]
@@ -259,7 +344,7 @@ Examples:
 pub(super) enum TokenCommand {
     /// Create an API token; the secret is printed once, on the last line.
     #[command(
-        after_help = "Example:\n  mainstay token create --role editor --name ci --expires 90d --data /var/lib/mainstay"
+        after_help = "Example:\n  mainstay token create --role editor --name ci --expires 90d"
     )]
     Create {
         #[command(flatten)]
@@ -270,26 +355,23 @@ pub(super) enum TokenCommand {
         /// Time until the token expires, such as 12h or 90d (default: never).
         #[arg(long, value_name = "DURATION", value_parser = lifetime_seconds)]
         expires: Option<u64>,
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
     /// List tokens, without their secrets.
     List {
         /// Include tokens that clients obtained in exchange for a key or another token.
         #[arg(long)]
         all: bool,
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
     /// Revoke a token and all tokens derived from it.
     Revoke {
         /// Token ID, as shown by `token list`.
         id: String,
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
     /// Manage service accounts, which authenticate with a private key.
     ServiceAccount {
@@ -302,30 +384,27 @@ pub(super) enum TokenCommand {
 pub(super) enum AccountCommand {
     /// Create a service account and print its key file (JSON); the private key is not stored.
     #[command(after_help = "Example:
-  mainstay token service-account create --role editor --name terraform --data /var/lib/mainstay > key.json")]
+  mainstay token service-account create --role editor --name terraform > key.json")]
     Create {
         #[command(flatten)]
         grant: GrantOptions,
         /// Account name, unique in the cluster.
         #[arg(long)]
         name: String,
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
     /// List service accounts.
     List {
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
     /// Delete a service account and revoke its tokens.
     Delete {
         /// Service account ID.
         id: String,
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
     },
 }
 
@@ -424,7 +503,7 @@ pub(super) enum ConfigCommand {
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Show the cluster's health, the leader, and each member's role, state, replication lag, version, zone and connections.
-    #[command(after_help = "Example:\n  mainstay cluster status --data /var/lib/mainstay --watch")]
+    #[command(after_help = "Example:\n  mainstay cluster status --watch")]
     Status {
         #[command(flatten)]
         target: Target,
@@ -435,18 +514,18 @@ pub(super) enum ClusterCommand {
     /// Check whether a node can be restarted now without interrupting the service.
     ///
     /// If not, or if that is unknown, the command lists the reasons and exits with status 1.
-    #[command(after_help = "Example:\n  mainstay cluster can-restart n2 --data /var/lib/mainstay")]
+    #[command(after_help = "Example:\n  mainstay cluster can-restart n2")]
     CanRestart(CanRestart),
     /// Show the log filter of running nodes, or change it until they restart.
     #[command(after_help = "Examples:
-  mainstay cluster log-level info,mainstay::raft=debug --node n2 --data /var/lib/mainstay
-  mainstay cluster log-level --reset --data /var/lib/mainstay")]
+  mainstay cluster log-level info,mainstay::raft=debug --node n2
+  mainstay cluster log-level --reset")]
     LogLevel(LogLevel),
     /// Finish a rolling upgrade by raising the feature level; nodes cannot be rolled back afterwards.
     ///
     /// The new level is the newest that this node supports. If other nodes do not support it or are down, the command lists them,
     /// changes nothing and exits with status 1.
-    #[command(after_help = "Example:\n  mainstay cluster finalize --data /var/lib/mainstay")]
+    #[command(after_help = "Example:\n  mainstay cluster finalize")]
     Finalize {
         #[command(flatten)]
         target: Target,
@@ -455,9 +534,8 @@ pub(super) enum ClusterCommand {
     ///
     /// Every member reads all its spool files first, so all must be running. A file that any member has is repaired instead.
     SkipDamaged {
-        /// Data directory of any running node, or of `mainstay dev`.
-        #[arg(long, default_value = "/var/lib/mainstay")]
-        data: PathBuf,
+        #[arg(long, value_name = "DIR", help = data_directory::HELP)]
+        data: Option<PathBuf>,
         /// Show what would be dropped, and drop nothing.
         #[arg(long)]
         dry_run: bool,
@@ -467,14 +545,11 @@ pub(super) enum ClusterCommand {
     /// A member that differs from a majority of the voters takes itself out of service. The exit status is 0 if all members are
     /// consistent, 1 if one differs or has a damaged file or the check failed, and 3 if none differs but some could not be checked.
     Verify {
-        /// Data directory of any running node, or of `mainstay dev`.
-        #[arg(long, default_value = "/var/lib/mainstay")]
-        data: PathBuf,
+        #[arg(long, value_name = "DIR", help = data_directory::HELP)]
+        data: Option<PathBuf>,
     },
     /// Show resource usage per registry and broker, highest first.
-    #[command(
-        after_help = "Example:\n  mainstay cluster usage --data /var/lib/mainstay --sort queued"
-    )]
+    #[command(after_help = "Example:\n  mainstay cluster usage --sort queued")]
     Usage {
         #[command(flatten)]
         target: Target,
@@ -497,12 +572,10 @@ pub(super) enum ClusterCommand {
     )]
     Recover(RecoverOptions),
     /// Disconnect some clients of nodes with more than the average, so that the load balancer redistributes them.
-    #[command(
-        after_help = "Example:\n  mainstay cluster rebalance --data /var/lib/mainstay --dry-run"
-    )]
+    #[command(after_help = "Example:\n  mainstay cluster rebalance --dry-run")]
     Rebalance(Rebalance),
     /// Permanently remove a failed node; a learner, if there is one, is promoted in its place.
-    #[command(after_help = "Example:\n  mainstay cluster remove n2 --data /var/lib/mainstay")]
+    #[command(after_help = "Example:\n  mainstay cluster remove n2")]
     Remove {
         /// Node name, or node ID if several members have that name.
         member: String,
@@ -510,15 +583,12 @@ pub(super) enum ClusterCommand {
         target: Target,
     },
     /// Create the peer certificate for a new node and print its configuration.
-    #[command(
-        after_help = "Example:\n  mainstay cluster invite n3 --ca-key certs/peer/ca.key --data /var/lib/mainstay"
-    )]
+    #[command(after_help = "Example:\n  mainstay cluster invite n3 --ca-key certs/peer/ca.key")]
     Invite(Invitation),
     /// Measure the throughput and latency of the replicated log with no-op commands; this slows clients down.
     MeasureLog {
-        /// Data directory of the node that proposes the commands, or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
         /// Duration in seconds, 1 to 60.
         #[arg(long, default_value_t = 3)]
         seconds: u32,
@@ -561,7 +631,7 @@ impl From<UsageColumn> for UsageOrder {
 
 /// The form of a seed file.
 const SEED_HELP: &str = r##"Example:
-  mainstay node seed --data /var/lib/mainstay --file seed.toml
+  mainstay node seed --file seed.toml
 
 A seed file lists any number of registries, devices and brokers:
 
@@ -604,7 +674,7 @@ target.webhook.url = "https://example.org/iot""##;
 pub(super) enum NodeCommand {
     /// Disconnect the node's clients and refuse new ones until `undrain`; the process keeps running.
     #[command(after_help = "Examples:
-  mainstay node drain --data /var/lib/mainstay --wait
+  mainstay node drain --wait
   mainstay node drain n2 --profile production")]
     Drain(Drain),
     /// Decommission the node: drain it, remove it from the cluster and stop its process.
@@ -617,9 +687,8 @@ pub(super) enum NodeCommand {
     /// Create a folder, registries, devices and brokers from a file; running it again changes nothing.
     #[command(after_help = SEED_HELP)]
     Seed {
-        /// Data directory of a node or of `mainstay dev`.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
         /// Seed file (TOML), described below.
         #[arg(long)]
         file: PathBuf,
@@ -628,14 +697,12 @@ pub(super) enum NodeCommand {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
     use crate::{commands::socket::SeedFile, config};
 
     #[test]
     fn the_tree_is_consistent() {
-        Arguments::command().debug_assert();
+        tree::command().debug_assert();
     }
 
     /// The variables that the help of a command's flags names, and of the commands below it.
@@ -651,7 +718,7 @@ mod tests {
 
     #[test]
     fn variables_of_clients_and_of_haproxy_are_no_settings() {
-        let mut names = variables(&Arguments::command());
+        let mut names = variables(&tree::command());
         for name in ["MAINSTAY_TOKEN", "MAINSTAY_MQTT_ENDPOINT"] {
             assert!(names.iter().any(|known| known == name), "{name}");
         }

@@ -27,7 +27,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
         BackupCommand::Create { file, keep, remote } => {
             let settings = Settings::load(&remote)?;
             let made = runtime.block_on(async {
-                let state = match &remote.data {
+                let state = match settings.data() {
                     Some(data) => StateStream::of_folder(data).await?,
                     None => of_api(&settings).await?,
                 };
@@ -151,7 +151,7 @@ fn note_integrations(restored: &RestoredBackup, are_paused: bool) {
     }
     let mut text = String::from(match are_paused {
         true => {
-            "note: these integrations were paused; `mainstay iot integration resume ID` starts one:"
+            "note: these integrations were paused; `mainstay integration resume ID` starts one:"
         }
         false => {
             "warning: these integrations start with the node. They send their backlogs to their targets, and a bridge \

@@ -5,6 +5,8 @@ use std::{num::NonZeroUsize, path::PathBuf};
 use clap::Subcommand;
 use mainstay_client::api;
 
+use super::data_directory::DataDirectory;
+
 /// Where the packages and the manual have it.
 pub(super) const CONFIGURATION: &str = "/etc/mainstay/mainstay.toml";
 
@@ -14,9 +16,7 @@ pub(super) enum BackupCommand {
     ///
     /// The backup is read from a node on this machine (--data) or through the API of any node (--endpoint). The API requires a
     /// token with the admin role on all folders.
-    #[command(
-        after_help = "Example:\n  mainstay backup create /var/backups/mainstay --data /var/lib/mainstay --keep 7"
-    )]
+    #[command(after_help = "Example:\n  mainstay backup create /var/backups/mainstay --keep 7")]
     Create {
         /// Output file or pipe, an existing directory (the file is named after cluster and time), or `-` for standard output.
         file: PathBuf,
@@ -48,15 +48,16 @@ pub(super) enum BackupCommand {
         file: PathBuf,
     },
     /// Restore a backup as the first node of a new cluster; other nodes then join with empty data directories.
+    ///
+    /// The node must be stopped, and its data directory empty.
     #[command(
         after_help = "Example:\n  mainstay backup restore mainstay.backup --data /var/lib/mainstay"
     )]
     Restore {
         /// Backup file, or `-` for standard input.
         file: PathBuf,
-        /// Empty data directory of a stopped node.
-        #[arg(long)]
-        data: PathBuf,
+        #[command(flatten)]
+        data: DataDirectory,
         /// Pause all integrations; use it for an inspection or a drill, so that the copy does not reach their targets.
         #[arg(long)]
         pause_integrations: bool,
@@ -65,9 +66,8 @@ pub(super) enum BackupCommand {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RecoverOptions {
-    /// Data directory of the node (node.data in its configuration).
-    #[arg(long)]
-    pub(super) data: PathBuf,
+    #[command(flatten)]
+    pub(super) data: DataDirectory,
     /// Configuration file of the node; its certificates are used to check whether other members are running.
     #[arg(long, default_value = CONFIGURATION)]
     pub(super) config: PathBuf,

@@ -1,7 +1,7 @@
 //! The flags of `iot`, `import` and `export` before the command, where scripts keep them: `mainstay --folder-id ID iot …`.
 //!
 //! Part of [`super::args::Arguments`]. The parser itself hands values down to a command that has the flag, where the same
-//! flag behind the command counts more; other commands refuse them here.
+//! flag behind the command counts more; other commands refuse them here, except for `--data`.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
 use mainstay_client::api;
@@ -13,11 +13,11 @@ pub(super) struct FlagsBeforeCommand;
 impl Args for FlagsBeforeCommand {
     fn augment_args(command: Command) -> Command {
         let flags = api::Flags::augment_args(Command::default());
-        // Global ones would be flags of every command.
+        // Global ones are flags of every command, which only --data is.
         let flags = flags.get_arguments().cloned();
         command.args(flags.map(|flag| {
             let id = flag.get_id().clone();
-            flag.global(false).hide(true).overrides_with(id)
+            flag.global(id == "data").hide(true).overrides_with(id)
         }))
     }
 

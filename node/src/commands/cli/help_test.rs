@@ -1,12 +1,12 @@
 //! Rules for the `--help` of every command.
 
-use clap::{Command, CommandFactory, Parser};
+use clap::{Command, CommandFactory, error::ErrorKind};
 
-use super::args::Arguments;
+use super::{args::Arguments, tree};
 
 /// Every command with its full name, global flags included.
 fn commands() -> Vec<(String, Command)> {
-    let mut root = Arguments::command();
+    let mut root = tree::command();
     root.build();
     let mut all = vec![("mainstay".to_owned(), root)];
     let mut next = 0;
@@ -25,7 +25,8 @@ fn help(command: &Command) -> String {
 
 #[test]
 fn own_flags_come_first_and_global_ones_have_a_heading() {
-    for (name, command) in commands() {
+    // The root has no flags of its own.
+    for (name, command) in commands().into_iter().skip(1) {
         let help = help(&command);
         let own = help.find("\nOptions:\n").expect(&name);
         for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
@@ -85,7 +86,8 @@ fn common_commands_have_examples_and_all_examples_parse() {
                     _ => vec![part],
                 });
             let words = words.take_while(|word| *word != ">");
-            Arguments::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
+            let parsed = tree::command().try_get_matches_from(words);
+            parsed.unwrap_or_else(|error| panic!("{line}: {error}"));
             if line.trim_start().starts_with(&name) {
                 with_example.push(name.clone());
             }
@@ -113,13 +115,17 @@ fn common_commands_have_examples_and_all_examples_parse() {
         "iot device list",
         "iot device logs",
         "iot device explain",
-        "iot client list",
+        "client list",
+        "status",
+        "logs",
+        "pub",
+        "sub",
         "top",
-        "iot broker create",
-        "iot integration create",
-        "iot integration update",
-        "iot integration dead-letters",
-        "iot integration connection set",
+        "broker create",
+        "integration add",
+        "integration update",
+        "integration dead-letters",
+        "integration connection set",
         "iot mqtt publish",
         "iot mqtt subscribe",
         "import",
@@ -133,10 +139,44 @@ fn common_commands_have_examples_and_all_examples_parse() {
 #[test]
 fn logs_explains_the_password_field() {
     let mut all = commands();
-    all.retain(|(name, _)| name.ends_with(" logs"));
-    assert_eq!(all.len(), 3);
+    all.retain(|(name, _)| name.ends_with(" logs") && name != "mainstay logs");
+    assert_eq!(all.len(), 4);
     for (name, command) in all {
         let sentence = "`password:` is the ID of the password";
         assert!(help(&command).contains(sentence), "{name}");
+    }
+}
+
+#[test]
+fn the_groups_of_the_help_have_every_command_once() {
+    let mut listed: Vec<&str> = tree::GROUPS
+        .iter()
+        .flat_map(|(_, names)| names.iter().copied())
+        .collect();
+    let root = Arguments::command();
+    let mut all: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
+    listed.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(listed, all);
+}
+
+#[test]
+fn synonyms_and_data_work_in_every_command() {
+    let mut root = tree::command();
+    for (name, _) in commands() {
+        let words: Vec<&str> = name.split(' ').collect();
+        let (last, parent) = words.split_last().unwrap();
+        let synonyms = match *last {
+            "add" | "create" | "set" => vec!["add", "create"],
+            "delete" | "remove" => vec!["delete", "remove"],
+            _ => Vec::new(),
+        };
+        let lines = synonyms
+            .into_iter()
+            .map(|word| [parent, &[word, "--help"]].concat());
+        for line in lines.chain([[&words[..], &["--data", "d", "--help"]].concat()]) {
+            let error = root.try_get_matches_from_mut(&line).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line:?}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use crate::commands::{
 
 pub(super) async fn leave(options: &NodeTarget, printer: &Printer) -> Result<(), Failure> {
     // The status comes first: the node has exited afterwards.
-    let (before, outcome) = match options.node()? {
+    let (before, outcome) = match options.explicit_node()? {
         SelectedNode::Local(data) => {
             let before = socket::status(data).await.ok();
             socket::leave(data).await?;

@@ -8,6 +8,7 @@ mod backup_args;
 mod can_restart;
 mod client_flags;
 mod console;
+mod data_directory;
 #[cfg(test)]
 mod help_test;
 mod invite;
@@ -16,10 +17,12 @@ mod members;
 mod move_clients;
 mod recover;
 mod reports;
+mod serve_args;
 mod skip_damaged;
 mod status;
 mod target;
 mod token;
+mod tree;
 mod verify;
 mod watch;
 
@@ -30,9 +33,10 @@ use std::{
     process::ExitCode,
 };
 
-use clap::CommandFactory;
 use mainstay_client::{
-    access, api, fleet, iot, mosquitto,
+    access, api, fleet,
+    iot::{self, IotCommand},
+    mosquitto,
     output::{self, Printer},
 };
 use mainstay_proto::{
@@ -86,23 +90,10 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             logging::start(&config::Log::default())?;
             Ok(dev::run(&options.into(), signals)?)
         }
-        Command::Serve {
-            config: file,
-            data,
-            mut set,
-            exit_with_stdin,
-        } => {
+        Command::Serve(options) => {
             let signals = Signals::catch().map_err(Failure::Signals)?;
-            let environment = environment();
-            set.extend(data.map(|data| format!("node.data={data}")));
-            let config = match file {
-                Some(file) => config::load(&file, &environment, &set)?,
-                None => {
-                    let config = config::without_file(&environment, &set)?;
-                    serve::DataLock::check_owner(&config.node.data)?;
-                    config
-                }
-            };
+            let (environment, exit_with_stdin) = (environment(), options.exit_with_stdin);
+            let config = options.configuration(&environment)?;
             logging::start(&config.log)?;
             for warning in config.warnings(&environment) {
                 tracing::warn!("{warning}");
@@ -143,10 +134,14 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         } => block_on(log_level::run(options, &printer))?,
         Command::Cluster {
             command: ClusterCommand::Verify { data },
-        } => verify::run(&data, &printer),
+        } => verify::run(&data_directory::or_packaged(data)?, &printer),
         Command::Cluster {
             command: ClusterCommand::SkipDamaged { data, dry_run },
-        } => skip_damaged::run(&data, SkipDamagedRequest { dry_run }, &printer),
+        } => skip_damaged::run(
+            &data_directory::or_packaged(data)?,
+            SkipDamagedRequest { dry_run },
+            &printer,
+        ),
         Command::Cluster {
             command: ClusterCommand::Finalize { target },
         } => {
@@ -222,9 +217,11 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Cluster {
             command: ClusterCommand::Invite(invitation),
         } => {
-            let status = match &invitation.data {
-                Some(data) => Some(block_on(socket::status_any(data))??),
-                None => None,
+            let status = match (&invitation.data, data_directory::configured()) {
+                (Some(data), _) => Some(block_on(socket::status_any(data))??),
+                // The command also works without a member on this machine.
+                (None, Ok(Some(data))) => block_on(socket::status_any(&data))?.ok(),
+                (None, _) => None,
             };
             invite::run(&invitation, status.as_ref(), &printer)
         }
@@ -259,18 +256,40 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Route { remote, command } => {
             call_access(&access::Command::Route(command), remote, &printer)
         }
-        // A command is a large future, and runs once.
-        Command::Iot { remote, command } => call_api(remote, async |remote| {
-            Box::pin(iot::run(&command, remote, &printer)).await
+        Command::Status(target) => block_on(Box::pin(status::overview(&target, &printer)))?,
+        Command::Logs { options, remote } => call_api(remote, async |remote| {
+            Box::pin(options.run(remote, &printer)).await
         }),
+        Command::Pub { options, remote } => Ok(block_on(Box::pin(options.run(remote)))??),
+        Command::Sub { options, remote } => Ok(block_on(Box::pin(options.run(remote, &printer)))??),
+        Command::Client { remote, command } => {
+            call_concise(&IotCommand::Client { command }, remote, &printer)
+        }
+        Command::Topic { remote, command } => {
+            call_concise(&IotCommand::Topic { command }, remote, &printer)
+        }
+        Command::Group { remote, command } => {
+            call_concise(&IotCommand::Group { command }, remote, &printer)
+        }
+        Command::Integration { remote, command } => {
+            call_concise(&IotCommand::Integration { command }, remote, &printer)
+        }
+        Command::Broker { remote, command } => {
+            call_iot(&IotCommand::Broker { command }, remote, &printer)
+        }
+        Command::Iot { remote, command } => call_iot(&command, remote, &printer),
         Command::Import {
             remote,
             options,
             from_mosquitto,
-        } if from_mosquitto.is_given() => call_api(remote, async |remote| {
-            let import = mosquitto::import(&options, &from_mosquitto, remote, &printer);
-            Box::pin(import).await
-        }),
+        } if from_mosquitto.is_given()
+            || (options.dir == Path::new("mosquitto") && !options.dir.exists()) =>
+        {
+            call_api(remote, async |remote| {
+                let import = mosquitto::import(&options, &from_mosquitto, remote, &printer);
+                Box::pin(import).await
+            })
+        }
         Command::Import {
             remote, options, ..
         } => call_api(remote, async |remote| {
@@ -283,7 +302,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             Box::pin(fleet::export(&options, remote, &printer)).await
         }),
         Command::Completions { shell } => {
-            let mut command = Arguments::command();
+            let mut command = tree::command();
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command, "mainstay", &mut script);
             Ok(printer.raw(&script)?)
@@ -308,13 +327,13 @@ fn environment() -> BTreeMap<String, String> {
 /// Files that are not here may be on the machine that the configuration is for.
 fn check_configuration(file: &Path, set: &[String], printer: &Printer) -> Result<(), Failure> {
     let environment = environment();
-    let config = config::load(file, &environment, set)?;
+    let (config, missing) = serve_args::to_check(file, &environment, set)?;
     let files = serve::FileProblems::of(&config);
     if !files.unusable.is_empty() {
         return Err(serve::Error::Files(files.unusable).into());
     }
     let mut text = format!("{} is a valid configuration\n", file.display());
-    for missing in config.missing_to_serve() {
+    for missing in missing {
         text += &format!("note: {missing} must still be given to serve, here or as environment\n");
     }
     let warnings = config.warnings(&environment);
@@ -375,17 +394,31 @@ fn call_access(
     })
 }
 
-/// Runs a command of the API client. With `--data`, it gets the directory of a running node and the cluster's folders.
+fn call_iot(command: &IotCommand, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
+    // A command is a large future, and runs once.
+    let run = async |flags: &api::Flags| Box::pin(iot::run(command, flags, printer)).await;
+    if command.calls_api() {
+        return call_api(flags, run);
+    }
+    Ok(block_on(run(&flags))??)
+}
+
+fn call_concise(command: &IotCommand, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
+    call_api(flags, async |flags| {
+        Box::pin(iot::run_concise(command, flags, printer)).await
+    })
+}
+
+/// Runs a command of the API client. With a data directory, it gets the directory of a running node and the cluster's folders.
 fn call_api<E: Into<Failure>>(
     mut flags: api::Flags,
     command: impl AsyncFnOnce(&api::Flags) -> Result<(), E>,
 ) -> Result<(), Failure> {
     block_on(Box::pin(async {
-        if let Some(data) = &flags.data {
-            // Conflicting flags are reported before a missing node.
-            let has_folder = api::Settings::load(&flags)?.folder_if_any().is_some();
-            flags.data = Some(socket::running_node(data).await?);
-            if !has_folder {
+        let settings = api::Settings::load(&flags)?;
+        if let Some(data) = settings.data() {
+            flags.local_node = Some(socket::running_node(data).await?);
+            if settings.folder_if_any().is_none() {
                 let client = api::ApiClient::connect(&api::Settings::load(&flags)?)?;
                 flags.local_folders = Some(client.folders().await?);
             }

@@ -1,6 +1,9 @@
 //! Where an operator's command calls: the local socket with `--data`, else the API.
 
-use std::path::Path;
+use std::{
+    path::{Path, PathBuf},
+    sync::OnceLock,
+};
 
 use mainstay_client::api::{self, ApiClient, Settings};
 use mainstay_proto::mainstay::v1::{
@@ -16,13 +19,15 @@ const CLUSTER: &str = "mainstay.v1.ClusterService";
 pub(super) struct Target {
     #[command(flatten)]
     flags: api::Flags,
+    #[arg(skip)]
+    data: OnceLock<Option<PathBuf>>,
 }
 
 impl Target {
-    /// The directory of `--data`. Fails if flags for the network contradict it.
+    /// The data directory, unless calls go over the network. Fails if flags for the network contradict `--data`.
     pub(super) fn data(&self) -> Result<Option<&Path>, Failure> {
-        self.settings()?;
-        Ok(self.flags.data.as_deref())
+        let data = self.settings()?.data().map(Path::to_owned);
+        Ok(self.data.get_or_init(|| data).as_deref())
     }
 
     pub(super) fn settings(&self) -> Result<Settings, Failure> {
@@ -32,7 +37,7 @@ impl Target {
     pub(super) async fn client(&self) -> Result<ApiClient, Failure> {
         let mut flags = self.flags.clone();
         if let Some(data) = self.data()? {
-            flags.data = Some(socket::running_node(data).await?);
+            flags.local_node = Some(socket::running_node(data).await?);
         }
         Ok(ApiClient::connect(&Settings::load(&flags)?)?)
     }
@@ -115,6 +120,14 @@ impl NodeTarget {
         }
     }
 
+    /// As [`Self::node`], for a command that cannot be undone: a default data directory does not select the node.
+    pub(super) fn explicit_node(&self) -> Result<SelectedNode<'_>, Failure> {
+        match self.node()? {
+            SelectedNode::Local(_) if self.target.flags.data.is_none() => Err(missing_node()),
+            selected => Ok(selected),
+        }
+    }
+
     pub(super) fn node(&self) -> Result<SelectedNode<'_>, Failure> {
         match (self.node.as_deref(), self.target.data()?) {
             (None, Some(data)) => {
@@ -122,11 +135,15 @@ impl NodeTarget {
                 Ok(SelectedNode::Local(data))
             }
             // An unset shell variable must not select the called node.
-            (None | Some(""), _) => Err(Failure::Api(api::Error::Missing {
-                what: "a node",
-                how: "its name, or --data DIR on its machine",
-            })),
+            (None | Some(""), _) => Err(missing_node()),
             (Some(name), _) => Ok(SelectedNode::Named(name)),
         }
     }
+}
+
+fn missing_node() -> Failure {
+    Failure::Api(api::Error::Missing {
+        what: "a node",
+        how: "its name, or --data DIR on its machine",
+    })
 }

@@ -35,7 +35,8 @@ pub fn run(options: &Options, signals: Signals) -> Result<(), Error> {
         }
         (None, None) => {
             signals.hold_end();
-            let folder = Folder::prepare(&temporary, options)?;
+            let mut folder = Folder::prepare(&temporary, options)?;
+            folder.secrets.add_user().map_err(Error::Runtime)?;
             let ended = parent::run_all(&folder, &signals);
             let removed = std::fs::remove_dir_all(&folder.path);
             ended.and(removed.map_err(|source| Error::File {

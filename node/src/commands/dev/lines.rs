@@ -2,7 +2,10 @@
 
 use std::{env, fmt::Write, path::Path};
 
-use crate::commands::dev::manifest::{Manifest, Node};
+use crate::commands::dev::{
+    manifest::{Manifest, Node},
+    secrets::USER,
+};
 
 /// The file in the `dev` directory that holds [`examples`].
 pub(super) const EXAMPLES_FILE: &str = "examples.txt";
@@ -73,9 +76,13 @@ Subscribe in one terminal{subscriber}, then publish in another{publisher}:
         row("Failover:", kill);
     }
     let (mainstay, data) = (&programs.mainstay, quoted(directory));
+    row("Status:", format!("{mainstay} status --data {data}"));
     row(
-        "Status:",
-        format!("{mainstay} cluster status --data {data}"),
+        "User:",
+        match &manifest.user_password {
+            Some(password) => format!("{USER}, with the password {password}"),
+            None => format!("{mainstay} user add NAME --data {data}"),
+        },
     );
     row("Credentials:", quoted(&directory.join("dev.json")));
     let examples = quoted(&directory.join(EXAMPLES_FILE));
@@ -101,19 +108,30 @@ fn table(nodes: &[Node]) -> String {
 
 /// A subscribe and a publish command for the demo broker, with the built-in client if Mosquitto's are not installed.
 fn demo(manifest: &Manifest, from: &Node, to: &Node, programs: &Programs) -> (String, String) {
-    let login = format!("-u {} -P {}", manifest.broker.id, manifest.broker.password);
+    let login = match &manifest.user_password {
+        Some(password) => format!("-u {USER} -P {password}"),
+        None => format!("-u {} -P {}", manifest.broker.id, manifest.broker.password),
+    };
     let (filter, message) = ("-t 'demo/#'", "-t demo/hello -m world");
-    let (from, to) = (&from.mqtt, &to.mqtt);
-    if programs.has_mosquitto_clients {
-        return (
-            format!("mosquitto_sub -p {} {login} {filter} -v", port(to)),
-            format!("mosquitto_pub -p {} {login} {message}", port(from)),
-        );
-    }
-    let client = format!("{} iot mqtt", programs.mainstay);
+    let client = match programs.has_mosquitto_clients {
+        true => "mosquitto_".to_owned(),
+        false => format!("{} ", programs.mainstay),
+    };
+    // The host overrides an endpoint in the environment or a profile.
+    let host = if programs.has_mosquitto_clients {
+        ""
+    } else {
+        " -h localhost"
+    };
     (
-        format!("{client} subscribe --plain --mqtt-endpoint {to} {login} {filter}"),
-        format!("{client} publish --plain --mqtt-endpoint {from} {login} {message}"),
+        format!(
+            "{client}sub{host} -p {} {login} {filter} -v",
+            port(&to.mqtt)
+        ),
+        format!(
+            "{client}pub{host} -p {} {login} {message}",
+            port(&from.mqtt)
+        ),
     )
 }
 

@@ -12,6 +12,8 @@ pub(super) struct Manifest {
     pub(super) registry: Account,
     pub(super) device: Account,
     pub(super) broker: Account,
+    #[serde(skip)]
+    pub(super) user_password: Option<String>,
     pub(super) nodes: Vec<Node>,
 }
 
@@ -93,6 +95,7 @@ impl Manifest {
             registry: secrets.registry.clone(),
             device: secrets.device.clone(),
             broker: secrets.broker.clone(),
+            user_password: secrets.user_password.clone(),
             nodes: nodes.collect(),
         }
     }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::random;
 
+pub(super) const USER: &str = "demo";
+
 /// The second 0600 file of a `dev` folder, `secrets.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Secrets {
@@ -23,6 +25,10 @@ pub(super) struct Secrets {
     pub(super) registry: Account,
     pub(super) device: Account,
     pub(super) broker: Account,
+    /// Of the broker's user [`USER`], which only a temporary cluster has: it takes the default route, and scripts that keep
+    /// their directory expect that to be free.
+    #[serde(skip)]
+    pub(super) user_password: Option<String>,
 }
 
 /// A resource with a password.
@@ -43,7 +49,13 @@ impl Secrets {
             registry: Account::make("demo")?,
             device: Account::make("device-1")?,
             broker: Account::make("demo-broker")?,
+            user_password: None,
         })
+    }
+
+    pub(super) fn add_user(&mut self) -> io::Result<()> {
+        self.user_password = Some(Account::make(USER)?.password);
+        Ok(())
     }
 
     /// The file that `node seed` takes.
@@ -55,11 +67,14 @@ impl Secrets {
             broker,
             ..
         } = self;
+        let user = self.user_password.as_ref().map_or_else(String::new, |password| {
+            format!("\n[[broker.route]]\n\n[[broker.user]]\nname = \"{USER}\"\npassword = \"{password}\"\n")
+        });
         format!(
             "folder = \"{folder_id}\"\n\n\
              [[registry]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n\n\
              [[registry.device]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n\n\
-             [[broker]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n",
+             [[broker]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n{user}",
             registry.id,
             registry.name,
             registry.password,

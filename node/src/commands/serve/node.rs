@@ -206,16 +206,27 @@ impl Node {
     }
 }
 
+/// The kernel's default hard limit of 4,096 open files leaves more than this.
+const AMPLE_CONNECTIONS: usize = 3_000;
+
 /// As many open files as the process may have; says so if they are too few for the clients that are allowed.
 pub(super) fn claim_files(max_connections: usize) -> Files {
     let files = Files::claim();
     files.describe();
     let max = files.for_connections();
-    if max < max_connections {
+    // Few machines reach the default limit, and few installations need it.
+    let is_default = max_connections
+        == usize::try_from(crate::config::Limits::default().max_connections).unwrap_or_default();
+    if max < max_connections && (!is_default || max < AMPLE_CONNECTIONS) {
         tracing::warn!(
             room = max,
             max_connections,
             "the hard limit of open files allows fewer connections than limits.max_connections"
+        );
+    } else if max < max_connections {
+        tracing::info!(
+            connections = max,
+            "the hard limit of open files caps the connections"
         );
     }
     files

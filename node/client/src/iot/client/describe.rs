@@ -3,7 +3,10 @@
 use mainstay_proto::mainstay::v1::{Client, ClientDetails, Connection, Queue, client::State};
 
 use crate::{
-    iot::cells::{self, counted, length, moment},
+    iot::{
+        cells::{self, counted, length, moment},
+        session::Session,
+    },
     size,
 };
 
@@ -96,24 +99,26 @@ pub(super) fn queue(queue: Option<&Queue>) -> String {
     )
 }
 
-pub(super) fn details(details: &ClientDetails) -> String {
-    let client = details.client.clone().unwrap_or_default();
+pub(super) fn details(session: &Session<'_>, details: &ClientDetails) -> String {
+    let mut client = details.client.clone().unwrap_or_default();
+    if let Some(connection) = &mut client.connection
+        && session.omits_ids()
+        && connection.credential.starts_with("password ")
+    {
+        "password".clone_into(&mut connection.credential);
+    }
     let state = match (client.state(), client.expires_in) {
         (State::Connected, _) => format!("CONNECTED to node {}", client.node),
         (_, None) => "OFFLINE".to_owned(),
         (_, left) => format!("OFFLINE; the session expires in {}", length(left)),
     };
+    let mut login = login(&client);
+    if !session.omits_ids() {
+        login += &format!(" ({}) in {}", client.principal_id, space(&client));
+    }
     let mut lines = vec![
         ("client ID:", client.client_id.clone()),
-        (
-            "login:",
-            format!(
-                "{} ({}) in {}",
-                login(&client),
-                client.principal_id,
-                space(&client)
-            ),
-        ),
+        ("login:", login),
         ("state:", state),
     ];
     lines.extend(client.connection.iter().flat_map(connection));

@@ -1,4 +1,4 @@
-//! `iot group`.
+//! `group`.
 
 use clap::Subcommand;
 use mainstay_proto::mainstay::v1::Group;
@@ -25,7 +25,7 @@ const MEMBERS_IN_CELL: usize = 3;
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List the groups of shared subscriptions with their members and backlog.
-    #[command(after_help = "Example:\n  mainstay iot group list --registry sensors")]
+    #[command(after_help = "Example:\n  mainstay group list")]
     List {
         #[command(flatten)]
         space: SpaceFlags,

@@ -85,15 +85,19 @@ struct Selection {
     client_id: String,
     node: String,
     state: client::State,
+    search: String,
 }
 
 impl ClientFilter {
     pub(super) async fn list(
         &self,
         session: &Session<'_>,
+        search: Option<&str>,
         limit: Limit,
     ) -> Result<Vec<DynamicMessage>, Error> {
-        self.resolve(session).await?.list(session, limit).await
+        let mut selection = self.resolve(session).await?;
+        selection.search = search.unwrap_or_default().to_owned();
+        selection.list(session, limit).await
     }
 
     async fn resolve(&self, session: &Session<'_>) -> Result<Selection, Error> {
@@ -121,6 +125,7 @@ impl ClientFilter {
             (space, self.principal_id.clone().unwrap_or_default())
         };
         Ok(Selection {
+            search: String::new(),
             space_id: space.map(|space| space.id).unwrap_or_default(),
             principal_id,
             client_id: self.client_id.clone().unwrap_or_default(),
@@ -150,12 +155,13 @@ impl WhichClient {
             client_id,
             node,
             state,
+            ..
         } = &selection;
         let is_named = !principal_id.is_empty() || !client_id.is_empty();
         let is_narrowed = !space_id.is_empty() || !node.is_empty();
         if !is_named && (purpose == Purpose::Change || !is_narrowed) {
             return Err(Error::Usage(
-                "select a client by CLIENT_ID, --device or --user; see `mainstay iot client list`"
+                "select a client by CLIENT_ID, --device or --user; see `mainstay client list`"
                     .into(),
             ));
         }
@@ -178,9 +184,9 @@ impl WhichClient {
             [] => Err(Error::NotFound {
                 reason: "NOT_FOUND: no connected client and no persistent session matches".into(),
                 next_step:
-                    "see `mainstay iot client list`, or `mainstay iot device explain DEVICE`".into(),
+                    "see `mainstay client list`, `mainstay user explain NAME` or `mainstay iot device explain DEVICE`".into(),
             }),
-            several => Err(ambiguous(several)),
+            several => Err(ambiguous(session, several)),
         }
     }
 }
@@ -199,6 +205,7 @@ impl Selection {
             ("space_id", fields::text(&self.space_id)),
             ("principal_id", fields::text(&self.principal_id)),
             ("client_id", fields::text(&self.client_id)),
+            ("query", fields::text(&self.search)),
             ("node", fields::text(&self.node)),
             ("state", Value::EnumNumber(self.state.into())),
         ];
@@ -208,22 +215,27 @@ impl Selection {
     }
 }
 
-fn ambiguous(clients: &[Client]) -> Error {
+fn ambiguous(session: &Session<'_>, clients: &[Client]) -> Error {
     let mut text =
         "several clients match; add the CLIENT_ID, and --device, --user or --principal-id:"
             .to_owned();
     for client in clients.iter().take(CANDIDATES) {
-        let line = format!(
-            "{:?} of the {} in {} (--principal-id {})",
-            client.client_id,
-            describe::login(client),
-            describe::space(client),
-            client.principal_id
-        );
+        let mut line = format!("{:?} of the {}", client.client_id, describe::login(client));
+        // --user cannot select the anonymous user or the broker's own login.
+        if !session.omits_ids()
+            || client.principal_kind != "user"
+            || client.principal_name.is_empty()
+        {
+            line += &format!(
+                " in {} (--principal-id {})",
+                describe::space(client),
+                client.principal_id
+            );
+        }
         text += &format!("\n  {}", escape::text(&line));
     }
     if clients.len() > CANDIDATES {
-        text += "\n  and more; see `mainstay iot client list`";
+        text += "\n  and more; see `mainstay client list`";
     }
     Error::Usage(text)
 }

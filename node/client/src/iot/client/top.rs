@@ -13,7 +13,7 @@ use rustix::termios::{Winsize, tcgetwinsize};
 use super::{CLIENTS, describe};
 use crate::{
     api::{self, Flags, Settings},
-    iot::{Error, cells, session::Session},
+    iot::{Error, cells, session::Session, single_broker},
     output::{
         Names, Printer, Table, Value, escape, missing_nodes_warning, of_message, redrawn,
         warn_of_missing_nodes,
@@ -28,7 +28,7 @@ const CLIENT_ID_WIDTH: usize = 40;
 
 #[derive(Debug, Args)]
 pub struct TopFlags {
-    /// Rate to sort by: messages or bytes received from clients, or bytes sent to them.
+    /// Sort by messages or bytes received from clients, bytes sent to them, messages that wait for them, or the age of those.
     #[arg(long, value_enum, default_value_t = Sort::Messages)]
     sort: Sort,
     /// Maximum number of rows in each table.
@@ -44,12 +44,15 @@ enum Sort {
     Messages,
     Received,
     Sent,
+    Backlog,
+    Age,
 }
 
 struct Sample {
     clients: Vec<Client>,
     spaces: Vec<SpaceUsage>,
     missing_nodes: Vec<String>,
+    omits_ids: bool,
 }
 
 /// Refreshes until a signal ends the process if it prints text to a terminal, and otherwise prints once.
@@ -58,7 +61,8 @@ struct Sample {
 /// The API's error, after the retries of the settings.
 pub async fn top(options: &TopFlags, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     let settings = Settings::load(flags)?;
-    let session = Session::open(&settings, printer)?;
+    let session = Session::open_concise(&settings, printer)?;
+    session.check_single_broker().await?;
     loop {
         let sample = Sample::take(&session, options).await?;
         match tcgetwinsize(io::stdout()) {
@@ -78,6 +82,8 @@ impl Sample {
             Sort::Messages => (Order::ReceivedMessages, UsageOrder::Messages),
             Sort::Received => (Order::ReceivedBytes, UsageOrder::ReceivedBytes),
             Sort::Sent => (Order::SentBytes, UsageOrder::SentBytes),
+            Sort::Backlog => (Order::BacklogMessages, UsageOrder::QueuedBytes),
+            Sort::Age => (Order::BacklogAge, UsageOrder::QueuedBytes),
         };
         let request = ListTopClientsRequest {
             folder_id: folder.to_owned(),
@@ -102,6 +108,7 @@ impl Sample {
             clients: top.clients,
             spaces: usage.usages,
             missing_nodes,
+            omits_ids: session.omits_ids(),
         })
     }
 
@@ -145,6 +152,7 @@ impl Sample {
             "MESSAGES/S",
             "RECEIVED/S",
             "SENT/S",
+            "WAITING",
             "LOGIN",
             "REGISTRY OR BROKER",
             "NODE",
@@ -152,16 +160,23 @@ impl Sample {
         ]);
         for client in &self.clients {
             let connection = client.connection.clone().unwrap_or_default();
+            // A queue includes the messages in flight.
+            let queued = client.queue.as_ref().map_or(0, |queue| queue.messages);
+            let waiting = queued.max(connection.inflight_messages) + connection.pending_messages;
             clients.push([
                 cells::shorten(&client.client_id, CLIENT_ID_WIDTH),
                 format!("{:.1}", connection.received_messages_per_second),
                 size::text(connection.received_bytes_per_second),
                 size::text(connection.sent_bytes_per_second),
+                waiting.to_string(),
                 describe::login(client),
                 describe::space(client).to_owned(),
                 client.node.clone(),
                 connection.address,
             ]);
+        }
+        if self.omits_ids {
+            clients.remove_columns(single_broker::OMITTED_COLUMNS);
         }
         let mut spaces = Table::new(&[
             "NAME",

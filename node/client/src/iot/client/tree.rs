@@ -1,4 +1,4 @@
-//! The subcommands of `iot client`.
+//! The subcommands of `client`.
 
 use clap::Subcommand;
 use mainstay_proto::mainstay::v1::{
@@ -8,6 +8,7 @@ use prost_reflect::{DynamicMessage, Value};
 
 use super::{
     CLIENTS, describe,
+    refusals::RefusalFlags,
     selector::{ClientFilter, ClientKey, Purpose, WhichClient},
 };
 use crate::{
@@ -24,19 +25,22 @@ const PAYLOAD_WIDTH: usize = 60;
 pub enum ClientCommand {
     /// List connected clients and offline persistent sessions.
     #[command(after_help = "Examples:
-  mainstay iot client list --registry sensors --state connected
-  mainstay iot client list --user homeassistant")]
+  mainstay client list --user homeassistant
+  mainstay client list --registry sensors --state connected")]
     List {
         #[command(flatten)]
         filter: ClientFilter,
+        /// Only clients whose client ID or login name contains this text, in any case.
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
         #[command(flatten)]
         limit: Limit,
     },
     /// Show a client's connection, subscriptions, queue and last disconnects.
-    #[command(after_help = "Example:\n  mainstay iot client get --device pump-1")]
+    #[command(after_help = "Example:\n  mainstay client get kitchen-sensor")]
     Get(WhichClient),
     /// List the queued messages of a persistent session, oldest first.
-    #[command(after_help = "Example:\n  mainstay iot client queue --device pump-1 --payloads")]
+    #[command(after_help = "Example:\n  mainstay client queue dashboard --payloads")]
     Queue {
         #[command(flatten)]
         which: WhichClient,
@@ -50,17 +54,25 @@ pub enum ClientCommand {
     Disconnect(WhichClient),
     /// Close a client's connection, and delete its session with its subscriptions and queue.
     DeleteSession(WhichClient),
+    /// List recently refused connections and their causes, the latest first.
+    #[command(after_help = "Example:\n  mainstay client refusals --search 192.168.1.40")]
+    Refusals(RefusalFlags),
 }
 
 impl ClientCommand {
     pub(in crate::iot) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
         match self {
-            Self::List { filter, limit } => {
-                let clients = filter.list(session, *limit).await?;
+            Self::List {
+                filter,
+                search,
+                limit,
+            } => {
+                let clients = filter.list(session, search.as_deref(), *limit).await?;
                 session.print_rows(clients, *limit, describe::HEADERS, |client| {
                     Ok(describe::row(&fields::typed(client)?))
                 })
             }
+            Self::Refusals(flags) => flags.run(session).await,
             Self::Get(which) => get(session, &which.find(session, Purpose::Details).await?).await,
             Self::Queue {
                 which,
@@ -92,7 +104,7 @@ async fn get(session: &Session<'_>, key: &ClientKey) -> Result<(), Error> {
     }
     Ok(session
         .printer()
-        .raw(describe::details(&details).as_bytes())?)
+        .raw(describe::details(session, &details).as_bytes())?)
 }
 
 async fn queue(

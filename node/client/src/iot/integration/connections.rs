@@ -17,7 +17,7 @@ const HEADERS: &[&str] = &["ID", "DATABASE", "KAFKA"];
 pub enum Connections {
     /// Create or replace the connection of a database; each export that names it then runs as an integration.
     #[command(after_help = "Example:
-  mainstay iot integration connection set --database /ru-central1/b1g/etn --kafka kafka.example.org:9093 --kafka-tls --username iot --password-file secret")]
+  mainstay integration connection set --database /ru-central1/b1g/etn --kafka kafka.example.org:9093 --kafka-tls --username iot --password-file secret")]
     Set(Box<SetConnection>),
     /// List the connections of the folder.
     List(Limit),

@@ -14,7 +14,12 @@ use super::{
     target_flags::TargetFlags,
     target_kind::TargetKind,
 };
-use crate::iot::{Error, args::AsyncFlag, fields, kind::Kind, reference, session::Session};
+use crate::iot::{
+    Error, args::AsyncFlag, fields, kind::Kind, reference, session::Session, space::SpaceFlags,
+};
+
+/// The other name of `--mqtt-topic`.
+const TOPIC: &str = "topic";
 
 #[derive(Debug, Args)]
 pub struct Create {
@@ -46,7 +51,7 @@ pub struct Update {
     remove_header: Vec<String>,
     /// Remove what these options have set, or restore their defaults; separated by commas.
     #[arg(long, value_name = "OPTION,…", value_delimiter = ',')]
-    #[arg(value_parser = PossibleValuesParser::new(field::OPTIONAL.iter().map(|field| field.flag)))]
+    #[arg(value_parser = PossibleValuesParser::new(field::OPTIONAL.iter().map(|field| field.flag).chain([TOPIC])))]
     clear: Vec<String>,
     #[command(flatten)]
     waiting: AsyncFlag,
@@ -67,9 +72,6 @@ impl Create {
         let mut changes = self.settings.changes()?;
         let name = self.name.as_ref().or(self.given.as_ref());
         let name = name.ok_or_else(|| usage("name the integration by NAME or --name"))?;
-        let parent = self.parent.given().ok_or_else(|| {
-            usage("name the registry or broker by --registry-id, --registry-name, --broker-id or --broker-name")
-        })?;
         let kind = changes.target_kind().ok_or_else(|| {
             usage(
                 "give the target by --webhook URL, --kafka HOST:PORT, --postgres URL or --mqtt URL",
@@ -82,6 +84,10 @@ impl Create {
         let mut request = changes.request()?;
         request.push(("name", fields::text(name)));
         request.push(("target", new_target(&changes, kind)?));
+        let parent = match self.parent.given() {
+            Some(given) => given,
+            None => SpaceFlags::default().resolve(session).await?.reference(),
+        };
         request.push(reference::parent(session, Some(&parent)).await?);
         let service = Kind::Integration.service();
         session
@@ -201,7 +207,9 @@ impl Update {
     }
 
     fn clears(&self, flag: &str) -> bool {
-        self.clear.iter().any(|cleared| cleared == flag)
+        self.clear
+            .iter()
+            .any(|cleared| cleared == flag || (cleared == TOPIC && flag == field::TOPICS.flag))
     }
 }
 

@@ -20,8 +20,8 @@ pub(super) struct SourceFlags {
     description: Option<String>,
     /// Topic filter of the messages to forward; can be repeated. A new integration has `#`, all messages, unless it has
     /// --connection-events or --inbound-topic.
-    #[arg(long, value_name = "FILTER")]
-    mqtt_topic: Vec<String>,
+    #[arg(long, alias = "mqtt-topic", value_name = "FILTER")]
+    topic: Vec<String>,
     /// Forward connect and disconnect events.
     #[arg(long)]
     connection_events: bool,
@@ -58,7 +58,7 @@ enum FullBacklog {
 impl SourceFlags {
     pub(super) fn add_to(&self, changes: &mut Changes) {
         changes.set_text(field::DESCRIPTION, self.description.as_deref());
-        changes.set_list(field::TOPICS, &self.mqtt_topic);
+        changes.set_list(field::TOPICS, &self.topic);
         changes.set_switch(field::EVENTS, self.connection_events);
     }
 }

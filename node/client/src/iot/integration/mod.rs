@@ -1,4 +1,4 @@
-//! `mainstay iot integration`: integrations, their dead letters, and the Kafka connections of exports.
+//! `mainstay integration`: integrations, their dead letters, and the Kafka connections of exports.
 //!
 //! Flags become [`changes::Changes`], from which `create`, `update` and `connection set` build their requests.
 
@@ -15,4 +15,5 @@ mod target_flags;
 mod target_kind;
 mod tree;
 
-pub(super) use tree::{IntegrationCommand, run};
+pub use tree::IntegrationCommand;
+pub(super) use tree::run;

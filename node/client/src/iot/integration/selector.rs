@@ -1,21 +1,24 @@
 //! The flags that name an integration, and its registry or broker.
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 
 use crate::iot::{
     Error,
     args::{InRegistry, OfBroker, ResourceSelector},
     kind::Kind,
-    reference::Reference,
+    reference::{Reference, ResourceArgument},
 };
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("parent").args(["registry_id", "registry_name", "broker_id", "broker_name"])))]
+#[command(group(ArgGroup::new("parent").args(["registry", "registry_id", "registry_name", "broker", "broker_id", "broker_name"])))]
 pub struct Parent {
     #[command(flatten)]
-    registry: InRegistry,
-    #[command(flatten)]
     broker: OfBroker,
+    /// Registry, by name or ID.
+    #[arg(long, value_name = "NAME|ID", value_parser = NonEmptyStringValueParser::new())]
+    registry: Option<String>,
+    #[command(flatten)]
+    in_registry: InRegistry,
 }
 
 #[derive(Debug, Args)]
@@ -28,7 +31,11 @@ pub struct WhichIntegration {
 
 impl Parent {
     pub(super) fn given(&self) -> Option<Reference> {
-        self.registry.given().or_else(|| self.broker.given())
+        let either = self.registry.clone().map(ResourceArgument::Either);
+        let registry = either.map(|given| Reference::new(Kind::Registry, given));
+        registry
+            .or_else(|| self.in_registry.given())
+            .or_else(|| self.broker.given())
     }
 }
 

@@ -80,7 +80,12 @@ pub(super) async fn status(session: &Session<'_>, reference: &Reference) -> Resu
     if !session.printer().is_text() {
         return session.print(&status);
     }
-    let text = describe_status(&fields::typed(&status)?);
+    let status: IntegrationStatus = fields::typed(&status)?;
+    let name = match session.omits_ids() {
+        true => fields::text_of(&reference.fetch(session).await?, "name"),
+        false => status.integration_id.clone(),
+    };
+    let text = describe_status(&status, &name);
     Ok(session.printer().raw(text.as_bytes())?)
 }
 
@@ -125,7 +130,8 @@ fn describe_target(target: &target::Kind) -> String {
     }
 }
 
-fn describe_status(status: &IntegrationStatus) -> String {
+/// `name` selects the integration in commands.
+fn describe_status(status: &IntegrationStatus, name: &str) -> String {
     let mut state = status.state().as_str_name().to_owned();
     if !status.node.is_empty() {
         state += &format!(" on node {}", status.node);
@@ -152,7 +158,7 @@ fn describe_status(status: &IntegrationStatus) -> String {
         ("warning:", status.stall.clone()),
         ("protocol:", status.protocol.clone()),
         ("last error:", error),
-        ("blocked by:", describe_blocker(status)),
+        ("blocked by:", describe_blocker(status, name)),
         ("backlog:", backlog),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
@@ -163,8 +169,8 @@ fn describe_status(status: &IntegrationStatus) -> String {
 }
 
 /// With the remedy; empty if nothing blocks.
-fn describe_blocker(status: &IntegrationStatus) -> String {
-    let command = |verb: &str| format!("mainstay iot integration {verb} {}", status.integration_id);
+fn describe_blocker(status: &IntegrationStatus, name: &str) -> String {
+    let command = |verb: &str| format!("mainstay integration {verb} {name}");
     match (status.dead_letters_full, status.blocking_message) {
         (true, _) => format!(
             "full dead letters; fix their cause and run `{}`, or purge them",

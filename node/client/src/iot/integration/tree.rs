@@ -1,4 +1,4 @@
-//! The commands of `mainstay iot integration`, and who runs each.
+//! The commands of `mainstay integration`, and who runs each.
 
 use clap::{Args, Subcommand};
 
@@ -12,14 +12,21 @@ use super::{
 };
 use crate::iot::{Error, args::AsyncFlag, limit::Limit, resources, session::Session};
 
+const ADD: &str = "Create an integration; give one of --webhook, --kafka, --postgres and --mqtt";
+const ADD_HELP: &str = "Without --broker and --registry, it is created in the only broker, or in the target of the default route.
+
+Examples:
+  mainstay integration add hook --topic 'demo/#' --webhook https://example.org/iot --bearer-token-file token
+  mainstay integration add db --topic 'meters/#' --postgres postgres://iot@db.example.org/iot --table readings --read-password
+  mainstay integration add old --broker home --mqtt mqtts://old.example.org --topic 'commands/#' --inbound-topic 'meters/#'
+  mainstay integration add stream --registry sensors --kafka kafka.example.org:9092 --kafka-topic telemetry";
+
 #[derive(Debug, Subcommand)]
 pub enum IntegrationCommand {
-    /// Create an integration in a registry or broker; give one of --webhook, --kafka, --postgres and --mqtt.
-    #[command(after_help = "Examples:
-  mainstay iot integration create hook --registry-name sensors --webhook https://example.org/iot --bearer-token-file token
-  mainstay iot integration create stream --registry-name sensors --kafka kafka.example.org:9092 --kafka-topic telemetry
-  mainstay iot integration create db --broker-name home --mqtt-topic 'meters/#' --postgres postgres://iot@db.example.org/iot --table readings --read-password
-  mainstay iot integration create old --broker-name home --mqtt mqtts://old.example.org --mqtt-topic 'commands/#' --inbound-topic 'meters/#'")]
+    #[command(about = ADD, after_help = ADD_HELP)]
+    Add(Box<Create>),
+    // No alias, because the help of `iot integration` lists this name instead.
+    #[command(about = ADD, after_help = ADD_HELP, hide = true)]
     Create(Box<Create>),
     /// Show an integration, without its secrets.
     Get(WhichIntegration),
@@ -32,12 +39,12 @@ pub enum IntegrationCommand {
     },
     /// Update an integration; only the given options change, and the backlog is kept.
     #[command(
-        after_help = "--mqtt-topic and --inbound-topic replace their lists; --header keeps the other headers.
+        after_help = "--topic and --inbound-topic replace their lists; --header keeps the other headers.
 If the target's server or CA changes, or its TLS gets weaker, give its secrets again or clear them.
 
 Examples:
-  mainstay iot integration update hook --batch-size 100 --bearer-token-file new-token
-  mainstay iot integration update hook --clear bearer-token,retry-attempts --remove-header X-Site"
+  mainstay integration update hook --batch-size 100 --bearer-token-file new-token
+  mainstay integration update hook --clear bearer-token,retry-attempts --remove-header X-Site"
     )]
     Update(Box<Update>),
     /// Delete an integration, with its backlog and its dead letters.
@@ -54,15 +61,15 @@ Examples:
     Blocking(Box<Blocking>),
     /// Move messages from the backlog to the dead letters, so that later ones are sent.
     #[command(after_help = "Example:
-  mainstay iot integration skip hook --number 17")]
+  mainstay integration skip hook --number 17")]
     Skip(Box<Skip>),
     /// List, replay or purge the messages that could not be delivered.
     #[command(after_help = "Examples:
-  mainstay iot integration dead-letters hook
-  mainstay iot integration dead-letters replay hook --number 3,4
-  mainstay iot integration dead-letters purge hook")]
+  mainstay integration dead-letters hook
+  mainstay integration dead-letters replay hook --number 3,4
+  mainstay integration dead-letters purge hook")]
     DeadLetters(Box<DeadLetters>),
-    /// Manage the Kafka connections through which the exports of `registry yds-export` deliver.
+    /// Manage the Kafka connections through which the exports of `iot registry yds-export` deliver.
     Connection {
         #[command(subcommand)]
         command: Connections,
@@ -82,7 +89,9 @@ pub(in crate::iot) async fn run(
     command: &IntegrationCommand,
 ) -> Result<(), Error> {
     match command {
-        IntegrationCommand::Create(create) => create.run(session).await,
+        IntegrationCommand::Add(create) | IntegrationCommand::Create(create) => {
+            create.run(session).await
+        }
         IntegrationCommand::Get(which) => resources::get(session, &which.reference()?).await,
         IntegrationCommand::List { parent, limit } => {
             show::list(session, parent.given(), *limit).await

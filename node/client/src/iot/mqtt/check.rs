@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use mainstay_core::protocol::codec::QoS;
 use tokio::time::timeout;
 
-use super::{Login, MqttError, connect::connect};
+use super::{Login, MqttError, client::MessageOptions, connect::connect};
 use crate::{
     api::{Secret, Settings},
     iot::{Error, fields, kind::Kind, secrets, session::Session},
@@ -57,16 +57,22 @@ async fn send(id: &str, password: Secret, settings: &Settings) -> Result<Duratio
         key: None,
         username: Some(id.to_owned()),
         password: Some(password),
+        id: None,
         plain: false,
         mqtt5: false,
-        topic: TOPIC.to_owned(),
+        topics: Vec::new(),
         qos: Some(1),
     };
     let mut subscriber = connect(&login, settings).await?;
     subscriber.subscribe(TOPIC, QoS::AtLeastOnce).await?;
     let mut publisher = connect(&login, settings).await?;
     let sent = Instant::now();
-    let publish = publisher.publish(TOPIC, QoS::AtLeastOnce, &[], id.as_bytes());
+    let publish = publisher.publish(
+        TOPIC,
+        QoS::AtLeastOnce,
+        MessageOptions::default(),
+        id.as_bytes(),
+    );
     publish.await?;
     let message = timeout(ARRIVES_WITHIN, subscriber.next()).await;
     let message = message.map_err(|_| MqttError::Silent)??;

@@ -41,6 +41,14 @@ pub(super) struct Client {
     early: VecDeque<Message>,
 }
 
+/// What all messages of one command have in common.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MessageOptions<'a> {
+    pub(super) retain: bool,
+    /// Encoded, and sent only in MQTT 5.
+    pub(super) properties: &'a [u8],
+}
+
 /// A message that arrived.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Message {
@@ -62,7 +70,7 @@ enum Event {
 }
 
 impl Client {
-    /// Logs in on a fresh stream, with a clean session and a client ID of chance.
+    /// Logs in on a fresh stream, with a clean session.
     pub(super) async fn login(stream: Box<dyn Stream>, login: &Login) -> Result<Self, MqttError> {
         let password = login.password();
         if password.is_some() && login.username.is_none() {
@@ -80,7 +88,7 @@ impl Client {
             },
             clean_session: true,
             keep_alive: KEEP_ALIVE,
-            client_id: &client_id,
+            client_id: login.id.as_ref().unwrap_or(&client_id),
             username: login.username.as_deref(),
             password: password.as_ref().map(|secret| secret.reveal().as_bytes()),
             ..Connect::default()
@@ -104,21 +112,20 @@ impl Client {
     }
 
     /// Sends a message. At QoS 1 it returns when the broker has acknowledged it; at QoS 0 [`Client::confirm`] tells.
-    /// `properties` are encoded, and sent only in MQTT 5.
     pub(super) async fn publish(
         &mut self,
         topic: &str,
         qos: QoS,
-        properties: &[u8],
+        options: MessageOptions<'_>,
         payload: &[u8],
     ) -> Result<(), MqttError> {
         let sent = self.connection.publish(&OutgoingMessage {
             topic: &[topic],
             qos,
-            retain: false,
+            retain: options.retain,
             body: BodyRef {
                 payload,
-                properties,
+                properties: options.properties,
                 expiry: None,
             },
         })?;

@@ -1,4 +1,4 @@
-//! `mainstay iot mqtt`: publishes and subscribes as a device, registry or broker would.
+//! The MQTT client of `mainstay pub`, `sub` and `iot mqtt`.
 //!
 //! A small client on the codec of the core: MQTT 3.1.1 and 5, QoS 0 and 1, and a clean session. For trying things out and for
 //! scripts; it is not a client library.
@@ -6,6 +6,7 @@
 mod check;
 mod client;
 mod connect;
+mod mosquitto_flags;
 mod properties;
 mod publish;
 mod publisher;
@@ -19,7 +20,9 @@ mod mqtt_test;
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+
+pub use mosquitto_flags::{Pub, Sub};
 
 use super::mqtt_error::MqttError;
 
@@ -33,13 +36,13 @@ use crate::{
 pub enum MqttCommand {
     /// Publish a message.
     #[command(after_help = "Examples:
-  mainstay iot mqtt publish --mqtt-endpoint localhost:8883 -u BROKER_ID -P PASSWORD -t demo/hello -m world
+  mainstay iot mqtt publish --mqtt-endpoint localhost:8883 -u alice -P PASSWORD -t demo/hello -m world
   mainstay iot mqtt publish --cert pump-1.pem --key pump-1.key -t '$devices/DEVICE_ID/events' -q 1 -m 21.5
-  mainstay iot mqtt publish -u BROKER_ID -P PASSWORD --mqtt5 -t demo/ping -m 1 --response-topic demo/pong --user-property site=7")]
+  mainstay iot mqtt publish -u alice -P PASSWORD --mqtt5 -t demo/ping -m 1 --response-topic demo/pong --user-property site=7")]
     Publish(publish::Publish),
     /// Subscribe to a topic filter and print messages until interrupted.
     #[command(after_help = "Example:
-  mainstay iot mqtt subscribe --mqtt-endpoint localhost:8883 -u BROKER_ID -P PASSWORD -t 'demo/#'")]
+  mainstay iot mqtt subscribe --mqtt-endpoint localhost:8883 -u alice -P PASSWORD -t 'demo/#'")]
     Subscribe(subscribe::Subscribe),
     /// Test the API and MQTT end to end: create a broker, send a message through it and delete it.
     Check,
@@ -54,30 +57,39 @@ pub(super) struct Login {
     /// Private key of the client certificate (PEM or DER).
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// User name: the ID of the device, registry or broker.
+    /// User name, or the ID of a device, registry or broker.
     #[arg(short, long)]
     username: Option<String>,
     #[arg(
         short = 'P',
         long,
+        alias = "pw",
         help = "Password; other users can see it in the process list [env: MAINSTAY_MQTT_PASSWORD]"
     )]
     password: Option<Secret>,
-    /// Connect without TLS, for example to port 1883 of `mainstay dev`.
+    /// Client ID (default: a random one).
+    #[arg(short, long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    id: Option<String>,
+    /// Connect without TLS.
     #[arg(long)]
     plain: bool,
     /// Use MQTT 5, which has message properties and reports why something is refused (default: MQTT 3.1.1).
     #[arg(long)]
     mqtt5: bool,
-    /// Topic to publish to, or topic filter to subscribe to.
-    #[arg(short, long)]
-    topic: String,
+    /// Topic to publish to, or topic filter to subscribe to; `sub` takes several.
+    #[arg(short, long = "topic", value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
     /// Quality of service: 0 or 1 (default: 0, and 1 for a shared subscription).
     #[arg(short, long, value_parser = clap::value_parser!(u8).range(0..=1))]
     qos: Option<u8>,
 }
 
 impl Login {
+    /// Of a repeated flag the last counts; only `sub` uses all.
+    fn topic(&self) -> &str {
+        self.topics.last().map_or("", String::as_str)
+    }
+
     /// The password of the flag, or of the variable. Who logs in by certificate alone may have the variable for others.
     fn password(&self) -> Option<Secret> {
         let is_by_certificate = self.cert.is_some() && self.username.is_none();

@@ -13,7 +13,12 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::{MqttCommand, MqttError, client::Client, publisher::Publisher, run, stream};
+use super::{
+    MqttCommand, MqttError,
+    client::{Client, MessageOptions},
+    publisher::Publisher,
+    run, stream,
+};
 use crate::{
     api::{Flags, Settings},
     output::{Format, Printer},
@@ -271,9 +276,10 @@ async fn between_messages_a_publisher_connects_again_unless_one_may_be_lost() {
             panic!("{:?}", line.command);
         };
         let settings = Settings::load(&line.flags).unwrap();
-        let mut publisher = Publisher::connect(publish.login(), &[], &settings)
-            .await
-            .unwrap();
+        let mut publisher =
+            Publisher::connect(publish.login(), MessageOptions::default(), &settings)
+                .await
+                .unwrap();
         publisher.publish(qos, LAST.as_bytes()).await.unwrap();
         publisher.confirm().await.unwrap();
         let closed = publisher.wait().await;
@@ -310,12 +316,19 @@ async fn a_client_knows_how_many_messages_were_taken() {
         let stream = stream::open(publish.login(), &settings).await.unwrap();
         let mut client = Client::login(stream, publish.login()).await.unwrap();
         for _ in 0..250 {
-            client.publish("t", qos, &[], b"taken").await.unwrap();
+            client
+                .publish("t", qos, MessageOptions::default(), b"taken")
+                .await
+                .unwrap();
         }
         client.confirm().await.unwrap();
-        let mut sent = client.publish("t", qos, &[], b"refused").await;
+        let mut sent = client
+            .publish("t", qos, MessageOptions::default(), b"refused")
+            .await;
         while sent.is_ok() {
-            sent = client.publish("t", qos, &[], b"too late").await;
+            sent = client
+                .publish("t", qos, MessageOptions::default(), b"too late")
+                .await;
         }
         assert!(matches!(sent, Err(MqttError::Closed)), "{sent:?}");
         assert_eq!(client.confirmed().await, 250);
@@ -459,7 +472,7 @@ async fn a_broker_that_closes_each_idle_connection_at_once_is_given_up() {
         panic!("{:?}", line.command);
     };
     let settings = Settings::load(&line.flags).unwrap();
-    let mut publisher = Publisher::connect(publish.login(), &[], &settings)
+    let mut publisher = Publisher::connect(publish.login(), MessageOptions::default(), &settings)
         .await
         .unwrap();
     // A connection may seem long on a slow machine, so the number is no exact one.

@@ -11,7 +11,9 @@ use clap::Args;
 use mainstay_core::protocol::{codec::QoS, topic::TopicName};
 use tokio::sync::mpsc;
 
-use super::{Login, MqttError, properties::PropertyFlags, publisher::Publisher};
+use super::{
+    Login, MqttError, client::MessageOptions, properties::PropertyFlags, publisher::Publisher,
+};
 use crate::api::Settings;
 
 /// The longest message that is read from a file or a line; the broker's own limit is lower by default.
@@ -21,16 +23,25 @@ const LONGEST: u64 = 16 * 1024 * 1024;
 #[derive(Debug, Args)]
 pub struct Publish {
     #[command(flatten)]
-    login: Login,
+    pub(super) login: Login,
     /// Message payload.
-    #[arg(short, long, conflicts_with_all = ["file", "stdin"])]
+    #[arg(short, long, group = "payload", allow_negative_numbers = true)]
     message: Option<String>,
     /// Read the payload from a file, or from standard input with `-`.
-    #[arg(short, long, conflicts_with = "stdin")]
+    #[arg(short, long, group = "payload")]
     file: Option<PathBuf>,
     /// Publish each line of standard input as a message.
-    #[arg(short = 'l', long)]
+    #[arg(short = 'l', long, alias = "stdin-line", group = "payload")]
     stdin: bool,
+    /// Publish all of standard input as one message.
+    #[arg(short = 's', long, group = "payload")]
+    stdin_file: bool,
+    /// Publish an empty message; with --retain, it deletes the retained one.
+    #[arg(short, long, group = "payload")]
+    null_message: bool,
+    /// Retain the message for later subscribers.
+    #[arg(short, long)]
+    retain: bool,
     #[command(flatten)]
     properties: PropertyFlags,
 }
@@ -45,9 +56,9 @@ impl Publish {
 /// Runs it.
 pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), super::super::Error> {
     let login = &publish.login;
-    let topic = &login.topic;
+    let topic = login.topic();
     TopicName::new(topic).map_err(|why| MqttError::Topic {
-        text: topic.clone(),
+        text: topic.to_owned(),
         why,
     })?;
     let properties = publish.properties.encode()?;
@@ -55,12 +66,18 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
     let payload = match (&publish.message, &publish.file) {
         (Some(message), _) => Some(message.clone().into_bytes()),
         (None, Some(file)) => Some(read(file)?),
+        (None, None) if publish.stdin_file => Some(read(Path::new("-"))?),
+        (None, None) if publish.null_message => Some(Vec::new()),
         (None, None) if publish.stdin => None,
         (None, None) => {
             return Err(MqttError::Usage("give a message by --message, --file or --stdin").into());
         }
     };
-    let mut publisher = Publisher::connect(login, &properties, settings).await?;
+    let options = MessageOptions {
+        retain: publish.retain,
+        properties: &properties,
+    };
+    let mut publisher = Publisher::connect(login, options, settings).await?;
     match payload {
         Some(payload) => one(&mut publisher, login, qos, &payload).await?,
         None => lines(&mut publisher, login, qos).await?,
@@ -119,7 +136,7 @@ async fn lines(publisher: &mut Publisher<'_>, login: &Login, qos: QoS) -> Result
 fn not_taken(error: MqttError, login: &Login, bytes: usize) -> MqttError {
     match error {
         MqttError::Closed if !login.mqtt5 => MqttError::NotTaken {
-            topic: login.topic.clone(),
+            topic: login.topic().to_owned(),
             bytes,
         },
         other => other,

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{
     Login, MqttError,
-    client::Client,
+    client::{Client, MessageOptions},
     connect::{connect, wait_before},
 };
 use crate::{api::Settings, iot::Error};
@@ -23,8 +23,7 @@ const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// Who publishes to one topic.
 pub(super) struct Publisher<'a> {
     login: &'a Login,
-    /// The encoded properties of each message.
-    properties: &'a [u8],
+    options: MessageOptions<'a>,
     settings: &'a Settings,
     client: Client,
     /// Messages that the broker took over earlier connections.
@@ -38,12 +37,12 @@ pub(super) struct Publisher<'a> {
 impl<'a> Publisher<'a> {
     pub(super) async fn connect(
         login: &'a Login,
-        properties: &'a [u8],
+        options: MessageOptions<'a>,
         settings: &'a Settings,
     ) -> Result<Self, Error> {
         Ok(Self {
             login,
-            properties,
+            options,
             settings,
             client: connect(login, settings).await?,
             before: 0,
@@ -55,14 +54,14 @@ impl<'a> Publisher<'a> {
 
     /// Sends a message. At QoS 1 it returns when the broker has acknowledged it; at QoS 0 [`Self::confirm`] tells.
     pub(super) async fn publish(&mut self, qos: QoS, payload: &[u8]) -> Result<(), MqttError> {
-        let (topic, properties) = (&self.login.topic, self.properties);
+        let (topic, options) = (self.login.topic(), self.options);
         for _ in 1..REFUSED_AFTER {
-            match self.client.publish(topic, qos, properties, payload).await {
+            match self.client.publish(topic, qos, options, payload).await {
                 Err(error) if qos != QoS::AtMostOnce => self.connect_again(error).await?,
                 result => return result,
             }
         }
-        self.client.publish(topic, qos, properties, payload).await
+        self.client.publish(topic, qos, options, payload).await
     }
 
     /// Keeps the connection open while there is nothing to send.
