@@ -72,7 +72,9 @@ class Machine:
         return [*self.enter, *(binary() if word == "mainstay" else word for word in words)]
 
     def attempt(self, line, stdin=""):
-        return subprocess.run(self.command(line), check=False, env=self.environment, input=stdin, capture_output=True, text=True, timeout=WAIT)
+        return subprocess.run(
+            self.command(line), check=False, env=self.environment, input=stdin, capture_output=True, text=True, timeout=WAIT
+        )
 
     def export(self, line):
         name, value = line.removeprefix("export ").split("=")
@@ -154,11 +156,13 @@ def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
 
 
 def test_the_readme_needs_no_other_program_and_shows_no_generated_id(machine):
-    (_, export, serve), (_, add), (publish, subscribe), (status, clients, get, integrate), _ = commands("README.md", "Quick start")
+    (_, export, serve), (_, add), (publish, subscribe), daily, _ = commands("README.md", "Quick start")
+    status, clients, get, integrate = daily
     machine.export(export)
     machine.serve(serve)
     added = machine.attempt(add)
-    assert added.stderr.startswith("created the user alice with the role readwrite\n") and "route" not in added.stderr, added.stderr
+    assert added.stderr.startswith("created the user alice with the role readwrite\n"), added.stderr
+    assert "route" not in added.stderr
     publish, subscribe = (line.replace("PASSWORD", added.stdout.strip()) for line in (publish, subscribe))
     subscriber = machine.processes.pipe(machine.command(subscribe), machine.environment)
     machine.run(publish)
@@ -238,7 +242,11 @@ def test_the_data_directory_comes_from_any_position_a_variable_or_a_profile(mach
     machine.export("export MAINSTAY_DATA=other")
     assert "other" in machine.attempt("mainstay user list").stderr
     machine.export("export MAINSTAY_DATA=data")
-    for line, said in [("user list --endpoint localhost:1", "a token"), ("user list --token t", "an address"), ("node leave", "its name")]:
+    for line, said in [
+        ("user list --endpoint localhost:1", "a token"),
+        ("user list --token t", "an address"),
+        ("node leave", "its name"),
+    ]:
         done = machine.attempt(f"mainstay {line}")
         assert done.returncode == 2 and said in done.stderr, done.stderr
 

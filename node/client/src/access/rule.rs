@@ -111,7 +111,8 @@ pub(super) fn warn_if_nothing_is_allowed(rules: &[Rule], roles: &[String]) {
         && rules.iter().all(|rule| rule.effect() == Effect::Deny)
     {
         note(
-            "warning: with only deny rules and no role, a user can neither publish nor subscribe; to allow all other topics, add --role readwrite",
+            "warning: with only deny rules and no role, a user can neither publish nor subscribe; \
+             to allow all other topics, add --role readwrite",
         );
     }
 }

@@ -165,7 +165,8 @@ impl Settings {
         let endpoint = own.or(told).ok_or(Error::Missing {
             what: "the address of an MQTT listener",
             how: if self.is_local() {
-                "--mqtt-endpoint HOST:PORT or MAINSTAY_MQTT_ENDPOINT; --data reaches only the API; `mainstay pub` and `sub` default to localhost:1883"
+                "--mqtt-endpoint HOST:PORT or MAINSTAY_MQTT_ENDPOINT; --data reaches only the API; \
+                 `mainstay pub` and `sub` default to localhost:1883"
             } else {
                 "--mqtt-endpoint HOST:PORT (or --endpoint), MAINSTAY_MQTT_ENDPOINT or a profile"
             },

@@ -51,7 +51,7 @@ impl<'a> Session<'a> {
 
     pub(crate) async fn check_single_broker(&self) -> Result<(), Error> {
         if self.omits_ids.get().is_none() {
-            let is_single = single_broker::find(self).await?.is_some();
+            let is_single = single_broker::find(&self.api).await?.is_some();
             self.omits_ids.get_or_init(|| is_single);
         }
         Ok(())

@@ -1,18 +1,18 @@
 //! A cluster with one broker and no registry, whose users need no generated IDs: names select everything.
 
-use prost_reflect::DynamicMessage;
+use prost_reflect::{DynamicMessage, Value as Field};
 use tonic::Code;
 
-use super::{Error, fields, kind::Kind, limit::Limit, session::Session};
-use crate::output::Value;
+use super::{Error, fields, kind::Kind};
+use crate::{api::ApiClient, output::Value};
 
 /// The columns that text output omits.
 pub(super) const OMITTED_COLUMNS: &[&str] = &["ID", "REGISTRY OR BROKER"];
 const OMITTED_FIELDS: &[&str] = &["id", "space_id", "broker_id", "folder_id"];
 
 /// The broker, if the caller can read exactly one, and no registry.
-pub(super) async fn find(session: &Session<'_>) -> Result<Option<DynamicMessage>, Error> {
-    match Box::pin(look_up(session)).await {
+pub(super) async fn find(api: &ApiClient) -> Result<Option<DynamicMessage>, Error> {
+    match Box::pin(look_up(api)).await {
         // A role that cannot list resources, or a node without ListFolders.
         Err(Error::Remote(error))
             if matches!(
@@ -26,21 +26,17 @@ pub(super) async fn find(session: &Session<'_>) -> Result<Option<DynamicMessage>
     }
 }
 
-async fn look_up(session: &Session<'_>) -> Result<Option<DynamicMessage>, Error> {
-    let Ok([folder]) = <[String; 1]>::try_from(session.api().folders().await?) else {
+async fn look_up(api: &ApiClient) -> Result<Option<DynamicMessage>, Error> {
+    let Ok([folder]) = <[String; 1]>::try_from(api.folders().await?) else {
         return Ok(None);
     };
     let first_two = async |kind: Kind| {
-        let request = vec![("folder_id", fields::text(&folder))];
-        session
-            .list(
-                kind.service(),
-                "List",
-                request,
-                kind.list_field(),
-                Limit::of(2),
-            )
-            .await
+        let request = vec![
+            ("folder_id", fields::text(&folder)),
+            ("page_size", Field::I64(2)),
+        ];
+        let page = api.call(kind.service(), "List", request).await;
+        page.map(|mut page| fields::list_of(&mut page, kind.list_field()))
     };
     let mut brokers = first_two(Kind::Broker).await?;
     if brokers.len() != 1 || !first_two(Kind::Registry).await?.is_empty() {

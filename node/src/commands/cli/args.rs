@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::PathBuf, sync::LazyLock};
 
 use clap::{
-    FromArgMatches, Parser, Subcommand,
+    CommandFactory, FromArgMatches, Parser, Subcommand,
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use mainstay_client::{
@@ -72,8 +72,12 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn from_words(words: &[OsString]) -> Result<Self, clap::Error> {
-        let mut command = tree::command();
+    pub(super) fn tree() -> clap::Command {
+        tree::complete(Self::command())
+    }
+
+    fn from_words(words: &[OsString]) -> Result<Self, clap::Error> {
+        let mut command = Self::tree();
         let matches = command.try_get_matches_from_mut(words);
         let mut matches =
             matches.map_err(|error| tree::mosquitto_help(words, &error).unwrap_or(error))?;
@@ -702,7 +706,7 @@ mod tests {
 
     #[test]
     fn the_tree_is_consistent() {
-        tree::command().debug_assert();
+        Arguments::tree().debug_assert();
     }
 
     /// The variables that the help of a command's flags names, and of the commands below it.
@@ -718,7 +722,7 @@ mod tests {
 
     #[test]
     fn variables_of_clients_and_of_haproxy_are_no_settings() {
-        let mut names = variables(&tree::command());
+        let mut names = variables(&Arguments::tree());
         for name in ["MAINSTAY_TOKEN", "MAINSTAY_MQTT_ENDPOINT"] {
             assert!(names.iter().any(|known| known == name), "{name}");
         }

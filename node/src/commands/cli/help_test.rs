@@ -6,7 +6,7 @@ use super::{args::Arguments, tree};
 
 /// Every command with its full name, global flags included.
 fn commands() -> Vec<(String, Command)> {
-    let mut root = tree::command();
+    let mut root = Arguments::tree();
     root.build();
     let mut all = vec![("mainstay".to_owned(), root)];
     let mut next = 0;
@@ -86,7 +86,7 @@ fn common_commands_have_examples_and_all_examples_parse() {
                     _ => vec![part],
                 });
             let words = words.take_while(|word| *word != ">");
-            let parsed = tree::command().try_get_matches_from(words);
+            let parsed = Arguments::tree().try_get_matches_from(words);
             parsed.unwrap_or_else(|error| panic!("{line}: {error}"));
             if line.trim_start().starts_with(&name) {
                 with_example.push(name.clone());
@@ -162,7 +162,7 @@ fn the_groups_of_the_help_have_every_command_once() {
 
 #[test]
 fn synonyms_and_data_work_in_every_command() {
-    let mut root = tree::command();
+    let mut root = Arguments::tree();
     for (name, _) in commands() {
         let words: Vec<&str> = name.split(' ').collect();
         let (last, parent) = words.split_last().unwrap();

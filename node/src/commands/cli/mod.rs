@@ -302,7 +302,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             Box::pin(fleet::export(&options, remote, &printer)).await
         }),
         Command::Completions { shell } => {
-            let mut command = tree::command();
+            let mut command = Arguments::tree();
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command, "mainstay", &mut script);
             Ok(printer.raw(&script)?)

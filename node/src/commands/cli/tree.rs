@@ -2,10 +2,8 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, Args, Command, CommandFactory, error::ErrorKind};
+use clap::{Arg, Args, Command, error::ErrorKind};
 use mainstay_client::{api, mosquitto};
-
-use super::args::Arguments;
 
 /// The top-level commands as the help lists them.
 pub(super) const GROUPS: [(&str, &[&str]); 7] = [
@@ -49,8 +47,8 @@ const SYNONYMS: [(&[&str], &[&str]); 2] = [
 /// The flags that `--broker` and `--registry` replace.
 const REPLACED_FLAGS: [&str; 4] = ["broker_id", "broker_name", "registry_id", "registry_name"];
 
-pub(super) fn command() -> Command {
-    let root = Arguments::command()
+pub(super) fn complete(derived: Command) -> Command {
+    let root = derived
         .mut_subcommand("integration", hide_replaced_flags)
         .mut_subcommand("broker", hide_replaced_flags)
         .mut_subcommand("iot", |iot| {
