@@ -98,7 +98,7 @@ function attentionFigures({ groupBacklogMessages, integrationBacklogMessages, de
       value: count(integrationBacklogMessages),
       detail: plural(deadLetters, "dead letter"),
     },
-    { label: "Refused logins", href: "#/clients?tab=refused", value: count(refusedLogins), detail: "in 15 minutes" },
+    { label: "Refused logins", href: "#/clients?tab=refused", value: count(refusedLogins), detail: "recently" },
   ];
 }
 
