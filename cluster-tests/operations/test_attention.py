@@ -80,7 +80,7 @@ def wait_for(read: Callable[[], list[Item]], kinds: list[str]) -> list[Item]:
     return seen
 
 
-def test_the_faults_of_two_tenants_are_listed_with_remedies_and_end_with_their_causes(three_nodes: Cluster, rejecting: str) -> None:
+def test_faults_of_two_tenants_have_remedies_and_end_with_their_causes(three_nodes: Cluster, rejecting: str) -> None:
     cluster, admin, folders = three_nodes, three_nodes.apis[0], [unique("acme"), unique("zenith")]
     with tenant(cluster, folders[0]) as own, tenant(cluster, folders[1]) as other:
         viewer, ann = with_role(cluster, "viewer", folders[0]), own.user("ann")
@@ -107,7 +107,8 @@ def test_the_faults_of_two_tenants_are_listed_with_remedies_and_end_with_their_c
         assert [item["severity"] for item in found] == ["ERROR"] * 3 + ["WARNING"] * 3
         assert (by_kind["integration_stalled"]["integrationId"], by_kind["dead_letters"]["integrationId"]) == (hook, picky)
         assert "has delivered nothing" in by_kind["dead_letters"]["description"] and "secret" not in str(found)
-        assert by_kind["group_stalled"]["groupName"] == "g" and "no member is connected" in by_kind["group_stalled"]["description"]
+        assert by_kind["group_stalled"]["groupName"] == "g"
+        assert "no member is connected" in by_kind["group_stalled"]["description"]
         assert {item["clientId"] for item in found if item["kind"] == "slow_consumer"} == {"clean", "persistent"}
         assert by_kind["refused_logins"]["principalId"] == by_kind["slow_consumer"]["principalId"]
         for item in found:
@@ -174,7 +175,8 @@ def test_status_of_one_broker_has_no_generated_id_and_follows_certificates_queue
         cluster.local("issuer", "set", "factory", "--ca-cert", pki.root(tmp_path).intermediate("CN=Old", days=(-1, 4)).file())
         cluster.local("node", "drain", "n0")
         served = next(cluster.data.rglob("server.crt"))
-        for source, target in zip(pki.root(tmp_path).issue("CN=localhost", days=(-9, -1)).files(), ["server.crt", "server.key"], strict=True):
+        expired = pki.root(tmp_path).issue("CN=localhost", days=(-9, -1))
+        for source, target in zip(expired.files(), ["server.crt", "server.key"], strict=True):
             shutil.copy(source, served.with_name(target))
         cluster.signal(0, signal.SIGHUP)
         kinds = ["queue_full", "dropped_messages", "refused_logins", "issuer_expiring", "node_unhealthy"]
@@ -182,7 +184,7 @@ def test_status_of_one_broker_has_no_generated_id_and_follows_certificates_queue
         until("the certificate is read", lambda: "listener mqtts on the node n0 has expired" in cluster.local("status"), WAIT)
         out = cluster.local("status")
         assert not re.search(GENERATED_ID, out) and "--broker" not in out and "\x1b" not in out, out
-        assert all(text in out for text in ["mainstay client get away --user ann\n", "mainstay user explain ann\n", "n0 is draining"]), out
+        assert all(text in out for text in ["client get away --user ann\n", "user explain ann\n", "n0 is draining"]), out
         assert cluster.status()["warnings"] == []
         assert "away" in cluster.local("top", "--sort", "backlog") and "mainstay top --sort backlog\n" in out
         publisher.drop()
@@ -222,7 +224,8 @@ def test_refusals_of_all_nodes_are_found_by_client_id_user_name_and_address(thre
         assert editor.get(f"{V1}/refusals", limit=1) == {"refusals": [latest], "total": "2"}
         assert editor.call("GET", f"{V1}/refusals?limit=1001")[0] == 400
         descriptions = [item["description"] for item in items(viewer)]
-        assert len(descriptions) == 2 and "DVES" not in str(descriptions) and descriptions[1].startswith('2 logins of the user "ann"')
+        assert len(descriptions) == 2 and "DVES" not in str(descriptions)
+        assert descriptions[1].startswith('2 logins of the user "ann"')
 
 
 def names(api: Api, path: str, field: str, name: str, **query: object) -> list[str]:

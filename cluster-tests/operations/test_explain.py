@@ -154,10 +154,12 @@ def test_a_denied_topic_is_named_until_it_is_permitted_whatever_the_reconnects(b
         client = broker.client(user, "plug")
         client.publish("tele/plug/STATE", wait=False)
         assert client.wait_closed(WAIT)
-    assert cause(explain, "publish_denied")["summary"].endswith('is offline: it published to "tele/plug/STATE" without permission.')
+    summary = cause(explain, "publish_denied")["summary"]
+    assert summary.endswith('is offline: it published to "tele/plug/STATE" without permission.')
     assert broker.client(user, "plug").subscribe("home/#") == [1]
     finding = cause(explain, "publish_denied", online=True)
-    assert finding["topic"] == "tele/plug/STATE" and finding["topic"] in finding["description"] and "mainstay" not in finding["advice"]
+    assert finding["topic"] == "tele/plug/STATE" and finding["topic"] in finding["description"]
+    assert "mainstay" not in finding["advice"]
     assert broker.id not in finding["remedy"] and "clientID" not in finding["description"]
     broker.cli("user", "update", "plug", "--rule", "allow all #")
     assert follow(broker.cluster, finding)["allowed"] and "publish_denied" not in codes(explain())

@@ -1,10 +1,22 @@
 //! Pieces of the sentences in diagnoses and in the list of what needs attention.
 
+use std::time::Duration;
+
 /// Such as `1 message` or `2 messages`.
 pub(crate) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     match count.try_into().unwrap_or(0) {
         1 => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
+    }
+}
+
+/// Such as `23 s` or `15 minutes`, rounded down.
+pub(crate) fn span(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => counted(seconds / 60, "minute"),
+        seconds @ 7_200..172_800 => counted(seconds / 3_600, "hour"),
+        seconds => counted(seconds / 86_400, "day"),
     }
 }
 

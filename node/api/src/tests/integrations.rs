@@ -187,11 +187,18 @@ async fn names_are_unique_and_lists_have_pages() {
         json!({})
     );
     refused(
-        admin.get("integrations").await,
+        admin
+            .get(&format!(
+                "integrations?folderId={FOLDER}&registryId={REGISTRY}"
+            ))
+            .await,
         Code::InvalidArgument,
-        &["exactly one"],
+        &["at most one"],
     );
+    let all = admin.get("integrations").await.unwrap();
+    assert_eq!(all["integrations"].as_array().unwrap().len(), paths.len());
     let stranger = admin.as_role(Role::Admin, Some("other"));
+    assert_eq!(stranger.get("integrations").await.unwrap(), json!({}));
     refused(
         stranger
             .get(&format!("integrations?folderId={FOLDER}"))

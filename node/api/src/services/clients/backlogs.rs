@@ -18,7 +18,10 @@ use super::{
     top,
 };
 use crate::{
-    context::{api_context::ApiContext, prose::counted},
+    context::{
+        api_context::ApiContext,
+        prose::{counted, span},
+    },
     runtime::tasks::blocking,
 };
 
@@ -83,11 +86,12 @@ pub(crate) async fn rank(
 
 /// Such as `It has 422 messages waiting, the oldest for 23 s.`
 pub(crate) fn describe(client: &Client) -> String {
+    let waited = span(age(client));
     match (waiting(client), age(client).as_secs()) {
-        (0, seconds) => format!("It has not read what was sent to it for {seconds} s."),
+        (0, _) => format!("It has not read what was sent to it for {waited}."),
         (count, 0) => format!("It has {} waiting.", counted(count, "message")),
-        (1, seconds) => format!("It has had 1 message waiting for {seconds} s."),
-        (count, seconds) => format!("It has {count} messages waiting, the oldest for {seconds} s."),
+        (1, _) => format!("It has had 1 message waiting for {waited}."),
+        (count, _) => format!("It has {count} messages waiting, the oldest for {waited}."),
     }
 }
 

@@ -16,7 +16,7 @@ use super::item;
 use crate::{
     context::{
         command_line::CommandLine,
-        prose::counted,
+        prose::{counted, span},
         stalls,
         to_proto::{quoted, signed},
     },
@@ -128,8 +128,8 @@ impl Backlogs<'_> {
         let remedy = |cause| stalls::remedy(self.state, self.commands, spool, cause);
         let (severity, kind, what, remedy) = match (self.stalls.get(&spool), fault) {
             (Some(stall), _) => {
-                let (remedy, seconds) = (remedy(stall.cause), stall.duration.as_secs());
-                let what = format!("has been stalled for {seconds} s: {}", remedy.cause);
+                let (remedy, waited) = (remedy(stall.cause), span(stall.duration));
+                let what = format!("has been stalled for {waited}: {}", remedy.cause);
                 (Severity::Error, stalled_kind, what, remedy)
             }
             (None, Some((kind, what, cause))) => {
