@@ -53,6 +53,8 @@ impl ManualCommands {
         Command::new("bash")
             .args(["-c", &script])
             .env("BINARY", binary.canonicalize().expect("the binary exists"))
+            // Blocks that older releases run name the directory; the others rely on the default.
+            .envs((!self.0.contains(DATA)).then_some(("MAINSTAY_DATA", data)))
             .current_dir(directory)
             .stdin(Stdio::null())
             .output()
