@@ -14,8 +14,8 @@ use tonic::Status;
 
 use super::{
     messages::{self, ask_owners, duration},
+    ranked_connections::ranked_connections,
     scope::Scope,
-    top,
 };
 use crate::{
     context::{
@@ -53,7 +53,7 @@ pub(crate) async fn rank(
             Ranking::Age | Ranking::Slow => ConnectionOrder::BacklogAge,
             Ranking::FullQueues => return Default::default(),
         };
-        top::connections(context, state, scope, order, limit).await
+        ranked_connections(context, state, scope, order, limit).await
     };
     let (keys, (connected, mut missing)) = tokio::join!(queues, connections);
     let mut keys = keys.map_err(|error| Status::internal(error.to_string()))?;

@@ -12,6 +12,7 @@ mod list;
 mod messages;
 mod presence;
 mod queue;
+mod ranked_connections;
 pub(crate) mod refusals;
 mod scan;
 pub(crate) mod scope;

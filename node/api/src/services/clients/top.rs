@@ -1,11 +1,7 @@
 //! ListTopClients. Each node ranks its own connections.
 
-use mainstay_core::{
-    ids::{Epoch, LogPosition, SessionKey},
-    state::replica::Replica,
-};
 use mainstay_proto::{
-    internal::v1::{BusiestConnectionsRequest, ConnectionDetails, ConnectionOrder},
+    internal::v1::ConnectionOrder,
     mainstay::v1::{
         ListTopClientsRequest, ListTopClientsResponse, list_top_clients_request::Order,
     },
@@ -17,6 +13,7 @@ use crate::{
     services::clients::{
         backlogs::{self, Ranking},
         messages,
+        ranked_connections::ranked_connections,
         scope::{Scope, Selection},
     },
 };
@@ -41,7 +38,7 @@ pub(super) async fn list(
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     let (state, scope) = (&state, &scope);
     let by_rate = |order| async move {
-        let (found, missing) = connections(context, state, scope, order, limit).await;
+        let (found, missing) = ranked_connections(context, state, scope, order, limit).await;
         let clients = found
             .iter()
             .map(|(key, details)| messages::client(context, state, key, Some(details)));
@@ -61,39 +58,4 @@ pub(super) async fn list(
         clients,
         missing_nodes,
     })
-}
-
-/// The first connections in an order, and the nodes that did not respond.
-pub(super) async fn connections(
-    context: &ApiContext,
-    state: &Replica,
-    scope: &Scope,
-    order: ConnectionOrder,
-    limit: usize,
-) -> (Vec<(SessionKey, ConnectionDetails)>, Vec<String>) {
-    let mut question = BusiestConnectionsRequest {
-        order: order.into(),
-        limit: u32::try_from(limit).unwrap_or(u32::MAX),
-        ..BusiestConnectionsRequest::default()
-    };
-    match scope {
-        Scope::All | Scope::Empty => {}
-        Scope::Folder(folder) => question.folder_id = folder.to_string(),
-        Scope::Space(space) => question.space_id = space.id().to_string(),
-        Scope::Principal(principal) => question.space_id = principal.space.id().to_string(),
-    }
-    let found = context
-        .options()
-        .monitoring
-        .busiest_connections(question)
-        .await;
-    let connections = found.records.into_iter().filter_map(|(_, details)| {
-        let epoch = Epoch(LogPosition(details.epoch));
-        let mut running = state.nodes().filter_map(|node| node.incarnation);
-        let key = running.find_map(|incarnation| state.owned_session(incarnation, epoch))?;
-        scope
-            .contains(state.catalog(), &key.principal)
-            .then(|| (key.clone(), details))
-    });
-    (connections.collect(), found.missing)
 }

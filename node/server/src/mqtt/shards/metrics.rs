@@ -16,11 +16,12 @@ use metrics::{
     gauge, histogram,
 };
 
+pub use super::traffic_history::Totals;
 use super::{
     ListenerKind,
     conn::Conn,
     latency,
-    totals::{ShardTotals, increase},
+    traffic_history::{ShardTotals, increase},
 };
 use crate::runtime::logging::Throttle;
 
@@ -133,16 +134,6 @@ const TYPES: [&str; 14] = [
     "pingresp",
     "disconnect",
 ];
-
-/// Sums since the start of the process.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Totals {
-    pub received_messages: u64,
-    pub sent_messages: u64,
-    pub received_bytes: u64,
-    pub sent_bytes: u64,
-    pub dropped_messages: u64,
-}
 
 /// A shard's handles, and what the round has counted.
 pub(super) struct Meter {

@@ -41,6 +41,7 @@ mod statistics_requests;
 mod system_topics;
 mod topics;
 mod totals;
+mod traffic_history;
 #[cfg(test)]
 mod usage_test;
 

@@ -7,7 +7,7 @@ use std::{
 
 use mainstay_core::time::Moment;
 
-use super::totals::increase;
+use super::traffic_history::increase;
 
 /// Between two lines of the logs that say that a space has reached a limit.
 const LINE_INTERVAL: Duration = Duration::from_secs(60);

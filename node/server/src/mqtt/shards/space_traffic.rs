@@ -20,7 +20,7 @@ use super::{
     placement::Placement,
     query::ShardView,
     space_counters::{Counts, SpaceCounters},
-    totals::TrafficHistory,
+    traffic_history::TrafficHistory,
 };
 use crate::{
     cluster::monitoring::{BrokerTotals, RecentRefusals, SpaceTraffic, TrafficSource},

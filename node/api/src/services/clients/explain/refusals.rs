@@ -1,9 +1,6 @@
 //! Findings from refused logins, subscriptions and messages in the connection log.
 
-use mainstay_core::{
-    access, ids::Actor, limits::PERSISTENT_SUBSCRIPTIONS, protocol::topic::TopicFilter,
-    state::catalog::RuleAction,
-};
+use mainstay_core::{access, ids::Actor, protocol::topic::TopicFilter, state::catalog::RuleAction};
 use mainstay_proto::mainstay::v1::{ClientDetails, finding::Severity};
 
 use super::{
@@ -250,8 +247,8 @@ fn refused_packet(
         LineKind::SubscriptionLimit => {
             let cause = "a subscription was refused at the limit of subscriptions per session";
             let advice = match subject.principal.actor {
-                Actor::User(_) => format!("Raise limits.user_subscriptions, or use wildcards. A persistent session has at most {PERSISTENT_SUBSCRIPTIONS}."),
-                Actor::Device(_) | Actor::Registry | Actor::Broker => "Raise limits.session_subscriptions, or use wildcards.".to_owned(),
+                Actor::User(_) => "Raise limits.user_subscriptions, or limits.session_subscriptions for a persistent session.",
+                Actor::Device(_) | Actor::Registry | Actor::Broker => "Raise limits.session_subscriptions, or use wildcards.",
             };
             Finding::new(Severity::Error, "subscription_limit", cause).evidence(format!("The filter was {shown}.")).topic(&topic).advice(advice)
         }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -26,11 +26,14 @@ const COUNTED: usize = 100;
 const REUSE_FACTOR: u32 = 50;
 const MAX_REUSE: Duration = Duration::from_secs(30);
 
-/// By the folder of the token, each with the end of its reuse.
-type Results = HashMap<Option<FolderId>, (Moment, Vec<Client>)>;
+/// The clients, and the nodes that did not respond.
+type Found = (Vec<Client>, Vec<String>);
+/// With the end of its reuse. It is locked during a scan, so that concurrent requests share one.
+type Cached = Arc<tokio::sync::Mutex<(Moment, Found)>>;
 
+/// By the folder of the token.
 #[derive(Debug, Default)]
-pub(in crate::services::cluster) struct BacklogCache(Mutex<Results>);
+pub(in crate::services::cluster) struct BacklogCache(Mutex<HashMap<Option<FolderId>, Cached>>);
 
 impl BacklogCache {
     /// The clients that are slow or have a full queue, and the nodes that did not respond.
@@ -39,32 +42,39 @@ impl BacklogCache {
         context: &ApiContext,
         state: &Arc<Replica>,
         scope: &Scope,
-    ) -> Result<(Vec<Client>, Vec<String>), Status> {
+    ) -> Result<Found, Status> {
         let folder = match scope {
             Scope::Folder(folder) => Some(folder.clone()),
             _ => None,
         };
-        let start = clock::now();
-        if let Some((_, clients)) = self.current(start).get(&folder) {
-            return Ok((clients.clone(), Vec::new()));
+        let (asked, cached) = (clock::now(), self.of(folder));
+        let mut cached = cached.lock().await;
+        if asked < cached.0 {
+            return Ok(cached.1.clone());
         }
+        let start = clock::now();
         let rank = |ranking| backlogs::rank(context, state, scope, ranking, COUNTED);
         let ((mut clients, _), (slow, missing)) =
             tokio::try_join!(rank(Ranking::FullQueues), rank(Ranking::Slow))?;
         clients.extend(slow.into_iter().filter(|client| !is_full(client)));
+        let now = clock::now();
         // The time spent waiting for a silent node says nothing about the cost.
-        if missing.is_empty() {
-            let now = clock::now();
-            let until = now + (now.since(start) * REUSE_FACTOR).min(MAX_REUSE);
-            self.current(now).insert(folder, (until, clients.clone()));
-        }
-        Ok((clients, missing))
+        let factor = if missing.is_empty() { REUSE_FACTOR } else { 0 };
+        *cached = (
+            now + (now.since(start) * factor).min(MAX_REUSE),
+            (clients, missing),
+        );
+        Ok(cached.1.clone())
     }
 
-    fn current(&self, now: Moment) -> MutexGuard<'_, Results> {
+    fn of(&self, folder: Option<FolderId>) -> Cached {
         let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        results.retain(|_, (until, _)| now < *until);
-        results
+        let now = clock::now();
+        results.retain(|_, cached| {
+            Arc::strong_count(cached) > 1 || cached.try_lock().is_ok_and(|cached| now < cached.0)
+        });
+        let empty = || Arc::new((Moment(0), Found::default()).into());
+        Arc::clone(results.entry(folder).or_insert_with(empty))
     }
 }
 
