@@ -201,10 +201,9 @@ def test_pub_and_sub_on_the_listeners_of_the_flags_of_serve(machine):
     machine.run("mainstay config certs --out certs --names localhost")
     machine.serve("mainstay serve --tls-cert certs/server/tls.crt --tls-key certs/server/tls.key --ws 8083")
     assert machine.ports() == {1883, 8883, 8083, 9464}
-    # The only broker gets the first user, and the default route.
-    machine.run("mainstay broker add home")
     login = f"-u alice -P {machine.add_user('mainstay user create alice')}"
-    assert machine.run("mainstay broker list --jq '.[].name'") == "home\n"
+    assert machine.run("mainstay broker list --jq '.[].name'") == "default\n"
+    machine.run(f"mainstay pub {login} -q 1 -t other -m '- a list' -V 5 --content-type text/markdown")
     machine.run(f"mainstay pub {login} -q 1 -r -t a/ready -m yes")
     subscribers = [
         machine.processes.pipe(machine.command(f"{client} {login} -t b -t 'a/#' -C 7 {flags}"), machine.environment)
@@ -221,6 +220,7 @@ def test_pub_and_sub_on_the_listeners_of_the_flags_of_serve(machine):
         (f"iot mqtt publish --mqtt-endpoint localhost:1883 --retry 0 {login} -t a -m b", 1, "add --plain"),
         (f"pub -p 1884 --retry 0 {login} -t a -m b", 1, "-h and -p"),
         (f"pub {login} -t a -m b -n", 2, "cannot be used with"),
+        (f"pub {login} -t a -m b -V 311 --content-type text/plain", 2, "need MQTT 5"),
         (f"sub {login} -t nothing -W 1", 1, "timed out"),
     ]:
         done = machine.attempt(f"mainstay {line}")
@@ -319,6 +319,7 @@ def test_serve_says_what_is_missing(machine, arguments, status, said):
 @pytest.mark.parametrize("is_restricted", [False, True])
 def test_home_assistant_and_zigbee2mqtt(machine, is_restricted):
     page = "node/docs/install/home-assistant.md"
+    machine.export("export MAINSTAY_DATA=data")
     machine.serve()
     (adds,) = commands(page, "Create the users")
     first, second = map(machine.add_user, adds)

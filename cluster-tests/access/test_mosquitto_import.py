@@ -180,6 +180,23 @@ def test_an_open_mosquitto_neither_opens_nor_displaces_a_broker_unasked(site, br
     assert connect(None).code != 0
 
 
+def test_an_open_mosquitto_does_not_widen_the_operators_anonymous_user(site, broker):
+    broker.cli("user", "add", "--anonymous", "--rule", "allow read public/#")
+    broker.cli("route", "set", "--listener", "mqtt", "--allow-anonymous")
+    site.write("mosquitto.conf", DOCKER_2_1)
+    code, _, err = site.cluster.run("import", "mosquitto", site.config, *broker.flags)
+    assert code == 1 and "open the existing broker to everybody" in err, err
+
+
+def test_a_port_that_refuses_anonymous_clients_does_not_join_an_open_listener(site):
+    site.write("passwd", entry("alice"))
+    site.write("mosquitto.conf", "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_anonymous true\n"
+                                 "password_file passwd\nlistener 1884\nallow_anonymous false\npassword_file passwd\n")
+    summary = site.load("--dry-run", "--anonymous-on", "mqtt")
+    assert tomllib.loads(summary["listener_config"]) == {"listeners": {"mqtt": {"addresses": ["127.0.0.1:1883"]}}}
+    assert "conf:5: this port refuses anonymous clients" in summary["stderr"]
+
+
 def test_without_broker_it_uses_that_of_user_add(tmp_path):
     (tmp_path / "mosquitto.conf").write_text("password_file passwd\n")
     (tmp_path / "passwd").write_text(entry("alice"))

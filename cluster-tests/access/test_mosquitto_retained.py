@@ -84,7 +84,7 @@ def test_home_assistants_discovery_is_copied_and_a_repeat_publishes_only_changes
     planned = site.load(*source(site), "--default", "--dry-run")
     assert planned["retained"] == {**NOTHING, "created": len(messages)} and not site.exists()
     summary = site.load(*source(site), "--default")
-    assert summary["retained"] == planned["retained"] and summary["retained_skipped"] == 0
+    assert summary["retained"] == planned["retained"] and summary["retained_skipped"] == 0 and summary["retained_verified"]
     assert f"received all {len(messages)} retained messages" in summary["stderr"]
     assert {(one.topic, one.payload, one.qos) for one in received(site, len(messages)).values()} == set(messages)
 
@@ -92,7 +92,9 @@ def test_home_assistants_discovery_is_copied_and_a_repeat_publishes_only_changes
     retain(site, [changed])
     with admin(site.cluster.nodes[0]["mqtt"]) as client:
         client.subscribe(("#", 0x20))  # Retain Handling 2: only live messages.
-        assert site.load(*source(site))["retained"] == {**NOTHING, "updated": 1, "unchanged": len(messages) - 1}
+        repeated = site.load(*source(site))
+        assert repeated["retained"] == {**NOTHING, "updated": 1, "unchanged": len(messages) - 1}
+        assert "may be newer" in repeated["stderr"] and changed[0] in repeated["stderr"]
         assert client.message()[:3] == changed
         client.expect_quiet()
 
@@ -149,6 +151,7 @@ def test_hidden_topics_are_counted_or_the_missing_check_is_named(site):
     summary = site.load(*source(site))
     assert summary["retained"] == {**NOTHING, "created": 1, "unchanged": 1}
     assert "warning: --retained-from: received 2 retained messages, but cannot check" in summary["stderr"]
+    assert not summary["retained_verified"]
 
 
 def test_messages_over_a_limit_are_named_and_the_others_copied(site):
@@ -173,5 +176,7 @@ def test_a_bad_url_or_login_writes_nothing_and_shows_no_login(site):
     ]:
         code, out, err = site.attempt("--retained-from", url, "--debug")
         assert code == expected and message in err and "hunter2" not in out + err and "someone" not in out + err, err
+    code, _, err = site.cluster.run("import", "mosquitto", "mqtt://someone:hunter2@localhost")
+    assert code == 2 and "--retained-from" in err and "hunter2" not in err
     code, _, err = site.cluster.run("import", "mosquitto", *source(site), "--broker", site.broker, *site.folder())
     assert code == 1 and "does not exist; import mosquitto.conf" in err and not site.exists()

@@ -150,14 +150,30 @@ def test_seeded_limits_and_issuer_options_survive_a_restore_and_an_import(cluste
         cli(cluster, "route", "delete", "--default")
 
 
-def test_a_user_has_100_000_subscriptions_and_a_persistent_session_10_000(broker):
-    def granted(client, count):
-        filters = [f"home/sensor-{number}/state" for number in range(count)]
-        return sum(client.subscribe(*filters[first:first + 1000], qos=0).count(0) for first in range(0, count, 1000))
+def granted(client, count, prefix="home"):
+    filters = [f"{prefix}/sensor-{number}/state" for number in range(count)]
+    return sum(client.subscribe(*filters[first:first + 1000], qos=0).count(0) for first in range(0, count, 1000))
 
+
+def test_a_user_has_100_000_subscriptions_unless_its_session_is_persistent(broker):
     login = broker.user("homeassistant")
     client = broker.client(login)
     assert granted(client, 100_001) == 100_000
+    client.unsubscribe(*(f"home/sensor-{number}/state" for number in range(20_000)))
+    client.publish("home/sensor-0/state", "unsubscribed")
     client.publish("home/sensor-99999/state", "21")
     assert client.message().payload == b"21"
-    assert granted(broker.client(login, clean=False), 10_001) == 10_000
+    assert granted(broker.client(login, clean=False), 1_001) == 1_000
+
+
+def test_releasing_more_filters_than_the_log_takes_at_once_closes_no_other_client(broker):
+    login = broker.user("homeassistant")
+    bystander, *clients = (broker.client(login, keep_alive=0) for _ in range(3))
+    for number, client in enumerate(clients):
+        assert granted(client, 100_000, f"home-{number}") == 100_000
+    for client in clients:
+        client.drop()
+    until("both are closed", lambda: len(broker.cli("client", "list")) == 1, 60)
+    bystander.subscribe("after")
+    bystander.publish("after", "served")
+    assert bystander.message().payload == b"served"

@@ -149,7 +149,7 @@ def test_the_page_leads_to_a_message_of_a_device_also_after_a_restore(packages, 
 
 
 def test_the_commands_of_the_readme_work_after_a_fresh_install(packages, server):
-    assert "mainstay user add NAME --data /var/lib/mainstay" in install(server, packages, "deb")
+    assert "mainstay user add NAME\n" in install(server, packages, "deb")
     assert server.ports() == set()
     (_, export, serve), add, *_ = shell_blocks("Quick start", ROOT / "README.md")
     server.follow([export])

@@ -417,7 +417,8 @@ def test_publish_sets_qos_retain_and_properties(broker):
 
 def test_publish_refuses_bad_input_and_callers_without_permission(broker):
     def refusal(api, **fields):
-        status, error = api.call("POST", path(broker, "messages:publish"), {"topic": "t", "retain": True, "payload": "eA==", **fields})
+        body = {"topic": "t", "retain": True, "payload": "eA==", **fields}
+        status, error = api.call("POST", path(broker, "messages:publish"), body)
         return status, error["message"].split(":")[0]
 
     cluster, api = broker.cluster, broker.cluster.apis[0]

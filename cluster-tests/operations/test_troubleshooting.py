@@ -40,8 +40,19 @@ def test_one_command_answers_each_question():
         home = Login(api.broker(cluster.folder_id, "home", password=PASSWORD)["id"], PASSWORD)
         registry = Login(api.registry(cluster.folder_id, "plant", password=PASSWORD)["id"], PASSWORD)
         pump = Login(api.device(registry.user, "pump-1", password=PASSWORD)["id"], PASSWORD)
-        page.expect("Is the cluster healthy?", "^health: healthy$")
+        page.expect("Is the cluster healthy?", "^cluster: healthy$")
         page.expect("Is it safe to restart node 2?", "n2 can be restarted now")
+
+        for command in [("route", "set", "--default"), ("user", "add", "alice", "--password", PASSWORD)]:
+            code, _, err = cluster.run(*command, "--broker", "home")
+            assert code == 0, err
+        assert space.connect(Login("alice", "wrong")).code == 4
+        page.expect("Why is the user offline?", "wrong password")
+        assert space.connect(Login("alcie", PASSWORD)).code == 4
+        page.expect("Who was refused?", "alcie")
+        phone = space.client(Login("alice", PASSWORD), "phone")
+        page.expect("Is the user online?", "phone .*alice .*CONNECTED")
+        phone.disconnect(WAIT)
 
         client = space.client(pump, "pump", node=1, clean=False)
         assert client.subscribe("$me/device/commands") == [1]
@@ -52,6 +63,7 @@ def test_one_command_answers_each_question():
         page.expect("Why is it not online?", "is offline: a login had a wrong password")
         space.client(registry).publish(f"$devices/{pump.user}/commands", "open the valve")
         page.expect("What is in the device's queue?", r"commands .*open the valve")
+        page.expect("Who reads too slowly?", r"^\| pump ")
 
         # Bound but not listening, so that it refuses connections and no other process gets the port.
         unreachable.bind(("127.0.0.1", 0))
@@ -74,9 +86,9 @@ def test_one_command_answers_each_question():
             assert code == 0 and re.search(r"warning: .*did not respond: n1\n", err), err
             page.expect("Why is it not online?", "is offline: its node went down")
             page.expect("Which node lags?", r"^n1 .* down +[1-9]\d* ")
-            page.expect("Is the cluster healthy?", r"^health: degraded .*n1")
+            page.expect("Is the cluster healthy?", r"(?s)^cluster: degraded.*n1")
             page.expect("Is it safe to restart node 2?", "n2 cannot be restarted safely", code=1)
         finally:
             cluster.kill()
-        assert page.asked == page.commands.keys() and len(page.asked) == 10
+        assert page.asked == page.commands.keys() and len(page.asked) == 14
         assert not cluster.panics()

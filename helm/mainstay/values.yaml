@@ -227,9 +227,9 @@ config:
     cluster_spool_bytes: null
     # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864
-    # -- Maximum number of subscriptions per client of a device, registry or broker (default: 1000)
+    # -- Maximum number of subscriptions per client, unless `user_subscriptions` applies (default: 1000)
     session_subscriptions: null
-    # -- The same for a client of a user (default: 100000)
+    # -- The same for a client of a user that has no persistent session (default: 100000)
     user_subscriptions: null
     # -- Bytes that a node buffers for slow consumers. Above this limit it disconnects the client that has been stalled longest (default: 268435456)
     unread_bytes: null

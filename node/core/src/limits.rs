@@ -130,9 +130,6 @@ pub const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
 /// another member gets them. A label of its space can set another time.
 pub const MEMBER_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most that a persistent session can have, whatever the settings: every node searches their list at each change.
-pub const PERSISTENT_SUBSCRIPTIONS: usize = 10_000;
-
 /// The bounds that a node is given when it starts.
 ///
 /// An operator can set the fields up to `space_queue_bytes` by the settings under `limits`, whose defaults are in the node's
@@ -149,7 +146,7 @@ pub struct Limits {
     pub max_keep_alive: Option<u16>,
     /// Subscriptions of one session; a further filter is answered with 0x80. Those that a session already has stay.
     pub max_subscriptions: usize,
-    /// The same for users; `None` is [`Self::max_subscriptions`].
+    /// The same for a user without a persistent session; `None` is [`Self::max_subscriptions`].
     pub user_subscriptions: Option<usize>,
     /// Bytes that wait on one node for clients that do not read, and whose publishers no longer wait for them. Above
     /// it, the client that has read nothing for longest is closed as `slow_consumer`.

@@ -67,7 +67,11 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
             allow_anonymous,
             allow_any_login,
         } => {
-            let space = space.resolve(session).await?;
+            let space = match space.named(session).await? {
+                Some(named) => named,
+                None => implied_target(session, key).await?,
+            };
+            session.check_single_broker().await?;
             let request = SetRouteRequest {
                 server_name: key.server_name.clone().unwrap_or_default(),
                 listener: key.listener.clone().unwrap_or_default(),
@@ -97,6 +101,22 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
             show::deleted(session.printer(), &format!("the route ({key})"))
         }
     }
+}
+
+/// The present target, or the only broker. The default route's target could move a listener to another tenant unasked.
+async fn implied_target(session: &Session<'_>, key: &RouteKey) -> Result<Space, Error> {
+    let routes = session.api().routes().await?;
+    let present = routes.iter().find(|route| {
+        route.listener == key.listener.as_deref().unwrap_or_default()
+            && route.server_name == key.server_name.as_deref().unwrap_or_default()
+    });
+    let space = match present {
+        Some(route) => Some(Box::pin(Space::with_id(session, &route.space_id)).await?),
+        None => Space::only_broker(session).await?,
+    };
+    space.ok_or_else(|| {
+        Error::Usage("select the target of a new route with --broker or --registry".into())
+    })
 }
 
 async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) -> Result<(), Error> {

@@ -22,9 +22,15 @@ use crate::{
 pub(crate) const DEFAULT_BROKER: &str = "default";
 
 impl SpaceFlags {
-    /// As [`Self::resolve`], but without any route it sets the default route, to the only broker or to a new one, `default`.
+    /// As [`Self::resolve`], but without any route it sets the default route, to the broker `default`, which it creates.
     pub(super) async fn resolve_or_create(&self, session: &Session<'_>) -> Result<Space, Error> {
-        let (space, is_new) = match self.named_or_default(session).await? {
+        // A broker without a route was not made for users, so none is added to it unasked.
+        let is_first = !self.is_given() && session.api().routes().await?.is_empty();
+        let selected = match is_first {
+            true => None,
+            false => self.named_or_default(session).await?,
+        };
+        let (space, is_new) = match selected {
             Some(space) => (space, false),
             None => {
                 let (broker, is_new) =
@@ -42,7 +48,7 @@ impl SpaceFlags {
         if is_new && !session.omits_ids() {
             note(&format!("created {space} with the ID {}", space.id));
         }
-        if self.is_given() || !session.api().routes().await?.is_empty() {
+        if !is_first {
             return Ok(space);
         }
         let request = SetRouteRequest {

@@ -64,13 +64,15 @@ impl Settings {
         } else {
             profile::Profile::load(name.as_deref(), file.as_deref())?
         };
+        let is_named = name.is_some();
         let mut profile = Source {
             given,
             origin: Origin::Profile(name.unwrap_or_else(|| profile::DEFAULT.to_owned())),
         };
         let variables = Source::of_variables(variable);
         let by_flags = Source::of_flags(flags);
-        let data = selected_data(match asked_for {
+        // An exported MAINSTAY_DATA must not redirect a command whose MAINSTAY_PROFILE names a cluster.
+        let data = selected_data(match asked_for || is_named && profile.selects_network() {
             true => [&by_flags, &profile, &variables],
             false => [&by_flags, &variables, &profile],
         });

@@ -311,6 +311,7 @@ fn the_first_source_selects_the_socket_or_the_network() {
         ("", "MAINSTAY_DATA=d MAINSTAY_ENDPOINT=prod:1", None),
         ("--endpoint prod:1", "MAINSTAY_DATA=d", None),
         ("--profile prod", "MAINSTAY_DATA=d", None),
+        ("", "MAINSTAY_PROFILE=prod MAINSTAY_DATA=d", None),
         ("--token t", "MAINSTAY_DATA=d", None),
         ("", "MAINSTAY_DATA=", None),
     ] {

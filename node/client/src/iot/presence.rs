@@ -82,7 +82,7 @@ async fn fetch(
                 space_id: registry.clone(),
                 device_ids: ids.to_vec(),
                 page_size: i32::try_from(ids.len()).unwrap_or(i32::MAX),
-                page_token: String::new(),
+                ..ListPresenceRequest::default()
             };
             let response: ListPresenceResponse =
                 match session.api().query(CLIENTS, "ListPresence", &request).await {

@@ -129,7 +129,7 @@ impl Space {
         }
     }
 
-    async fn only_broker(session: &Session<'_>) -> Result<Option<Self>, Error> {
+    pub(crate) async fn only_broker(session: &Session<'_>) -> Result<Option<Self>, Error> {
         let broker = single_broker::find(session.api()).await?;
         let selected = session.settings().folder_if_any();
         let space = broker.map(|broker| Self::of(Kind::Broker, &broker));

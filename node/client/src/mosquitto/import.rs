@@ -51,7 +51,7 @@ pub async fn run(
         .map(Origin::parse)
         .transpose()?;
     let settings = Settings::load(flags)?;
-    let session = Session::open(&settings, printer)?;
+    let session = Session::open_concise(&settings, printer)?;
     let mut diagnostics = Diagnostics::default();
     let read = |path: &Path| {
         let plan = Plan::read(path, options, &mut diagnostics);
@@ -143,6 +143,16 @@ fn check_arguments(common: &fleet::Import, options: &Options) -> Result<(), Erro
     {
         return Err(Error::Argument(
             "--passwords, --skip-conflicts, --strict and --missing-file apply only to `import DIR`",
+        ));
+    }
+    // An error about the file would show the password in a URL.
+    if options
+        .file
+        .as_ref()
+        .is_some_and(|file| file.to_string_lossy().contains("://"))
+    {
+        return Err(Error::Argument(
+            "FILE: expected a mosquitto.conf; give a URL with --retained-from",
         ));
     }
     if options.root.as_ref().is_some_and(|root| !root.is_dir()) {

@@ -26,7 +26,7 @@ struct Certificate {
 }
 
 /// TOML for `serve -c`; empty if no listener has an equivalent.
-pub(super) fn of(listeners: &[Listener], diagnostics: &mut Diagnostics) -> String {
+pub(super) fn of(listeners: &[&Listener], diagnostics: &mut Diagnostics) -> String {
     let mut sections = BTreeMap::<_, Section>::new();
     for Listener { socket, place, .. } in listeners {
         let place = place.as_ref();

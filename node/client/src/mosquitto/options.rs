@@ -28,7 +28,7 @@ pub struct Options {
     /// The mosquitto.conf to import; without it, --retained-from copies only messages.
     #[arg(id = "mosquitto_file", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Broker to import into; it is created if it does not exist (default: as for `user add`).
+    /// Broker to import into; it is created if it does not exist (default: the only one, or the target of the default route).
     #[arg(long, value_name = "NAME|ID")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub broker: Option<String>,

@@ -50,7 +50,7 @@ impl Plan {
         diagnostics: &mut Diagnostics,
     ) -> io::Result<Self> {
         let listeners = config::read(path, options.root.as_deref(), diagnostics)?;
-        let listener_config = listener_config::of(&listeners, diagnostics);
+        let all_listeners = &listeners;
         let certfiles = listeners
             .iter()
             .filter_map(|listener| listener.socket.certfile.as_ref());
@@ -78,6 +78,8 @@ impl Plan {
         if !has_names && anonymous_on.is_empty() {
             anonymous_on = open_listeners(&listeners);
         }
+        let servable = servable(all_listeners, &anonymous_on, diagnostics);
+        let listener_config = listener_config::of(&servable, diagnostics);
         // An earlier problem, such as a plugin, explains why there are no users.
         if !has_names && diagnostics.problems.is_empty() {
             check_without_names(path, &acl, &anonymous_on, diagnostics);
@@ -252,6 +254,36 @@ fn allows_anonymous(
         diagnostics.problem(path.display(), text);
     }
     is_explicit || is_requested
+}
+
+/// All ports of a node's listener share its route, so one that refuses anonymous clients cannot join one that accepts them.
+fn servable<'a>(
+    listeners: &'a [Listener],
+    anonymous_on: &[String],
+    diagnostics: &mut Diagnostics,
+) -> Vec<&'a Listener> {
+    let is_open = |name: &str| {
+        let mut alike = listeners
+            .iter()
+            .filter(|other| other.socket.listener_name() == name);
+        anonymous_on.iter().any(|open| open == name)
+            && alike.any(|other| anonymous_setting(other).is_some())
+    };
+    let mut kept = Vec::new();
+    for listener in listeners {
+        let name = listener.socket.listener_name();
+        match &listener.place {
+            Some(place) if anonymous_setting(listener).is_none() && is_open(name) => {
+                let text = format!(
+                    "this port refuses anonymous clients, but every port of [listeners.{name}] would accept them, so the \
+                     printed configuration omits it; to keep it, import without --anonymous-on {name}"
+                );
+                diagnostics.warning(place, text);
+            }
+            _ => kept.push(listener),
+        }
+    }
+    kept
 }
 
 /// The node's listeners that are like one that Mosquitto opens to everybody on all addresses.

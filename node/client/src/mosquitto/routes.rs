@@ -50,12 +50,13 @@ impl Routes {
                 report_conflict(route, existing, diagnostics);
                 continue;
             }
-            let allow_anonymous = !listener.is_empty();
+            let allow_anonymous = !listener.is_empty() && plan.users.contains_key("");
             let has_any_login = route.is_some_and(|route| route.allow_any_login);
             let allow_any_login =
                 allow_anonymous && (!plan.has_password_file || has_any_login && !closes);
             let is_equal = route.map(|route| {
-                !allow_anonymous || route.allow_anonymous && has_any_login == allow_any_login
+                listener.is_empty()
+                    || (route.allow_anonymous, has_any_login) == (allow_anonymous, allow_any_login)
             });
             if !tally.count(is_equal) {
                 continue;
@@ -164,7 +165,10 @@ fn report_conflict(route: &Route, existing: &Existing, diagnostics: &mut Diagnos
 fn check_implied_routes(plan: &Plan, existing: &Existing, diagnostics: &mut Diagnostics) {
     let is_new =
         |listener: &String| route_of(existing, listener).is_none_or(|route| !route.allow_anonymous);
-    if !plan.anonymous_on.iter().any(is_new) {
+    // A route that the operator has opened may lead to an anonymous user with fewer permissions.
+    let mut users = existing.users.iter();
+    let is_repeat = users.any(|user| user.name.is_empty() && user.description == DESCRIPTION);
+    if plan.anonymous_on.is_empty() || is_repeat && !plan.anonymous_on.iter().any(is_new) {
         return;
     }
     let default = route_of(existing, "").filter(|route| route.space_id != existing.broker_id);

@@ -28,6 +28,8 @@ pub(super) struct RetainedTally {
     pub(super) stored: Tally,
     /// Not sent by Mosquitto, or refused by the node.
     pub(super) skipped: u64,
+    /// The number received is Mosquitto's count.
+    pub(super) is_verified: bool,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +77,10 @@ impl Summary {
         }
         if let Some(tally) = self.retained {
             fields.push(("retained_skipped".to_owned(), tally.skipped.into()));
+            fields.push((
+                "retained_verified".to_owned(),
+                Value::Bool(tally.is_verified),
+            ));
         }
         let config = self.listener_config.as_str();
         if !config.is_empty() {

@@ -4,7 +4,7 @@ use std::{hash::BuildHasher, sync::Arc};
 
 use crate::{
     ids::{Actor, Principal, ShardId, SpaceId},
-    limits::{Limits, PERSISTENT_SUBSCRIPTIONS, PROPERTY_BYTES, TOPIC_BYTES},
+    limits::{Limits, PROPERTY_BYTES, TOPIC_BYTES},
     protocol::topic::HashKey,
     session::SessionBug,
     shard::connection::Connection,
@@ -59,15 +59,12 @@ impl ShardSettings {
         PUBLISH_OVERHEAD + TOPIC_BYTES + properties + self.max_payload(space, is_finalized)
     }
 
+    /// Every node scans the subscriptions of a persistent session at each change, so that keeps the lower limit.
     pub(super) fn max_subscriptions(&self, connection: &Connection) -> usize {
-        match (
-            connection.key.principal.actor,
-            self.limits.user_subscriptions,
-        ) {
-            (Actor::User(_), Some(max)) if connection.persistent.is_some() => {
-                max.min(PERSISTENT_SUBSCRIPTIONS)
+        match self.limits.user_subscriptions {
+            Some(max) if connection.key.principal.is_user() && connection.persistent.is_none() => {
+                max
             }
-            (Actor::User(_), Some(max)) => max,
             _ => self.limits.max_subscriptions,
         }
     }

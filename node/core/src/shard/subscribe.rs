@@ -564,8 +564,16 @@ impl Shard {
             .get(slot)
             .and_then(|connection| connection.persistent.as_ref());
         let is_persistent = persistent.is_some();
-        if persistent
-            .is_some_and(|persistent| persistent.unsubscribes.len() >= SUBSCRIBES_IN_FLIGHT)
+        // Each filter is compared with all that wait for their SUBACK.
+        let subscribing = self
+            .connections
+            .get(slot)
+            .into_iter()
+            .flat_map(|connection| connection.subscribing.iter());
+        let waiting: usize = subscribing.map(|one| one.asks.len()).sum();
+        if waiting > self.settings.limits.max_subscriptions
+            || persistent
+                .is_some_and(|persistent| persistent.unsubscribes.len() >= SUBSCRIBES_IN_FLIGHT)
         {
             self.pause(now, slot, ReadPause::Subscribe);
             return PacketOutcome::Stop;

@@ -3,7 +3,7 @@
 //! Most clients have a few subscriptions, which are compared one by one. Only a longer list has an index. It is kept
 //! here, so that an idle connection does not pay for it. A list must grow and shrink only through this type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     protocol::topic::HashKey,
@@ -15,8 +15,8 @@ const MAX_UNINDEXED: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionLookup {
-    /// By slot: the hash of each filter and its position in the list, sorted by hash.
-    indexes: BTreeMap<u32, Vec<(u32, u32)>>,
+    /// By slot: the hash of each filter and its position in the list.
+    indexes: BTreeMap<u32, BTreeSet<(u32, u32)>>,
 }
 
 impl SubscriptionLookup {
@@ -29,8 +29,7 @@ impl SubscriptionLookup {
             return (0..list.len()).find(is_match);
         }
         let (index, hash) = (self.indexes.get(&slot)?, hash(filter));
-        let rest = &index[index.partition_point(|(other, _)| *other < hash)..];
-        let candidates = rest.iter().take_while(|(other, _)| *other == hash);
+        let candidates = index.range((hash, 0)..=(hash, u32::MAX));
         candidates.map(|(_, at)| *at as usize).find(is_match)
     }
 
@@ -42,12 +41,11 @@ impl SubscriptionLookup {
         }
         let index = self.indexes.entry(slot).or_default();
         for (at, subscription) in list.iter().enumerate().skip(index.len()) {
-            let hash = hash(subscription.asked.as_str());
-            let place = index.partition_point(|(other, _)| *other < hash);
-            index.insert(place, (hash, at as u32));
+            index.insert((hash(subscription.asked.as_str()), at as u32));
         }
     }
 
+    /// The last subscription takes its position, so that the cost does not grow with the list.
     pub(super) fn remove(
         &mut self,
         slot: u32,
@@ -55,14 +53,16 @@ impl SubscriptionLookup {
         filter: &str,
     ) -> Option<Subscription> {
         let at = self.position(slot, list, filter)?;
-        let removed = list.remove(at);
+        let last = list.len() - 1;
+        list.swap(at, last);
+        let removed = list.remove(last);
         if list.len() <= MAX_UNINDEXED {
             self.indexes.remove(&slot);
         } else if let Some(index) = self.indexes.get_mut(&slot) {
-            let at = at as u32;
-            index.retain(|(_, other)| *other != at);
-            for (_, other) in index {
-                *other -= u32::from(*other > at);
+            index.remove(&(hash(filter), at as u32));
+            if let Some(moved) = list.get(at).map(|moved| hash(moved.asked.as_str())) {
+                index.remove(&(moved, last as u32));
+                index.insert((moved, at as u32));
             }
         }
         removed
@@ -121,7 +121,7 @@ mod tests {
                 let known = model.iter().position(|other| *other == filter);
                 prop_assert_eq!(lookup.position(SLOT, &list, &filter), known);
                 if let Some(at) = known {
-                    prop_assert_eq!(lookup.remove(SLOT, &mut list, &filter).unwrap().asked.to_string(), model.remove(at));
+                    prop_assert_eq!(lookup.remove(SLOT, &mut list, &filter).unwrap().asked.to_string(), model.swap_remove(at));
                 } else {
                     lookup.push(SLOT, &mut list, subscription(&filter));
                     model.push(filter);

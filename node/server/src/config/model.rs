@@ -457,11 +457,11 @@ pub struct Limits {
     /// 67,108,864.
     #[schemars(range(min = 1024 * 1024))]
     pub queue_memory_bytes: usize,
-    /// Maximum subscriptions per client of a device, registry or broker. Further ones get the SUBACK return code 0x80; existing ones stay. Default: 1,000.
+    /// Maximum subscriptions per client, unless `limits.user_subscriptions` applies. Further ones get the SUBACK return code 0x80; existing ones stay. Default: 1,000.
     #[schemars(range(min = 1, max = MAX_SUBSCRIPTIONS))]
     pub session_subscriptions: usize,
-    /// The same for a client of a user; a persistent session has at most 10,000. Default: 100,000, or
-    /// `limits.session_subscriptions` if that is below its default.
+    /// The same for a client of a user that has no persistent session. Default: 100,000, or
+    /// `limits.session_subscriptions` if that differs from its default.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub user_subscriptions: Option<usize>,
     /// Maximum data buffered on this node for [slow consumers](../use/slow-consumers.md). Above it, the client that has been stalled
@@ -484,12 +484,12 @@ impl Limits {
         self.max_payload_bytes.unwrap_or(DEFAULT_PAYLOAD)
     }
 
-    /// A lowered `session_subscriptions` keeps limiting users.
+    /// A configured `session_subscriptions` keeps limiting users.
     pub fn max_user_subscriptions(&self) -> usize {
         self.user_subscriptions
             .unwrap_or(match self.session_subscriptions {
-                DEFAULT_SUBSCRIPTIONS.. => DEFAULT_USER_SUBSCRIPTIONS,
-                lowered => lowered,
+                DEFAULT_SUBSCRIPTIONS => DEFAULT_USER_SUBSCRIPTIONS,
+                configured => configured,
             })
     }
 

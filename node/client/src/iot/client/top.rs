@@ -152,11 +152,11 @@ impl Sample {
             "MESSAGES/S",
             "RECEIVED/S",
             "SENT/S",
-            "WAITING",
             "LOGIN",
             "REGISTRY OR BROKER",
             "NODE",
             "ADDRESS",
+            "WAITING",
         ]);
         for client in &self.clients {
             let connection = client.connection.clone().unwrap_or_default();
@@ -168,11 +168,11 @@ impl Sample {
                 format!("{:.1}", connection.received_messages_per_second),
                 size::text(connection.received_bytes_per_second),
                 size::text(connection.sent_bytes_per_second),
-                waiting.to_string(),
                 describe::login(client),
                 describe::space(client).to_owned(),
                 client.node.clone(),
                 connection.address,
+                waiting.to_string(),
             ]);
         }
         if self.omits_ids {

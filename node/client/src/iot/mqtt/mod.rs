@@ -64,6 +64,7 @@ pub(super) struct Login {
         short = 'P',
         long,
         alias = "pw",
+        allow_hyphen_values = true,
         help = "Password; other users can see it in the process list [env: MAINSTAY_MQTT_PASSWORD]"
     )]
     password: Option<Secret>,
@@ -74,7 +75,7 @@ pub(super) struct Login {
     #[arg(long)]
     plain: bool,
     /// Use MQTT 5, which has message properties and reports why something is refused (default: MQTT 3.1.1).
-    #[arg(long)]
+    #[arg(long, group = "mqtt_version")]
     mqtt5: bool,
     /// Topic to publish to, or topic filter to subscribe to; `sub` takes several.
     #[arg(short, long = "topic", value_name = "TOPIC", required = true)]

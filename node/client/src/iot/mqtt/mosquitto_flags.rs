@@ -50,6 +50,7 @@ struct ServerFlags {
     tls_use_os_certs: bool,
     /// MQTT version; 5 is the same as --mqtt5.
     #[arg(short = 'V', long, value_name = "VERSION", value_parser = PossibleValuesParser::new(["311", "mqttv311", "5", "mqttv5"]))]
+    #[arg(group = "mqtt_version")]
     protocol_version: Option<String>,
     /// Print help.
     #[arg(long, action = ArgAction::Help)]

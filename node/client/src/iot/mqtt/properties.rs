@@ -13,22 +13,22 @@ use crate::output::Value;
 #[derive(Debug, Args)]
 pub(super) struct PropertyFlags {
     /// Mark the payload as UTF-8 text (Payload Format Indicator 1).
-    #[arg(long, requires = "mqtt5")]
+    #[arg(long, requires = "mqtt_version")]
     utf8_payload: bool,
     /// Seconds after which the message is no longer delivered.
-    #[arg(long, value_name = "SECONDS", requires = "mqtt5")]
+    #[arg(long, value_name = "SECONDS", requires = "mqtt_version")]
     message_expiry: Option<u32>,
     /// Content type of the payload, such as application/json.
-    #[arg(long, value_name = "TYPE", requires = "mqtt5")]
+    #[arg(long, value_name = "TYPE", requires = "mqtt_version")]
     content_type: Option<String>,
     /// Topic to which the receiver should publish its response.
-    #[arg(long, value_name = "TOPIC", requires = "mqtt5")]
+    #[arg(long, value_name = "TOPIC", requires = "mqtt_version")]
     response_topic: Option<String>,
     /// Text that identifies the request to which a response belongs.
-    #[arg(long, value_name = "TEXT", requires = "mqtt5")]
+    #[arg(long, value_name = "TEXT", requires = "mqtt_version")]
     correlation_data: Option<String>,
     /// User property; can be repeated, and the order is kept.
-    #[arg(long, value_name = "NAME=VALUE", requires = "mqtt5", value_parser = pair)]
+    #[arg(long, value_name = "NAME=VALUE", requires = "mqtt_version", value_parser = pair)]
     user_property: Vec<(String, String)>,
 }
 

@@ -25,7 +25,7 @@ pub struct Publish {
     #[command(flatten)]
     pub(super) login: Login,
     /// Message payload.
-    #[arg(short, long, group = "payload", allow_negative_numbers = true)]
+    #[arg(short, long, group = "payload", allow_hyphen_values = true)]
     message: Option<String>,
     /// Read the payload from a file, or from standard input with `-`.
     #[arg(short, long, group = "payload")]
@@ -62,6 +62,9 @@ pub(super) async fn run(publish: &Publish, settings: &Settings) -> Result<(), su
         why,
     })?;
     let properties = publish.properties.encode()?;
+    if !properties.is_empty() && !login.mqtt5 {
+        return Err(MqttError::Usage("message properties need MQTT 5: use -V 5").into());
+    }
     let qos = qos(login.qos.unwrap_or(0));
     let payload = match (&publish.message, &publish.file) {
         (Some(message), _) => Some(message.clone().into_bytes()),

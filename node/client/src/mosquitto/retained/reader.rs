@@ -40,6 +40,8 @@ pub(in crate::mosquitto) struct Snapshot {
     pub(super) unreadable: usize,
     /// Messages that Mosquitto counts and did not send.
     pub(super) withheld: usize,
+    /// Their number is Mosquitto's count.
+    pub(super) is_complete: bool,
 }
 
 /// `certfiles` are the certificates of Mosquitto's listeners.
@@ -86,6 +88,10 @@ pub(in crate::mosquitto) async fn read(
             break;
         }
     }
+    if expected.is_none() && all.len() == 0 {
+        let reason = "it sent none, and has no count of them in $SYS; use a login that may read # and $SYS/#";
+        return Err(origin.failure(reason.to_owned()));
+    }
     all.check(expected, diagnostics);
     Ok(all)
 }
@@ -105,6 +111,7 @@ impl Snapshot {
         let (flag, received) = ("--retained-from", self.len());
         match expected {
             Some(expected) if expected == received => {
+                self.is_complete = true;
                 diagnostics.note(
                     flag,
                     format!("received all {received} retained messages that Mosquitto counts"),

@@ -34,6 +34,7 @@ pub(in crate::mosquitto) async fn store(
 ) -> Result<RetainedTally, api::Error> {
     let mut tally = RetainedTally {
         skipped: (snapshot.unreadable + snapshot.withheld) as u64,
+        is_verified: snapshot.is_complete,
         ..RetainedTally::default()
     };
     if snapshot.unreadable > 0 {
@@ -53,6 +54,15 @@ pub(in crate::mosquitto) async fn store(
         Some(id) => compare(api, id, &snapshot.messages).await?,
         None => BTreeMap::new(),
     };
+    let mut replaced = existing.iter().filter(|(_, is_equal)| !**is_equal);
+    if let Some((first, _)) = replaced.next() {
+        let text = format!(
+            "Mosquitto's messages replace those that the broker has, which may be newer: {} and {} more",
+            shown(first),
+            replaced.count()
+        );
+        diagnostics.warning("--retained-from", text);
+    }
     let mut messages = snapshot.messages.into_values();
     let mut calls = JoinSet::new();
     loop {

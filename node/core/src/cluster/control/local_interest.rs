@@ -5,6 +5,8 @@
 //!
 //! The shards of a new filter enter the routes only when its command is applied. No SUBACK can leave earlier, and one
 //! routing table then carries both changes.
+//!
+//! One client can add or release more filters at once than the proposer takes, so the commands wait here, in order.
 
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
@@ -18,9 +20,13 @@ use crate::{
         proposer::ProposerFull,
     },
     ids::{Index, ShardId, ShardSet, SpaceId},
+    limits::PROPOSER_QUEUE,
     protocol::topic::{HashKey, TopicFilter},
     state::replica::{Command, Lane},
 };
+
+/// Commands in the proposer at a time. They leave room for those of everything else.
+const MAX_PROPOSED: usize = PROPOSER_QUEUE / 4;
 
 /// The filters with a subscriber on this node. How many there are is bounded by the subscriptions of all its sessions.
 #[derive(Debug, Default)]
@@ -29,6 +35,9 @@ pub(super) struct LocalInterest {
     /// The filters whose command has no response yet, in the order of the lane.
     pending: VecDeque<(InterestNumber, FilterKey)>,
     last_number: u64,
+    unproposed: VecDeque<(Lane, Command, ReplyTarget)>,
+    /// Commands that are proposed and have no response yet.
+    proposed: usize,
 }
 
 /// Ordered by the hash first, so that a search rarely reads a text. A collision costs one more comparison, so the hash
@@ -103,12 +112,14 @@ impl LocalInterest {
                 self.last_number += 1;
                 let number = InterestNumber(self.last_number);
                 let command = Command::AddInterest { space, filter };
-                context.propose_required(Lane::Work, command, ReplyTarget::Interest(number))?;
+                self.unproposed
+                    .push_back((Lane::Work, command, ReplyTarget::Interest(number)));
                 self.pending.push_back((number, new.key().clone()));
                 new.insert(LocalFilter {
                     state: InterestState::Pending(number),
                     subscriptions: vec![(shard, 1)],
                 });
+                self.propose_waiting(context)?;
                 return Ok(InterestState::Proposed(number));
             }
         };
@@ -159,9 +170,33 @@ impl LocalInterest {
                 space,
                 filter: filter.clone(),
             };
-            context.propose_required(lane, command, ReplyTarget::Nobody)?;
+            self.unproposed
+                .push_back((lane, command, ReplyTarget::InterestEnd));
+            self.propose_waiting(context)?;
         }
         Ok(())
+    }
+
+    /// # Errors
+    /// [`ProposerFull`]: other commands have filled the proposer.
+    pub(super) fn propose_waiting(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Result<(), ProposerFull> {
+        while self.proposed < MAX_PROPOSED
+            && let Some((lane, command, target)) = self.unproposed.pop_front()
+        {
+            context.propose_required(lane, command, target)?;
+            self.proposed += 1;
+            if self.unproposed.is_empty() {
+                self.unproposed.shrink_to(64);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn handle_end_applied(&mut self) {
+        self.proposed -= 1;
     }
 
     /// The number of another command that SUBSCRIBEs wait for.
@@ -185,6 +220,7 @@ impl LocalInterest {
         {
             return;
         }
+        self.proposed -= 1;
         // The filter may have lost its last subscriber meanwhile, and got a new one.
         if let Some((_, key)) = self.pending.pop_front()
             && let Some(local) = self.filters.get_mut(&key)

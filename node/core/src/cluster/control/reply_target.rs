@@ -34,6 +34,8 @@ pub(super) enum ReplyTarget {
     },
     /// The SUBSCRIBEs that wait for this command.
     Interest(InterestNumber),
+    /// [`super::local_interest`], for the end of an interest.
+    InterestEnd,
     Duty(Duty),
     /// The API or the local socket, by the `reply` of [`super::Control::handle_command`].
     Api(u64),

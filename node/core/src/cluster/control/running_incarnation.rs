@@ -310,6 +310,7 @@ impl RunningIncarnation {
                 self.subscribes.handle_interest_applied(number, at);
                 self.reports.want(at);
             }
+            ReplyTarget::InterestEnd => self.local_interest.handle_end_applied(),
             ReplyTarget::Duty(duty) => self.duties.handle_done(duty),
             ReplyTarget::Api(reply) => context
                 .outputs
@@ -342,6 +343,7 @@ impl RunningIncarnation {
 
     /// Does what follows from the inputs so far: routing tables, answers, reports and proposals.
     pub(super) fn run_due_work(&mut self, context: &mut Context<'_>, has_lease: bool) {
+        self.is_broken |= self.local_interest.propose_waiting(context).is_err();
         self.peers.update_links(context, self.incarnation);
         let as_of = LogPosition::new(Index(self.routes_changed_at.0 + 1), 0);
         self.routing

@@ -135,7 +135,7 @@ impl LogEndFile {
         };
         if end != *written {
             let text = toml::to_string(&end).map_err(io::Error::other)?;
-            let is_only_frame = written.cluster_id == end.cluster_id && written.lost == end.lost;
+            let is_only_frame = written.cluster_id == end.cluster_id && end.lost.is_none();
             if !(is_only_frame && self.overwrite(text.as_bytes()).unwrap_or(false)) {
                 self.root.replace(NAME, text.as_bytes())?;
             }

@@ -98,9 +98,12 @@ impl<'a> Attempt<'a> {
     pub fn shown_username(&self, catalog: &Catalog) -> &'a str {
         let is_known = self.candidates(catalog).next().is_some();
         let may_be_secret = self.password().is_none() || self.may_be_swapped(catalog);
-        self.username
-            .filter(|_| is_known || !may_be_secret)
-            .unwrap_or_default()
+        match self.username.unwrap_or_default() {
+            name if is_known => name,
+            _ if may_be_secret => "",
+            // The AWS SDKs put the token of a custom authorizer into a query.
+            name => name.split_inclusive('?').next().unwrap_or_default(),
+        }
     }
 
     /// Whether the password is somebody's user name.
@@ -112,9 +115,11 @@ impl<'a> Attempt<'a> {
             username: Some(name),
             ..*self
         };
-        let is_in_space = self
-            .space(catalog)
-            .is_some_and(|space| catalog.login_named(&space, name).is_some());
+        let mistyped = name.trim().to_lowercase();
+        let is_in_space = self.space(catalog).is_some_and(|space| {
+            let mut names = [name, &mistyped].into_iter();
+            names.any(|name| catalog.login_named(&space, name).is_some())
+        });
         is_in_space || swapped.candidates(catalog).next().is_some()
     }
 

@@ -240,7 +240,7 @@ impl Driver {
                 listener = conn.info.listener.label(),
                 refused = filters.len(),
                 setting = match principal.actor {
-                    Actor::User(_) => "limits.user_subscriptions",
+                    Actor::User(_) => "limits.user_subscriptions; limits.session_subscriptions in a persistent session",
                     _ => "limits.session_subscriptions",
                 },
                 left_out,

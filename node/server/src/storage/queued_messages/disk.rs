@@ -9,7 +9,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     thread,
     time::Duration,
 };
@@ -64,9 +64,8 @@ impl ChunkId {
 /// The database, shared by who writes, who reads, and the chunks.
 #[derive(Debug)]
 pub(super) struct Disk {
-    db: sled::Db,
-    /// What sled writes to.
-    file: File,
+    /// Opened by the first write: sled takes megabytes of memory, and most nodes never need it.
+    database: OnceLock<Database>,
     folder: PathBuf,
     /// Chunks without a message, to be removed by the writer: whoever drops the last message must not wait for that.
     forgotten: Mutex<Vec<ChunkId>>,
@@ -74,20 +73,15 @@ pub(super) struct Disk {
     room: fn(&Path) -> io::Result<DiskSpace>,
 }
 
-impl Disk {
-    /// `room` looks at the disk of a folder.
-    pub(super) fn open(
-        folder: &Path,
-        writer: mpsc::WeakSender<Item>,
-        room: fn(&Path) -> io::Result<DiskSpace>,
-    ) -> Result<Self, Error> {
-        match fs::remove_dir_all(folder) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                let folder = folder.to_owned();
-                return Err(Error::Clear { folder, source });
-            }
-            _ => {}
-        }
+#[derive(Debug)]
+struct Database {
+    db: sled::Db,
+    /// What sled writes to.
+    file: File,
+}
+
+impl Database {
+    fn open(folder: &Path) -> Result<Self, Error> {
         let config = sled::Config::new()
             .path(folder)
             .cache_capacity(CACHE)
@@ -104,6 +98,30 @@ impl Disk {
         Ok(Self {
             db,
             file: file.map_err(|source| failed(source.into()))?,
+        })
+    }
+}
+
+impl Disk {
+    /// `room` looks at the disk of a folder.
+    pub(super) fn open(
+        folder: &Path,
+        writer: mpsc::WeakSender<Item>,
+        room: fn(&Path) -> io::Result<DiskSpace>,
+    ) -> Result<Self, Error> {
+        match fs::remove_dir_all(folder) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                let folder = folder.to_owned();
+                return Err(Error::Clear { folder, source });
+            }
+            _ => {}
+        }
+        fs::create_dir_all(folder).map_err(|source| Error::Open {
+            folder: folder.to_owned(),
+            source: source.into(),
+        })?;
+        Ok(Self {
+            database: OnceLock::new(),
             folder: folder.to_owned(),
             forgotten: Mutex::default(),
             writer,
@@ -115,9 +133,14 @@ impl Disk {
     pub(super) fn write(&self, number: u64, bytes: &[u8]) -> Result<ChunkId, Error> {
         let pieces = u32::try_from(bytes.len().div_ceil(PIECE)).unwrap_or(u32::MAX);
         let id = ChunkId { number, pieces };
+        if self.database.get().is_none() {
+            self.wait_for_room()?;
+            let opened = Database::open(&self.folder)?;
+            self.database.get_or_init(|| opened);
+        }
         for (key, piece) in id.keys().zip(bytes.chunks(PIECE)) {
             self.wait_for_room()?;
-            self.db.insert(key, piece).map_err(Error::Write)?;
+            self.db().insert(key, piece).map_err(Error::Write)?;
         }
         Ok(id)
     }
@@ -126,7 +149,7 @@ impl Disk {
     pub(super) fn read(&self, id: ChunkId) -> Result<IVec, sled::Error> {
         let mut whole = Vec::new();
         for key in id.keys() {
-            let piece = self.db.get(key)?.unwrap_or_default();
+            let piece = self.db().get(key)?.unwrap_or_default();
             if id.pieces == 1 {
                 // Shared with the cache.
                 return Ok(piece);
@@ -153,7 +176,7 @@ impl Disk {
         let forgotten = std::mem::take(&mut *self.forgotten());
         for key in forgotten.into_iter().flat_map(ChunkId::keys) {
             self.wait_for_room()?;
-            self.db.remove(key).map_err(Error::Write)?;
+            self.db().remove(key).map_err(Error::Write)?;
         }
         Ok(())
     }
@@ -189,7 +212,10 @@ impl Disk {
     /// Takes blocks for what sled has in its buffers, which somebody else could take before it writes them. A read can
     /// have them written too. `false`: the disk is full.
     fn reserve(&self) -> bool {
-        let Ok(now) = self.file.metadata() else {
+        let Some(Database { file, .. }) = self.database.get() else {
+            return true;
+        };
+        let Ok(now) = file.metadata() else {
             return true;
         };
         let needed = now.len() + BUFFERS.0;
@@ -197,7 +223,7 @@ impl Disk {
             return true;
         }
         loop {
-            match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, needed) {
+            match fallocate(file, FallocateFlags::KEEP_SIZE, 0, needed) {
                 Err(Errno::INTR) => {}
                 Err(Errno::NOSPC | Errno::DQUOT) => return false,
                 // A file system that cannot promise room, or a disk that is broken: the write will say so.
@@ -208,7 +234,16 @@ impl Disk {
 
     /// Bytes of its files.
     pub(super) fn size(&self) -> u64 {
-        self.db.size_on_disk().unwrap_or_default()
+        let size = |database: &Database| database.db.size_on_disk().unwrap_or_default();
+        self.database.get().map_or(0, size)
+    }
+
+    fn db(&self) -> &sled::Db {
+        &self
+            .database
+            .get()
+            .expect("the first write opens it, and every chunk was written")
+            .db
     }
 
     fn forgotten(&self) -> MutexGuard<'_, Vec<ChunkId>> {
@@ -222,11 +257,11 @@ impl Disk {
 impl Disk {
     /// Pieces that lie there.
     pub(super) fn chunks(&self) -> usize {
-        self.db.len()
+        self.database.get().map_or(0, |database| database.db.len())
     }
 
     pub(super) fn damage(&self) {
-        self.db.clear().unwrap();
+        self.db().clear().unwrap();
     }
 }
 

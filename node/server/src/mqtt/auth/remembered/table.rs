@@ -27,7 +27,7 @@ pub(super) struct Entry {
 }
 
 pub(super) struct Table {
-    entries: Vec<[u8; ENTRY]>,
+    entries: Vec<u8>,
     /// A bit for each bucket that is not in the file yet.
     changed: Vec<u64>,
 }
@@ -35,8 +35,8 @@ pub(super) struct Table {
 impl Default for Table {
     fn default() -> Self {
         Self {
-            // Zeros from the system take no memory before they are used.
-            entries: vec![[0; ENTRY]; BUCKETS * WAYS],
+            // Zeros from the system take no memory before they are used. A vector of arrays would be filled instead.
+            entries: vec![0; BUCKETS * WAYS * ENTRY],
             changed: vec![0; BUCKETS / 64],
         }
     }
@@ -114,7 +114,7 @@ impl Table {
     }
 
     fn ways(&mut self, bucket: usize) -> &mut [[u8; ENTRY]] {
-        &mut self.entries[bucket * WAYS..][..WAYS]
+        &mut self.entries.as_chunks_mut().0[bucket * WAYS..][..WAYS]
     }
 }
 
