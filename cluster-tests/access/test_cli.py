@@ -262,12 +262,16 @@ def test_a_rule_that_matches_no_topic_of_a_registry_is_a_warning(registry, broke
     assert "warning" not in broker.run("role", "set", "r", *flags)[2]
 
 
-def test_route_set_without_a_broker_keeps_the_target(cluster, broker, registry, route):
-    route(broker, "--default")
-    route(registry, "--listener", "ws")
-    assert cli(cluster, "route", "set", "--listener", "ws", "--allow-anonymous")["space_id"] == registry.id
-    code, _, err = cluster.run("route", "set", "--listener", "wss")
-    assert code == 2 and "--broker or --registry" in err
+def test_route_set_without_a_broker_keeps_the_target(cluster, broker, registry):
+    broker.cli("route", "set", "--default")
+    registry.cli("route", "set", "--listener", "ws")
+    try:
+        assert cli(cluster, "route", "set", "--listener", "ws", "--allow-anonymous")["space_id"] == registry.id
+        code, _, err = cluster.run("route", "set", "--listener", "wss")
+        assert code == 2 and "--broker or --registry" in err
+    finally:
+        cli(cluster, "route", "delete", "--default")
+        cli(cluster, "route", "delete", "--listener", "ws")
 
 
 def test_a_route_that_displaces_users_is_a_warning(cluster, broker, registry):

@@ -73,7 +73,9 @@ def first_user(server, start):
     """Follows a block that ends with `user add`, and exchanges a message as that user on port 1883."""
     (password,) = server.follow(start).split()
     assert server.ports() == {1883, 9464}
-    assert server.follow(shell_blocks("2. Start and add a user")[1], PASSWORD=password) == "world\n"
+    name = re.search(r"user add (\w+)", "\n".join(start))[1]
+    exchange = [line.replace("homeassistant", name) for line in shell_blocks("2. Start and add a user")[1]]
+    assert server.follow(exchange, PASSWORD=password) == "world\n"
 
 
 def prepare_tls(server):

@@ -196,7 +196,7 @@ def test_the_notices_cover_all_that_is_linked(rootfs: Path) -> None:
     tree = run("cargo", "tree", "--frozen", "--package", "mainstay", "--edges", "normal", "--prefix", "none", cwd=ROOT)
     crates = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     unlisted = crates - set(re.findall(r"^Crate (\S+) (\S+): \w", notices, re.MULTILINE))
-    assert len(crates) > 100 and [name for name, _ in unlisted if not name.startswith("mainstay")] == []
+    assert len(crates) > 100 and [name for name, _ in unlisted if not name.startswith(("mainstay", "base2histogram"))] == []
     texts = {
         "jemalloc": "Jason Evans",
         "ring": "Brian Smith",

@@ -21,7 +21,7 @@ PROTO = Path(__file__).parents[2] / "proto"
 V1 = "/mainstay/v1"
 # Besides Get* and List*. Publishing is traffic, as over MQTT, and every operation is complete before it can be canceled.
 UNCHANGING = {"CheckAccess", "Explain", "Usage", "CancelOperation"}
-UNCHANGING |= {"PublishBrokerData", "PublishDeviceData", "PublishRegistryData"}
+UNCHANGING |= {"Publish", "PublishBrokerData", "PublishDeviceData", "PublishRegistryData"}
 
 
 def changing_methods():

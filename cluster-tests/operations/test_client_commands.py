@@ -162,7 +162,7 @@ def test_top_ranks_sessions_by_their_backlog(cluster, broker):
 
     def waiting(sort):
         rows = [line.split("|") for line in cluster.run("top", "--sort", sort, "--limit", "100")[1].splitlines() if name in line]
-        return [row[5].strip() for row in rows]
+        return [row[-2].strip() for row in rows]
 
     for sort in ("backlog", "age"):
         until(f"top by {sort} shows the queue", lambda sort=sort: waiting(sort) == ["3"], WAIT)

@@ -44,6 +44,21 @@ def lines_with(cluster, *parts):
     return [line for line in cluster.output().splitlines() if all(part in line for part in parts)]
 
 
+# The shared clusters are degraded once a group that another test has left counts as stalled.
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
+@pytest.fixture(scope="module")
+def three_nodes():
+    with Cluster(3) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
 @pytest.fixture
 def healthy(three_nodes):
     wait_for_health(three_nodes, "healthy")

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import select
 import ssl
 import threading
 import urllib.parse
@@ -31,6 +32,8 @@ class Api:
         if query:
             path += "?" + urllib.parse.urlencode(query)
         connection = getattr(self._local, "connection", None)
+        if connection is not None and _is_closed_by_server(connection):
+            connection.close()
         if connection is None:
             connection = http.client.HTTPSConnection(self.address, context=self.context, timeout=seconds)
             self._local.connection = connection
@@ -72,3 +75,12 @@ class Api:
         """Replaces the topic aliases of a device."""
         body = {"updateMask": "topicAliases", "topicAliases": aliases}
         return self.good("PATCH", f"/iot-devices/v1/devices/{device}", body)
+
+
+def _is_closed_by_server(connection: http.client.HTTPConnection) -> bool:
+    """A node closes idle connections, which makes them readable."""
+    if connection.sock is None:
+        return False
+    poll = select.poll()
+    poll.register(connection.sock, select.POLLIN)
+    return bool(poll.poll(0))

@@ -177,11 +177,11 @@ fn a_terminal_gets_a_short_screen_that_needs_no_other_client() {
         let log = std::fs::read_to_string(folder.join("dev/logs/n0.log")).expect("a log");
         assert!(log.contains("INFO"), "{log}");
 
-        let subscribe = format!("exec {}", line_with(&screen, "mqtt subscribe"));
+        let subscribe = format!("exec {}", line_with(&screen, " sub -h "));
         let sub = Process::start(&mut shell(&subscribe), &folder.join("sub.out"));
         // The subscriber does not say when it is subscribed.
         until("the message arrives", Duration::from_secs(30), || async {
-            let mut publish = shell(line_with(&screen, "mqtt publish"));
+            let mut publish = shell(line_with(&screen, " pub -h "));
             let mut publish = Process::start(&mut publish, &folder.join("pub.out"));
             let ended = publish.ended(SOON).await;
             assert_eq!(ended.code, Some(0), "{}", publish.output());

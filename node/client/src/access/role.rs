@@ -8,7 +8,6 @@ use super::{Error, parse_rule, rule::warn_of_mistakes, show};
 use crate::{
     api::ACCESS,
     iot::{Session, SpaceFlags},
-    output::note,
     size,
 };
 
@@ -75,11 +74,6 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
                 messages_per_second: limits.messages_per_second.map(i64::from),
                 bytes_per_second: limits.bytes_per_second,
             };
-            let exists = api
-                .roles(&space.id)
-                .await?
-                .iter()
-                .any(|role| role.name == which.name);
             let request = SetRoleRequest {
                 space_id: space.id,
                 name: which.name.clone(),
@@ -90,9 +84,6 @@ pub(super) async fn run(session: &Session<'_>, command: &RoleCommand) -> Result<
             let role: Role = api.change(ACCESS, "SetRole", &request).await?;
             if role.limits != request.limits {
                 return Err(Error::ignored_by_node("the limits"));
-            }
-            if exists && printer.is_text() {
-                note(&format!("replaced the role {}", role.name));
             }
             show::one(session, &role, &role.rules)
         }

@@ -71,7 +71,7 @@ fn a_profile_is_used_where_no_flag_is() {
     );
     std::fs::write(&file, "[default]\nendpont = 'a:1'\n").unwrap();
     let error = load(None).unwrap_err().to_string();
-    let expected = "line 2, column 1: unknown key endpont, expected one of `endpoint`";
+    let expected = "line 2, column 1: unknown key endpont, expected one of `data`, `endpoint`";
     assert!(error.contains(expected), "{error}");
     // A token at the wrong place is not shown.
     for text in [

@@ -136,7 +136,7 @@ fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> R
     }
     let text = format!(
         "{}restored to {} as the first node of cluster {}\n\n\
-         Next: start this node, then the others with empty data directories. They join, and get all data.\n",
+         Next: start this node. In a cluster, then start the others with empty data directories. They join, and get all data.\n",
         summary(&restored.loaded),
         data.display(),
         restored.cluster_id
@@ -169,7 +169,7 @@ fn note_integrations(restored: &RestoredBackup, are_paused: bool) {
 fn summary(loaded: &BackupSummary) -> String {
     let description = &loaded.description;
     format!(
-        "cluster {} as of {}: {} registries, devices and brokers, {} persistent sessions with {} \
+        "cluster {} as of {}: {} registries, devices, brokers and users, {} persistent sessions with {} \
          queued messages, {} retained messages, {} shared subscription groups, {} spooled \
          messages of groups and integrations\n",
         description.cluster_id,

@@ -81,7 +81,7 @@ fn summary(survivor: &Survivor) -> String {
     format!(
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
-         state: {} registries, devices and brokers, {} persistent sessions, {} retained messages, \
+         state: {} registries, devices, brokers and users, {} persistent sessions, {} retained messages, \
          {} shared subscription groups, {} spooled messages of groups and integrations\n{warnings}",
         survivor.cluster,
         survivor.name,

@@ -215,8 +215,7 @@ pub(super) fn claim_files(max_connections: usize) -> Files {
     files.describe();
     let max = files.for_connections();
     // Few machines reach the default limit, and few installations need it.
-    let is_default = max_connections
-        == usize::try_from(crate::config::Limits::default().max_connections).unwrap_or_default();
+    let is_default = max_connections == crate::config::Limits::default().max_connections;
     if max < max_connections && (!is_default || max < AMPLE_CONNECTIONS) {
         tracing::warn!(
             room = max,

@@ -205,7 +205,7 @@ mod tests {
                 count += 1;
             }
         }
-        assert_eq!(count, 51 + 4 + 17 + 12 + 7 + 23 + 10 + 5);
+        assert_eq!(count, 132);
     }
 
     #[test]

@@ -62,9 +62,11 @@ pub(super) async fn run(
     for filter in filters {
         // At QoS 0 a group counts a whole window of messages as delivered, also those that this command never prints.
         let is_shared = filter.starts_with(TopicFilter::SHARE_PREFIX);
-        client
-            .subscribe(filter, qos(login.qos.unwrap_or(is_shared.into())))
-            .await?;
+        let qos = qos(login.qos.unwrap_or(is_shared.into()));
+        if let Err(error) = client.subscribe(filter, qos).await {
+            client.disconnect().await;
+            return Err(error.into());
+        }
     }
     let printed = print_messages(&mut client, subscribe, printer);
     let result = match subscribe.timeout {

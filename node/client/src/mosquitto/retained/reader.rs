@@ -220,7 +220,7 @@ impl Reader {
             let (event, id) = match self
                 .connection
                 .next_packet()
-                .map(|packet| packet.map(event))
+                .map(|packet| packet.as_ref().map(event))
             {
                 Ok(Some(found)) => found,
                 Ok(None) => {
@@ -245,7 +245,7 @@ impl Reader {
 }
 
 /// With the packet ID to acknowledge. Without Retain As Published, live messages arrive with RETAIN 0 [MQTT-3.3.1-12].
-fn event(packet: Packet<'_>) -> (Event, Option<PacketId>) {
+fn event(packet: &Packet<'_>) -> (Event, Option<PacketId>) {
     match packet {
         Packet::Publish(publish) if publish.retain => {
             let message = PublishRequest {

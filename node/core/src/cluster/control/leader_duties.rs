@@ -103,6 +103,15 @@ impl LeaderDuties {
         Ok(())
     }
 
+    /// Whether no step of the clock is due soon. Duties have no timer: they are checked at each input and lease renewal.
+    pub(super) fn is_idle(&self, state: &Replica) -> bool {
+        let Some(time) = state.time() else {
+            return false;
+        };
+        let soon = time + Duration::from_millis(self.served.since(time)) + 2 * MIN_CLOCK_STEP;
+        self.step_interval(state) == CLOCK_STEP && state.next_end().is_none_or(|end| end > soon)
+    }
+
     pub(super) fn estimate(&self) -> Option<ClockEstimate> {
         self.estimate
     }

@@ -414,6 +414,7 @@ impl Control {
             self.propose_node_up(now);
         }
         let down_after = self.config.timing.down_after;
+        let is_alone = self.members.is_alone(self.config.node);
         if let Some((running, mut context, holder)) = self.running_with_context(now) {
             running.run_due_work(&mut context, holder.is_held(now));
             // Before the shards have a routing table, the leader would refuse the lease.
@@ -421,7 +422,12 @@ impl Control {
                 holder.start(now);
             }
             if let Some(id) = holder.poll(now) {
-                holder.align(now, context.wall_clock.read(now));
+                // Renewals are most of the wake-ups of an idle node.
+                if is_alone && running.duties.is_idle(context.state) {
+                    holder.postpone(now);
+                } else {
+                    holder.align(now, context.wall_clock.read(now));
+                }
                 let renewal = Renewal {
                     node: context.config.node,
                     incarnation: running.incarnation,

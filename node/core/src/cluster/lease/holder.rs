@@ -118,6 +118,13 @@ impl Holder {
         }
     }
 
+    /// Puts the next request off, for a node that no other one waits for. A fifth of the lease keeps the node ready.
+    pub fn postpone(&mut self, now: Moment) {
+        if self.is_held(now) {
+            self.next_send = self.next_send.max(now + self.timing.fence_after / 5);
+        }
+    }
+
     /// The leader has answered a request.
     pub fn handle_renewed(&mut self, now: Moment, id: u64, granted: bool) {
         let Some(sent) = self.sent.remove(&id) else {

@@ -115,6 +115,8 @@ impl Log {
                 delivery.at = LogPosition::default();
                 // These are for subscription options; the MQTT 5 conformance suite checks them.
                 (delivery.is_retained, delivery.publisher) = (false, None);
+                // The tests of tails check it.
+                delivery.client = None;
             }
         }
         effects

@@ -25,7 +25,7 @@ use crate::storage::raft_log::{ByteCount, DiskSpace, Folder, Index, Reader, Snap
 
 const PERIOD: Duration = Duration::from_millis(100);
 /// Between two checks while the log does not grow: other processes use the disk and the memory too.
-const IDLE_PERIOD: Duration = Duration::from_secs(1);
+const IDLE_PERIOD: Duration = Duration::from_secs(2);
 /// Between two reports to the leader, which misses a voter after four of them.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
 /// A voter that lacks more entries than this would not be elected soon.
@@ -372,7 +372,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn checks_are_rare_until_the_log_grows() {
-        for (grows_after, checked_after) in [(5_000, 1_000), (400, 400), (10, 100)] {
+        for (grows_after, checked_after) in [(5_000, 2_000), (400, 400), (10, 100)] {
             crate::runtime::simulated::enter(0);
             let start = Instant::now();
             let grows = async {

@@ -17,6 +17,7 @@ pub(super) const QUEUE: usize = 8 * 1024;
 
 /// What the writer is sent.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every item is an event")]
 pub(super) enum Item {
     Event(ConnectionEvent),
     /// Answered when everything that was pushed before is in the files.

@@ -138,7 +138,12 @@ pub(super) fn explanation(
     let mut codes = HashSet::new();
     findings.retain(|finding| codes.insert(finding.code));
     let name = capitalized(&subject.to_string());
+    let ignores_denied = subject.catalog.ignores_denied(&subject.principal);
     let summary = match findings.first() {
+        // It is not why the client is offline.
+        Some(first) if !online && ignores_denied && first.code == "publish_denied" => {
+            format!("{name} is offline, and {}.", first.cause)
+        }
         Some(first) if !online => format!("{name} is offline: {}.", first.cause),
         None if !online => format!("{name} is offline."),
         Some(first) if first.is_fault() => {

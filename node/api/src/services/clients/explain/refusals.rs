@@ -77,8 +77,12 @@ pub(super) fn closed_for_publish(
 }
 
 fn publish_denied(subject: &Subject<'_>, topic: Option<&str>) -> Finding {
+    let effect = match subject.catalog.ignores_denied(&subject.principal) {
+        true => ", so the message was dropped",
+        false => "",
+    };
     let cause = format!(
-        "it published to {} without permission",
+        "it published to {} without permission{effect}",
         topic.map_or_else(|| "a topic".to_owned(), quoted)
     );
     let finding =
@@ -173,7 +177,7 @@ fn refused_connection(subject: &Subject<'_>, line: &Line) -> Option<Finding> {
         LineKind::ConnectionLimit(ConnectionLimit::User) => (
             "connection_limit",
             "a connection was refused at the limit of connections per user",
-            "the connection limit of its role",
+            "--max-connections of its role",
         ),
         LineKind::SessionLimit => (
             "session_limit",
