@@ -108,7 +108,7 @@ class Mosquitto(Broker):
 
     name = "mosquitto"
 
-    def __init__(self, server=None, client=None, passwords=None, inflight=20):
+    def __init__(self, server=None, client=None, passwords=None, inflight=20, persists=False):
         program = mosquitto_program()
         if not program:
             raise Failed("mosquitto is missing (Debian's package of that name)")
@@ -127,6 +127,8 @@ class Mosquitto(Broker):
             lines += [f"cafile {client}", "require_certificate true"]
         if passwords:
             lines.append(f"password_file {passwords(self.folder)}")
+        if persists:
+            lines += ["persistence true", f"persistence_location {self.folder}/"]
         # Started by root it would give up its rights, and could not read its key.
         if os.geteuid() == 0:
             lines.insert(0, "user root")

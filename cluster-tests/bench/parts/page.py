@@ -108,6 +108,13 @@ def blocks(run: Record) -> dict[str, str]:
             ["Per idle connection, of 9,000, KiB", *pair(run, "idle", "rss_per_conn_b", 1024)],
             ["Per idle TLS connection, of 1,000, KiB", *pair(run, "idle-tls", "rss_per_conn_b", 1024)],
         ]),
+        "small": table(["one node, 50 clients", *SINGLE.values()], [
+            ["Anonymous memory, MB", *pair(run, "small", "anonymous_mb")],
+            ["Resident memory, with the program's file, MB", *pair(run, "small", "resident_mb")],
+            ["Wake-ups per second, idle", *pair(run, "small", "wakeups_per_s")],
+            ["CPU under load, ms/s", *pair(run, "small", "cpu_ms_per_s")],
+            ["Written to the device per message, kB", *pair(run, "small", "disk_kb_per_message")],
+        ]),
         "fleet": (
             f"The import takes {ours('fleet', 'import_s')} s, and a device {ours('fleet', 'rss_per_device_b', 1024)} KiB of "
             f"memory on each node. The cluster is ready {ours('fleet', 'restart_s')} s after `kill -9` of all nodes.\n"

@@ -19,7 +19,7 @@ from .rotation import Rotation, Row
 STEPS = [
     *([row] for row in (
         "q0", "q1", "q0w1", "fanout", "rate", "v5-mosquitto", "group-mosquitto", "connect", "rules-q1", "group3", "tls-connect",
-        "idle", "idle-tls", "integration-kafka", "integration-webhook", "integration-postgres", "fleet", "nats",
+        "idle", "idle-tls", "small", "integration-kafka", "integration-webhook", "integration-postgres", "fleet", "nats",
     )),
     ["scale-live", "scale-group", "scale-tls", "idle3", "idle9", "leader9-durable", "leader9-connect"],
 ]
@@ -30,6 +30,7 @@ KEYS = (
     "broker_us_per_dlv", "dlv_per_s", "lat_p50_us", "lat_p99_us", "disk_bytes_per_message", "broker_us_per_conn", "conns_per_s",
     "rss_start_mb", "rss_per_conn_b", "busiest_us", "busiest_bytes", "leader_us", "leader_ms_per_s", "rss_per_device_b",
     "import_s", "restart_s", "backup_mb", "create_s", "verify_s", "restore_s", "other_cores", "conn_lost",
+    "anonymous_mb", "resident_mb", "wakeups_per_s", "cpu_ms_per_s", "disk_kb_per_message",
 )
 
 Measure = Callable[[Bench, str], list[Result]]

@@ -147,7 +147,8 @@ impl SharedRaft {
     /// A lease is granted only after a majority has confirmed the leader.
     pub(super) fn note_renewal(&self, sent: Instant, granted: bool) -> bool {
         if granted {
-            self.tick_pause.handle_granted(sent);
+            let members = self.group_view.borrow().members.len();
+            self.tick_pause.handle_granted(sent, members);
             self.quorum.prove(clock::now());
         }
         granted

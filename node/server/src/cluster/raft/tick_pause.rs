@@ -28,8 +28,9 @@ impl TickPause {
         }
     }
 
-    pub(super) fn handle_granted(&self, sent: Instant) {
-        let end = sent + self.length;
+    /// A sole member renews less often while it is idle, and has nobody to send heartbeats to.
+    pub(super) fn handle_granted(&self, sent: Instant, members: usize) {
+        let end = sent + self.length * if members == 1 { 3 } else { 1 };
         self.until.send_modify(|until| *until = end.max(*until));
     }
 
@@ -68,12 +69,14 @@ mod tests {
             assert!(ticks_after(1).await);
             let first = Instant::now();
             for _ in 0..3 {
-                pause.handle_granted(Instant::now());
+                pause.handle_granted(Instant::now(), 3);
                 assert!(!ticks_after(300).await);
             }
             assert!(ticks_after(51).await);
-            pause.handle_granted(first);
+            pause.handle_granted(first, 3);
             assert!(ticks_after(1).await, "a late grant proves nothing");
+            pause.handle_granted(Instant::now(), 1);
+            assert!(!ticks_after(700).await && ticks_after(351).await);
         };
         tokio::select! {
             () = pause.run(|enabled| is_ticking.set(enabled)) => panic!("it returned"),
