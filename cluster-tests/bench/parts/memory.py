@@ -33,7 +33,8 @@ def idle(bench, row):
             if tls and not broker.tls:
                 cell.errors.append("no certificate for it (openssl is missing)")
                 continue
-            broker.settle()
+            # Longer than a hashing thread keeps its memory, which would raise the baseline.
+            broker.settle(quiet=2)
             if tls:
                 broker.addresses = [broker.tls]
             # Memory is not noisy, and a second attempt would meet memory that the broker kept.
