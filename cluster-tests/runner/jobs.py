@@ -60,6 +60,8 @@ RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
 SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
+BENCH = 'FLEET_BIN="$TARGET/release/fleet" MQLOAD="$TARGET/bench/release/mqload" "$PYTHON" cluster-tests/bench/run --check'
+BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
@@ -226,6 +228,9 @@ def long_checks() -> list[Job]:
         *(Job(f"integrations-{name}-long", "integrations", f"MAINSTAY_LONG=1 {INTEGRATION_FAULTS} -k {test}", EXCLUSIVE,
               ("build", "python", "packages")) for name, test in (("faults", "no_message_is_lost"), ("catch-up", "catch_up"))),
         Job("monitoring-faults-long", "monitoring", f"MAINSTAY_LONG=1 {ALERT_FAULTS}", LIGHT, ("build", "python", "packages")),
+        Job("scale-build", "scale", BUILD_MQLOAD, BACKGROUND, uses_cargo=True),
+        *(Job(row, "scale", f"{BENCH} {row} --rounds 15 --secs 1", EXCLUSIVE, ("build", "python", "packages", "scale-build"))
+          for row in ("large-fleet", "large-fleet-groups", "scale-partitioned", "scale-partitioned-kafka")),
         Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.

@@ -4,9 +4,10 @@ from runner.jobs import all_jobs
 from runner.main import select
 from runner.schedule import Load
 
+SCALE_JOBS = {"large-fleet", "large-fleet-groups", "scale-partitioned", "scale-partitioned-kafka"}
 LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
-    "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build",
+    "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
 }
 
 
@@ -22,7 +23,7 @@ def test_the_long_form_adds_the_long_jobs() -> None:
 
 def test_a_long_job_runs_when_it_is_named() -> None:
     for name in LONG_JOBS:
-        assert selected(name) & LONG_JOBS == {name}
+        assert selected(name) & LONG_JOBS == {name, *(["scale-build"] if name in SCALE_JOBS else [])}
 
 
 def test_only_the_long_form_keeps_jobs_apart_for_their_time_limits() -> None:

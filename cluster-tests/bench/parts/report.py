@@ -6,7 +6,7 @@ def number(value, digits=3):
 
 
 def digits(result):
-    return {"B": 0, "ms": 2}.get(result.unit, 3)
+    return {"": 0, "B": 0, "ms": 2}.get(result.unit, 3)
 
 
 def peers_table(results):

@@ -114,6 +114,10 @@ def warm_up(bench: Bench, broker: Mainstay) -> None:
     run, error = run_once(bench.programs["mqload"], WARM_UP, ["--addr", ",".join(broker.addresses), *broker.options()[2:]])
     if error or run["lost"]:
         raise Failed(f"warm-up: {error or 'messages were lost'}")
+    wait_preallocated(broker)
+
+
+def wait_preallocated(broker: Mainstay) -> None:
     until("the next log segments are preallocated", lambda: not any(broker.data.glob("n*/**/*.filling")), 60, 0.05)
 
 

@@ -21,6 +21,8 @@ LIVE_PUBLISHERS, GROUP_PUBLISHERS, CONNECTS = 120, 240, 5
 # Per publisher and tick. With one message, the load is too close to the idle level, and the generator's pace sets the batch size.
 LIVE_BURST = 8
 PAYLOAD = 256
+# Padded numbers keep the topics equally long on all cluster sizes.
+TOPIC = "b/{run}/{k}/{iiiiiii}"
 CPU, BYTES = "busiest_us", "busiest_bytes"
 # The least gain from 3 to 9 nodes.
 LIMITS = {("scale-live", CPU): 2.2, ("scale-live", BYTES): 2.9, ("scale-group", CPU): 1.4}
@@ -28,9 +30,8 @@ TITLES = {"scale-live": "live QoS 1", "scale-group": "a shared group", "scale-tl
 
 
 def messages(publishers: int, burst: int, tick_ms: int, secs: float) -> list[str]:
-    # Padded numbers keep the topics equally long on all cluster sizes.
     return ["--qos", "1", "--size", str(PAYLOAD), "--n", str(publishers), "--rate", str(publishers * burst * 1000 // tick_ms),
-            "--topic", "b/{run}/{k}/{iiiiiii}", "--concurrency", "512", *timed(secs, 2)]
+            "--topic", TOPIC, "--concurrency", "512", *timed(secs, 2)]
 
 
 def live(nodes: int, secs: float) -> list[str]:
@@ -39,8 +40,15 @@ def live(nodes: int, secs: float) -> list[str]:
 
 
 def group(nodes: int, secs: float) -> list[str]:
-    return ["group", "--tls", "--members", str(nodes), "--sub-no-clean", "--sub-topic", "$share/{run}/b/{run}/#",
-            *messages(GROUP_PUBLISHERS * nodes, 1, GROUP_TICK_MS, secs)]
+    return [*members(nodes), *group_messages(nodes, secs)]
+
+
+def members(nodes: int) -> list[str]:
+    return ["group", "--tls", "--members", str(nodes), "--sub-no-clean", "--sub-topic", "$share/{run}/b/{run}/#"]
+
+
+def group_messages(nodes: int, secs: float) -> list[str]:
+    return messages(GROUP_PUBLISHERS * nodes, 1, GROUP_TICK_MS, secs)
 
 
 def tls(nodes: int, secs: float) -> list[str]:
@@ -73,7 +81,7 @@ def gain(three: Cell, more: Cell, key: str) -> float | None:
 
 
 def describe(name: str, by_size: list[Cell], key: str, unit: str) -> str:
-    costs = ", ".join("-" if cell.median(key) is None else f"{cell.median(key):,.1f}" for cell in by_size)
+    costs = ", ".join("-" if cell.median(key) is None else f"{cell.median(key):,.2f}" for cell in by_size)
     gains = " and ".join(f"{value:.2f}" if (value := gain(by_size[0], cell, key)) else "-" for cell in by_size[1:])
     discarded = [cell.discarded for cell in by_size]
     return f"{name} {costs} {unit}, gains {gains}" + (f", discarded runs {discarded}" if any(discarded) else "")

@@ -66,27 +66,32 @@ pub struct Conn {
     pub sub: Option<Box<SubState>>,
 }
 
+/// Starts to connect, without waiting.
+pub fn open_socket(addr: SocketAddr, src: Option<IpAddr>) -> std::io::Result<TcpStream> {
+    use socket2::{Domain, Protocol, Socket, Type};
+    let s = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
+    s.set_nonblocking(true)?;
+    s.set_nodelay(true)?;
+    if let Some(ip) = src {
+        // IP_BIND_ADDRESS_NO_PORT: the port is chosen at connect time, per 4-tuple
+        let one: libc::c_int = 1;
+        unsafe {
+            libc::setsockopt(s.as_raw_fd(), libc::IPPROTO_IP, 24, &one as *const _ as *const _, 4);
+        }
+        s.bind(&SocketAddr::new(ip, 0).into())?;
+    }
+    match s.connect(&addr.into()) {
+        Ok(()) => {}
+        Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) || e.kind() == ErrorKind::WouldBlock => {}
+        Err(e) => return Err(e),
+    }
+    Ok(TcpStream::from_std(s.into()))
+}
+
 impl Engine {
     pub(super) fn open_conn(&mut self, mut spec: Spec) -> std::io::Result<()> {
-        use socket2::{Domain, Protocol, Socket, Type};
-        let s = Socket::new(Domain::for_address(spec.addr), Type::STREAM, Some(Protocol::TCP))?;
-        s.set_nonblocking(true)?;
-        s.set_nodelay(true)?;
-        if let Some(ip) = spec.src {
-            // IP_BIND_ADDRESS_NO_PORT: the port is chosen at connect time, per 4-tuple
-            let one: libc::c_int = 1;
-            unsafe {
-                libc::setsockopt(s.as_raw_fd(), libc::IPPROTO_IP, 24, &one as *const _ as *const _, 4);
-            }
-            s.bind(&SocketAddr::new(ip, 0).into())?;
-        }
         let t0 = self.shared.now();
-        match s.connect(&spec.addr.into()) {
-            Ok(()) => {}
-            Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) || e.kind() == ErrorKind::WouldBlock => {}
-            Err(e) => return Err(e),
-        }
-        let mut sock = TcpStream::from_std(s.into());
+        let mut sock = open_socket(spec.addr, spec.src)?;
         let ci = self.conns.len();
         self.poll.registry().register(&mut sock, Token(ci), Interest::READABLE | Interest::WRITABLE)?;
         let tls = match &self.tls {

@@ -16,6 +16,7 @@ pub use traffic::*;
 
 use crate::args::{fill, Args};
 use crate::codec::{Protocol, THREE_PROPERTIES};
+use crate::counters::Counters;
 use crate::engine::*;
 use crate::hist::Hist;
 use crate::procfs;
@@ -32,5 +33,5 @@ pub const KNOWN: &[&str] = &[
     "user", "password", "sub-user", "sub-password", "client-id", "topic", "sub-topic", "filter", "keepalive", "src",
     "src-count", "certificate", "key", "concurrency", "hold", "settle", "messages", "pubs", "timeout", "steps", "per-packet", "sub-window",
     "probe-secs", "probe-window", "probe-pause", "rate", "run", "label", "connect-timeout",
-    "every", "patience", "ws", "mqtt", "members", "tick", "subs",
+    "every", "patience", "ws", "mqtt", "members", "tick", "subs", "clients", "period", "linger", "metrics", "counters",
 ];

@@ -29,6 +29,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let secs: f64 = a.num("secs", 5.0)?;
     let warm: f64 = a.num("warmup", 1.0)?;
     let drain: f64 = a.num("drain", 2.0)?;
+    let linger = Duration::try_from_secs_f64(a.num("linger", 0.0)?).map_err(|e| format!("--linger: {e}"))?;
     let threads: usize = a.num("threads", 1usize)?.max(1);
     if kind == Kind::Group && threads > 1 {
         return Err("group runs on one thread".into());
@@ -144,6 +145,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         }
         return Err(format!("{f}; {}", why.unwrap_or_default()));
     }
+    let counters = Counters::read(a.all("metrics"), a.all("counters"))?;
     let written = cx.written()?;
     // With ticks, the measurement starts and ends just before one, so that it covers whole bursts.
     let sleep = |seconds: f64| {
@@ -177,8 +179,10 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
             break;
         }
     }
+    std::thread::sleep(linger);
     let peak = procfs::peak(&cx.pids);
     let written = cx.written_since(written)?;
+    let counters = counters.since()?;
     sh.phase.store(EXIT, Relaxed);
     let (mut lat, mut puback, mut lag) = (Hist::new(), Hist::new(), Hist::new());
     let mut last_error = None;
@@ -215,6 +219,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     };
     let mut m = cx.head(name);
     m.extend(written);
+    m.extend(counters);
     let mut put = |k: &str, v: Value| {
         m.insert(k.into(), v);
     };
