@@ -676,6 +676,20 @@ def test_only_an_admin_of_all_folders_may_name_a_private_address(cluster, broker
     assert "a private address is not allowed" in error_of(broker, trust={"jwksUrl": server.url + "2"}, api=tenant)
 
 
+def test_a_claim_sets_the_rules_of_its_user(broker, tmp_path):
+    def subscribe(**changed):
+        return broker.client(login(broker, token(**changed))).subscribe("a/pump", "b")
+
+    (tmp_path / "key").write_bytes(public(key()))
+    broker.cli("issuer", "set", "login", "--jwt-key", tmp_path / "key", "--acl-claim", "mqtt.acl", "--create")
+    rule = {"permission": "allow", "action": "subscribe", "topic": "a/${username}"}
+    assert subscribe(mqtt={"acl": [rule]}) == [1, 0x80]
+    assert subscribe(mqtt={"acl": [rule | {"topic": "b"}]}) == [0x80, 1]
+    assert subscribe() == [0x80, 0x80]
+    assert code(broker, token(mqtt={"acl": [rule | {"qos": 0}]})) == BAD_CREDENTIAL
+    wait_for_log(broker, "a rule cannot depend on qos")
+
+
 @pytest.mark.parametrize("way", ["import", "same URL"])
 def test_an_admin_does_not_make_the_url_of_a_tenant_trusted(cluster, broker, serve_jwks, tmp_path, way):
     server = serve_jwks(broker)

@@ -100,6 +100,7 @@ def change_resources(session, directory):
         f"{V1}/fleet:import",
         {"items": [{"broker": {"id": "are" + "i" * 17, "folderId": folder, "name": "imported"}}]},
     )
+    session.call("Apply", "POST", f"{V1}/fleet:apply", {"content": f'folder = "{folder}"\n[[broker]]\nname = "applied"'})
     for kind in ("Device", "Registry", "Broker"):
         session.call(f"Delete{kind}", "DELETE", paths[kind])
 
@@ -116,6 +117,7 @@ def change_access(session, broker, directory):
     session.call(
         "RevokeCertificates", "POST", f"{space}/issuers/ca:revoke", {"crl": base64.b64encode(ca.crl(serials=[1])).decode()}
     )
+    session.call("TestIssuer", "POST", f"{space}/issuers/ca:test", {"username": "ann", "password": "wrong"}, status=400)
     session.call("DeleteIssuer", "DELETE", f"{space}/issuers/ca")
     session.call("SetRoute", "POST", f"{V1}/routes:set", {"serverName": "audit.test", "spaceId": broker.id})
     session.call("DeleteRoute", "POST", f"{V1}/routes:delete", {"serverName": "audit.test"})

@@ -18,8 +18,9 @@ mod webhook;
 
 mod kinds;
 
+pub use bridge::MqttServer;
 pub use kinds::{
     DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
 };
 pub use sink::{InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext};
-pub use webhook::{Download, InvalidDownload};
+pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload};

@@ -57,10 +57,33 @@ pub fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Statu
         }
         (
             Conflict::TooMany,
-            AccessEdit::SetIssuer { .. } | AccessEdit::SetIssuerWithOptions { .. },
-        ) => limit(format!(
-            "a registry or broker has at most {SPACE_ISSUERS} issuers"
-        )),
+            AccessEdit::SetIssuer {
+                space,
+                name,
+                settings,
+                ..
+            }
+            | AccessEdit::SetIssuerWithOptions {
+                space,
+                name,
+                settings,
+                ..
+            },
+        ) => {
+            let mut others = catalog.issuers(space).filter(|other| other.name != *name);
+            limit(
+                match settings
+                    .service()
+                    .and(others.find(|other| other.settings.service().is_some()))
+                {
+                    Some(other) => format!(
+                        "a registry or broker has at most one HTTP or MQTT issuer; change or delete {}",
+                        quoted(&other.name)
+                    ),
+                    None => format!("a registry or broker has at most {SPACE_ISSUERS} issuers"),
+                },
+            )
+        }
         (Conflict::TooMany, AccessEdit::Revoke { .. }) => limit(format!(
             "an issuer has at most {ISSUER_REVOCATIONS} revoked certificates"
         )),

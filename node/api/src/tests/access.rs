@@ -6,9 +6,9 @@ use mainstay_core::state::{
     replica::{Command, FeatureLevel},
 };
 use mainstay_proto::mainstay::v1::{
-    CreateUserRequest, GetUserRequest, ImportUsersRequest, ListUsersRequest, Rule,
-    SetIssuerRequest, SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest, UpdateUserRequest,
-    User, UserLimits, UserSpec,
+    CreateUserRequest, GetUserRequest, HttpTrust, ImportUsersRequest, ListUsersRequest, MqttTrust,
+    Rule, SetIssuerRequest, SetRoleRequest, SetRouteRequest, UpdateDeviceLoginRequest,
+    UpdateUserRequest, User, UserLimits, UserSpec,
     access_service_server::AccessService,
     issuer_spec::Trust,
     rule::{Action, Effect},
@@ -159,6 +159,50 @@ async fn limits_and_issuer_options_need_feature_level_8() {
     node.cluster.raise_level();
     set_role(Some(2)).await.unwrap();
     set_issuer(true, "client_id").await.unwrap();
+}
+
+#[tokio::test]
+async fn login_services_and_acl_claims_need_feature_level_8() {
+    let (s, access, space_id) = setup().await;
+    let node = &s.node;
+    for level in (2..=FeatureLevel::MQTT5.0).map(FeatureLevel) {
+        node.cluster.command(Command::RaiseLevel { level });
+    }
+    let set_issuer = async |trust: &Trust| {
+        let mut spec = jwt_issuer(1);
+        spec.trust = Some(trust.clone());
+        let request = SetIssuerRequest {
+            space_id: space_id.clone(),
+            name: "issuer".to_owned(),
+            spec: Some(spec),
+        };
+        access.set_issuer(node.ask(request)).await.map(drop)
+    };
+    let Some(Trust::Jwt(mut jwt)) = jwt_issuer(1).trust else {
+        panic!("it is a JWT issuer");
+    };
+    jwt.acl_claim = "acl".to_owned();
+    let http = HttpTrust {
+        url: "http://login.test".to_owned(),
+        ..Default::default()
+    };
+    let mqtt = MqttTrust {
+        url: "mqtt://old.test".to_owned(),
+        ..Default::default()
+    };
+    let cases = [
+        (Trust::Jwt(jwt), "spec.jwt.acl_claim"),
+        (Trust::Http(http), "spec.http"),
+        (Trust::Mqtt(mqtt), "spec.mqtt"),
+    ];
+    for (trust, field) in &cases {
+        let words = [*field, "feature level 8"];
+        refused(set_issuer(trust).await, Code::FailedPrecondition, &words);
+    }
+    node.cluster.raise_level();
+    for (trust, _) in &cases {
+        set_issuer(trust).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -10,11 +10,17 @@ use clap::ArgGroup;
 use mainstay_files::{pem, text};
 use mainstay_proto::mainstay::v1::{
     CertificateTrust, DeleteIssuerRequest, GetIssuerRequest, Issuer, IssuerSpec, JwtKey, JwtTrust,
-    RevokeCertificatesRequest, SetIssuerRequest, issuer_spec::Trust, jwt_key::Material,
+    RevokeCertificatesRequest, SetIssuerRequest, http_trust::Reply, issuer_spec::Trust,
+    jwt_key::Material,
 };
 use prost_types::Timestamp;
 
-use super::{Error, show, user_flags::attribute};
+use super::{
+    Error,
+    login_service::{self, ServiceFlags, TestFlags},
+    show,
+    user_flags::attribute,
+};
 use crate::{
     api::{ACCESS, Secret},
     iot::{self, Session, Space, SpaceFlags},
@@ -27,11 +33,18 @@ const STRONG_SECRET_BYTES: usize = 32;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IssuerCommand {
-    /// Trust a CA or a signer of JWTs, or replace all settings of an issuer.
+    /// Trust a CA, a signer of JWTs, an HTTP service or an old broker, or replace all settings of an issuer.
     #[command(after_help = "Examples:
   mainstay issuer set factory --registry sensors --ca-cert factory-ca.pem --devices --create
-  mainstay issuer set sso --jwks-url https://sso.example.org/jwks --iss https://sso.example.org --aud mqtt --create --role readonly")]
+  mainstay issuer set sso --jwks-url https://sso.example.org/jwks --iss https://sso.example.org --aud mqtt --create --role readonly
+  mainstay issuer set backend --http https://auth.example.org/mqtt --create --role sensor
+  mainstay issuer set old --mqtt mqtts://old.example.org:8883 --create --role sensor")]
     Set(Box<SetFlags>),
+    /// Ask an issuer's HTTP service or old broker about a login, without storing anything.
+    #[command(
+        after_help = "Example:\n  mainstay issuer test backend --username alice --read-password"
+    )]
+    Test(Box<TestFlags>),
     /// List issuers.
     List(SpaceFlags),
     /// Show an issuer, without its secrets.
@@ -66,7 +79,7 @@ pub struct SetFlags {
     which: WhichIssuer,
     /// CA certificates (PEM or DER) that sign client certificates; can be repeated.
     #[arg(long, value_name = "FILE", group = "trust")]
-    #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud", "aud_claim"])]
+    #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud", "aud_claim", "acl_claim"])]
     ca_cert: Vec<PathBuf>,
     /// Accept certificates that have expired or are not yet valid.
     #[arg(long, conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url"])]
@@ -74,7 +87,7 @@ pub struct SetFlags {
     /// Public keys that verify JWTs: PEM, a JWK or a JWK set; can be repeated.
     #[arg(long, value_name = "FILE", group = "trust")]
     jwt_key: Vec<PathBuf>,
-    /// File that contains an HMAC secret for JWTs; can be repeated.
+    /// File that contains an HMAC secret for JWTs, or a secret reference; can be repeated.
     #[arg(long, value_name = "FILE", group = "trust")]
     jwt_secret_file: Vec<PathBuf>,
     /// URL of the keys that verify JWTs; needs --iss and --aud.
@@ -92,7 +105,11 @@ pub struct SetFlags {
     /// Claim that must have the value of --aud (default: aud), such as client_id for Amazon Cognito's access tokens.
     #[arg(long, value_name = "CLAIM", requires = "aud")]
     aud_claim: Option<String>,
-    /// Field with the login name: cn (default), san.dns, san.email, san.uri, o, ou or serial_number; for JWTs a claim (default: sub).
+    /// Claim with the user's rules, as an acl list of EMQX.
+    #[arg(long, value_name = "CLAIM")]
+    acl_claim: Option<String>,
+    /// Field with the login name: cn (default), san.dns, san.email, san.uri, o, ou or serial_number; for JWTs a claim (default: sub);
+    /// for --http username (default) or clientid.
     #[arg(long, value_name = "FIELD")]
     login_field: Option<String>,
     /// Set the user's attribute NAME from a certificate field or claim at each login; can be repeated.
@@ -116,12 +133,15 @@ pub struct SetFlags {
     /// Description.
     #[arg(long)]
     description: Option<String>,
+    #[command(flatten)]
+    service: ServiceFlags,
 }
 
 pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Result<(), Error> {
     let api = session.api();
     match command {
         IssuerCommand::Set(flags) => set(session, flags).await,
+        IssuerCommand::Test(flags) => login_service::test(session, flags).await,
         IssuerCommand::List(space) => list(session, space).await,
         IssuerCommand::Get(which) => {
             get(session, &which.space.resolve(session).await?, &which.name).await
@@ -193,6 +213,14 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
     {
         return Err(Error::ignored_by_node("--aud-claim"));
     }
+    if flags
+        .acl_claim
+        .as_ref()
+        .is_some_and(|claim| !claim.is_empty())
+        && matches!(trust, Some(Trust::Jwt(jwt)) if jwt.acl_claim.is_empty())
+    {
+        return Err(Error::ignored_by_node("--acl-claim"));
+    }
     print(session, &issuer)?;
     let url = flags.jwks_url.as_ref().map_or("", Secret::reveal);
     if url.trim_end_matches('/').ends_with("openid-configuration") {
@@ -200,7 +228,12 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
             "warning: --jwks-url looks like a discovery document; use the URL in its field jwks_uri",
         );
     }
-    if flags.create && !flags.devices && flags.role.is_empty() {
+    let may_grant_rules = flags.acl_claim.is_some()
+        || matches!(trust, Some(Trust::Http(http)) if http.reply() == Reply::Emqx);
+    if !flags.create && matches!(trust, Some(Trust::Http(_) | Trust::Mqtt(_))) {
+        note("note: without --create it admits only users that exist and have no password");
+    }
+    if flags.create && !flags.devices && flags.role.is_empty() && !may_grant_rules {
         note(
             "warning: the users that it creates can connect but have no permissions; give them a role with --role",
         );
@@ -250,10 +283,16 @@ async fn list(session: &Session<'_>, space: &SpaceFlags) -> Result<(), Error> {
     let issuers = session.api().issuers(&space.id).await?;
     show::list(session.printer(), &issuers, HEADERS, |issuer| {
         let spec = issuer.spec.clone().unwrap_or_default();
-        let is_ca = matches!(spec.trust, Some(Trust::Ca(_)));
+        let kind = match spec.trust {
+            Some(Trust::Ca(_)) => "CA",
+            Some(Trust::Jwt(_)) => "JWT",
+            Some(Trust::Http(_)) => "HTTP",
+            Some(Trust::Mqtt(_)) => "MQTT",
+            None => "unknown",
+        };
         [
             issuer.name.clone(),
-            if is_ca { "CA" } else { "JWT" }.to_owned(),
+            kind.to_owned(),
             if spec.devices { "devices" } else { "users" }.to_owned(),
             spec.login_field,
             format!("{} of {}", issuer.created_identities, spec.create_limit),
@@ -301,6 +340,9 @@ fn warn_of_stale_crl(space: &Space, issuer: &Issuer) {
 }
 
 fn trust(flags: &SetFlags) -> Result<Trust, Error> {
+    if let Some(service) = flags.service.trust()? {
+        return Ok(service);
+    }
     if !flags.ca_cert.is_empty() {
         let files = flags.ca_cert.iter().map(|path| certificates(path));
         return Ok(Trust::Ca(CertificateTrust {
@@ -329,11 +371,12 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
         audience: flags.aud.clone().unwrap_or_default(),
         jwks_restricted: false,
         audience_claim: flags.aud_claim.clone().unwrap_or_default(),
+        acl_claim: flags.acl_claim.clone().unwrap_or_default(),
     }))
 }
 
 /// Only the certificates of a file, so that a private key in it is never sent.
-fn certificates(path: &Path) -> Result<String, iot::Error> {
+pub(super) fn certificates(path: &Path) -> Result<String, iot::Error> {
     let certificates =
         pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
             path: path.to_owned(),
@@ -358,6 +401,9 @@ fn public_key(path: &Path) -> Result<Material, iot::Error> {
 /// A text without its BOM and trailing whitespace; any other file unchanged.
 fn secret(path: &Path) -> Result<Material, iot::Error> {
     const FLAG: &str = "jwt-secret-file";
+    if let Some(reference) = mainstay_files::secret::in_place_of_file(path) {
+        return Ok(Material::SecretReference(reference.to_owned()));
+    }
     let bytes = read(FLAG, path)?;
     let secret = match text::decode(&bytes) {
         Ok(text) => text.trim_ascii_end().as_bytes().to_vec(),

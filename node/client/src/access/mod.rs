@@ -6,6 +6,7 @@
 mod check;
 mod error;
 mod issuer;
+mod login_service;
 mod password;
 mod registry_rule;
 mod role;

@@ -76,7 +76,7 @@ pub(super) async fn write(
         if entry.lacks_secret() {
             let (_, space, name) = entry.key();
             note(&format!(
-                "note: HMAC secrets and secrets in JWKS URLs are not exported; set the issuer {name} of {space} again \
+                "note: the secrets of issuers are not exported; set the issuer {name} of {space} again \
                  after an import"
             ));
         }

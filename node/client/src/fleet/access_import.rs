@@ -198,8 +198,11 @@ impl Present {
 /// The issuer as the server stores it for a caller who is not an admin of all folders.
 fn restricted(issuer: &Issuer) -> Issuer {
     let mut issuer = issuer.clone();
-    if let Some(Trust::Jwt(jwt)) = issuer.spec.as_mut().and_then(|spec| spec.trust.as_mut()) {
-        jwt.jwks_restricted = !jwt.jwks_url.is_empty();
+    match issuer.spec.as_mut().and_then(|spec| spec.trust.as_mut()) {
+        Some(Trust::Jwt(jwt)) => jwt.jwks_restricted = !jwt.jwks_url.is_empty(),
+        Some(Trust::Http(http)) => http.restricted = true,
+        Some(Trust::Mqtt(mqtt)) => mqtt.restricted = true,
+        Some(Trust::Ca(_)) | None => {}
     }
     issuer
 }

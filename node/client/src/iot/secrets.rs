@@ -1,12 +1,14 @@
 //! Where a password comes from: a flag, a file, the terminal without echo, a line of standard input, or chance.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{self, IsTerminal, Read, Write},
     os::fd::AsFd,
     path::Path,
 };
 
+use http::HeaderName;
 use mainstay_files::text;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
@@ -55,7 +57,7 @@ pub(super) fn choose_or_ask(from: &PasswordFrom) -> Result<ChosenPassword, Error
 }
 
 /// Asks at the terminal, or reads a line of standard input.
-pub(super) fn read() -> Result<ChosenPassword, Error> {
+pub(crate) fn read() -> Result<ChosenPassword, Error> {
     let stdin = io::stdin();
     // Not through the buffer of the standard library: what follows the line belongs to others.
     let mut input = File::from(stdin.as_fd().try_clone_to_owned().map_err(Error::Secret)?);
@@ -88,6 +90,25 @@ pub(crate) fn of_file(flag: &'static str, path: &Path) -> Result<Secret, Error> 
         line => return Ok(line.to_owned().into()),
     };
     Err(unusable(why.to_owned()))
+}
+
+/// The values of `--header`, also as curl takes them: `NAME: VALUE`. Of two with the same name the last counts.
+pub(crate) fn headers(given: &[Secret]) -> Result<BTreeMap<String, String>, Error> {
+    let mut headers = BTreeMap::<String, String>::new();
+    for (header, number) in given.iter().zip(1..) {
+        let parts = header.reveal().split_once(['=', ':']);
+        let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
+        let (name, value) = parts
+            .filter(|(name, value)| name.parse::<HeaderName>().is_ok() && !value.is_empty())
+            .ok_or_else(|| {
+                Error::Usage(format!(
+                    "--header number {number}: expected NAME=VALUE, with the name of an HTTP header and a value"
+                ))
+            })?;
+        headers.retain(|other, _| !other.eq_ignore_ascii_case(name));
+        headers.insert(name.to_owned(), value.to_owned());
+    }
+    Ok(headers)
 }
 
 /// Takes one line and not a byte more.

@@ -2,6 +2,8 @@
 //!
 //! [`Sink::run`] owns the one connection, which carries both directions; [`Sink::send`] hands it a request.
 
+mod server;
+
 mod remote;
 mod topics;
 
@@ -19,6 +21,7 @@ use mainstay_core::forwarding::{Message, Response, TargetFault, TargetLimits};
 use mainstay_proto::mainstay::v1::MqttTarget;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+pub use self::server::MqttServer;
 use self::{link::Link, outbox::Request, remote::Remote, topics::Topics};
 use crate::sink::{InvalidTarget, LocalNode, Sink, SinkContext};
 

@@ -1,6 +1,6 @@
 //! The remote's address and credentials, and the choice of a protocol version.
 
-use std::{num::NonZeroU32, sync::Arc};
+use std::num::NonZeroU32;
 
 use mainstay_core::{
     protocol::codec::{
@@ -9,22 +9,20 @@ use mainstay_core::{
     state::integrations::Integration,
 };
 use mainstay_outbound::{
-    Address, AddressPolicy, ConnectError, Stream,
+    AddressPolicy, ConnectError,
     mqtt::{self, Connection, MAX_PACKET},
 };
 use mainstay_proto::mainstay::v1::MqttTarget;
-use rustls::ClientConfig;
 
-use crate::{sink::InvalidTarget, tls, url::TargetUrl};
+use super::server::MqttServer;
+use crate::sink::InvalidTarget;
 
 const KEEP_ALIVE_SECONDS: u16 = 30;
 /// As Mainstay's own default. The session of a deleted integration must not fill the remote forever.
 const SESSION_EXPIRY_SECONDS: u32 = 7 * 24 * 3_600;
 
 pub(super) struct Remote {
-    address: Address,
-    tls: Option<Arc<ClientConfig>>,
-    policy: AddressPolicy,
+    server: MqttServer,
     client_id: String,
     username: Option<String>,
     password: Option<String>,
@@ -63,32 +61,7 @@ impl Remote {
         integration: &Integration,
         policy: AddressPolicy,
     ) -> Result<Self, InvalidTarget> {
-        let invalid_url = |problem: String| InvalidTarget::new("mqtt.url", problem);
-        let url = TargetUrl::parse(&target.url).map_err(invalid_url)?;
-        let (has_tls, default_port) = match &*url.scheme {
-            "mqtt" => (false, 1883),
-            "mqtts" => (true, 8883),
-            _ => {
-                return Err(invalid_url(
-                    "expected the scheme mqtt:// or mqtts://".into(),
-                ));
-            }
-        };
-        if !matches!(&*url.path, "" | "/") || url.query.is_some() {
-            return Err(invalid_url(
-                "expected no path or query after HOST:PORT".into(),
-            ));
-        }
-        url.check_host(&policy).map_err(invalid_url)?;
-        if !has_tls
-            && target
-                .tls
-                .as_ref()
-                .is_some_and(|tls| *tls != Default::default())
-        {
-            return Err(InvalidTarget::new("mqtt.tls", "needs a URL with mqtts://"));
-        }
-        let tls = has_tls.then(|| tls::client_config(target.tls.as_ref(), "mqtt.tls"));
+        let (server, url) = MqttServer::with_url(target, policy)?;
         let username = credential("mqtt.username", &target.username, &url.username)?;
         let password = credential("mqtt.password", &target.password, &url.password)?;
         if password.is_some() && username.is_none() {
@@ -112,12 +85,7 @@ impl Remote {
             ));
         }
         Ok(Self {
-            address: Address {
-                port: url.port.unwrap_or(default_port),
-                host: url.host,
-            },
-            tls: tls.transpose()?.map(Arc::new),
-            policy,
+            server,
             client_id,
             username,
             password,
@@ -162,7 +130,7 @@ impl Remote {
             let error = match login {
                 Ok(connection) => return Ok((connection, dialect, was_closed)),
                 Err(LoginError::Connect(error)) => {
-                    return Err(format!("cannot connect to {}: {error}", self.address));
+                    return Err(format!("cannot connect to {}: {error}", self.server));
                 }
                 Err(LoginError::Mqtt(error)) => error,
             };
@@ -183,10 +151,10 @@ impl Remote {
     }
 
     fn describe(&self, error: &mqtt::Error) -> String {
-        match (error, &self.tls) {
+        match (error, self.server.has_tls()) {
             (mqtt::Error::SpeaksTls, _) => format!("{error}; use mqtts://"),
-            (mqtt::Error::Closed, None) => format!("{error} at login; it may expect mqtts://"),
-            (mqtt::Error::Closed, Some(_)) => {
+            (mqtt::Error::Closed, false) => format!("{error} at login; it may expect mqtts://"),
+            (mqtt::Error::Closed, true) => {
                 format!("{error} at login; it may expect a client certificate that it trusts")
             }
             _ => error.to_string(),
@@ -199,14 +167,7 @@ impl Remote {
         receive_maximum: u16,
         dialect: Dialect,
     ) -> Result<Connection, LoginError> {
-        let Address { host, port } = &self.address;
-        let socket = mainstay_outbound::connect(host, *port, &self.policy).await?;
-        let stream: Box<dyn Stream> = match &self.tls {
-            Some(config) => {
-                Box::new(mainstay_outbound::handshake(socket, host, config.clone()).await?)
-            }
-            None => Box::new(socket),
-        };
+        let stream = self.server.connect().await?;
         let is_persistent = session == Session::Persistent;
         let expiry = if is_persistent {
             SESSION_EXPIRY_SECONDS

@@ -82,7 +82,7 @@ impl Connection {
 
     /// The whole body, or `None` if it is longer than `max_bytes`.
     pub(super) async fn read_all(
-        mut self,
+        &mut self,
         mut body: Incoming,
         max_bytes: usize,
     ) -> hyper::Result<Option<Vec<u8>>> {
@@ -97,6 +97,13 @@ impl Connection {
             Ok(Some(read))
         };
         self.io.drive(read).await
+    }
+
+    /// After [`Self::read_all`]: whether it can take another request.
+    pub(super) async fn release(&mut self) -> bool {
+        self.last_used = Instant::now();
+        let ready = timeout(BODY_TIMEOUT, self.io.drive(self.sender.ready()));
+        matches!(ready.await, Ok(Ok(())))
     }
 
     /// The server may have closed it nevertheless.

@@ -1,5 +1,5 @@
-//! What CAs and JWT signers have in common; `ca` and `jwt` handle what they trust. Operations belong to the registry or
-//! broker, and name the issuer in their metadata.
+//! What all issuers have in common; `ca`, `jwt` and `login_service` handle what they trust. Operations belong to the registry
+//! or broker, and name the issuer in their metadata.
 
 use mainstay_core::{
     ids::{LogPosition, SpaceId},
@@ -30,15 +30,16 @@ use crate::{
         to_proto,
     },
     identity::rights::Action,
+    mqtt::auth::service::{ServiceSettings, USERNAME_FIELD},
     services::access::{
         ca,
         fields::{self, invalid, within},
-        jwt, lookup, messages,
+        jwt, login_service, lookup, messages,
     },
 };
 
 /// `stored` are the settings that these replace. `is_admin`: an admin of all folders sets them. `policy` returns the
-/// addresses that a JWKS URL may have, depending on whether it is trusted.
+/// addresses that its URL may have, depending on whether it is trusted.
 pub fn issuer_settings(
     space: SpaceId,
     spec: &IssuerSpec,
@@ -47,6 +48,21 @@ pub fn issuer_settings(
     policy: &dyn Fn(bool) -> AddressPolicy,
 ) -> Result<IssuerSettings, Status> {
     type CheckField = fn(&str) -> Result<(), String>;
+    if let Some(Trust::Jwt(stored)) = stored.map(|stored| &stored.trust) {
+        jwt::check_references(&stored.keys, is_admin)?;
+    }
+    let stored_service = stored.and_then(IssuerSettings::service);
+    if let Some(stored) = stored_service {
+        login_service::check_references(&ServiceSettings::decode(stored), is_admin)?;
+    }
+    let service = |settings, check_field: CheckField| {
+        let field = Some(spec.login_field.as_str()).filter(|field| !field.is_empty());
+        let field = field.unwrap_or(USERNAME_FIELD);
+        check_field(field).map_err(|problem| invalid("login_field", problem))?;
+        check_for_service(spec)?;
+        let trust = login_service::trust(settings, field, stored_service, is_admin, policy)?;
+        Ok::<_, Status>((Trust::Service(trust), USERNAME_FIELD, check_field))
+    };
     let (trust, default_field, check_field): (_, _, CheckField) = match &spec.trust {
         Some(issuer_spec::Trust::Ca(requested)) => {
             let trust = Trust::Ca(ca::trust(requested)?);
@@ -55,12 +71,25 @@ pub fn issuer_settings(
         Some(issuer_spec::Trust::Jwt(requested)) => {
             let stored = stored.and_then(|stored| match &stored.trust {
                 Trust::Jwt(jwt) => Some(jwt),
-                Trust::Ca(_) => None,
+                Trust::Ca(_) | Trust::Service(_) => None,
             });
             let trust = Trust::Jwt(jwt::trust(requested, stored, is_admin, policy)?);
             (trust, jwt::DEFAULT_LOGIN_FIELD, jwt::check_field)
         }
-        None => return Err(invalid("trust", "exactly one of ca, jwt must be set")),
+        Some(issuer_spec::Trust::Http(requested)) => service(
+            ServiceSettings::Http(Box::new(requested.clone())),
+            login_service::check_http_field,
+        )?,
+        Some(issuer_spec::Trust::Mqtt(requested)) => service(
+            ServiceSettings::Mqtt(Box::new(requested.clone())),
+            login_service::check_mqtt_field,
+        )?,
+        None => {
+            return Err(invalid(
+                "trust",
+                "exactly one of ca, jwt, http, mqtt must be set",
+            ));
+        }
     };
     let login_field = match spec.login_field.as_str() {
         "" => default_field,
@@ -84,12 +113,31 @@ pub fn issuer_settings(
 }
 
 pub fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
-    let audience_claim = match &spec.trust {
-        Some(issuer_spec::Trust::Jwt(requested)) => jwt::audience_claim(requested)?,
-        _ => None,
+    let (audience_claim, acl_claim) = match &spec.trust {
+        Some(issuer_spec::Trust::Jwt(requested)) => {
+            (jwt::audience_claim(requested)?, jwt::acl_claim(requested)?)
+        }
+        _ => (None, None),
     };
+    match &spec.trust {
+        Some(issuer_spec::Trust::Http(_)) => lookup::check_release_0_4(state.level(), "http")?,
+        Some(issuer_spec::Trust::Mqtt(_)) => lookup::check_release_0_4(state.level(), "mqtt")?,
+        _ => {}
+    }
+    if acl_claim.is_some() {
+        lookup::check_release_0_4(state.level(), "jwt.acl_claim")?;
+        if spec.devices {
+            return Err(invalid(
+                "jwt.acl_claim",
+                "devices have no rules, only users do",
+            ));
+        }
+    }
     if audience_claim.is_some() {
         lookup::check_release_0_4(state.level(), "jwt.audience_claim")?;
+    }
+    if matches!(&spec.trust, Some(issuer_spec::Trust::Jwt(jwt)) if jwt::has_reference(jwt)) {
+        lookup::check_release_0_4(state.level(), "jwt.keys.secret_reference")?;
     }
     if spec.strict_attributes {
         lookup::check_release_0_4(state.level(), "strict_attributes")?;
@@ -97,7 +145,22 @@ pub fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOption
     Ok(IssuerOptions {
         has_strict_attributes: spec.strict_attributes,
         audience_claim,
+        acl_claim,
     })
+}
+
+fn check_for_service(spec: &IssuerSpec) -> Result<(), Status> {
+    if spec.devices {
+        return Err(invalid(
+            "devices",
+            "an HTTP or MQTT issuer authenticates only users",
+        ));
+    }
+    if !spec.attribute_fields.is_empty() {
+        let problem = "only for certificates and JWTs; an HTTP service sets attributes with client_attrs in its reply";
+        return Err(invalid("attribute_fields", problem));
+    }
+    Ok(())
 }
 
 fn check_for_devices(space: SpaceId, spec: &IssuerSpec) -> Result<(), Status> {
@@ -264,7 +327,7 @@ fn message(catalog: &Catalog, space: SpaceId, issuer: &Issuer) -> proto::Issuer 
         jwks_key_ids: key_ids.collect(),
         warnings: match &issuer.settings.trust {
             Trust::Ca(trust) => ca::warnings(catalog, space, trust),
-            Trust::Jwt(_) => Vec::new(),
+            Trust::Jwt(_) | Trust::Service(_) => Vec::new(),
         },
     }
 }
@@ -274,9 +337,8 @@ fn spec_message(settings: &IssuerSettings, options: &IssuerOptions) -> IssuerSpe
         description: settings.description.to_string(),
         trust: Some(match &settings.trust {
             Trust::Ca(trust) => issuer_spec::Trust::Ca(ca::message(trust)),
-            Trust::Jwt(trust) => {
-                issuer_spec::Trust::Jwt(jwt::message(trust, options.audience_claim.as_deref()))
-            }
+            Trust::Jwt(trust) => issuer_spec::Trust::Jwt(jwt::message(trust, options)),
+            Trust::Service(trust) => login_service::message(trust),
         }),
         login_field: settings.login_field.to_string(),
         attribute_fields: to_proto::labels(&settings.attribute_fields),

@@ -2,8 +2,8 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use mainstay_core::state::catalog::{JwksSource, JwtKey, JwtKeyKind, JwtTrust};
-use mainstay_files::pem;
+use mainstay_core::state::catalog::{IssuerOptions, JwksSource, JwtKey, JwtKeyKind, JwtTrust};
+use mainstay_files::{pem, secret};
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::mainstay::v1::{self as proto, jwt_key::Material};
 use mainstay_targets::{
@@ -36,6 +36,7 @@ pub(super) fn trust(
     policy: &dyn Fn(bool) -> AddressPolicy,
 ) -> Result<JwtTrust, Status> {
     let keys = static_keys(&requested.keys, stored.map_or(&[], |stored| &stored.keys))?;
+    check_references(&keys, is_admin)?;
     let jwks = if requested.jwks_url.is_empty() {
         if keys.is_empty() {
             return Err(invalid("keys", "expected at least one key, or jwks_url"));
@@ -72,6 +73,35 @@ pub(super) fn trust(
     })
 }
 
+/// Whoever may name a secret as a key can test guesses of it.
+pub(super) fn check_references(keys: &[JwtKey], is_admin: bool) -> Result<(), Status> {
+    if is_admin || keys.iter().all(|key| key.kind != JwtKeyKind::HmacReference) {
+        return Ok(());
+    }
+    Err(Status::permission_denied(
+        "jwt.keys: only an admin of all folders may create or change an issuer with a secret reference",
+    ))
+}
+
+pub(super) fn has_reference(requested: &proto::JwtTrust) -> bool {
+    let mut materials = requested
+        .keys
+        .iter()
+        .filter_map(|key| key.material.as_ref());
+    materials.any(|material| reference_in(material).is_some())
+}
+
+/// Also in `secret`: as a key, the text of a reference could be guessed.
+fn reference_in(material: &Material) -> Option<&str> {
+    match material {
+        Material::SecretReference(text) => Some(text),
+        Material::Secret(bytes) => str::from_utf8(bytes)
+            .ok()
+            .filter(|text| text.contains(secret::PREFIX)),
+        Material::PublicKey(_) => None,
+    }
+}
+
 /// `None` for the standard claim.
 pub(super) fn audience_claim(requested: &proto::JwtTrust) -> Result<Option<Arc<str>>, Status> {
     let claim = requested.audience_claim.as_str();
@@ -88,11 +118,24 @@ pub(super) fn audience_claim(requested: &proto::JwtTrust) -> Result<Option<Arc<s
     Ok(Some(claim.into()))
 }
 
-pub(super) fn message(stored: &JwtTrust, audience_claim: Option<&str>) -> proto::JwtTrust {
+pub(super) fn acl_claim(requested: &proto::JwtTrust) -> Result<Option<Arc<str>>, Status> {
+    let claim = requested.acl_claim.as_str();
+    if claim.is_empty() {
+        return Ok(None);
+    }
+    check_field(claim).map_err(|problem| invalid("acl_claim", problem))?;
+    Ok(Some(claim.into()))
+}
+
+pub(super) fn message(stored: &JwtTrust, options: &IssuerOptions) -> proto::JwtTrust {
     let key = |key: &JwtKey| proto::JwtKey {
         id: key.id.to_string(),
         material: Some(match key.kind {
             JwtKeyKind::Hmac => Material::Secret(Default::default()),
+            JwtKeyKind::HmacReference => {
+                let name = String::from_utf8_lossy(&key.material);
+                Material::SecretReference(format!("{}{name}}}", secret::PREFIX))
+            }
             _ => Material::PublicKey(pem::write_public_key(&key.material)),
         }),
     };
@@ -103,7 +146,12 @@ pub(super) fn message(stored: &JwtTrust, audience_claim: Option<&str>) -> proto:
         jwks_ca: jwks.map(|jwks| jwks.ca.to_string()).unwrap_or_default(),
         issuer: stored.issuer.to_string(),
         audience: stored.audience.to_string(),
-        audience_claim: audience_claim.unwrap_or_default().to_owned(),
+        audience_claim: options
+            .audience_claim
+            .as_deref()
+            .unwrap_or_default()
+            .to_owned(),
+        acl_claim: options.acl_claim.as_deref().unwrap_or_default().to_owned(),
         jwks_restricted: jwks.is_some_and(|jwks| !jwks.is_trusted),
     }
 }
@@ -117,6 +165,10 @@ fn static_keys(requested: &[proto::JwtKey], stored: &[JwtKey]) -> Result<Vec<Jwt
     for (index, key) in requested.iter().enumerate() {
         let field = |name| format!("keys[{index}].{name}");
         let keys = match &key.material {
+            Some(Material::SecretReference(text)) => {
+                let key = keys::secret_reference(&key.id, text);
+                vec![key.map_err(|error| invalid(&field("secret_reference"), error))?]
+            }
             Some(Material::PublicKey(text)) => {
                 let keys = keys::public_keys(&key.id, text);
                 keys.map_err(|error| invalid(&field("public_key"), error))?
@@ -127,8 +179,11 @@ fn static_keys(requested: &[proto::JwtKey], stored: &[JwtKey]) -> Result<Vec<Jwt
                 let kept = kept.ok_or_else(|| invalid(&field("secret"), why))?;
                 vec![secrets.remove(kept).clone()]
             }
-            Some(Material::Secret(secret)) => {
-                let secret = keys::secret(&key.id, secret);
+            Some(material @ Material::Secret(secret)) => {
+                let secret = match reference_in(material) {
+                    Some(text) => keys::secret_reference(&key.id, text),
+                    None => keys::secret(&key.id, secret),
+                };
                 vec![secret.map_err(|error| invalid(&field("secret"), error))?]
             }
             None => {
@@ -168,6 +223,12 @@ fn jwks_source(
         }
     };
     let url = requested.jwks_url.trim();
+    if url.contains(secret::PREFIX) {
+        return Err(invalid(
+            "jwks_url",
+            "a URL cannot contain a secret reference",
+        ));
+    }
     // With another CA, another server could receive the stored secrets.
     let stored = stored.filter(|stored| stored.ca == ca);
     let mut source = if url.contains(MASK) {

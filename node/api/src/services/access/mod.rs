@@ -9,6 +9,7 @@ mod fields;
 mod import;
 mod issuers;
 mod jwt;
+mod login_service;
 mod lookup;
 mod messages;
 mod new_user;
@@ -172,6 +173,15 @@ impl AccessService for AccessHandler {
     async fn set_issuer(&self, request: Request<v1::SetIssuerRequest>) -> Reply<Operation> {
         let caller = self.context.authenticate(&request).await?;
         caller.answer(issuers::set(&self.context, &caller, request.get_ref()).await)
+    }
+
+    async fn test_issuer(
+        &self,
+        request: Request<v1::TestIssuerRequest>,
+    ) -> Reply<v1::TestIssuerResponse> {
+        let (caller, state) = self.read(&request).await?;
+        // Audited, since it tries a password.
+        caller.answer(login_service::test(&self.context, &caller, &state, request.get_ref()).await)
     }
 
     async fn delete_issuer(&self, request: Request<v1::DeleteIssuerRequest>) -> Reply<Operation> {

@@ -203,6 +203,9 @@ fn credential(catalog: &Catalog, principal: &Principal, credential: &Credential)
         CredentialUsed::Certificate(None) => "certificate".to_owned(),
         CredentialUsed::Issued(issuer) => format!("certificate of issuer {}", issuer.as_str()),
         CredentialUsed::Token(issuer) => format!("JWT of issuer {}", issuer.as_str()),
+        CredentialUsed::Service(issuer) => {
+            format!("password checked by issuer {}", issuer.as_str())
+        }
         CredentialUsed::Anonymous => "anonymous".to_owned(),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use mainstay_core::ids::ResourceId;
 use mainstay_proto::mainstay::v1::{
-    DeviceLogin, Issuer, JwtTrust, RevokeCertificatesRequest, Role, Route, UserSpec,
+    DeviceLogin, Issuer, JwtTrust, RevokeCertificatesRequest, Role, Route, TargetTls, UserSpec,
     issuer_spec::Trust, jwt_key::Material,
 };
 use prost::Name;
@@ -81,20 +81,27 @@ impl AccessEntry {
         matches!(&self.item, AccessItem::Issuer(issuer) if issuer.spec.as_ref().is_some_and(|spec| spec.devices))
     }
 
-    /// Whether it is an issuer whose HMAC secret, or the secret in whose JWKS URL, the API has masked.
+    /// Whether it is an issuer with a secret that the API has masked.
     pub(in crate::fleet) fn lacks_secret(&self) -> bool {
         let AccessItem::Issuer(issuer) = &self.item else {
             return false;
         };
         let trust = issuer.spec.as_ref().and_then(|spec| spec.trust.as_ref());
-        let Some(Trust::Jwt(JwtTrust { keys, jwks_url, .. })) = trust else {
-            return false;
-        };
-        let mut materials = keys.iter().map(|key| &key.material);
-        jwks_url.contains(mainstay_proto::MASK)
-            || materials.any(
-                |material| matches!(material, Some(Material::Secret(secret)) if secret.is_empty()),
-            )
+        let is_masked = |text: &String| text.contains(mainstay_proto::MASK);
+        let lacks_key =
+            |tls: &Option<TargetTls>| tls.as_ref().is_some_and(|tls| is_masked(&tls.client_key));
+        match trust {
+            Some(Trust::Jwt(JwtTrust { keys, jwks_url, .. })) => {
+                let mut materials = keys.iter().map(|key| &key.material);
+                is_masked(jwks_url) || materials.any(|material| matches!(material, Some(Material::Secret(secret)) if secret.is_empty()))
+            }
+            Some(Trust::Http(http)) => {
+                let texts = [&http.url, &http.password, &http.bearer_token];
+                http.headers.values().chain(texts).any(is_masked) || lacks_key(&http.tls)
+            }
+            Some(Trust::Mqtt(mqtt)) => lacks_key(&mqtt.tls),
+            Some(Trust::Ca(_)) | None => false,
+        }
     }
 
     pub(in crate::fleet) fn to_value(&self) -> Result<Value, api::Error> {

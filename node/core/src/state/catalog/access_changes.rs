@@ -11,9 +11,10 @@ use crate::{
         USER_ATTRIBUTES, USER_ROLES,
     },
     state::catalog::{
-        AccessEdit, Catalog, Conflict, Credential, Identity, IdentitySettings, IdentityUpdate,
-        Issuer, IssuerOptions, IssuerSettings, LoginRoute, Password, Resource, ResourceParent,
-        RevokedAccess, RouteKey, SerialHash, UserLimits, UserRole, access::SpaceAccess,
+        AccessEdit, Catalog, Conflict, Credential, GrantedSettings, Identity, IdentitySettings,
+        IdentityUpdate, Issuer, IssuerOptions, IssuerSettings, LoginGrant, LoginRoute, Password,
+        Resource, ResourceParent, RevokedAccess, RouteKey, SerialHash, UserLimits, UserRole,
+        access::SpaceAccess,
     },
     time::WallTime,
 };
@@ -35,10 +36,11 @@ pub enum AccessRecord {
     Issuer(SpaceId, Arc<Issuer>),
     Revoked(SpaceId, ResourceId, SerialHash),
     Route(RouteKey, LoginRoute),
-    /// From feature level 8 on, as the next two.
+    /// From feature level 8 on, as all that follow.
     RoleLimits(SpaceId, Arc<str>, UserLimits),
     IssuerOptions(SpaceId, ResourceId, IssuerOptions),
     RouteForAnyLogin(RouteKey, SpaceId),
+    Granted(ResourceId, GrantedSettings),
 }
 
 impl Catalog {
@@ -67,8 +69,12 @@ impl Catalog {
 
     pub(crate) fn access_records(&self) -> impl Iterator<Item = AccessRecord> {
         let identities = self.access.identities.iter();
-        let identities =
-            identities.map(|(id, identity)| AccessRecord::Identity(*id, Arc::clone(identity)));
+        let identities = identities.flat_map(|(id, identity)| {
+            let granted =
+                Some(identity.granted).filter(|granted| *granted != GrantedSettings::default());
+            let granted = granted.map(|granted| AccessRecord::Granted(*id, granted));
+            std::iter::once(AccessRecord::Identity(*id, Arc::clone(identity))).chain(granted)
+        });
         let spaces = self.access.spaces.iter().flat_map(|(space, own)| {
             let roles = own
                 .roles
@@ -148,6 +154,10 @@ impl Catalog {
             AccessRecord::IssuerOptions(space, id, options) => {
                 let issuer = self.space_access(space).ok()?.issuers.get_mut(&id)?;
                 std::mem::replace(&mut Arc::make_mut(issuer).options, options).is_default()
+            }
+            AccessRecord::Granted(id, granted) => {
+                let identity = Arc::make_mut(self.access.identities.get_mut(&id)?);
+                std::mem::replace(&mut identity.granted, granted) == GrantedSettings::default()
             }
         };
         is_new.then_some(())
@@ -277,9 +287,37 @@ impl Editor {
             } => {
                 let issuer = self.issuer(space, issuer)?;
                 match self.catalog.login_named(space, login) {
-                    Some(known) => self.set_attributes(&issuer, known, attributes),
-                    None => self.enroll((*space, &issuer), *id, (login, device_name), attributes),
+                    Some(known) => self.log_in(&issuer, known, attributes, None),
+                    None => self.enroll(
+                        (*space, &issuer),
+                        *id,
+                        (login, device_name),
+                        attributes,
+                        None,
+                    ),
                 }
+            }
+            AccessEdit::EnrollUser {
+                space,
+                issuer,
+                id,
+                login,
+                attributes,
+                grant,
+                password,
+            } => {
+                let (issuer, grant) = (self.issuer(space, issuer)?, grant.as_ref());
+                if issuer.settings.is_for_devices {
+                    return Err(Conflict::Stale);
+                }
+                let known = self.catalog.login_named(space, login);
+                match known {
+                    Some(known) => self.log_in(&issuer, known, attributes, grant)?,
+                    None => self.enroll((*space, &issuer), *id, (login, ""), attributes, grant)?,
+                }
+                password.as_ref().map_or(Ok(()), |password| {
+                    self.set_first_password(known.unwrap_or(*id), password)
+                })
             }
             AccessEdit::SetRole { space, role } => {
                 self.set_role(*space, role, UserLimits::default())
@@ -514,47 +552,54 @@ impl Editor {
         id: ResourceId,
         (login, device_name): (&Arc<str>, &str),
         attributes: &BTreeMap<Arc<str>, Arc<str>>,
+        grant: Option<&LoginGrant>,
     ) -> Result<(), Conflict> {
         if self.catalog.created_by(&issuer.id) >= issuer.settings.create_limit {
             return Err(Conflict::CreateLimit);
         }
-        let mut settings = IdentitySettings {
-            login: Arc::clone(login),
-            ..IdentitySettings::default()
+        let mut identity = Identity {
+            created_by: Some(issuer.id),
+            ..Identity::default()
         };
+        identity.settings.login = Arc::clone(login);
         let resource = if issuer.settings.is_for_devices {
             let parent = ResourceParent::Device(space.id());
             let is_free = self.catalog.named(&parent, device_name).is_none();
             Resource::new(id, parent, if is_free { device_name } else { "" })
         } else {
-            (settings.roles, settings.attributes) =
-                (issuer.settings.roles.clone(), attributes.clone());
+            identity = identity.after_login(attributes, grant);
+            identity.settings.roles.clone_from(&issuer.settings.roles);
             Resource::new(id, ResourceParent::User(space), "")
         };
-        self.create(
-            resource,
-            Identity {
-                settings,
-                created_by: Some(issuer.id),
-                generation: 0,
-            },
-        )
+        self.create(resource, identity)
     }
 
-    /// Replaces the attributes that the issuer maps. The user's other connections must not inherit the new values.
-    fn set_attributes(
+    fn set_first_password(&mut self, id: ResourceId, password: &Password) -> Result<(), Conflict> {
+        if self.catalog.live(id)?.passwords.is_empty() {
+            let version = self.version;
+            self.catalog.change(id, |resource| {
+                resource.passwords.push(password.clone());
+                resource.version = version;
+            });
+            self.change.is_changed = true;
+        }
+        Ok(())
+    }
+
+    /// Replaces the attributes and rules that the login brings. The user's other connections must not inherit the new ones.
+    fn log_in(
         &mut self,
         issuer: &Issuer,
         id: ResourceId,
         attributes: &BTreeMap<Arc<str>, Arc<str>>,
+        grant: Option<&LoginGrant>,
     ) -> Result<(), Conflict> {
         let principal = self.catalog.live(id)?.principal();
         if principal.actor.device().is_some() != issuer.settings.is_for_devices {
             return Err(Conflict::LoginTaken { by: id });
         }
         let before = self.catalog.identity(&id).cloned().unwrap_or_default();
-        let mut identity = (*before).clone();
-        identity.settings.attributes.extend(attributes.clone());
+        let mut identity = before.after_login(attributes, grant);
         if issuer.settings.is_for_devices || identity == *before {
             return Ok(());
         }
@@ -633,6 +678,11 @@ impl Editor {
             .is_none_or(|before| **before != issuer);
         let own = self.catalog.space_access(space)?;
         own.issuers.insert(issuer.id, Arc::new(issuer));
+        let services = own
+            .issuers
+            .values()
+            .filter_map(|one| one.settings.service());
+        within(services.count(), 1)?;
         within(own.issuers.len(), SPACE_ISSUERS)
     }
 

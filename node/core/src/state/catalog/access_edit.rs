@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{LogPosition, ResourceId, SpaceId},
     state::catalog::{
-        IdentitySettings, IssuerOptions, IssuerSettings, JwtKey, LoginRoute, Password, RouteKey,
-        SerialHash, UserLimits, UserRole,
+        IdentitySettings, IssuerOptions, IssuerSettings, JwtKey, LoginGrant, LoginRoute, Password,
+        RouteKey, SerialHash, UserLimits, UserRole,
     },
     time::WallTime,
 };
@@ -84,7 +84,7 @@ pub enum AccessEdit {
     DeleteRoute {
         key: RouteKey,
     },
-    /// From feature level 8 on, as the next two. [`Self::SetRole`] removes the limits.
+    /// From feature level 8 on, as all that follow. [`Self::SetRole`] removes the limits.
     SetRoleWithLimits {
         space: SpaceId,
         role: UserRole,
@@ -103,6 +103,17 @@ pub enum AccessEdit {
     SetRouteForAnyLogin {
         key: RouteKey,
         space: SpaceId,
+    },
+    /// As [`Self::Enroll`], for a user whose login brings more than attributes.
+    EnrollUser {
+        space: SpaceId,
+        issuer: ResourceId,
+        id: ResourceId,
+        login: Arc<str>,
+        attributes: BTreeMap<Arc<str>, Arc<str>>,
+        grant: Option<LoginGrant>,
+        /// Stored unless the user has a password by now.
+        password: Option<Password>,
     },
 }
 
@@ -175,7 +186,10 @@ impl AccessEdit {
     pub fn grows(&self) -> bool {
         matches!(
             self,
-            Self::CreateUser { .. } | Self::ImportUsers { .. } | Self::Enroll { .. }
+            Self::CreateUser { .. }
+                | Self::ImportUsers { .. }
+                | Self::Enroll { .. }
+                | Self::EnrollUser { .. }
         )
     }
 }

@@ -98,7 +98,7 @@ pub enum Credential {
     Certificate(Fingerprint),
     /// A certificate of a trusted CA. From feature level 7 on, as the next two.
     Issued(Issuance, SerialHash),
-    /// A JWT.
+    /// A JWT, or a password that an HTTP service accepted.
     Token(Issuance),
     Anonymous,
     /// A login that matches nobody, on a route that admits it as the anonymous user. From feature level 8 on.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{Credential, Rule, RuleAction, RuleFilter},
+    state::catalog::{Credential, GrantedSettings, LoginGrant, Rule, RuleAction, RuleFilter},
 };
 
 /// How a user or device logs in, and what a user may do. Every user has one; a device only if it needs one.
@@ -18,8 +18,11 @@ pub struct Identity {
     pub settings: IdentitySettings,
     /// The issuer that created it.
     pub created_by: Option<ResourceId>,
-    /// Counts the logins that changed its attributes; see [`super::Issuance`].
+    /// Counts the logins that changed its attributes or rules; see [`super::Issuance`].
     pub generation: u8,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub granted: GrantedSettings,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,44 @@ pub struct IdentitySettings {
     pub rules: Vec<Rule>,
     pub roles: Vec<Arc<str>>,
     pub attributes: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+impl Identity {
+    /// As a login leaves it whose issuer maps these attributes.
+    #[must_use]
+    pub fn after_login(
+        &self,
+        attributes: &BTreeMap<Arc<str>, Arc<str>>,
+        grant: Option<&LoginGrant>,
+    ) -> Self {
+        let mut after = self.clone();
+        if let Some(grant) = grant {
+            after.granted = GrantedSettings {
+                has_rules: !grant.rules.is_empty(),
+                has_attributes: !grant.attributes.is_empty(),
+            };
+            if after.granted.has_rules || self.granted.has_rules {
+                after.settings.rules.clone_from(&grant.rules);
+            }
+            if after.granted.has_attributes || self.granted.has_attributes {
+                after.settings.attributes.clone_from(&grant.attributes);
+            }
+        }
+        after.settings.attributes.extend(attributes.clone());
+        after
+    }
+
+    /// The grant that would leave it as it is.
+    pub fn grant(&self) -> LoginGrant {
+        let mut grant = LoginGrant::default();
+        if self.granted.has_rules {
+            grant.rules.clone_from(&self.settings.rules);
+        }
+        if self.granted.has_attributes {
+            grant.attributes.clone_from(&self.settings.attributes);
+        }
+        grant
+    }
 }
 
 impl IdentitySettings {

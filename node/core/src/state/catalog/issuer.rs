@@ -1,4 +1,4 @@
-//! The CAs and JWT signers that a space trusts. The structs are stored by the position of their fields.
+//! The CAs, JWT signers and login services that a space trusts. The structs are stored by the position of their fields.
 //!
 //! Nothing here parses or verifies: the node does, before it proposes them and at each login.
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{LogPosition, ResourceId},
+    state::catalog::Rule,
     time::WallTime,
 };
 
@@ -39,6 +40,8 @@ pub struct IssuerOptions {
     pub has_strict_attributes: bool,
     /// The claim with the audience of a JWT, if it is not `aud`.
     pub audience_claim: Option<Arc<str>>,
+    /// The claim of a JWT with the rules of its user.
+    pub acl_claim: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +64,40 @@ pub struct IssuerSettings {
 pub enum Trust {
     Ca(CaTrust),
     Jwt(JwtTrust),
+    /// From feature level 8 on. At most one in a space, since a password must not go to a second system.
+    Service(ServiceTrust),
+}
+
+/// Another system that checks passwords.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceTrust {
+    pub kind: ServiceKind,
+    /// The API's `HttpTrust` or `MqttTrust` in Protobuf, with its secrets.
+    pub encoded: Bytes,
+    /// See [`JwksSource::is_trusted`].
+    pub is_trusted: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceKind {
+    Http,
+    /// The broker that the users are moving from.
+    Mqtt,
+}
+
+/// The rules and attributes that a login service or token gives a user. Each replaces the user's own, unless it is empty:
+/// then it removes only what an earlier grant gave.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginGrant {
+    pub rules: Vec<Rule>,
+    pub attributes: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+/// Which settings of a user came from a [`LoginGrant`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantedSettings {
+    pub has_rules: bool,
+    pub has_attributes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +142,8 @@ pub enum JwtKeyKind {
     P256,
     P384,
     Ed25519,
+    /// Its material is the name of a secret file with an HMAC secret. Needs feature level 8.
+    HmacReference,
 }
 
 impl fmt::Debug for JwtKey {
@@ -120,6 +159,12 @@ impl fmt::Debug for JwksSource {
     }
 }
 
+impl fmt::Debug for ServiceTrust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ServiceTrust({:?})", self.kind)
+    }
+}
+
 impl IssuerOptions {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
@@ -129,6 +174,7 @@ impl IssuerOptions {
     pub(super) fn keeps_logins_of(&self, earlier: &Self) -> bool {
         (earlier.has_strict_attributes || !self.has_strict_attributes)
             && self.audience_claim == earlier.audience_claim
+            && self.acl_claim == earlier.acl_claim
     }
 }
 
@@ -136,7 +182,14 @@ impl IssuerSettings {
     pub fn jwks(&self) -> Option<&JwksSource> {
         match &self.trust {
             Trust::Jwt(jwt) => jwt.jwks.as_ref(),
-            Trust::Ca(_) => None,
+            Trust::Ca(_) | Trust::Service(_) => None,
+        }
+    }
+
+    pub fn service(&self) -> Option<&ServiceTrust> {
+        match &self.trust {
+            Trust::Service(service) => Some(service),
+            Trust::Ca(_) | Trust::Jwt(_) => None,
         }
     }
 
@@ -154,6 +207,8 @@ impl IssuerSettings {
                     && (old.jwks.is_none() || self.jwks_url() == earlier.jwks_url())
                     && (&new.issuer, &new.audience) == (&old.issuer, &old.audience)
             }
+            // A service may move or get a new secret without a reconnect of all its clients.
+            (Trust::Service(new), Trust::Service(old)) => new.kind == old.kind,
             _ => false,
         };
         keeps_trust

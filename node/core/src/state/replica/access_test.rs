@@ -442,7 +442,7 @@ fn only_stricter_options_of_an_issuer_invalidate_its_logins() {
     let settings = issuer.unwrap().settings.clone();
     let options = IssuerOptions {
         has_strict_attributes: true,
-        audience_claim: None,
+        ..IssuerOptions::default()
     };
     let edit = AccessEdit::set_issuer(
         space(),

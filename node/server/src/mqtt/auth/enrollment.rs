@@ -1,6 +1,6 @@
-//! Finds the user or device that a certificate or token names, and creates it at its first login if its issuer may.
+//! Finds the user or device that an issuer's login names, and creates it at its first login if its issuer may.
 //!
-//! Only a new identity or a changed attribute costs an entry in the Raft log. Apply decides between concurrent first logins.
+//! Only a new identity or a changed attribute, rule or password costs an entry in the Raft log. Apply decides between concurrent first logins.
 
 use mainstay_core::{
     ids::{Actor, Principal, ResourceId, SpaceId},
@@ -20,7 +20,7 @@ use crate::{
 /// The API's limit for the name of a device.
 const DEVICE_NAME_CHARS: usize = 50;
 
-/// Why a valid certificate or token does not log in.
+/// Why a valid certificate, token or password does not log in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnrollmentRefusal {
     #[error("no user or device has the login name, and the issuer does not create any")]
@@ -83,11 +83,24 @@ pub(super) async fn identify(
     }
     let catalog = state.catalog();
     if catalog.get(&id).is_some() {
-        audit(catalog, id, login);
+        let is_device = login.issuer.settings.is_for_devices;
+        audit(
+            if is_device {
+                "EnrollDevice"
+            } else {
+                "EnrollUser"
+            },
+            catalog,
+            id,
+            login,
+        );
     }
     let principal = find(catalog, space, login)?;
     let principal = principal.filter(|principal| is_current(catalog, principal, login));
     let principal = principal.ok_or(EnrollmentRefusal::Changed)?;
+    if login.password.is_some() {
+        audit("TakeOverPassword", catalog, principal.resource_id(), login);
+    }
     Ok((principal, credential(catalog, &principal, login)))
 }
 
@@ -97,13 +110,18 @@ fn check_texts(login: &IssuedLogin) -> Result<(), EnrollmentRefusal> {
     if is_strict && login.login.contains('/') {
         return Err(EnrollmentRefusal::SlashInName);
     }
-    login.attributes.iter().try_for_each(|(name, value)| {
-        if is_strict && value.contains('/') {
-            return Err(EnrollmentRefusal::SlashInAttribute(name.to_string()));
-        }
-        check_attribute_value(value)
-            .map_err(|why| EnrollmentRefusal::InvalidAttribute(name.to_string(), why))
-    })
+    let granted = login.grant.iter().flat_map(|grant| &grant.attributes);
+    login
+        .attributes
+        .iter()
+        .chain(granted)
+        .try_for_each(|(name, value)| {
+            if is_strict && value.contains('/') {
+                return Err(EnrollmentRefusal::SlashInAttribute(name.to_string()));
+            }
+            check_attribute_value(value)
+                .map_err(|why| EnrollmentRefusal::InvalidAttribute(name.to_string(), why))
+        })
 }
 
 /// By login name; an issuer for devices may also name a device by its ID.
@@ -128,12 +146,20 @@ fn find(
     }
 }
 
-/// Whether the stored attributes are those of this login. Devices have none.
+/// Whether what this login brings is stored. It brings nothing for a device.
 fn is_current(catalog: &Catalog, principal: &Principal, login: &IssuedLogin) -> bool {
     let Actor::User(id) = principal.actor else {
         return true;
     };
+    if let Some(password) = &login.password {
+        return catalog
+            .get(&id)
+            .is_some_and(|user| user.passwords.contains(password));
+    }
     catalog.identity(&id).is_some_and(|identity| {
+        if let Some(grant) = &login.grant {
+            return identity.after_login(&login.attributes, Some(grant)) == **identity;
+        }
         let mut attributes = login.attributes.iter();
         attributes.all(|(name, value)| identity.settings.attributes.get(name) == Some(value))
     })
@@ -163,13 +189,25 @@ fn check_creation(
 }
 
 fn enroll(space: SpaceId, id: ResourceId, login: &IssuedLogin) -> Change {
-    let edit = AccessEdit::Enroll {
-        space,
-        issuer: login.issuer.id,
-        id,
-        login: login.login.as_str().into(),
-        device_name: device_name(&login.login).into(),
-        attributes: login.attributes.clone(),
+    let (issuer, attributes) = (login.issuer.id, login.attributes.clone());
+    let edit = match (login.grant.clone(), login.password.clone()) {
+        (None, None) => AccessEdit::Enroll {
+            space,
+            issuer,
+            id,
+            login: login.login.as_str().into(),
+            device_name: device_name(&login.login).into(),
+            attributes,
+        },
+        (grant, password) => AccessEdit::EnrollUser {
+            space,
+            issuer,
+            id,
+            login: login.login.as_str().into(),
+            attributes,
+            grant,
+            password,
+        },
     };
     Change {
         at: clock::wall_millis(),
@@ -191,24 +229,22 @@ fn device_name(login: &str) -> String {
 }
 
 fn credential(catalog: &Catalog, principal: &Principal, login: &IssuedLogin) -> Credential {
+    if let Some(password) = &login.password {
+        return Credential::Password(password.id);
+    }
     let issuance = catalog.issuance(&login.issuer, &principal.resource_id());
     match login.proof {
         Proof::Certificate(serial) => Credential::Issued(issuance, serial),
-        Proof::Token { .. } => Credential::Token(issuance),
+        Proof::Token { .. } | Proof::Service { .. } => Credential::Token(issuance),
     }
 }
 
 /// A line in the form of the API's audit lines, with the issuer as its subject.
-fn audit(catalog: &Catalog, id: ResourceId, login: &IssuedLogin) {
+fn audit(event: &str, catalog: &Catalog, id: ResourceId, login: &IssuedLogin) {
     let folder = catalog.get(&id).and_then(|created| catalog.folder(created));
-    let kind = if login.issuer.settings.is_for_devices {
-        "Device"
-    } else {
-        "User"
-    };
     tracing::info!(
         target: "audit",
-        event = %format_args!("yandex.cloud.audit.iot.mainstay.Enroll{kind}"),
+        event = %format_args!("yandex.cloud.audit.iot.mainstay.{event}"),
         subject = login.issuer.id.as_str(),
         resource = id.as_str(),
         folder = folder.as_ref().map(|folder| folder.as_str()),

@@ -1,11 +1,11 @@
-//! What a verified certificate or token says about its holder.
+//! What a verified certificate, token or password says about its holder.
 //!
-//! `ca` and `jwt` produce it, and `enrollment` finds or creates the user or device that it names.
+//! `ca`, `jwt` and `service` produce it, and `enrollment` finds or creates the user or device that it names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
-    state::catalog::{Issuer, SerialHash},
+    state::catalog::{Issuer, LoginGrant, Password, SerialHash},
     time::WallTime,
 };
 
@@ -18,6 +18,10 @@ pub struct IssuedLogin {
     pub proof: Proof,
     /// The CA certificates above a client's certificate, which a CRL could revoke. Empty for a token.
     pub signers: Vec<SerialHash>,
+    /// `None` if the issuer has no say in rules.
+    pub grant: Option<LoginGrant>,
+    /// To be stored, so that later logins need no issuer.
+    pub password: Option<Password>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,5 +30,9 @@ pub enum Proof {
     /// The connection is closed at `expires_at`.
     Token {
         expires_at: WallTime,
+    },
+    /// A login service accepted the password.
+    Service {
+        expires_at: Option<WallTime>,
     },
 }

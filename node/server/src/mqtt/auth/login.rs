@@ -11,17 +11,19 @@ use mainstay_core::{
     time::Moment,
 };
 use mainstay_files::x509::Fields;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     attempt::Attempt,
     ca::{self, CaRefusal},
-    enrollment,
+    enrollment::{self, EnrollmentRefusal},
     issued::{IssuedLogin, Proof},
     jwt::{self, JwtVerifier},
     metrics::{self, Method},
     password::HashError,
     pool::{HashTimeout, Pool},
     remembered::KnownPasswords,
+    service::{self, LoginServices, ServiceLogin, ServiceRefusal},
     verifier::{PasswordCheck, Verifier},
 };
 use crate::{
@@ -54,6 +56,16 @@ impl Authenticated {
     }
 }
 
+/// What a login service needs of a connection, beside its [`Attempt`].
+#[derive(Debug, Default)]
+pub struct Connecting<'a> {
+    /// As the client sent it.
+    pub client_id: &'a str,
+    /// Its place among the listener's pending logins. It is given up for the wait for a service, which must not keep other
+    /// logins out.
+    pub place: Option<&'a mut OwnedSemaphorePermit>,
+}
+
 type Checked = Result<Authenticated, LoginRefusal>;
 
 /// A new password was not hashed.
@@ -82,6 +94,7 @@ pub struct Authenticator {
     pool: Pool,
     verifier: Arc<Verifier>,
     tokens: JwtVerifier,
+    services: Option<Arc<LoginServices>>,
     /// Stores the identities that issuers create.
     control: Option<control::Handle>,
 }
@@ -108,6 +121,7 @@ impl Authenticator {
             pool,
             verifier: Arc::new(verifier),
             tokens: JwtVerifier::default(),
+            services: None,
             control: None,
         })
     }
@@ -118,6 +132,15 @@ impl Authenticator {
         Self {
             control: Some(control),
             tokens,
+            ..self
+        }
+    }
+
+    /// Lets issuers ask an HTTP service or an old broker.
+    #[must_use]
+    pub fn with_services(self, services: LoginServices) -> Self {
+        Self {
+            services: Some(Arc::new(services)),
             ..self
         }
     }
@@ -141,9 +164,25 @@ impl Authenticator {
         catalog: &Catalog,
         attempt: Attempt<'_>,
     ) -> Result<Authenticated, LoginRefusal> {
+        self.check_connection(catalog, attempt, Connecting::default())
+            .await
+    }
+
+    /// # Errors
+    ///
+    /// As [`Self::check`].
+    pub async fn check_connection(
+        &self,
+        catalog: &Catalog,
+        attempt: Attempt<'_>,
+        connecting: Connecting<'_>,
+    ) -> Result<Authenticated, LoginRefusal> {
         let attempt = attempt.without_sdk_metrics(catalog);
         let (mut method, mut result) = match (attempt.password(), attempt.certificate) {
-            (Some(password), _) => self.with_password(catalog, &attempt, password).await,
+            (Some(password), _) => {
+                self.with_password(catalog, &attempt, password, connecting)
+                    .await
+            }
             (None, Some(certificate)) => {
                 let issued = self.by_issued_certificate(catalog, &attempt).await;
                 let registered = || by_fingerprint(catalog, attempt.username(), certificate);
@@ -176,18 +215,20 @@ impl Authenticator {
         catalog: &Catalog,
         attempt: &Attempt<'_>,
         password: &[u8],
+        connecting: Connecting<'_>,
     ) -> (Method, Checked) {
         let (stored, issued);
         if attempt.is_password_login_by_id(catalog) {
             stored = self.by_password(catalog, attempt, password).await;
             issued = match stored {
                 Ok(_) => None,
-                Err(_) => self.by_issuer(catalog, attempt, password).await,
+                Err(_) => self.by_issuer(catalog, attempt, password, connecting).await,
             };
         } else {
-            issued = self.by_issuer(catalog, attempt, password).await;
-            if let Some(accepted @ (_, Ok(_))) = issued {
-                return accepted;
+            issued = self.by_issuer(catalog, attempt, password, connecting).await;
+            // A service is asked only where no stored password could match, so its refusal costs no hash.
+            if let Some(decided @ ((_, Ok(_)) | (Method::Service, _))) = issued {
+                return decided;
             }
             stored = self.by_password(catalog, attempt, password).await;
         }
@@ -251,20 +292,58 @@ impl Authenticator {
         )
     }
 
-    /// By the certificate, else by the password as a token. `None` if no issuer of the space applies to either.
+    /// By the certificate, else by the password as a token, else by a login service. `None` if no issuer of the space applies.
     async fn by_issuer(
         &self,
         catalog: &Catalog,
         attempt: &Attempt<'_>,
         password: &[u8],
+        connecting: Connecting<'_>,
     ) -> Option<(Method, Checked)> {
+        let space = space_trusting(catalog, attempt, |_| true)?;
         let certificate = self.by_issued_certificate(catalog, attempt).await;
         let certificate = certificate.map(|result| (Method::Certificate, result));
         if matches!(certificate, Some((_, Ok(_)))) {
             return certificate;
         }
-        let token = self.by_token(catalog, attempt, password).await;
-        token.map(|result| (Method::Token, result)).or(certificate)
+        let token = self.by_token(catalog, space, password).await;
+        let issued = token.map(|result| (Method::Token, result)).or(certificate);
+        if matches!(issued, Some((_, Ok(_)))) {
+            return issued;
+        }
+        let Some(login) = service::issuer_for(catalog, space, attempt, connecting.client_id) else {
+            return issued;
+        };
+        // Boxed, or every connection's task would have its size.
+        let checked = Box::pin(self.by_service(catalog, space, &login, connecting.place)).await;
+        Some(match (checked, issued) {
+            // Why the certificate or token was refused says more than that the service does not know it either.
+            (Err(refusal), Some((_, earlier))) if !refusal.is_temporary() => {
+                (Method::Service, earlier)
+            }
+            (checked, _) => (Method::Service, checked),
+        })
+    }
+
+    async fn by_service(
+        &self,
+        catalog: &Catalog,
+        space: SpaceId,
+        login: &ServiceLogin<'_>,
+        place: Option<&mut OwnedSemaphorePermit>,
+    ) -> Checked {
+        let services = self.services.as_ref().ok_or(LoginRefusal::Busy)?;
+        let issued = services.verify(catalog, &self.pool, login, place).await?;
+        match self.identify(catalog, space, &issued).await {
+            Err(LoginRefusal::Enrollment(_, why))
+                if !why.is_temporary() && why != EnrollmentRefusal::RegistryDisabled =>
+            {
+                Err(login.refusal(ServiceRefusal::refused(format_args!(
+                    "the password was accepted, but {why}"
+                ))))
+            }
+            checked => checked,
+        }
     }
 
     /// `None` if the registration of the certificate decides, or no CA of the space signed it.
@@ -302,11 +381,13 @@ impl Authenticator {
     async fn by_token(
         &self,
         catalog: &Catalog,
-        attempt: &Attempt<'_>,
+        space: SpaceId,
         password: &[u8],
     ) -> Option<Checked> {
-        let space = space_trusting(catalog, attempt, |trust| matches!(trust, Trust::Jwt(_)))?;
-        if !jwt::is_token(password) {
+        let has_issuer = catalog
+            .issuers(&space)
+            .any(|issuer| matches!(issuer.settings.trust, Trust::Jwt(_)));
+        if !has_issuer || !jwt::is_token(password) {
             return None;
         }
         let verified = Box::pin(self.tokens.verify(catalog, &space, password, clock::wall()));
@@ -328,13 +409,14 @@ impl Authenticator {
             .await
             .map_err(|why| LoginRefusal::Enrollment(space, why))?;
         let expires_at = match login.proof {
-            Proof::Token { expires_at } => Some(clock::now() + expires_at.since(clock::wall())),
+            Proof::Token { expires_at } => Some(expires_at),
+            Proof::Service { expires_at } => expires_at,
             Proof::Certificate(_) => None,
         };
         Ok(Authenticated {
             principal,
             credential,
-            expires_at,
+            expires_at: expires_at.map(|at| clock::now() + at.since(clock::wall())),
             signers: login.signers.clone(),
         })
     }

@@ -14,6 +14,7 @@ pub(super) enum Method {
     Password,
     Certificate,
     Token,
+    Service,
     Anonymous,
 }
 
@@ -23,6 +24,7 @@ impl Method {
             Self::Password => "password",
             Self::Certificate => "certificate",
             Self::Token => "token",
+            Self::Service => "service",
             Self::Anonymous => "anonymous",
         }
     }
@@ -41,10 +43,12 @@ pub fn describe() {
         "Passwords verified without the full hash because they were remembered from before the node's restart"
     );
     counter!(REMEMBERED).absolute(0);
+    super::service::metrics::describe();
     for method in [
         Method::Password,
         Method::Certificate,
         Method::Token,
+        Method::Service,
         Method::Anonymous,
     ] {
         for result in ["ok", "denied", "disabled", "error"] {

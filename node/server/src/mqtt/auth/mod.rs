@@ -5,6 +5,7 @@
 //! as a password, and by a shorter hash on disk, for the next start (`remembered`); who guesses gets so many tries a
 //! minute (`guesses`).
 
+mod acl;
 mod attempt;
 pub mod ca;
 mod cache;
@@ -21,6 +22,7 @@ mod password;
 mod pool;
 mod refusal;
 mod remembered;
+pub mod service;
 mod tag;
 mod verifier;
 
@@ -31,7 +33,7 @@ mod new_certificate_test;
 
 pub use attempt::Attempt;
 pub use enrollment::EnrollmentRefusal;
-pub use login::{Authenticated, Authenticator, LoginStartError, NotHashed};
+pub use login::{Authenticated, Authenticator, Connecting, LoginStartError, NotHashed};
 pub use password::{HashError, hash_password, verify_password};
 pub use pool::HashTimeout;
 pub use refusal::LoginRefusal;

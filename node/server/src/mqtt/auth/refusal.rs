@@ -2,7 +2,9 @@
 
 use mainstay_core::ids::{Principal, ResourceId, SpaceId};
 
-use super::{ca::CaRefusal, enrollment::EnrollmentRefusal, jwt::JwtRefusal};
+use super::{
+    ca::CaRefusal, enrollment::EnrollmentRefusal, jwt::JwtRefusal, service::ServiceRefusal,
+};
 use crate::runtime::tls::{self};
 
 /// Why a login is refused. The texts are for the log: a client is told no more than the CONNACK code.
@@ -44,6 +46,9 @@ pub enum LoginRefusal {
     /// The certificate or token is valid: CONNACK 4, or 3 if the cause is temporary.
     #[error("{1}")]
     Enrollment(SpaceId, EnrollmentRefusal),
+    /// By the login service of the space, with the user if that exists: CONNACK 4, or 3 if the service failed.
+    #[error("{2}")]
+    Service(SpaceId, Option<ResourceId>, ServiceRefusal),
     /// The credential is right and its registry is disabled: CONNACK 5.
     #[error("disabled")]
     Disabled,
@@ -59,7 +64,7 @@ impl LoginRefusal {
     /// Whether the same login may succeed when it is repeated.
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Busy => true,
+            Self::Busy | Self::Service(.., ServiceRefusal::Failed(_)) => true,
             Self::Enrollment(_, refusal) => refusal.is_temporary(),
             _ => false,
         }

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     config::ProxyProtocol,
     mqtt::{
-        auth::Attempt,
+        auth::{Attempt, Connecting},
         listener::reject::Reject,
         shards::{CountedConnection, Handover, ListenerKind, ShardSeat},
         websocket::{self, Upgrade},
@@ -340,7 +340,7 @@ async fn accept(
     }
     let turn = pin!(async {
         newcomer.place.connect_arrived().await;
-        check(listener, connect, client, attempt).await
+        check(listener, connect, client, attempt, &mut newcomer.place).await
     });
     let (login, signers) = timeout(LOGIN_TIMEOUT, turn).await.unwrap_or_else(|_| {
         Err(RefusedConnection::new(
@@ -474,6 +474,7 @@ async fn check(
     connect: &Connect<'_>,
     client: SocketAddr,
     attempt: &Attempt<'_>,
+    place: &mut Place,
 ) -> Result<(Login, Vec<SerialHash>), RefusedConnection> {
     let mut random = [0; 16];
     if connect.client_id.is_empty() {
@@ -499,7 +500,15 @@ async fn check(
             RefusedConnection::new(why, cause)
         },
     )?;
-    let checked = listener.context.auth.check(&table.catalog, *attempt).await;
+    let connecting = Connecting {
+        client_id: connect.client_id,
+        place: Some(place.permit()),
+    };
+    let checked = listener
+        .context
+        .auth
+        .check_connection(&table.catalog, *attempt, connecting)
+        .await;
     let login = checked.map_err(|refusal| {
         report.log_refusal(&refusal);
         Refusal::of_login(&table.catalog, attempt, &refusal)

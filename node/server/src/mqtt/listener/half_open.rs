@@ -156,6 +156,11 @@ impl Place {
         }
     }
 
+    /// For a login that exchanges it for a place in another queue.
+    pub(super) fn permit(&mut self) -> &mut OwnedSemaphorePermit {
+        &mut self.permit
+    }
+
     fn leave_silent(&self) {
         self.half_open.lock().remove(self.network, self.number);
     }

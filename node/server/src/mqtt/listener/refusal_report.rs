@@ -11,7 +11,7 @@ use super::{ClientListener, metrics};
 use crate::{
     cluster::monitoring::RefusalEvent,
     mqtt::{
-        auth::{Attempt, LoginRefusal},
+        auth::{Attempt, LoginRefusal, service::ServiceRefusal},
         listener::reject::Reject,
         shards::Shards,
     },
@@ -65,6 +65,7 @@ impl Refusal {
     ) -> Self {
         let why = match refusal {
             LoginRefusal::TooManyGuesses | LoginRefusal::WrongPastLimit => Reject::RateLimited,
+            LoginRefusal::Service(.., ServiceRefusal::Failed(_)) => Reject::LoginService,
             _ if refusal.is_temporary() => Reject::Busy,
             _ if refusal.is_disabled() => Reject::Disabled,
             _ => Reject::BadCredential,
@@ -188,6 +189,14 @@ impl RefusedLogin<'_> {
             }
             LoginRefusal::Enrollment(space, why) => {
                 log_to_space(space, LoginFailure::NoIdentity, why.to_string());
+            }
+            LoginRefusal::Service(space, user, why) => {
+                let cause = match why {
+                    ServiceRefusal::Refused(_) => LoginFailure::RefusedByService,
+                    ServiceRefusal::Failed(_) => LoginFailure::ServiceFailed,
+                };
+                let owner = |catalog: &Catalog| Some(catalog.login(&user.unwrap_or(space.id()))?.0);
+                self.write(owner, cause, Some(&why.to_string()));
             }
             LoginRefusal::UnknownUser | LoginRefusal::NoAnonymousUser | LoginRefusal::Busy => {}
         }

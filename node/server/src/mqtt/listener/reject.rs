@@ -37,6 +37,8 @@ pub(super) enum Reject {
     NoQuorum,
     /// The client asks for the enhanced authentication of MQTT 5.
     AuthenticationMethod,
+    /// The HTTP service or old broker of an issuer gave no answer.
+    LoginService,
 }
 
 impl Reject {
@@ -59,6 +61,7 @@ impl Reject {
         Busy => "busy",
         NoQuorum => "no_quorum",
         AuthenticationMethod => "authentication_method",
+        LoginService => "login_service",
     }
 
     /// What an MQTT 5 client is told; `None` where it gets what earlier versions get. `cause` is used only where it cannot tell
@@ -81,6 +84,9 @@ impl Reject {
                 ReasonCode::SERVER_BUSY.because("the node is overloaded")
             }
             Self::NoQuorum => ReasonCode::SERVER_UNAVAILABLE.because("the node is not serving"),
+            Self::LoginService => {
+                ReasonCode::SERVER_UNAVAILABLE.because("the login service is unavailable")
+            }
             Self::AuthenticationMethod => ReasonCode::BAD_AUTHENTICATION_METHOD.because(cause),
             Self::ProtocolError => ReasonCode::MALFORMED_PACKET.because(cause),
             Self::UnsupportedVersion
@@ -101,9 +107,12 @@ impl Reject {
             Self::BadCredential | Self::RateLimited => Some(ConnackCode::BadUsernameOrPassword),
             Self::Disabled => Some(ConnackCode::NotAuthorized),
             // Bounds of ours, which the standard lets a server check (section 3.1.4).
-            Self::Busy | Self::NoQuorum | Self::Quota | Self::OpenFiles | Self::TooLarge => {
-                Some(ConnackCode::ServerUnavailable)
-            }
+            Self::Busy
+            | Self::NoQuorum
+            | Self::Quota
+            | Self::OpenFiles
+            | Self::TooLarge
+            | Self::LoginService => Some(ConnackCode::ServerUnavailable),
             Self::TlsError
             | Self::ProxyError
             | Self::ConnectTimeout

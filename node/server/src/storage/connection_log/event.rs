@@ -128,6 +128,10 @@ pub enum LoginFailure {
     IdentityDisabled,
     /// The CONNECT asks for a protocol version or feature that is not available; the credential was not checked.
     Unsupported(&'static str),
+    /// By the HTTP service or old broker of an issuer.
+    RefusedByService,
+    /// That gave no answer.
+    ServiceFailed,
 }
 
 /// Whose connections are as many as there may be.
@@ -159,6 +163,8 @@ pub enum CredentialUsed {
     Issued(ShortText),
     /// A JWT of the issuer with this name.
     Token(ShortText),
+    /// A password that the HTTP service of the issuer with this name accepted.
+    Service(ShortText),
     Anonymous,
 }
 
@@ -176,14 +182,18 @@ pub enum DisconnectCause {
 impl CredentialUsed {
     /// How a credential of a principal is shown.
     pub fn new(catalog: Option<&Catalog>, principal: &Principal, credential: &Credential) -> Self {
-        let name = |id: &ResourceId| {
-            let issuer = catalog.and_then(|catalog| catalog.issuer(&principal.space, id));
-            ShortText::new(issuer.map_or("removed", |issuer| &*issuer.name))
-        };
+        let issuer = |id: &ResourceId| catalog?.issuer(&principal.space, id);
+        let name =
+            |id: &ResourceId| ShortText::new(issuer(id).map_or("removed", |issuer| &*issuer.name));
+        let is_service =
+            |id: &ResourceId| issuer(id).is_some_and(|issuer| issuer.settings.service().is_some());
         let fingerprint = match (credential, principal.actor) {
             (Credential::Password(id), Actor::User(_)) => return Self::UserPassword(*id),
             (Credential::Password(id), _) => return Self::Password(*id),
             (Credential::Issued(issuance, _), _) => return Self::Issued(name(&issuance.issuer)),
+            (Credential::Token(issuance), _) if is_service(&issuance.issuer) => {
+                return Self::Service(name(&issuance.issuer));
+            }
             (Credential::Token(issuance), _) => return Self::Token(name(&issuance.issuer)),
             (Credential::Anonymous | Credential::AnyLogin, _) => return Self::Anonymous,
             (Credential::Certificate(fingerprint), _) => fingerprint,

@@ -186,6 +186,7 @@ fn push_credential(line: &mut String, credential: &CredentialUsed) {
         CredentialUsed::UserPassword(id) => write!(line, "passwordID: \"{id}\""),
         CredentialUsed::Issued(issuer) => return push_field(line, "cert issuer: ", issuer),
         CredentialUsed::Token(issuer) => return push_field(line, "token issuer: ", issuer),
+        CredentialUsed::Service(issuer) => return push_field(line, "password issuer: ", issuer),
         CredentialUsed::Anonymous => write!(line, "anonymous"),
     };
 }
@@ -210,6 +211,8 @@ pub(super) fn why_refused(cause: LoginFailure) -> &'static str {
         LoginFailure::OtherUserName => "the user name is not that of the client certificate",
         LoginFailure::BadClientId => "client ID too long, or empty for a persistent session",
         LoginFailure::Disabled => "the registry is disabled",
+        LoginFailure::RefusedByService => "password not accepted by the issuer",
+        LoginFailure::ServiceFailed => "no answer from the issuer",
         LoginFailure::Unsupported(cause) => cause,
     }
 }

@@ -25,7 +25,7 @@ pub enum LineKind {
     Closed(CloseReason),
 }
 
-const LOGIN_FAILURES: [LoginFailure; 11] = [
+const LOGIN_FAILURES: [LoginFailure; 13] = [
     LoginFailure::WrongPassword,
     LoginFailure::Unchecked,
     LoginFailure::NoCredential,
@@ -37,6 +37,8 @@ const LOGIN_FAILURES: [LoginFailure; 11] = [
     LoginFailure::BadClientId,
     LoginFailure::Disabled,
     LoginFailure::IdentityDisabled,
+    LoginFailure::RefusedByService,
+    LoginFailure::ServiceFailed,
 ];
 
 impl LineKind {

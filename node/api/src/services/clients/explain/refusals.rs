@@ -222,6 +222,12 @@ fn refused_login(subject: &Subject<'_>, cause: Option<LoginFailure>) -> Option<F
         Some(LoginFailure::UnknownCertificate) => register(finding("unknown_certificate", "a login had an unknown certificate")),
         Some(LoginFailure::BadCertificate) => register(finding("certificate_refused", "a certificate was refused for its dates, its key or its issuer")),
         Some(LoginFailure::BadToken | LoginFailure::NoIdentity) => check_issuers(finding("refused_by_issuer", "a certificate or token was refused")),
+        Some(LoginFailure::RefusedByService) => finding("refused_by_login_service", "the HTTP service or old broker of an issuer did not accept a login")
+            .advice("Correct the client's password, or the service's reply. Repeat the login to see the reply.")
+            .command(subject.issuer_test_command()),
+        Some(LoginFailure::ServiceFailed) => finding("login_service_failed", "the HTTP service or old broker of an issuer gave no answer for a login")
+            .advice("Repair the service, or correct the issuer's URL, secrets or timeout. The client was told to retry.")
+            .command(subject.issuer_test_command()),
         Some(LoginFailure::OtherUserName) => finding("wrong_user_name", "a login had its certificate with another user name")
             .advice(format!("Send no user name, or {}.", quoted(&subject.mqtt_user_name()))),
         Some(LoginFailure::BadClientId) => finding("bad_client_id", "a login had an invalid client ID").advice("Use a client ID of 1 to 1,024 bytes."),

@@ -7,9 +7,12 @@ use mainstay_core::{
     state::catalog::{Catalog, Resource, RouteKey},
 };
 
-use crate::context::{
-    command_line::{CommandLine, argument, principal_kind},
-    resource_kind::ResourceKind,
+use crate::{
+    context::{
+        command_line::{CommandLine, argument, principal_kind},
+        resource_kind::ResourceKind,
+    },
+    mqtt::auth::service::CLIENT_ID_FIELD,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +72,23 @@ impl<'a> Subject<'a> {
     /// A command for its registry or broker.
     pub(super) fn space_command(&self, command: &str) -> String {
         self.commands.in_space(command, self.principal.space)
+    }
+
+    /// Asks the login service of its space about this user.
+    pub(super) fn issuer_test_command(&self) -> String {
+        let mut issuers = self.catalog.issuers(&self.principal.space);
+        let Some(issuer) = issuers.find(|issuer| issuer.settings.service().is_some()) else {
+            return self.space_command("issuer list");
+        };
+        let flags = match &*issuer.settings.login_field {
+            CLIENT_ID_FIELD => "--username NAME --client-id",
+            _ => "--username",
+        };
+        let name = argument(self.user_name().unwrap_or_default(), "NAME");
+        self.space_command(&format!(
+            "issuer test {} {flags} {name} --read-password",
+            issuer.name
+        ))
     }
 
     pub(super) fn command(&self, verb: &str) -> String {

@@ -70,5 +70,7 @@ fn identify(
         attributes: attributes.collect::<Result<_, CaRefusal>>()?,
         proof: Proof::Certificate(serial_hash(leaf.issuer, leaf.serial)),
         signers,
+        grant: None,
+        password: None,
     })
 }

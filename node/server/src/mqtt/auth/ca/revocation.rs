@@ -45,7 +45,7 @@ impl<'a> RevocationCheck<'a> {
             .issuers(&space)
             .filter_map(|issuer| match &issuer.settings.trust {
                 Trust::Ca(trust) => Some(trust),
-                Trust::Jwt(_) => None,
+                Trust::Jwt(_) | Trust::Service(_) => None,
             });
         let known = trusts.flat_map(|trust| &trust.certificates);
         Self::new(

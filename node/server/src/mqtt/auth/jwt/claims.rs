@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mainstay_core::{
-    state::catalog::{Issuer, JwtTrust},
+    state::catalog::{Issuer, JwtTrust, LoginGrant},
     time::WallTime,
 };
 use serde::Deserialize;
@@ -11,7 +11,10 @@ use serde_json::{Map, Value};
 
 use super::refusal::JwtRefusal;
 use crate::{
-    mqtt::auth::issued::{IssuedLogin, Proof},
+    mqtt::auth::{
+        acl,
+        issued::{IssuedLogin, Proof},
+    },
     runtime::jwt::{Audiences, SKEW, Seconds},
 };
 
@@ -56,6 +59,23 @@ impl Claims {
             attributes: attributes.collect::<Result<_, _>>()?,
             proof: Proof::Token { expires_at },
             signers: Vec::new(),
+            grant: issuer
+                .options
+                .acl_claim
+                .as_deref()
+                .map(|claim| self.grant(claim))
+                .transpose()?,
+            password: None,
+        })
+    }
+
+    /// A token without the claim grants no rules.
+    fn grant(&self, claim: &str) -> Result<LoginGrant, JwtRefusal> {
+        let list = self.find(claim).filter(|list| !list.is_null());
+        let rules = list.map(|list| acl::rules(list, None)).transpose();
+        Ok(LoginGrant {
+            rules: rules.map_err(JwtRefusal::Acl)?.unwrap_or_default(),
+            ..LoginGrant::default()
         })
     }
 

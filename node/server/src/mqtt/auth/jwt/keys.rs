@@ -4,7 +4,12 @@ use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mainstay_core::state::catalog::{JwtKey, JwtKeyKind};
-use mainstay_files::{pem, text, x509::Fields};
+use mainstay_files::{
+    pem,
+    secret::{InvalidReference, SecretDirectory, UnreadableSecret, reference},
+    text,
+    x509::Fields,
+};
 use rustls::pki_types::alg_id;
 use serde_json::Value;
 
@@ -54,6 +59,8 @@ pub enum InvalidKey {
     KeyAsSecret,
     #[error("expected 1 to {SECRET_BYTES} bytes, found {0}")]
     SecretLength(usize),
+    #[error(transparent)]
+    Reference(#[from] InvalidReference),
 }
 
 /// The keys in a text: PEM public keys or certificates, a JWK, a JWK set, or one PEM body without its markers, as
@@ -104,6 +111,24 @@ pub fn secret(id: &str, bytes: &[u8]) -> Result<JwtKey, InvalidKey> {
         kind: JwtKeyKind::Hmac,
         material: bytes.to_vec().into(),
     })
+}
+
+/// # Errors
+/// If the text is not `${secret.NAME}`.
+pub fn secret_reference(id: &str, text: &str) -> Result<JwtKey, InvalidKey> {
+    let name = reference(text)?.ok_or(InvalidReference)?;
+    Ok(JwtKey {
+        id: key_id(id)?,
+        kind: JwtKeyKind::HmacReference,
+        material: name.to_owned().into(),
+    })
+}
+
+/// The HMAC key that a reference stands for now. It blocks.
+pub(super) fn resolve(key: &JwtKey, secrets: &SecretDirectory) -> Result<JwtKey, UnreadableSecret> {
+    let name = String::from_utf8_lossy(&key.material);
+    let value = secrets.read(&name)?;
+    secret(&key.id, value.as_bytes()).map_err(|error| secrets.unreadable(&name, error.to_string()))
 }
 
 /// The public signing keys of a fetched JWK set, sorted so that sets can be compared. The others are ignored

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mainstay_core::time::WallTime;
+use mainstay_files::secret::UnreadableSecret;
 
 use crate::runtime::jwt::SKEW;
 
@@ -27,6 +28,8 @@ pub enum JwtRefusal {
         "no keys have been fetched for the issuer {0}; look for `cannot fetch the JWK set` in the node's log"
     )]
     NotFetched(Arc<str>),
+    #[error(transparent)]
+    Secret(UnreadableSecret),
     #[error("the signature is invalid")]
     Signature,
     #[error("too many keys could have signed the token; give them IDs and set the header kid")]
@@ -42,6 +45,8 @@ pub enum JwtRefusal {
         name: Arc<str>,
         expected: &'static str,
     },
+    #[error("its rules cannot be enforced: {0}")]
+    Acl(String),
 }
 
 impl JwtRefusal {
@@ -51,9 +56,9 @@ impl JwtRefusal {
             Self::Malformed | Self::Algorithm(_) | Self::Critical | Self::Issuer(_) => 0,
             Self::UnknownKey { .. } => 1,
             Self::NotFetched(_) | Self::Signature => 2,
-            Self::TooManyKeys => 3,
+            Self::TooManyKeys | Self::Secret(_) => 3,
             Self::Audience { .. } => 4,
-            Self::Expired(_) | Self::NotYetValid | Self::Claim { .. } => 5,
+            Self::Expired(_) | Self::NotYetValid | Self::Claim { .. } | Self::Acl(_) => 5,
         };
         if stage(&other) > stage(&self) {
             other

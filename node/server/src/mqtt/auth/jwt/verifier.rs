@@ -5,21 +5,26 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use mainstay_core::{
     ids::SpaceId,
-    state::catalog::{Catalog, Issuer, JwtKey, JwtTrust, Trust},
+    state::catalog::{Catalog, Issuer, JwtKey, JwtKeyKind, JwtTrust, Trust},
     time::WallTime,
 };
+use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 
 use super::{
     algorithm::Algorithm,
     claims::Claims,
     fetcher::KeyFetcher,
+    keys,
     refusal::{JwtRefusal, excerpt},
 };
 use crate::{
     cluster::control,
     mqtt::auth::issued::IssuedLogin,
-    runtime::{jwt::Jwt, tasks::Tasks},
+    runtime::{
+        jwt::Jwt,
+        tasks::{Tasks, blocking},
+    },
 };
 
 /// Half the time that a login may take, which leaves the rest for the password check.
@@ -31,6 +36,7 @@ const SIGNATURE_CHECKS: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct JwtVerifier {
     fetcher: Option<Arc<KeyFetcher>>,
+    secrets: SecretDirectory,
 }
 
 impl JwtVerifier {
@@ -42,7 +48,13 @@ impl JwtVerifier {
     ) -> Self {
         Self {
             fetcher: Some(KeyFetcher::spawn(tasks, control, Box::new(policy))),
+            secrets: SecretDirectory::default(),
         }
+    }
+
+    #[must_use]
+    pub fn with_secrets(self, secrets: SecretDirectory) -> Self {
+        Self { secrets, ..self }
     }
 
     /// The login by the first issuer that accepts the token. If only the key is missing, it waits for a fetch.
@@ -63,7 +75,17 @@ impl JwtVerifier {
             let Some(trust) = token.trust_of(issuer) else {
                 continue;
             };
-            let signature = token.check_signature(trust.keys.iter().chain(&issuer.fetched_keys));
+            let mut signature =
+                token.check_signature(trust.keys.iter().chain(&issuer.fetched_keys));
+            for key in &trust.keys {
+                if let Err(refused) = &signature
+                    && key.kind == JwtKeyKind::HmacReference
+                    && token.may_be_signed_by(key)
+                {
+                    let checked = self.check_reference(&mut token, key).await;
+                    signature = checked.map_err(|other| refused.clone().most_specific(other));
+                }
+            }
             let login = token.jwt.claims.login(issuer, trust, now);
             let refused = match (signature, login) {
                 (Ok(()), Ok(login)) => return Ok(login),
@@ -94,6 +116,16 @@ impl JwtVerifier {
             }
         }
         Err(refusal)
+    }
+
+    /// Reads the file at each login, so a new key needs no reload.
+    async fn check_reference(&self, token: &mut Token<'_>, key: &JwtKey) -> Result<(), JwtRefusal> {
+        let (key, secrets) = (key.clone(), self.secrets.clone());
+        let read = blocking(move || keys::resolve(&key, &secrets)).await;
+        let key = read
+            .map_err(|_| JwtRefusal::Signature)?
+            .map_err(JwtRefusal::Secret)?;
+        token.check_signature(std::iter::once(&key))
     }
 }
 
@@ -140,6 +172,16 @@ impl<'a> Token<'a> {
         matches!(self.algorithm, Algorithm::Public(..))
     }
 
+    /// For a reference to an HMAC key.
+    fn may_be_signed_by(&self, key: &JwtKey) -> bool {
+        !self.has_public_key() && self.has_id_of(key)
+    }
+
+    fn has_id_of(&self, key: &JwtKey) -> bool {
+        let kid = self.jwt.header.kid.as_deref().unwrap_or_default();
+        kid.is_empty() || key.id.is_empty() || *key.id == *kid
+    }
+
     fn check_signature<'k>(
         &mut self,
         keys: impl Iterator<Item = &'k JwtKey>,
@@ -148,7 +190,7 @@ impl<'a> Token<'a> {
         let kid = jwt.header.kid.as_deref().unwrap_or_default();
         let mut is_known = false;
         for key in keys.filter(|key| key.kind == algorithm.key_kind()) {
-            if !(kid.is_empty() || key.id.is_empty() || *key.id == *kid) {
+            if !self.has_id_of(key) {
                 continue;
             }
             is_known = true;

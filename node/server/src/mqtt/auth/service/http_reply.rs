@@ -1,0 +1,174 @@
+//! Reads the response of an HTTP service as EMQX (`emqx_authn_http.erl`) or mosquitto-go-auth (`backends/http.go`) does.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use http::{Response, StatusCode, header};
+use mainstay_core::{
+    limits::{MAX_RULES, USER_ATTRIBUTES},
+    protocol::login_text::check_attribute_value,
+    state::catalog::{LoginGrant, Rule, RuleAction, RuleFilter, is_attribute_name},
+    time::WallTime,
+};
+use mainstay_proto::mainstay::v1::http_trust::Reply;
+use serde_json::{Map, Value};
+
+use super::{
+    answer::{Acceptance, Answer, ServiceRefusal},
+    http_request::FORM,
+};
+use crate::mqtt::auth::acl;
+
+const SECOND: i64 = 1_000_000_000;
+
+/// `username` is as in [`acl::rules`].
+pub(super) fn answer(
+    format: Reply,
+    response: &Response<Vec<u8>>,
+    username: Option<&str>,
+    now: WallTime,
+) -> Answer {
+    let status = response.status();
+    let responded = format!("the login service responded {status}");
+    let refused = |why: &str| Err(ServiceRefusal::refused(format_args!("{responded}{why}")));
+    let failed = |why: &str| ServiceRefusal::failed(format_args!("{responded}{why}"));
+    let is_overloaded = matches!(
+        status,
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT
+    );
+    match status.as_u16() {
+        200..300 => {}
+        300..400 => return Err(failed("; redirects are not followed")),
+        400..500 if !is_overloaded => return refused(""),
+        _ => return Err(failed("")),
+    }
+    let object = || {
+        let object = serde_json::from_slice::<Map<String, Value>>(response.body());
+        object.map_err(|_| failed(", and the body is not a JSON object; check --http-reply"))
+    };
+    let mut acceptance = Acceptance::default();
+    match format {
+        Reply::Status => {}
+        Reply::Text if response.body() == b"ok" => {}
+        Reply::Text => return refused(", and the body is not exactly ok"),
+        Reply::Json if is_ok(&object()?) => {}
+        Reply::Json => return refused(", and ok is not true"),
+        Reply::Emqx | Reply::Unspecified if status == StatusCode::NO_CONTENT => {}
+        Reply::Emqx | Reply::Unspecified if status != StatusCode::OK => {
+            return refused("; expected 200 or 204");
+        }
+        Reply::Emqx | Reply::Unspecified => {
+            let body = form(response).map_or_else(object, Ok)?;
+            match body.get("result").and_then(Value::as_str) {
+                Some("allow") => {}
+                Some(result @ ("deny" | "ignore")) => {
+                    return refused(&format!(" with the result {result}"));
+                }
+                _ => {
+                    return refused(" without the result allow, deny or ignore; check --http-reply");
+                }
+            }
+            acceptance = match granted(&body, username, now) {
+                Ok(acceptance) => acceptance,
+                Err(why) => {
+                    return refused(&format!(" with a reply that cannot be enforced: {why}"));
+                }
+            };
+        }
+    }
+    acceptance.response = responded;
+    Ok(acceptance)
+}
+
+/// Go matches the keys of JSON in any case, and many services send `Ok`.
+fn is_ok(body: &Map<String, Value>) -> bool {
+    let mut found = body
+        .iter()
+        .filter(|(key, _)| key.eq_ignore_ascii_case("ok"))
+        .peekable();
+    found.peek().is_some() && found.all(|(_, value)| *value == true)
+}
+
+/// EMQX also takes a form. The keys and values that matter need no decoding.
+fn form(response: &Response<Vec<u8>>) -> Option<Map<String, Value>> {
+    let content_type = response.headers().get(header::CONTENT_TYPE)?;
+    let text = str::from_utf8(response.body()).ok()?;
+    let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
+    let pairs = pairs.map(|(key, value)| (key.to_owned(), value.into()));
+    content_type
+        .as_bytes()
+        .starts_with(FORM.as_bytes())
+        .then(|| pairs.collect())
+}
+
+fn granted(
+    body: &Map<String, Value>,
+    username: Option<&str>,
+    now: WallTime,
+) -> Result<Acceptance, String> {
+    let get = |key: &str| body.get(key).filter(|value| !value.is_null());
+    for key in ["clientid_override", "zone_override"] {
+        if get(key).is_some_and(|value| *value != "") {
+            return Err(format!("{key} is not supported"));
+        }
+    }
+    let mut rules = Vec::new();
+    if get("is_superuser").is_some_and(is_true) {
+        rules.push(Rule {
+            is_allowed: true,
+            action: RuleAction::All,
+            filter: RuleFilter::new("#").expect("it is a filter"),
+        });
+    }
+    if let Some(list) = get("acl") {
+        rules.extend(acl::rules(list, username)?);
+    }
+    if rules.len() > MAX_RULES {
+        return Err(format!("expected at most {MAX_RULES} rules"));
+    }
+    let attributes = get("client_attrs")
+        .map(attributes)
+        .transpose()?
+        .unwrap_or_default();
+    Ok(Acceptance {
+        response: String::new(),
+        grant: LoginGrant { rules, attributes },
+        expires_at: get("expire_at").map(|at| expiry(at, now)).transpose()?,
+    })
+}
+
+/// As `to_bool` of EMQX.
+fn is_true(value: &Value) -> bool {
+    let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
+    *value == true || *value == "true" || number.is_some_and(|number| number >= 1)
+}
+
+/// An invalid name is dropped, as in EMQX: no rule can refer to it.
+fn attributes(object: &Value) -> Result<BTreeMap<Arc<str>, Arc<str>>, String> {
+    let object = object
+        .as_object()
+        .ok_or("client_attrs: expected an object")?;
+    let mut attributes = BTreeMap::new();
+    for (name, value) in object.iter().filter(|(name, _)| is_attribute_name(name)) {
+        let value = value
+            .as_str()
+            .ok_or_else(|| format!("client_attrs.{name}: expected a text"))?;
+        check_attribute_value(value).map_err(|why| format!("client_attrs.{name}: {why}"))?;
+        attributes.insert(name.as_str().into(), value.into());
+    }
+    if attributes.len() > USER_ATTRIBUTES {
+        return Err(format!("client_attrs: expected at most {USER_ATTRIBUTES}"));
+    }
+    Ok(attributes)
+}
+
+fn expiry(value: &Value, now: WallTime) -> Result<WallTime, &'static str> {
+    // EMQX takes a number above half of the time in milliseconds for a mistaken unit.
+    let seconds = value
+        .as_i64()
+        .filter(|seconds| *seconds <= now.0 / SECOND * 500);
+    let seconds = seconds.ok_or("expire_at: expected whole seconds since 1970")?;
+    let time = WallTime(seconds.saturating_mul(SECOND));
+    (time > now)
+        .then_some(time)
+        .ok_or("expire_at is in the past")
+}

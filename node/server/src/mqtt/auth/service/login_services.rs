@@ -1,0 +1,524 @@
+//! Stands between logins and the services of all issuers: it remembers answers, merges equal requests, limits guesses, and
+//! bounds what a slow service can hold.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mainstay_core::{
+    ids::{Principal, ResourceId, SpaceId},
+    protocol::login_text::check_login_name,
+    state::catalog::{Catalog, Issuer, LoginGrant, Password, ServiceKind, ServiceTrust},
+    time::{Moment, WallTime},
+};
+use mainstay_files::secret::SecretDirectory;
+use mainstay_outbound::AddressPolicy;
+use mainstay_proto::mainstay::v1::Target;
+use tokio::{
+    sync::{OnceCell, OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout_at},
+};
+
+use super::{
+    answer::{Acceptance, Answer, Credentials, ServiceRefusal},
+    checker::Checker,
+    metrics,
+    recent::Recent,
+    settings::{CLIENT_ID_FIELD, ServiceSettings},
+};
+use crate::{
+    config::Network,
+    mqtt::auth::{
+        Attempt, EnrollmentRefusal, LoginRefusal,
+        cache::Cache,
+        guesses::FailedLogins,
+        issued::{IssuedLogin, Proof},
+        pool::Pool,
+        tag::{Key, Tag},
+    },
+    runtime::{logging::Throttle, random, tasks::clock},
+};
+
+/// Requests of one issuer that run at the same time.
+const HTTP_REQUESTS: usize = 64;
+/// Fewer, since a broker may hash passwords on the thread that serves its clients.
+const MQTT_REQUESTS: usize = 8;
+/// Logins that wait for one issuer. Each holds about the memory of a connection.
+const WAITING: usize = 5_000;
+/// For the turn and the request together. It leaves 1.5 s of a login's 10 s for storing the user.
+const MAX_WAIT: Duration = Duration::from_millis(8_500);
+/// Twice as many acceptances are remembered at most, in about 8 MiB.
+const ACCEPTANCES: usize = 50_000;
+/// Kept apart, so that wrong passwords do not displace acceptances.
+const REFUSALS: usize = 8 * 1024;
+/// Absorbs a client that retries in a loop, and hardly delays one whose password was corrected.
+const REFUSAL_AGE: Duration = Duration::from_secs(2);
+/// After this, the files of secret references are read again.
+const SECRET_AGE: Duration = Duration::from_secs(2);
+
+pub struct LoginServices {
+    policy: Box<dyn Fn(bool) -> AddressPolicy + Send + Sync>,
+    secrets: SecretDirectory,
+    /// `None` without randomness, which fails every check.
+    key: Option<Key>,
+    services: Mutex<HashMap<ResourceId, Arc<Service>>>,
+    /// By the tag of the request, as the next two. Bounded by the logins that wait.
+    running: Mutex<HashMap<Tag, Arc<OnceCell<Outcome>>>>,
+    accepted: Recent<CachedAcceptance>,
+    refused: Recent<ServiceRefusal>,
+    guesses: FailedLogins,
+    /// The wrong passwords that were counted: a retry is no new guess.
+    guessed: Cache,
+    failure_lines: Throttle,
+}
+
+/// A login that an issuer's service decides.
+pub(in crate::mqtt::auth) struct ServiceLogin<'a> {
+    space: SpaceId,
+    issuer: &'a Arc<Issuer>,
+    trust: &'a ServiceTrust,
+    credentials: Credentials<'a>,
+    name: &'a str,
+    /// Who has that name already.
+    user: Option<Principal>,
+}
+
+/// One version of an issuer.
+struct Service {
+    space: SpaceId,
+    issuer: Arc<Issuer>,
+    settings: ServiceSettings,
+    turns: Semaphore,
+    waiting: Arc<Semaphore>,
+    /// A request timed out, and no other ended in time meanwhile. No login waits for a turn until one does.
+    is_hanging: AtomicBool,
+    ended_in_time: AtomicU64,
+    /// With the target that it was made from, and when that was resolved.
+    checker: tokio::sync::Mutex<Option<(Arc<Checker>, Target, Moment)>>,
+}
+
+/// The password is there if it is to be stored.
+type Outcome = Result<(Acceptance, Option<Password>), LoginRefusal>;
+
+/// It has only the tag of the grant, whose rules are in the catalog. So it is small, and cannot bring back older rules.
+#[derive(Clone, Copy)]
+struct CachedAcceptance {
+    grant: Tag,
+    expires_at: Option<WallTime>,
+}
+
+struct Tags {
+    request: Tag,
+    /// A login name at an address.
+    source: Tag,
+    /// A password from that source.
+    guess: Tag,
+}
+
+/// `None` if the space has no login service, or the login names somebody whose own password decides.
+pub(in crate::mqtt::auth) fn issuer_for<'a>(
+    catalog: &'a Catalog,
+    space: SpaceId,
+    attempt: &Attempt<'a>,
+    client_id: &'a str,
+) -> Option<ServiceLogin<'a>> {
+    let mut issuers = catalog.issuers(&space);
+    let (issuer, trust) = issuers.find_map(|issuer| Some((issuer, issuer.settings.service()?)))?;
+    let credentials = Credentials {
+        username: attempt.login_name(catalog).name,
+        password: attempt.password()?,
+        client_id,
+        address: attempt.address,
+    };
+    let name = match &*issuer.settings.login_field {
+        CLIENT_ID_FIELD => client_id,
+        _ => credentials.username,
+    };
+    let user = catalog
+        .login_named(&space, name)
+        .and_then(|id| catalog.login(&id));
+    let is_local = user.is_some_and(|(_, passwords)| !passwords.is_empty())
+        || attempt
+            .candidates(catalog)
+            .any(|one| !one.passwords.is_empty());
+    (!is_local && !name.is_empty()).then_some(ServiceLogin {
+        space,
+        issuer,
+        trust,
+        credentials,
+        name,
+        user: user.map(|(principal, _)| principal),
+    })
+}
+
+impl ServiceLogin<'_> {
+    pub(in crate::mqtt::auth) fn refusal(&self, why: ServiceRefusal) -> LoginRefusal {
+        LoginRefusal::Service(self.space, self.user.map(|user| user.resource_id()), why)
+    }
+
+    fn failure(&self, why: impl fmt::Display) -> LoginRefusal {
+        self.refusal(ServiceRefusal::failed(why))
+    }
+}
+
+impl LoginServices {
+    /// `policy` is that of integrations, by whether an admin of all folders set the URL.
+    pub fn new(
+        policy: impl Fn(bool) -> AddressPolicy + Send + Sync + 'static,
+        secrets: SecretDirectory,
+    ) -> Self {
+        Self {
+            policy: Box::new(policy),
+            secrets,
+            key: Key::new(),
+            services: Mutex::default(),
+            running: Mutex::default(),
+            accepted: Recent::new(ACCEPTANCES),
+            refused: Recent::new(REFUSALS),
+            guesses: FailedLogins::default(),
+            guessed: Cache::new(REFUSALS),
+            failure_lines: Throttle::per_minute(),
+        }
+    }
+
+    /// A login that has to wait exchanges its `place` among the listener's pending logins for one of the issuer's.
+    pub(in crate::mqtt::auth) async fn verify(
+        &self,
+        catalog: &Catalog,
+        pool: &Pool,
+        login: &ServiceLogin<'_>,
+        place: Option<&mut OwnedSemaphorePermit>,
+    ) -> Result<IssuedLogin, LoginRefusal> {
+        check_login_name(login.name).map_err(|why| {
+            login.refusal(ServiceRefusal::refused(EnrollmentRefusal::InvalidName(why)))
+        })?;
+        let deadline = Instant::now() + MAX_WAIT;
+        let service = self.service(catalog, login);
+        let key = self.key.as_ref().ok_or(LoginRefusal::Busy)?;
+        let tags = Tags::new(key, &service.settings, login);
+        // Before the cache, or every refusal would rule out a guess.
+        let is_limited = self.guesses.is_limited(|| tags.source, clock::now());
+        if is_limited {
+            let delay = self.guesses.reserve_turn(tags.source, clock::now());
+            let delay = delay.or_else(|| {
+                self.guesses
+                    .reserve_retry(tags.source, tags.guess, clock::now())
+            });
+            tokio::time::sleep(delay.ok_or(LoginRefusal::TooManyGuesses)?).await;
+        }
+        if let Some(refusal) = self.refused.get(tags.request, REFUSAL_AGE, clock::now()) {
+            return Err(login.refusal(refusal));
+        }
+        let (cache, cache_on_error) = service.settings.cache_times();
+        let cached = |max_age| self.cached(catalog, key, login, tags.request, max_age);
+        if let Some(acceptance) = cached(cache) {
+            return Ok(issued(login, acceptance, None));
+        }
+        let outcome = match Arc::clone(&service.waiting).try_acquire_owned() {
+            Ok(permit) => {
+                if let Some(place) = place {
+                    *place = permit;
+                }
+                let ask = self.ask((&service, pool), login, (key, &tags), is_limited);
+                let outcome = timeout_at(deadline, self.once(tags.request, ask)).await;
+                outcome.unwrap_or_else(|_| {
+                    Err(login.failure("the login service is too slow for the logins that wait"))
+                })
+            }
+            Err(_) => Err(login.failure(format_args!(
+                "{WAITING} logins are already waiting for the login service"
+            ))),
+        };
+        match outcome {
+            Ok((acceptance, password)) => Ok(issued(login, acceptance, password)),
+            Err(failure) if failure.is_temporary() && !cache_on_error.is_zero() => {
+                let acceptance = cached(cache_on_error).ok_or(failure);
+                // The cache has checked the password in place of the service.
+                let acceptance = acceptance.inspect_err(|_| self.count_guess(&tags))?;
+                Ok(issued(login, acceptance, None))
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    fn service(&self, catalog: &Catalog, login: &ServiceLogin<'_>) -> Arc<Service> {
+        let mut services = lock(&self.services);
+        let known = services.get(&login.issuer.id);
+        if let Some(known) = known.filter(|known| known.issuer.version == login.issuer.version) {
+            return Arc::clone(known);
+        }
+        services.retain(|id, service| catalog.issuer(&service.space, id).is_some());
+        let service = Arc::new(Service {
+            space: login.space,
+            issuer: Arc::clone(login.issuer),
+            settings: ServiceSettings::decode(login.trust),
+            turns: Semaphore::new(match login.trust.kind {
+                ServiceKind::Http => HTTP_REQUESTS,
+                ServiceKind::Mqtt => MQTT_REQUESTS,
+            }),
+            waiting: Arc::new(Semaphore::new(WAITING)),
+            is_hanging: AtomicBool::new(false),
+            ended_in_time: AtomicU64::new(0),
+            checker: tokio::sync::Mutex::default(),
+        });
+        services.insert(login.issuer.id, Arc::clone(&service));
+        service
+    }
+
+    /// An acceptance counts only while the user exists and still has what it granted.
+    fn cached(
+        &self,
+        catalog: &Catalog,
+        key: &Key,
+        login: &ServiceLogin<'_>,
+        request: Tag,
+        max_age: Duration,
+    ) -> Option<Acceptance> {
+        let cached = self.accepted.get(request, max_age, clock::now())?;
+        let grant = catalog.identity(&login.user?.resource_id())?.grant();
+        let is_valid = grant_tag(key, &grant) == cached.grant
+            && cached.expires_at.is_none_or(|at| clock::wall() < at);
+        is_valid.then_some(Acceptance {
+            response: String::new(),
+            grant,
+            expires_at: cached.expires_at,
+        })
+    }
+
+    /// Runs `ask`, or waits for the outcome of an equal request. If that one is dropped, one that waits takes over.
+    async fn once(&self, request: Tag, ask: impl Future<Output = Outcome>) -> Outcome {
+        let cell = Arc::clone(lock(&self.running).entry(request).or_default());
+        let running = RunningRequest {
+            services: self,
+            request,
+            cell,
+        };
+        running.cell.get_or_init(|| ask).await.clone()
+    }
+
+    /// `has_turn`: the source is past the limit on guesses, and this login has waited for that.
+    async fn ask(
+        &self,
+        (service, pool): (&Service, &Pool),
+        login: &ServiceLogin<'_>,
+        (key, tags): (&Key, &Tags),
+        has_turn: bool,
+    ) -> Outcome {
+        let hanging =
+            || login.failure("the login service does not respond to the requests that are running");
+        let turn = match service.turns.try_acquire() {
+            Ok(turn) => turn,
+            Err(_) if service.is_hanging.load(Ordering::Relaxed) => return Err(hanging()),
+            Err(_) => {
+                let turn = service.turns.acquire().await.ok();
+                turn.filter(|_| !service.is_hanging.load(Ordering::Relaxed))
+                    .ok_or_else(hanging)?
+            }
+        };
+        // The source may have reached the limit while this login waited.
+        if !has_turn && self.guesses.is_limited(|| tags.source, clock::now()) {
+            return Err(LoginRefusal::TooManyGuesses);
+        }
+        let answer = self.request(service, login).await;
+        self.remember(service, key, tags, &answer);
+        drop(turn);
+        let acceptance = answer.map_err(|why| login.refusal(why))?;
+        if login.trust.kind != ServiceKind::Mqtt {
+            return Ok((acceptance, None));
+        }
+        let hash = pool
+            .hash(login.credentials.password)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let (hash, id) = hash
+            .zip(random::resource_id().ok())
+            .ok_or(LoginRefusal::Busy)?;
+        let password = Password {
+            created_at: clock::wall_millis(),
+            ..Password::new(id, &hash)
+        };
+        Ok((acceptance, Some(password)))
+    }
+
+    async fn request(&self, service: &Service, login: &ServiceLogin<'_>) -> Answer {
+        let started = Instant::now();
+        let ended_before = service.ended_in_time.load(Ordering::Relaxed);
+        let answer = match self.checker(service, login.trust).await {
+            Ok(checker) => checker.check(&login.credentials).await,
+            Err(why) => Err(ServiceRefusal::failed(why)),
+        };
+        let has_timed_out = answer.is_err() && started.elapsed() >= service.settings.timeout();
+        let ended = service
+            .ended_in_time
+            .fetch_add((!has_timed_out).into(), Ordering::Relaxed);
+        service
+            .is_hanging
+            .store(has_timed_out && ended == ended_before, Ordering::Relaxed);
+        metrics::answered(&answer);
+        if let Err(ServiceRefusal::Failed(error)) = &answer
+            && let Some(left_out) = self.failure_lines.take(login.issuer.id.as_str())
+        {
+            let (issuer, space) = (&*login.issuer.name, login.space.id());
+            tracing::warn!(issuer, %space, error = &**error, left_out, "the login service failed");
+        }
+        answer
+    }
+
+    async fn checker(
+        &self,
+        service: &Service,
+        trust: &ServiceTrust,
+    ) -> Result<Arc<Checker>, String> {
+        let mut current = service.checker.lock().await;
+        if let Some((checker, _, resolved)) = &*current
+            && clock::now().since(*resolved) < SECRET_AGE
+        {
+            return Ok(Arc::clone(checker));
+        }
+        let target = Checker::resolve(&service.settings, &self.secrets).await?;
+        let checker = match current.take() {
+            // It keeps its connections.
+            Some((checker, earlier, _)) if earlier == target => checker,
+            _ => {
+                let (login_field, policy) = (
+                    &service.issuer.settings.login_field,
+                    (self.policy)(trust.is_trusted),
+                );
+                Arc::new(Checker::new(
+                    &service.settings,
+                    &target,
+                    login_field,
+                    policy,
+                )?)
+            }
+        };
+        *current = Some((Arc::clone(&checker), target, clock::now()));
+        Ok(checker)
+    }
+
+    fn remember(&self, service: &Service, key: &Key, tags: &Tags, answer: &Answer) {
+        match answer {
+            Ok(_) if service.settings.cache_times() == Default::default() => {}
+            Ok(acceptance) => {
+                let cached = CachedAcceptance {
+                    grant: grant_tag(key, &acceptance.grant),
+                    expires_at: acceptance.expires_at,
+                };
+                self.accepted.insert(tags.request, cached, clock::now());
+            }
+            Err(refusal @ ServiceRefusal::Refused(_)) => {
+                self.accepted.remove(tags.request);
+                self.refused
+                    .insert(tags.request, refusal.clone(), clock::now());
+                self.count_guess(tags);
+            }
+            Err(ServiceRefusal::Failed(_)) => {}
+        }
+    }
+
+    fn count_guess(&self, tags: &Tags) {
+        if !self.guessed.contains(tags.guess) {
+            self.guessed.insert(tags.guess);
+            self.guesses.begin(tags.source, clock::now());
+        }
+    }
+}
+
+impl Tags {
+    fn new(key: &Key, settings: &ServiceSettings, login: &ServiceLogin<'_>) -> Self {
+        let Credentials {
+            username,
+            password,
+            client_id,
+            address,
+        } = login.credentials;
+        let if_sent = |placeholder, value| {
+            if settings.sends(placeholder) {
+                value
+            } else {
+                ""
+            }
+        };
+        let (host, network) = (address.to_string(), Network::of_client(address).to_string());
+        let version = postcard::to_stdvec(&login.issuer.version).unwrap_or_default();
+        let (issuer, name) = (login.issuer.id.as_str(), login.name);
+        let texts = [
+            issuer,
+            name,
+            username,
+            if_sent("${clientid}", client_id),
+            if_sent("${peerhost}", &host),
+        ];
+        let source = key.tag([issuer, name, &network].map(str::as_bytes));
+        Self {
+            request: key.tag(
+                texts
+                    .map(str::as_bytes)
+                    .into_iter()
+                    .chain([password, &version]),
+            ),
+            source,
+            guess: key.tag([&source.0, password]),
+        }
+    }
+}
+
+/// Takes a request off the list once it has its outcome, or nobody waits for that.
+struct RunningRequest<'a> {
+    services: &'a LoginServices,
+    request: Tag,
+    cell: Arc<OnceCell<Outcome>>,
+}
+
+impl Drop for RunningRequest<'_> {
+    fn drop(&mut self) {
+        let mut running = lock(&self.services.running);
+        // Given up under the lock, so that the last to leave sees that it is the last.
+        let own = std::mem::take(&mut self.cell);
+        let is_listed = running
+            .get(&self.request)
+            .is_some_and(|listed| Arc::ptr_eq(listed, &own));
+        if is_listed && (own.initialized() || Arc::strong_count(&own) == 2) {
+            running.remove(&self.request);
+        }
+    }
+}
+
+fn issued(
+    login: &ServiceLogin<'_>,
+    acceptance: Acceptance,
+    password: Option<Password>,
+) -> IssuedLogin {
+    IssuedLogin {
+        issuer: Arc::clone(login.issuer),
+        login: login.name.to_owned(),
+        attributes: BTreeMap::new(),
+        proof: Proof::Service {
+            expires_at: acceptance.expires_at,
+        },
+        signers: Vec::new(),
+        grant: password.is_none().then_some(acceptance.grant),
+        password,
+    }
+}
+
+fn grant_tag(key: &Key, grant: &LoginGrant) -> Tag {
+    key.tag([&*postcard::to_stdvec(grant).unwrap_or_default()])
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl fmt::Debug for LoginServices {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoginServices").finish_non_exhaustive()
+    }
+}

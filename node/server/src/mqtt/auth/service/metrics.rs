@@ -1,0 +1,27 @@
+//! The metrics of login services.
+
+use metrics::{Unit, counter, describe_counter};
+
+use super::answer::{Answer, ServiceRefusal};
+
+const REQUESTS: &str = "mainstay_login_requests_total";
+
+pub fn describe() {
+    describe_counter!(
+        REQUESTS,
+        Unit::Count,
+        "Logins that this node asked the HTTP service or old broker of an issuer about, by result"
+    );
+    for result in ["accepted", "refused", "failed"] {
+        counter!(REQUESTS, "result" => result).absolute(0);
+    }
+}
+
+pub(super) fn answered(answer: &Answer) {
+    let result = match answer {
+        Ok(_) => "accepted",
+        Err(ServiceRefusal::Refused(_)) => "refused",
+        Err(ServiceRefusal::Failed(_)) => "failed",
+    };
+    counter!(REQUESTS, "result" => result).increment(1);
+}
