@@ -19,3 +19,5 @@ pub mod pem;
 pub mod ca_limits;
 
 pub mod password_hash;
+
+pub mod secret;

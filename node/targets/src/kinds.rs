@@ -12,7 +12,7 @@ use mainstay_proto::mainstay::v1::{
 use prost::Message;
 
 use crate::{
-    bridge, kafka, postgres,
+    bridge, kafka, postgres, secrets,
     sink::{InvalidTarget, Sink, SinkContext},
     url::TargetUrl,
     webhook,
@@ -24,8 +24,11 @@ pub struct DeliveryDefaults {
     pub batch_cutoff_ms: u32,
 }
 
+/// Each `${secret.NAME}` in it becomes a reference.
 pub fn encode(target: &Target) -> EncodedTarget {
-    EncodedTarget(target.encode_to_vec().into())
+    let mut bytes = target.encode_to_vec();
+    bytes.extend(secrets::marker(target));
+    EncodedTarget(bytes.into())
 }
 
 /// With its secrets, and with the stream of an export as its topic. It has no kind if this release does not know that.

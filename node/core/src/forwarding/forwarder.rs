@@ -175,15 +175,20 @@ impl Forwarder {
         self.are_dead_letters_full = assignment.are_dead_letters_full;
         self.delayed.forget_rejected(&assignment.backlog);
         if is_edited {
-            (self.not_before, self.deferrals) = (Moment(0), 0);
-            for batch in self.batches.iter_mut().flatten() {
-                (batch.failures, batch.retry_at) = (0, Moment(0));
-            }
-            self.delayed.reset_retries(&assignment.backlog);
-        }
-        if is_edited || is_resumed {
+            self.retry_now();
+        } else if is_resumed {
             self.update_health();
         }
+    }
+
+    /// Ends all waiting, and forgets the failed attempts. For a change that may have fixed the fault.
+    pub fn retry_now(&mut self) {
+        (self.not_before, self.deferrals) = (Moment(0), 0);
+        for batch in self.batches.iter_mut().flatten() {
+            (batch.failures, batch.retry_at) = (0, Moment(0));
+        }
+        self.delayed.reset_retries(self.readers.backlog());
+        self.update_health();
     }
 
     /// Dates the errors that [`Self::poll_request`] finds.

@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     cluster::control,
-    integrations::{inbound::Inbound, metrics::RequestCounters},
+    integrations::{inbound::Inbound, metrics::RequestCounters, secret_watch::ResolvedTarget},
     mqtt::shards::Publisher,
     runtime::tasks::clock,
 };
@@ -38,7 +38,7 @@ pub(super) struct TargetConnection {
 }
 
 struct Shared {
-    /// An error if the target is no longer valid, as after the allow list has changed.
+    /// An error if the target is no longer valid, as after the allow list has changed, or lacks a secret.
     sink: Result<Arc<dyn Sink>, String>,
     scrubber: Scrubber,
     counters: RequestCounters,
@@ -48,16 +48,18 @@ struct Shared {
 impl TargetConnection {
     pub(super) fn open(
         integration: Arc<Integration>,
+        target: &ResolvedTarget,
         policy: AddressPolicy,
         control: control::Handle,
         publisher: Publisher,
     ) -> Self {
-        let target = mainstay_targets::decode(&integration);
         let context = SinkContext {
             integration: Arc::clone(&integration),
             policy,
         };
-        let sink = mainstay_targets::open(&target, context).map_err(|error| error.to_string());
+        let sink = target.as_ref().map_err(String::clone).and_then(|target| {
+            mainstay_targets::open(target, context).map_err(|error| error.to_string())
+        });
         let (error_sender, mut errors) = watch::channel(sink.as_ref().err().cloned());
         errors.mark_changed();
         let (protocol, protocols) = watch::channel("");
@@ -81,8 +83,8 @@ impl TargetConnection {
         let cancelled = CancellationToken::new();
         let shared = Shared {
             sink,
-            scrubber: Scrubber::new(&target),
-            counters: RequestCounters::of(&target),
+            scrubber: target.as_ref().map(Scrubber::new).unwrap_or_default(),
+            counters: RequestCounters::of(&mainstay_targets::decode(&integration)),
             cancelled: cancelled.clone(),
         };
         Self {

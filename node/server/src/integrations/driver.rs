@@ -13,12 +13,16 @@ use mainstay_core::{
     },
     time::Moment,
 };
+use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 use tokio::sync::watch;
 
 use crate::{
     cluster::control,
-    integrations::connection::TargetConnection,
+    integrations::{
+        connection::TargetConnection,
+        secret_watch::{ResolvedTarget, SecretWatch},
+    },
     mqtt::shards::Publisher,
     runtime::tasks::{blocking, clock},
 };
@@ -35,6 +39,7 @@ pub(super) struct NodeAccess {
     pub(super) publisher: Publisher,
     /// For the targets of tenants, and for those of admins.
     pub(super) policies: [AddressPolicy; 2],
+    pub(super) secrets: SecretDirectory,
     pub(super) hash_key: [u64; 2],
 }
 
@@ -43,6 +48,8 @@ struct Driver {
     forwarder: Forwarder,
     /// `None` while the integration is paused or the node does not serve.
     connection: Option<TargetConnection>,
+    /// `None` if the target has no secret reference.
+    secrets: Option<SecretWatch>,
     running: FuturesUnordered<BoxFuture<'static, Done>>,
     /// How many of those are requests.
     requests: usize,
@@ -65,6 +72,7 @@ pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: Node
         forwarder: Forwarder::new(first, limits, node.hash_key),
         node,
         connection: None,
+        secrets: None,
         running: FuturesUnordered::new(),
         requests: 0,
         next_warning: Moment(0),
@@ -85,6 +93,7 @@ pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: Node
             error = connection_change(&mut driver.connection) => {
                 driver.forwarder.handle_connection(clock::wall(), error.as_deref());
             }
+            previous = secret_change(&mut driver.secrets) => driver.handle_secrets(previous.as_ref()),
             () = tokio::time::sleep(wait) => {}
         }
     }
@@ -133,21 +142,40 @@ impl Driver {
         self.connection.take_if(|connection| {
             !connection.is_for(integration) || !is_wanted && self.requests == 0
         });
-        if is_wanted && self.connection.is_none() {
-            let NodeAccess {
-                control,
-                publisher,
-                policies,
-                ..
-            } = &self.node;
-            let policy = policies[usize::from(integration.settings.is_trusted)].clone();
-            self.connection = Some(TargetConnection::open(
-                Arc::clone(integration),
-                policy,
-                control.clone(),
-                publisher.clone(),
-            ));
+        if !is_wanted || self.connection.is_some() {
+            return;
         }
+        if !self
+            .secrets
+            .as_ref()
+            .is_some_and(|watch| watch.is_for(integration))
+        {
+            self.secrets = SecretWatch::new(integration, &self.node.secrets);
+        }
+        let target = match self.secrets.as_ref().map(SecretWatch::current) {
+            None => &Ok(mainstay_targets::decode(integration)),
+            Some(Some(target)) => target,
+            Some(None) => return,
+        };
+        self.connection = Some(TargetConnection::open(
+            Arc::clone(integration),
+            target,
+            self.node.policies[usize::from(integration.settings.is_trusted)].clone(),
+            self.node.control.clone(),
+            self.node.publisher.clone(),
+        ));
+    }
+
+    /// A changed secret acts as a changed target.
+    fn handle_secrets(&mut self, previous: Option<&ResolvedTarget>) {
+        if previous.is_none() {
+            return;
+        }
+        self.connection = None;
+        self.forwarder.retry_now();
+        let integration = self.forwarder.integration();
+        let (name, integration) = (&*integration.settings.name, integration.id);
+        tracing::info!(%integration, name, "a secret of an integration has changed");
     }
 
     fn handle_done(&mut self, done: Done) {
@@ -206,6 +234,13 @@ async fn propose(control: control::Handle, report: ForwardingReport) -> Done {
 async fn connection_change(connection: &mut Option<TargetConnection>) -> Option<String> {
     match connection {
         Some(connection) => connection.changed().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn secret_change(secrets: &mut Option<SecretWatch>) -> Option<ResolvedTarget> {
+    match secrets {
+        Some(secrets) => secrets.changed().await,
         None => std::future::pending().await,
     }
 }

@@ -18,6 +18,7 @@ use mainstay_core::{
     protocol::codec::QoS,
     state::integrations::{Integration, IntegrationRecord},
 };
+use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 use mainstay_targets::{SinkContext, secrets::Scrubber};
 use tokio::{
@@ -27,7 +28,10 @@ use tokio::{
 
 use crate::{
     cluster::control,
-    integrations::driver::{self, NodeAccess},
+    integrations::{
+        driver::{self, NodeAccess},
+        secret_watch,
+    },
     mqtt::shards::Publisher,
     runtime::tasks::{Kind, Tasks, clock},
 };
@@ -54,6 +58,7 @@ pub struct Forwarding {
     /// They get new work in turn.
     next_runtime: Arc<AtomicUsize>,
     allowed_networks: Arc<[IpNet]>,
+    secrets: SecretDirectory,
 }
 
 impl Forwarding {
@@ -68,7 +73,17 @@ impl Forwarding {
             runtimes,
             next_runtime: Arc::default(),
             allowed_networks,
+            secrets: SecretDirectory::default(),
         }
+    }
+
+    #[must_use]
+    pub fn with_secrets(self, secrets: SecretDirectory) -> Self {
+        Self { secrets, ..self }
+    }
+
+    pub fn secrets(&self) -> &SecretDirectory {
+        &self.secrets
     }
 
     pub fn start(&self, parts: Parts) {
@@ -83,6 +98,7 @@ impl Forwarding {
             control,
             publisher,
             policies,
+            secrets: self.secrets.clone(),
             hash_key,
         };
         let this = self.clone();
@@ -108,7 +124,7 @@ impl Forwarding {
     /// # Errors
     /// The target did not take the sample.
     pub async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {
-        let target = mainstay_targets::decode(&integration);
+        let target = secret_watch::resolve(&integration, &self.secrets).await?;
         let scrubber = Scrubber::new(&target);
         let (policy, sample) = (
             self.policy(integration.settings.is_trusted),
@@ -121,7 +137,7 @@ impl Forwarding {
                 policy,
             },
         );
-        let sink = sink.map_err(|error| error.to_string())?;
+        let sink = sink.map_err(|error| scrubber.scrub(&error.to_string()))?;
         let (mut reply, response) = oneshot::channel();
         self.spawn(async move {
             tokio::select! {

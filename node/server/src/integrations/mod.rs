@@ -5,6 +5,7 @@
 pub mod metrics;
 
 mod inbound;
+mod secret_watch;
 
 mod connection;
 mod driver;

@@ -1,5 +1,6 @@
 //! The one list of the secret fields of a target.
 
+use mainstay_files::secret;
 pub use mainstay_proto::MASK;
 use mainstay_proto::mainstay::v1::{Target, TargetTls, target::Kind};
 
@@ -15,8 +16,17 @@ pub(super) enum Secrecy {
     WebhookUrl,
 }
 
-/// Replaces each secret with [`MASK`].
+/// Replaces each secret with [`MASK`]. References stay.
 pub fn redact(target: &mut Target) {
+    for (_, secrecy, value) in fields(target) {
+        if !matches!(secret::reference(value), Ok(Some(_))) {
+            *value = redacted(secrecy, value);
+        }
+    }
+}
+
+/// As [`redact`], for a target without references: what looks like one is a secret too.
+pub fn redact_literals(target: &mut Target) {
     for (_, secrecy, value) in fields(target) {
         *value = redacted(secrecy, value);
     }

@@ -9,6 +9,7 @@ use mainstay_proto::{
     mainstay::v1::{CreateIntegrationRequest, Target, UpdateIntegrationRequest, target::Kind},
     yandex::cloud::operation::Operation,
 };
+use mainstay_targets::secrets;
 use prost_types::Any;
 use tonic::Status;
 
@@ -71,9 +72,10 @@ pub(super) async fn update(
             stored,
             "change its stream connection, or replace the export",
         )?;
+        check_references(caller, stored)?;
         let before = messages::as_request(stored);
         let update = Update::new(asked, &before)?;
-        let after = update.apply(&before)?;
+        let mut after = update.apply(&before)?;
         let mut is_trusted = stored.settings.is_trusted;
         if update.names_target() {
             check_kafka(caller, before.target.as_ref())?;
@@ -82,12 +84,24 @@ pub(super) async fn update(
             is_trusted =
                 caller.identity.check_admin().is_ok() && (is_trusted || update.names_address());
         }
+        // A stored literal that looks like a reference must not become one.
+        if !secrets::has_references(&stored.settings.target) {
+            if update.names_target() {
+                update.check_kept_literals(&before)?;
+            } else if let Some(target) = &mut after.target {
+                secrets::disguise_literals(target);
+            }
+        }
         let mut rules = rules(context, is_trusted);
         // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.
         let own_limit = stored.settings.backlog_bytes.unwrap_or(0);
         rules.max_backlog_bytes = rules.max_backlog_bytes.max(own_limit);
-        let settings = rules.integration(stored.id, stored.space, &after)?;
-        update.check_kept_secrets(&before, &after)?;
+        let mut settings = rules.integration(stored.id, stored.space, &after)?;
+        if update.names_target() {
+            update.check_kept_secrets(&before, &after)?;
+        } else {
+            settings.target = stored.settings.target.clone();
+        }
         let updated = Integration {
             settings,
             ..stored.clone()
@@ -172,6 +186,19 @@ pub(super) fn rules(context: &ApiContext, is_trusted: bool) -> SettingsRules {
         max_backlog_bytes: context.options().spool_bytes,
         level: context.cluster().newest().level(),
     }
+}
+
+/// The secret belongs to the operator, so a tenant may not choose where it goes, or what is sent with it.
+pub(super) fn check_references(
+    caller: &AuthenticatedRequest,
+    stored: &Integration,
+) -> Result<(), Status> {
+    if !secrets::has_references(&stored.settings.target) || caller.identity.check_admin().is_ok() {
+        return Ok(());
+    }
+    Err(Status::permission_denied(
+        "only an admin of all folders may change or test an integration with a secret reference",
+    ))
 }
 
 /// A Kafka client connects to the addresses that the cluster advertises, which no address policy sees.

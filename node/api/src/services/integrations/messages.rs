@@ -23,7 +23,7 @@ use crate::context::to_proto::{self, signed};
 pub(super) fn integration(state: &Replica, stored: &Integration) -> proto::Integration {
     let request = as_request(stored);
     let mut target = request.target.unwrap_or_default();
-    secrets::redact(&mut target);
+    redact(&mut target, &stored.settings);
     proto::Integration {
         id: stored.id.to_string(),
         registry_id: request.registry_id,
@@ -43,7 +43,7 @@ pub(super) fn integration(state: &Replica, stored: &Integration) -> proto::Integ
 /// Without secrets, and with the values that are in effect.
 pub(super) fn connection(state: &Replica, stored: &StreamConnection) -> proto::StreamConnection {
     let mut target = connection_target(stored);
-    secrets::redact(&mut target);
+    redact(&mut target, &stored.settings);
     proto::StreamConnection {
         id: stored.id.to_string(),
         folder_id: stored.folder.to_string(),
@@ -107,6 +107,14 @@ pub(super) fn effective_delivery(
     DeliveryPolicy {
         backlog_bytes: signed(limit),
         ..delivery(settings)
+    }
+}
+
+fn redact(target: &mut Target, stored: &IntegrationSettings) {
+    if secrets::has_references(&stored.target) {
+        secrets::redact(target);
+    } else {
+        secrets::redact_literals(target);
     }
 }
 

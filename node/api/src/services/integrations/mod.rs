@@ -91,6 +91,7 @@ impl IntegrationHandler {
         id: &str,
     ) -> Result<TestIntegrationResponse, Status> {
         let (_, integration) = self.find(caller, Action::Change, id).await?;
+        changes::check_references(caller, &integration)?;
         let _permit = self.tests.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this node is already running {CONCURRENT_TESTS} tests; try again"

@@ -103,6 +103,16 @@ impl SettingsRules {
             let subject = format!("target.{field} needs");
             require_level(self.level, FeatureLevel::RELEASE_0_4, &subject)?;
         }
+        if let Some((field, _)) = secrets::references(target).first() {
+            if !self.is_trusted {
+                return Err(Status::permission_denied(format!(
+                    "target.{field}: only an admin of all folders may use a secret reference, and only with an address \
+                     that such an admin has set"
+                )));
+            }
+            let subject = format!("target.{field}: a secret reference needs");
+            require_level(self.level, FeatureLevel::RELEASE_0_4, &subject)?;
+        }
         let settings = with_defaults(target, asked)?;
         let allowed = MIN_BACKLOG_BYTES..=self.max_backlog_bytes;
         if let Some(bytes) = settings
@@ -139,7 +149,7 @@ impl SettingsRules {
             integration: Arc::new(integration),
             policy: self.policy.clone(),
         };
-        mainstay_targets::check(target, context)
+        mainstay_targets::check(&secrets::with_placeholders(target)?, context)
     }
 }
 

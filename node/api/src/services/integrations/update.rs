@@ -86,8 +86,7 @@ impl Update {
         let Some(change) = exposure(old, new) else {
             return Ok(());
         };
-        let unnamed = self.copy(&CreateIntegrationRequest::default(), before)?;
-        let kept = secrets::present(&unnamed.target.unwrap_or_default());
+        let kept = secrets::present(&self.kept_target(before)?);
         if kept.is_empty() {
             return Ok(());
         }
@@ -95,6 +94,25 @@ impl Update {
             "target: {change}, so give each stored secret again or clear it: target.{}",
             kept.join(", target.")
         )))
+    }
+
+    /// For a stored target without references. Release 0.3 may have stored a text that looks like one.
+    pub(super) fn check_kept_literals(
+        &self,
+        before: &CreateIntegrationRequest,
+    ) -> Result<(), Status> {
+        match secrets::disguise_literals(&mut self.kept_target(before)?) {
+            None => Ok(()),
+            Some(field) => Err(Status::invalid_argument(format!(
+                "target.{field}: the stored value is plain text that looks like a secret reference; give it again or clear it"
+            ))),
+        }
+    }
+
+    /// The settings that the update does not name.
+    fn kept_target(&self, before: &CreateIntegrationRequest) -> Result<Target, Status> {
+        let unnamed = self.copy(&CreateIntegrationRequest::default(), before)?;
+        Ok(unnamed.target.unwrap_or_default())
     }
 
     fn copy(

@@ -3,11 +3,14 @@
 //! clap quotes what it cannot parse, so it must never refuse a word that may be a secret. Such flags take any value, also
 //! one with a leading hyphen, and are checked here.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use http::{HeaderName, Uri};
-use mainstay_files::pem;
+use http::Uri;
+use mainstay_files::{pem, secret::in_place_of_file};
 use mainstay_proto::mainstay::v1::{kafka_target, webhook_target};
 use prost_reflect::Value;
 
@@ -105,7 +108,7 @@ pub(super) struct CredentialFlags {
     /// User name at the target; for PostgreSQL it is part of the URL.
     #[arg(long)]
     username: Option<String>,
-    /// Password at the target; other users can see it in the process list.
+    /// Password at the target, or a secret reference; other users can see it in the process list.
     #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["password_file", "read_password"])]
     password: Option<Secret>,
     /// File that contains the password.
@@ -117,10 +120,10 @@ pub(super) struct CredentialFlags {
     /// CA certificates to trust for the target, PEM or DER (default: the system CAs of the nodes).
     #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
     target_ca_file: Option<PathBuf>,
-    /// Client certificate to present to the target, PEM or DER.
+    /// Client certificate to present to the target, PEM or DER, or a secret reference.
     #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
     target_cert_file: Option<PathBuf>,
-    /// Private key of the client certificate, PEM or DER; it is stored in the cluster.
+    /// Private key of the client certificate, PEM or DER, which is stored in the cluster, or a secret reference.
     #[arg(long, value_name = "FILE", allow_hyphen_values = true)]
     target_key_file: Option<PathBuf>,
     /// The rest of a secret with spaces that was not quoted.
@@ -210,23 +213,8 @@ impl TargetFlags {
         self.credentials.add_to(changes)
     }
 
-    /// Also as curl takes them, `NAME: VALUE`. Of two with the same name the last counts.
     pub(super) fn headers(&self) -> Result<BTreeMap<String, String>, Error> {
-        let mut headers = BTreeMap::<String, String>::new();
-        for (header, number) in self.header.iter().zip(1..) {
-            let parts = header.reveal().split_once(['=', ':']);
-            let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
-            let (name, value) = parts
-                .filter(|(name, value)| name.parse::<HeaderName>().is_ok() && !value.is_empty())
-                .ok_or_else(|| {
-                    Error::Usage(format!(
-                        "--header number {number}: expected NAME=VALUE, with the name of an HTTP header and a value"
-                    ))
-                })?;
-            headers.retain(|other, _| !other.eq_ignore_ascii_case(name));
-            headers.insert(name.to_owned(), value.to_owned());
-        }
-        Ok(headers)
+        secrets::headers(&self.header)
     }
 }
 
@@ -281,18 +269,15 @@ impl CredentialFlags {
             (field::CA, &self.target_ca_file),
             (field::CERTIFICATE, &self.target_cert_file),
         ] {
-            let read = file.as_deref().map(pem::certificates_of_file);
-            add_pem(
-                changes,
-                field,
-                read.map(|read| read.map(|all| pem::write_certificates(&all))),
-            )?;
+            add_pem(changes, field, file.as_deref(), |path| {
+                pem::certificates_of_file(path).map(|all| pem::write_certificates(&all))
+            })?;
         }
-        let read = self.target_key_file.as_deref().map(pem::key_of_file);
         add_pem(
             changes,
             field::KEY,
-            read.map(|read| read.map(|key| pem::write_key(&key))),
+            self.target_key_file.as_deref(),
+            |path| pem::key_of_file(path).map(|key| pem::write_key(&key)),
         )
     }
 }
@@ -328,6 +313,10 @@ fn add_secret_file(
     field: Field,
     file: Option<&PathBuf>,
 ) -> Result<(), Error> {
+    if let Some(reference) = file.and_then(|file| in_place_of_file(file)) {
+        changes.set_text(field, Some(reference));
+        return Ok(());
+    }
     let read = file.map(|file| secrets::of_file(field.flag, file));
     changes.set_text(field, read.transpose()?.as_ref().map(Secret::reveal));
     Ok(())
@@ -336,8 +325,11 @@ fn add_secret_file(
 fn add_pem(
     changes: &mut Changes,
     field: Field,
-    read: Option<Result<String, pem::Error>>,
+    file: Option<&Path>,
+    read: impl Fn(&Path) -> Result<String, pem::Error>,
 ) -> Result<(), Error> {
+    let read = file
+        .map(|file| in_place_of_file(file).map_or_else(|| read(file), |text| Ok(text.to_owned())));
     let text = read.transpose().map_err(|error| Error::FlagFile {
         flag: field.flag,
         why: error.to_string(),
