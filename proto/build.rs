@@ -27,11 +27,15 @@ const SECRET: &[&str] = &[
     ".yandex.cloud.iam.v1.CreateIamTokenRequest",
     ".yandex.cloud.iam.v1.CreateIamTokenResponse",
     ".yandex.cloud.iam.v1.RevokeIamTokenRequest",
+    ".mainstay.v1.ApplyRequest",
     ".mainstay.v1.PasswordItem",
     ".mainstay.v1.NewPassword",
     ".mainstay.v1.UserPassword",
     ".mainstay.v1.JwtKey",
     ".mainstay.v1.JwtTrust",
+    ".mainstay.v1.HttpTrust",
+    ".mainstay.v1.MqttTrust",
+    ".mainstay.v1.TestIssuerRequest",
     ".mainstay.v1.CreateTokenRequest",
     ".mainstay.v1.CreateTokenResponse",
     ".mainstay.v1.CreateServiceAccountResponse",
@@ -90,6 +94,7 @@ fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
         out.join("public_descriptors.bin"),
         compiler.encode_file_descriptor_set(),
     )?;
+    fs::write(out.join("comments.rs"), comments(&mut compiler))?;
     let mut prost = tonic_prost_build::Config::new();
     prost.skip_debug(SECRET);
     // An operation says by name what its metadata and response are.
@@ -101,6 +106,25 @@ fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
         .include_file("public.rs")
         .compile_fds_with_config(compiler.file_descriptor_set(), prost)?;
     Ok(())
+}
+
+/// The value of `COMMENTS` in `src/lib.rs`.
+fn comments(compiler: &mut protox::Compiler) -> String {
+    let files = compiler.include_source_info(true).file_descriptor_set();
+    compiler.include_source_info(false);
+    let mut rows = Vec::new();
+    for file in &files.file {
+        let name = file.name();
+        let source = file.source_code_info.iter();
+        for location in source.flat_map(|source| &source.location) {
+            let words: Vec<&str> = location.leading_comments().split_whitespace().collect();
+            if name.starts_with("mainstay/") && !words.is_empty() {
+                let (path, text) = (&location.path, words.join(" "));
+                rows.push(format!("({name:?}, &{path:?}, {text:?}),\n"));
+            }
+        }
+    }
+    format!("&[\n{}]\n", rows.concat())
 }
 
 /// All `.proto` files below `folder`, named from `base`, in the order of their names.

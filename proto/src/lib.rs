@@ -5,6 +5,7 @@
 //! types of their own.
 
 pub mod key_proof;
+pub mod rule_text;
 mod secret;
 
 pub use public::{google, mainstay, yandex};
@@ -19,6 +20,10 @@ pub const LOCAL_SOCKET: &str = "local.sock";
 /// options that bind methods to HTTP and limit fields.
 pub const PUBLIC_DESCRIPTORS: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/public_descriptors.bin"));
+
+/// The comments of the package `mainstay.v1`: file, path as in `google.protobuf.SourceCodeInfo`, and text. They are not in
+/// [`PUBLIC_DESCRIPTORS`], which every process decodes.
+pub static COMMENTS: &[(&str, &[i32], &str)] = include!(concat!(env!("OUT_DIR"), "/comments.rs"));
 
 /// Packages that only Mainstay's own processes speak.
 #[allow(

@@ -6,9 +6,9 @@ use std::fmt;
 
 use crate::{
     mainstay::v1::{
-        CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse, JwtKey, JwtTrust,
-        KafkaTarget, MqttTarget, NewPassword, PasswordItem, PostgresTarget, TargetTls,
-        UserPassword, WebhookTarget,
+        ApplyRequest, CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse,
+        HttpTrust, JwtKey, JwtTrust, KafkaTarget, MqttTarget, MqttTrust, NewPassword, PasswordItem,
+        PostgresTarget, TargetTls, TestIssuerRequest, UserPassword, WebhookTarget,
     },
     yandex::cloud::{
         iam::v1::{CreateIamTokenRequest, CreateIamTokenResponse, RevokeIamTokenRequest},
@@ -36,6 +36,7 @@ name_only!(
     AddBrokerPasswordRequest,
     AddDevicePasswordRequest,
     AddRegistryPasswordRequest,
+    ApplyRequest,
     CreateBrokerRequest,
     CreateDeviceRequest,
     CreateIamTokenRequest,
@@ -44,15 +45,18 @@ name_only!(
     CreateServiceAccountResponse,
     CreateTokenRequest,
     CreateTokenResponse,
+    HttpTrust,
     JwtKey,
     JwtTrust,
     KafkaTarget,
     MqttTarget,
+    MqttTrust,
     NewPassword,
     PasswordItem,
     PostgresTarget,
     RevokeIamTokenRequest,
     TargetTls,
+    TestIssuerRequest,
     UserPassword,
     WebhookTarget,
 );

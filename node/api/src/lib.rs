@@ -36,7 +36,11 @@ pub use self::{
         passwords::{WeakPassword, check_password},
         tokens,
     },
-    services::{backup, cluster::NodeParts, fleet::usage},
+    services::{
+        backup,
+        cluster::NodeParts,
+        fleet::{apply, usage},
+    },
     transport::{
         bindings::ApiBindings,
         builder::{ApiBuilder, Health},

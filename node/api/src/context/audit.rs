@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use mainstay_core::ids::{FolderId, ResourceId};
+use mainstay_proto::mainstay::v1::AppliedChange;
 use tonic::Code;
 use tracing::{Value, field};
 
@@ -13,6 +14,8 @@ use crate::{identity::caller::Subject, runtime::logging};
 
 /// What the service's own events begin with.
 const PREFIX: &str = "yandex.cloud.audit";
+/// Keeps the lines of a large file short enough for log collectors.
+const CHANGES_PER_LINE: usize = 100;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuditLine<'a> {
@@ -40,7 +43,7 @@ fn left_out(code: Code) -> Option<Option<u64>> {
 fn subject_field(subject: Subject) -> Box<dyn Value> {
     match subject {
         Subject::Id(id) => Box::new(field::display(id)),
-        Subject::LocalSocket => Box::new(subject.to_string()),
+        Subject::LocalSocket | Subject::ApplyFile => Box::new(subject.to_string()),
     }
 }
 
@@ -113,6 +116,45 @@ pub fn backup(subject: Subject, request: &str, code: Code) {
         result = ?code,
         left_out,
     );
+}
+
+/// What an applied file has changed, also before it failed.
+pub(crate) fn apply(subject: Subject, changes: &[AppliedChange], request: &str, code: Code) {
+    let Some(left_out) = left_out(if changes.is_empty() { code } else { Code::Ok }) else {
+        return;
+    };
+    for changes in changes
+        .chunks(CHANGES_PER_LINE)
+        .chain(changes.is_empty().then_some(changes))
+    {
+        let ids = changes
+            .iter()
+            .map(|one| one.id.as_str())
+            .filter(|id| !id.is_empty());
+        tracing::info!(
+            target: "audit",
+            event = %format_args!("{PREFIX}.mainstay.Apply"),
+            subject = subject_field(subject),
+            resource = Vec::from_iter(ids).join(","),
+            changes = Vec::from_iter(changes.iter().map(change_text)).join(", "),
+            request,
+            result = ?code,
+            left_out,
+        );
+    }
+}
+
+/// As `updated user home/alice`.
+pub fn change_text(change: &AppliedChange) -> String {
+    let (action, kind) = (change.action().as_str_name().to_lowercase(), &change.kind);
+    let name = match (kind.as_str(), change.name.as_str()) {
+        ("user", "") => "(anonymous)",
+        (_, name) => name,
+    };
+    match change.space.as_str() {
+        "" => format!("{action} {kind} {name}"),
+        space => format!("{action} {kind} {space}/{name}"),
+    }
 }
 
 /// What one request of an import did.

@@ -166,6 +166,7 @@ fn target(edit: &Edit) -> String {
         Edit::Create(resource) | Edit::CreateWithTexts { resource, .. } => &resource.id,
         Edit::Integration(_)
         | Edit::Access(_)
+        | Edit::ReportFile(_)
         | Edit::AddToken(_)
         | Edit::RemoveToken { .. }
         | Edit::AddServiceAccount(_)

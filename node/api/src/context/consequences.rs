@@ -76,7 +76,7 @@ fn of_integrations(
 }
 
 /// The sessions of a registry, broker, device or user end with it.
-fn discarded_with(state: &Replica, resource: &Resource) -> Option<String> {
+pub(crate) fn discarded_with(state: &Replica, resource: &Resource) -> Option<String> {
     let (principal, sessions) = (resource.principal(), state.persistent_sessions());
     let (space, login) = (
         principal.space,
@@ -127,7 +127,7 @@ pub(crate) fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> V
     warning.chain(opened).collect()
 }
 
-fn pending(state: &Replica, spool: SpoolId) -> u64 {
+pub(crate) fn pending(state: &Replica, spool: SpoolId) -> u64 {
     let partition = state.spools().partition(spool.partition());
     partition.map_or(0, |partition| partition.pending())
 }

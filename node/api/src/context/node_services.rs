@@ -11,6 +11,7 @@ use mainstay_core::{
     state::integrations::Integration,
     time::WallTime,
 };
+use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::{
     internal::v1::{
@@ -91,6 +92,11 @@ pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
     /// The addresses that a target may have. `is_trusted`: an admin of all folders set it.
     fn policy(&self, is_trusted: bool) -> AddressPolicy;
 
+    /// Where this node reads secret references.
+    fn secrets(&self) -> SecretDirectory {
+        SecretDirectory::default()
+    }
+
     /// Sends one sample. Both texts describe the response, without secrets.
     async fn test(&self, integration: Arc<Integration>) -> Result<String, String>;
 }
@@ -99,6 +105,10 @@ pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
 impl IntegrationTargets for Forwarding {
     fn policy(&self, is_trusted: bool) -> AddressPolicy {
         Forwarding::policy(self, is_trusted)
+    }
+
+    fn secrets(&self) -> SecretDirectory {
+        Forwarding::secrets(self).clone()
     }
 
     async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {

@@ -37,6 +37,8 @@ pub enum Subject {
     /// gets a new token.
     Id(ResourceId),
     LocalSocket,
+    /// The leader, as it applies `apply.file`.
+    ApplyFile,
 }
 
 impl Subject {
@@ -44,6 +46,7 @@ impl Subject {
         match self {
             Self::Id(id) => id.as_str(),
             Self::LocalSocket => "local socket",
+            Self::ApplyFile => "apply file",
         }
     }
 }

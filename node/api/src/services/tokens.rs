@@ -50,7 +50,7 @@ impl TokenService for TokenHandler {
                 let token = state.tokens().get(&id).map(|token| token.name.to_string());
                 token.or_else(|| Some(state.tokens().account(&id)?.name.to_string()))
             }
-            Subject::LocalSocket => None,
+            Subject::LocalSocket | Subject::ApplyFile => None,
         };
         let TokenGrant { role, folder_id } = grant_info(&identity.grant);
         Ok(Response::new(Caller {

@@ -52,15 +52,16 @@ const ROLES: [Role; 5] = [
     Role::Editor,
     Role::Admin,
 ];
-/// These authenticate the caller from the request itself, or return only addresses. Backups and changes of stream connections
-/// and routes need an admin of all folders, and have their own tests, as have the lists of folders and routes.
-const WITHOUT_ROLE: [&str; 11] = [
+/// These authenticate the caller from the request itself, or return only addresses. Backups, files and changes of stream
+/// connections and routes need an admin of all folders, and have their own tests, as have the lists of folders and routes.
+const WITHOUT_ROLE: [&str; 12] = [
     "AccessService.DeleteRoute",
     "AccessService.ListRoutes",
     "AccessService.SetRoute",
     "ApiEndpointService.Get",
     "ApiEndpointService.List",
     "BackupService.Create",
+    "FleetService.Apply",
     "FleetService.ListFolders",
     "IamTokenService.Create",
     "IamTokenService.Revoke",

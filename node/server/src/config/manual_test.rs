@@ -13,6 +13,7 @@ use super::{
 
 const MODEL: &str = concat!(
     include_str!("model.rs"),
+    include_str!("apply.rs"),
     include_str!("drain.rs"),
     include_str!("integrations.rs"),
     include_str!("kubernetes.rs"),
@@ -57,7 +58,8 @@ fn kind_of(key: &str, schema: &Value, kind: ValueKind) -> String {
     match kind {
         ValueKind::Text if !words.is_empty() => words.join(", "),
         ValueKind::Text
-            if name.ends_with("_file") || ["data", "service_account"].contains(&name) =>
+            if name.ends_with("_file")
+                || ["data", "directory", "file", "service_account"].contains(&name) =>
         {
             "path".to_owned()
         }

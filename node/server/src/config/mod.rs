@@ -3,6 +3,7 @@
 //! Read once at start by `commands::serve` and checked as a whole before anything else happens. Unknown keys are errors.
 
 mod addresses;
+mod apply;
 mod drain;
 mod error;
 mod finalize;
@@ -28,6 +29,7 @@ mod warnings;
 mod without_file;
 
 pub use addresses::ListenAddress;
+pub use apply::{Apply, Secrets};
 pub use drain::Drain;
 pub use error::Error;
 pub use finalize::Finalize;

@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{
-    Drain, Finalize, Integrations, Kubernetes, LogFormat, Login, Network, Seed, socket_address,
+    Apply, Drain, Finalize, Integrations, Kubernetes, LogFormat, Login, Network, Secrets, Seed,
+    socket_address,
 };
 
 /// The customary path of a WebSocket.
@@ -68,11 +69,22 @@ pub struct Config {
     /// Outbound connections of integrations.
     #[serde(default)]
     pub integrations: Integrations,
+    /// A file with the cluster's users, roles and integrations.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub apply: Apply,
+    /// Secrets that stay out of the replicated state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub secrets: Secrets,
     /// The log of connection events of devices, registries and brokers.
     #[serde(default)]
     pub connection_log: ConnectionLog,
     #[serde(default)]
     pub log: Log,
+}
+
+/// Earlier releases refuse an unknown section in the files that `dev` writes, even an empty one.
+fn is_default<T: Default + PartialEq>(section: &T) -> bool {
+    *section == T::default()
 }
 
 /// `[node]`

@@ -17,7 +17,7 @@ const PREFIX: &str = "MAINSTAY_";
 const DATA: &str = "MAINSTAY_DATA";
 
 /// A variable that begins so is meant for the configuration.
-const SECTIONS: [&str; 14] = [
+const SECTIONS: [&str; 16] = [
     "MAINSTAY_NODE_",
     "MAINSTAY_LISTENERS_",
     "MAINSTAY_TLS_",
@@ -30,6 +30,8 @@ const SECTIONS: [&str; 14] = [
     "MAINSTAY_LIMITS_",
     "MAINSTAY_LOGIN_",
     "MAINSTAY_INTEGRATIONS_",
+    "MAINSTAY_APPLY_",
+    "MAINSTAY_SECRETS_",
     "MAINSTAY_CONNECTION_LOG_",
     "MAINSTAY_LOG_",
 ];

@@ -14,6 +14,7 @@ use mainstay_core::{ids::FolderId, state::replica::FeatureLevel};
 use mainstay_proto::mainstay::v1::UsageOrder;
 
 use super::{
+    apply::Apply,
     backup_args::{BackupCommand, RecoverOptions},
     can_restart::CanRestart,
     client_flags::FlagsBeforeCommand,
@@ -252,6 +253,17 @@ Examples:
         #[command(subcommand)]
         command: NodeCommand,
     },
+    /// Make brokers, users, roles, issuers, routes and integrations match a file.
+    #[command(
+        args_override_self = true,
+        after_help = "Each table creates or updates its object. With prune = true in a [[broker]] or [[registry]], what it does not list is
+deleted. ${secret.NAME} is read from secrets.directory on the node. An error in the file writes nothing.
+
+Examples:
+  mainstay apply mainstay-apply.toml --dry-run
+  mainstay apply mainstay-apply.toml"
+    )]
+    Apply(Apply),
     /// Manage MQTT users: names, passwords and permissions.
     #[command(args_override_self = true)]
     User {

@@ -2,6 +2,7 @@
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong usage, 3 `cluster verify` could not check all members. Errors go to standard error with their whole chain.
 
+mod apply;
 mod args;
 mod backup;
 mod backup_args;
@@ -244,6 +245,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             }
             Ok(reports::seeded(&seeded, &printer)?)
         }
+        Command::Apply(options) => block_on(Box::pin(apply::run(&options, &printer)))?,
         Command::User { remote, command } => {
             call_access(&access::Command::User(command), remote, &printer)
         }

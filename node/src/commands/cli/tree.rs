@@ -8,7 +8,7 @@ use mainstay_client::{api, mosquitto};
 /// The top-level commands as the help lists them.
 pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ("Run", &["serve", "dev", "status", "console"]),
-    ("Access", &["user", "role", "issuer"]),
+    ("Access", &["user", "role", "issuer", "apply"]),
     (
         "Traffic",
         &[

@@ -23,8 +23,9 @@ use crate::{
         serve,
     },
     config::{
-        Admin, Api, Cluster, Config, ConnectionLog, Drain, Finalize, Integrations, Kubernetes,
-        Limits, Listener, Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing, Tls,
+        Admin, Api, Apply, Cluster, Config, ConnectionLog, Drain, Finalize, Integrations,
+        Kubernetes, Limits, Listener, Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing,
+        Tls,
     },
 };
 
@@ -234,6 +235,8 @@ impl Folder {
             login: Login::default(),
             limits: Limits::default(),
             integrations: Integrations::default(),
+            apply: Apply::default(),
+            secrets: crate::config::Secrets::default(),
             // No load balancer has to notice anything.
             drain: Drain {
                 delay_seconds: 0,

@@ -39,7 +39,7 @@ pub(super) async fn services(
     config: &Config,
     parts: Parts,
     tasks: &Tasks,
-) -> Result<ApiBuilder, Error> {
+) -> Result<(ApiBuilder, ApiContext), Error> {
     let Parts {
         node,
         publisher,
@@ -70,7 +70,7 @@ pub(super) async fn services(
     });
     let api = context.add_to(ApiBuilder::new(tasks).await?);
     report_health(api.health(), control, tasks);
-    Ok(context.add_cluster_to(api, node))
+    Ok((context.add_cluster_to(api, node), context))
 }
 
 /// Serves the addresses of `[api]`, if any, until the returned token is cancelled.

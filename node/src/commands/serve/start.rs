@@ -15,6 +15,7 @@ use mainstay_core::{
     limits::Limits,
     state::persistent_sessions::SessionLimits,
 };
+use mainstay_files::secret::SecretDirectory;
 use mainstay_proto::internal::v1::local_server::LocalServer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{
@@ -25,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     admin,
-    api::{ApiBuilder, NodeParts},
+    api::{ApiBuilder, ApiContext, NodeParts, apply},
     cluster::{
         control::{self, Driver, Inbox, Parts},
         links::{self, Hub, HubHandle},
@@ -180,7 +181,9 @@ pub(super) async fn start(
         .allowed_networks
         .iter()
         .map(|network| (*network).into());
-    let forwarding = Forwarding::new(start.tasks.clone(), integration_runtimes, allowed.collect());
+    let secrets = SecretDirectory::new(config.secrets.directory.clone(), &start.name);
+    let forwarding = Forwarding::new(start.tasks.clone(), integration_runtimes, allowed.collect())
+        .with_secrets(secrets);
     forwarding.start(integrations::Parts {
         control: control.clone(),
         publisher: shards::Publisher::new(shards.clone()),
@@ -243,21 +246,21 @@ pub(super) async fn start(
         forwarding: forwarding.clone(),
         token_uses,
     };
-    let services = api::services(config, parts, tasks).await?;
+    let (services, context) = api::services(config, parts, tasks).await?;
     let api = api::listen(config, &services, tasks, &start.files, signals.hangups()).await?;
     start.stop_serving_if_diverged(&raft, &control, api.clone());
     start.keep_last_heard(&raft);
     start.first_token(&control, &raft);
     start.report_full_queues(&control, &raft, events);
+    start.watch_apply_file(&context, &control, &raft);
     start.local_socket(
         services,
         socket::Service {
             name: start.name.clone(),
             control: control.clone(),
             raft: raft.clone(),
-            auth,
             observer,
-            spool_bytes: start.config.limits.spool_bytes,
+            context,
         },
     )?;
     admin.set_started();
@@ -380,10 +383,14 @@ impl Start<'_> {
         control: &control::Handle,
         forwarding: Forwarding,
     ) -> Result<Authenticator, Error> {
+        let secrets = forwarding.secrets().clone();
         let policy = move |is_trusted| forwarding.policy(is_trusted);
-        let tokens = auth::jwt::JwtVerifier::spawn(&self.tasks, control.clone(), policy);
+        let services = auth::service::LoginServices::new(policy.clone(), secrets.clone());
+        let tokens = auth::jwt::JwtVerifier::spawn(&self.tasks, control.clone(), policy)
+            .with_secrets(secrets);
         let remembered = passwords::open(self.data, self.config.login.remember_passwords).await;
         let auth = Authenticator::spawn(&self.tasks, remembered.as_ref())?
+            .with_services(services)
             .with_issuers(control.clone(), tokens);
         if let Some(remembered) = remembered {
             let stop = self.tasks.stop().clone();
@@ -507,6 +514,25 @@ impl Start<'_> {
         self.tasks.spawn(Kind::Watch, token);
     }
 
+    fn watch_apply_file(
+        &self,
+        context: &ApiContext,
+        control: &control::Handle,
+        raft: &raft::RaftHandle,
+    ) {
+        let Some(path) = self.config.apply.file.clone() else {
+            return;
+        };
+        let watcher = apply::FileWatcher {
+            context: context.clone(),
+            control: control.clone(),
+            raft: raft.clone(),
+            path,
+            warnings: socket::access_warnings,
+        };
+        self.tasks.spawn(Kind::Watch, watcher.run());
+    }
+
     fn local_socket(&self, api: ApiBuilder, service: socket::Service) -> Result<(), Error> {
         let api = api.with(LocalServer::new(service)).build()?;
         let slots = ConnectionSlots::new(self.files.for_commands());
@@ -558,6 +584,7 @@ fn install_metrics() -> Result<PrometheusHandle, Error> {
 
 /// Names, units and help texts of all metrics but those of open files and the API, which describe their own.
 pub(super) fn describe_metrics() {
+    apply::describe_metrics();
     auth::metrics::describe();
     auth::jwt::metrics::describe();
     connection_log::metrics::describe();

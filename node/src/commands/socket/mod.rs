@@ -8,10 +8,6 @@ mod diverged_state;
 mod find_node;
 mod listener;
 mod released_paths;
-mod seed_access;
-mod seed_file;
-mod seed_integrations;
-mod seed_resources;
 mod seed_warnings;
 mod service;
 
@@ -21,6 +17,7 @@ pub use calls::{
 };
 pub use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
 pub use listener::serve;
-pub use seed_file::{SeedError, SeedFile, name_warnings, route_warnings};
-pub use seed_warnings::access_warnings;
+pub use seed_warnings::{access_warnings, name_warnings, route_warnings};
 pub use service::Service;
+
+pub use crate::api::apply::{SeedError, SeedFile};

@@ -12,6 +12,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{
     api::{
+        ApiContext, apply,
         backup::{self, BackupParts},
         context::audit,
         identity::caller::Subject,
@@ -19,8 +20,7 @@ use crate::{
         usage,
     },
     cluster::{control, measure_log, monitoring::Observer, raft},
-    commands::socket::{SeedFile, diverged_state::DivergedState, seed_resources},
-    mqtt::auth::Authenticator,
+    commands::socket::diverged_state::DivergedState,
 };
 
 /// Keeps the audit lines of a large seed file short enough for log collectors.
@@ -32,30 +32,17 @@ pub struct Service {
     pub name: Arc<str>,
     pub control: control::Handle,
     pub raft: raft::RaftHandle,
-    pub auth: Authenticator,
     pub observer: Observer,
-    /// `limits.spool_bytes`
-    pub spool_bytes: u64,
+    pub context: ApiContext,
 }
 
 #[tonic::async_trait]
 impl Local for Service {
     async fn seed(&self, request: Request<SeedRequest>) -> Result<Response<SeedResponse>, Status> {
-        let seed = SeedFile::parse(&request.get_ref().toml)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let seeded = seed_resources::create(&seed, &self.control, &self.auth, self.spool_bytes);
-        let seeded = Box::pin(seeded).await;
-        audit_seed(&seeded, request_id::of(request.metadata()));
-        let seeded = seeded?;
-        // Logins are checked against what the shards of a node were given, which is a little later than the commit.
-        if !seed.registry.is_empty()
-            || !seed.broker.is_empty()
-            || !seed.stream_connection.is_empty()
-        {
-            let applied = self.control.state().applied();
-            self.control.wait_for_all_nodes(applied).await?;
-        }
-        Ok(Response::new(SeedResponse { seeded }))
+        let id = request_id::of(request.metadata()).to_owned();
+        let seeded = apply::seed(&self.context, request.into_inner().toml).await;
+        audit_seed(&seeded, &id);
+        seeded.map(|seeded| Response::new(SeedResponse { seeded }))
     }
 
     async fn usage(

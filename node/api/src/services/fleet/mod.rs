@@ -1,5 +1,6 @@
-//! FleetService: imports a fleet, reads connection logs, and shows what registries and brokers use.
+//! FleetService: applies a file, imports a fleet, reads connection logs, and shows what registries and brokers use.
 
+pub mod apply;
 mod import;
 mod item;
 mod log;
@@ -9,8 +10,9 @@ pub mod usage;
 use std::collections::BTreeSet;
 
 use mainstay_proto::mainstay::v1::{
-    ImportRequest, ImportResponse, ListFoldersRequest, ListFoldersResponse, ListLogRequest,
-    ListLogResponse, ListUsageRequest, ListUsageResponse, fleet_service_server::FleetService,
+    ApplyRequest, ApplyResponse, ImportRequest, ImportResponse, ListFoldersRequest,
+    ListFoldersResponse, ListLogRequest, ListLogResponse, ListUsageRequest, ListUsageResponse,
+    fleet_service_server::FleetService,
 };
 use tonic::{Request, Response, Status};
 
@@ -23,6 +25,15 @@ pub(crate) struct Fleet {
 
 #[tonic::async_trait]
 impl FleetService for Fleet {
+    async fn apply(
+        &self,
+        request: Request<ApplyRequest>,
+    ) -> Result<Response<ApplyResponse>, Status> {
+        let caller = self.context.authenticate(&request).await?;
+        let applied = apply::run(&self.context, &caller, request.into_inner()).await;
+        applied.map(Response::new)
+    }
+
     async fn import(
         &self,
         request: Request<ImportRequest>,

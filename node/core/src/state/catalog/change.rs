@@ -8,8 +8,8 @@ use crate::{
     ids::{Actor, LogPosition, Principal, ResourceId, SpaceId},
     state::{
         catalog::{
-            AccessEdit, Certificate, CertificateText, Credential, Export, Fingerprint, Operation,
-            Password, Resource, ServiceAccount, Settings, Token,
+            AccessEdit, Certificate, CertificateText, Credential, Export, FileReport, Fingerprint,
+            Operation, Password, Resource, ServiceAccount, Settings, Token,
         },
         integrations::IntegrationEdit,
     },
@@ -102,6 +102,8 @@ pub enum Edit {
     /// An edit of level 7, as the next one.
     Integration(Box<IntegrationEdit>),
     Access(Box<AccessEdit>),
+    /// From feature level 8 on. Stale if the node would apply an outdated copy.
+    ReportFile(Box<FileReport>),
 }
 
 /// Whose connections a change ends.
@@ -209,6 +211,7 @@ impl Edit {
                 PART + account.name.len() + account.public_key.len()
             }
             Self::SetDisabled { .. }
+            | Self::ReportFile(_)
             | Self::Delete { .. }
             | Self::Purge { .. }
             | Self::RemovePassword { .. }

@@ -19,6 +19,7 @@ mod catalog_test;
 mod change;
 mod conflict;
 mod credential;
+mod file_versions;
 mod identity;
 mod issuer;
 mod labels;
@@ -47,10 +48,9 @@ pub use credential::{
     Certificate, CertificateText, Credential, Fingerprint, Issuance, Password, SerialHash,
     ShownFingerprint,
 };
+pub use file_versions::{FileDigests, FileReport, FileVersions};
 pub use identity::{Identity, IdentitySettings, LoginRoute, RouteKey, UserRole};
-pub use issuer::{
-    CaTrust, Issuer, IssuerOptions, IssuerSettings, JwksSource, JwtKey, JwtKeyKind, JwtTrust, Trust,
-};
+pub use issuer::*;
 pub use labels::check_label;
 pub use operations::{Operation, Operations};
 pub use permissions::{Decision, Permissions};

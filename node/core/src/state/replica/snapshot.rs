@@ -17,7 +17,9 @@ use crate::{
         topic::{TopicFilter, TopicName},
     },
     state::{
-        catalog::{AccessRecord, CertificateText, Operation, Resource, ServiceAccount, Token},
+        catalog::{
+            AccessRecord, CertificateText, FileVersions, Operation, Resource, ServiceAccount, Token,
+        },
         groups, integrations,
         persistent_sessions::{self, SessionNumber},
         replica::{
@@ -109,6 +111,7 @@ enum Record {
     Presence(ResourceId, PresenceChange),
     /// Absent before [`FeatureLevel::RELEASE_0_4`].
     FormerOwner(FormerOwner),
+    FileVersions(Arc<FileVersions>),
 }
 
 impl Replica {
@@ -319,11 +322,14 @@ impl Replica {
         let agreed = &self.session_limits;
         let session_limits = *agreed != AgreedSessionLimits::default();
         let session_limits = session_limits.then(|| Record::SessionLimits(agreed.clone()));
+        let has_versions = *self.file_versions != FileVersions::default();
+        let versions = has_versions.then(|| Record::FileVersions(Arc::clone(&self.file_versions)));
         std::iter::once(Record::Applied(self.applied))
             .chain(level)
             .chain(clock)
             .chain(limits)
             .chain(session_limits)
+            .chain(versions)
             .chain(resources)
             .chain(self.catalog.access_records().map(Record::Access))
             .chain(accounts)

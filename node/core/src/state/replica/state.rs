@@ -3,7 +3,7 @@
 //! Only `apply` and `snapshot` may change it. A clone is O(1): it shares memory with the original until one of them
 //! changes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use imbl::OrdMap;
 
@@ -14,7 +14,7 @@ use crate::{
     },
     protocol::topic::TopicFilter,
     state::{
-        catalog::{Catalog, Operations, Tokens},
+        catalog::{Catalog, FileVersions, Operations, Tokens},
         groups::Groups,
         injected_bug::InjectedBug,
         integrations::{DisconnectReason, Integrations},
@@ -47,6 +47,7 @@ pub struct Replica {
     pub(super) catalog: Catalog,
     pub(super) operations: Operations,
     pub(super) tokens: Tokens,
+    pub(super) file_versions: Arc<FileVersions>,
     pub(super) nodes: Nodes,
     pub(super) owners: SessionOwners,
     pub(super) former_owners: FormerOwners,
@@ -158,6 +159,10 @@ impl Replica {
     /// Tokens and service accounts of the API.
     pub fn tokens(&self) -> &Tokens {
         &self.tokens
+    }
+
+    pub fn file_versions(&self) -> &FileVersions {
+        &self.file_versions
     }
 
     /// What each space may have.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Actor, ResourceId},
+    ids::{Actor, Incarnation, LogPosition, NodeSlot, ResourceId},
     limits::{EXPIRY_BATCH, SWEEP_BATCH},
     state::{
         catalog::{
@@ -27,6 +27,20 @@ enum ChangeEffect {
 }
 
 impl Replica {
+    /// Applies a change to a copy of the state, to learn its outcome before it is proposed. The versions that it sets are not
+    /// those of the log.
+    pub fn try_change(&mut self, change: &Change) -> Outcome {
+        let position = LogPosition::new(self.applied, usize::MAX);
+        let mut step = CommandContext {
+            position,
+            incarnation: Incarnation(position),
+            slot: NodeSlot(0),
+            effects: &mut Vec::new(),
+            will_copy_bytes: &mut 0,
+        };
+        self.change(&mut step, change)
+    }
+
     pub(super) fn change(&mut self, step: &mut CommandContext<'_>, change: &Change) -> Outcome {
         let key = change.operation.as_ref().and_then(|op| op.key.as_ref());
         if key.is_some_and(|key| self.operations.with_key(key).is_some()) {
@@ -101,6 +115,11 @@ impl Replica {
                 ChangeEffect::Unused,
             ),
             Edit::Access(edit) => changed(self.edit_access(step, change.at, edit)?, plain),
+            Edit::ReportFile(report) => {
+                let is_member = |name: &str| self.nodes().any(|node| **node.name == *name);
+                self.file_versions = Arc::new(self.file_versions.after(report, is_member)?);
+                ChangeEffect::Unused
+            }
             Edit::Purge { id } => changed(self.purge(step, *id), plain),
             Edit::AddPassword { owner, password } => {
                 changed(self.catalog.add_password(*owner, password.clone())?, plain)

@@ -152,6 +152,11 @@ impl Replica {
                 let before = self.owners.insert(Arc::new(key), session);
                 check(before.is_none(), "a session has one owner")?;
             }
+            Record::FileVersions(versions) => {
+                let is_known = self.level >= FeatureLevel::RELEASE_0_4;
+                check(is_known, "versions of the watched file need their level")?;
+                self.file_versions = versions;
+            }
             Record::FormerOwner(former) => check(
                 self.level >= FeatureLevel::RELEASE_0_4
                     && self.slot(former.owner.incarnation).is_some()

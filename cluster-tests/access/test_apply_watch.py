@@ -1,0 +1,118 @@
+"""Nodes that watch `apply.file`, each with its own copy of the file and of the secrets."""
+
+import re
+import signal
+import subprocess
+from collections.abc import Iterable
+from pathlib import Path
+
+from test_seed import code
+
+from support import admin
+from support.client import Mqtt
+from support.cluster import Cluster
+from support.polling import until
+
+MANUAL = Path(__file__).parents[2] / "node/docs/use/apply.md"
+FIRST = re.findall(r"```toml\n(.*?)```", MANUAL.read_text(), re.DOTALL)[0]
+SECOND = FIRST + '[[broker.user]]\nname = "guest"\npassword = "guest"\n'
+PASSWORDS = ["First-kitchen-password", "Second-kitchen-password"]
+SECONDS = 60
+
+
+def write(cluster: Cluster, nodes: Iterable[int], name: str, text: str) -> None:
+    for node in nodes:
+        directory = cluster.folder / f"files-{node}"
+        directory.mkdir(exist_ok=True)
+        (directory / ".new").write_text(text)
+        (directory / ".new").rename(directory / name)
+
+
+def restart_watching(cluster: Cluster) -> None:
+    cluster.kill()
+    for node in range(cluster.count):
+        directory = cluster.folder / f"files-{node}"
+        with (cluster.data / f"n{node}/mainstay.toml").open("a") as config:
+            config.write(f'[apply]\nfile = "{directory}/apply.toml"\n[secrets]\ndirectory = "{directory}"\n')
+        cluster.serve_node(node)
+    for node in range(cluster.count):
+        cluster.wait_ready(node)
+
+
+def wait_for_login(cluster: Cluster, node: int, user: str, password: str, expected: int = 0) -> None:
+    def matches() -> bool:
+        return bool(code(cluster, user, password, node) == expected)
+
+    until(lambda: f"{user} gets code {expected}\n{cluster.tail()}", matches, SECONDS, 0.5)
+
+
+def wait_for_failing(cluster: Cluster, node: int, expected: int, logged: str = "") -> None:
+    def matches() -> bool:
+        return admin.number_of(cluster.nodes[node], "mainstay_apply_failing") == expected and logged in cluster.output()
+
+    until(lambda: f"the metric is {expected}, and the log has {logged!r}\n{cluster.tail()}", matches, SECONDS, 0.2)
+
+
+def test_a_node_follows_its_file_and_a_bad_one_deletes_nothing() -> None:
+    with Cluster(1) as cluster:
+        write(cluster, [0], "apply.toml", FIRST)
+        restart_watching(cluster)
+        wait_for_failing(cluster, 0, 1, "line 13: broker 1, user 1: password: cannot read the secret kitchen")
+        write(cluster, [0], "kitchen", PASSWORDS[0] + "\r\n")
+        wait_for_login(cluster, 0, "kitchen", PASSWORDS[0])
+        wait_for_failing(cluster, 0, 0, "created user home/kitchen")
+        client = Mqtt(cluster.nodes[0], "client", "kitchen", PASSWORDS[0])
+        (cluster.folder / "files-0/apply.toml").unlink()
+        wait_for_failing(cluster, 0, 1, "No such file")
+        write(cluster, [0], "apply.toml", "")
+        wait_for_failing(cluster, 0, 0)
+        client.ping()
+        write(cluster, [0], "apply.toml", FIRST)
+        write(cluster, [0], "kitchen", PASSWORDS[1])
+        assert client.wait_closed(SECONDS) is not None and code(cluster, "kitchen", PASSWORDS[1]) == 0
+        backup, data = cluster.folder / "backup", cluster.data / "n0"
+        cluster.local("backup", "create", backup)
+        for password in PASSWORDS:
+            assert subprocess.run(["grep", "-rqaF", "-D", "skip", password, backup, data], check=False).returncode == 1
+            assert password not in cluster.output()
+
+        # A restored cluster follows the file, even if that is older than the backup.
+        cluster.kill()
+        write(cluster, [0], "kitchen", PASSWORDS[0])
+        restored = cluster.folder / "restored"
+        subprocess.run([cluster.program, "backup", "restore", backup, "--data", restored], check=True, timeout=SECONDS)
+        config = data / "mainstay.toml"
+        config.write_text(config.read_text().replace(f'data = "{data}"', f'data = "{restored}"'))
+        cluster.serve_node(0)
+        cluster.wait_ready(0)
+        wait_for_login(cluster, 0, "kitchen", PASSWORDS[0])
+        assert (restored / "local.sock").exists() and not cluster.panics()
+
+
+def test_a_leader_with_an_outdated_copy_does_not_undo_a_newer_one() -> None:
+    with Cluster(3) as cluster:
+        write(cluster, range(3), "apply.toml", FIRST)
+        write(cluster, range(3), "kitchen", PASSWORDS[0])
+        restart_watching(cluster)
+        wait_for_login(cluster, 0, "kitchen", PASSWORDS[0])
+        first = cluster.leader()
+        assert first is not None
+        others = [node for node in range(3) if node != first]
+        write(cluster, [first], "apply.toml", SECOND)
+        write(cluster, [first], "kitchen", PASSWORDS[1])
+        wait_for_login(cluster, first, "guest", "guest")
+        wait_for_login(cluster, first, "kitchen", PASSWORDS[1])
+        # A newer file time does not make a copy newer.
+        write(cluster, others, "apply.toml", FIRST)
+        cluster.end_node(first, signal.SIGTERM)
+        (leader,) = until("another leader", lambda: [node for node in others if node == cluster.leader()], SECONDS, 0.2)
+        wait_for_failing(cluster, leader, 1, "older than the one that was applied last")
+        assert code(cluster, "guest", "guest", leader) == code(cluster, "kitchen", PASSWORDS[1], leader) == 0
+
+        write(cluster, others, "kitchen", PASSWORDS[1])
+        write(cluster, others, "apply.toml", SECOND)
+        wait_for_failing(cluster, leader, 0)
+        # Going back on purpose.
+        write(cluster, others, "apply.toml", FIRST)
+        wait_for_login(cluster, leader, "guest", "guest", 4)
+        assert not cluster.panics()

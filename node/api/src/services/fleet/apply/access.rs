@@ -1,0 +1,301 @@
+//! Plans the roles, users, issuers and routes of a file. They have the rules of the API's requests.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use futures_util::future::try_join_all;
+use mainstay_core::{
+    ids::{ResourceId, SpaceId},
+    state::catalog::{AccessEdit, Resource, ResourceParent, RouteKey, SerialHash, Trust, UserRole},
+};
+use mainstay_files::secret;
+use mainstay_proto::{
+    mainstay::v1::{
+        CreateUserRequest, NewPassword, Rule, SetIssuerRequest, SetRoleRequest, SetRouteRequest,
+        UserLimits, UserSpec, applied_change::Action, new_password::Value,
+    },
+    rule_text::parse_rule,
+};
+use serde_json::Value as Json;
+use tonic::Status;
+
+use super::{
+    file::{RequestTable, User},
+    planner::{Mode, Planner, Space, check_unique},
+};
+use crate::{
+    context::api_context::new_id,
+    mqtt::auth::ca::Revocations,
+    services::access::{self, NewUser},
+};
+
+impl Planner<'_> {
+    pub(super) fn roles(&mut self, space: Space<'_>) -> Result<(), Status> {
+        let mut names = BTreeSet::new();
+        for (index, table) in space.tables.role.iter().enumerate() {
+            self.place = space.place.child("role", index);
+            let request = SetRoleRequest {
+                space_id: space.id.id().to_string(),
+                name: table.name.clone(),
+                description: table.description.clone(),
+                rules: rules(&table.rules)?,
+                limits: Some(UserLimits {
+                    max_connections: table.max_connections,
+                    messages_per_second: table.messages_per_second,
+                    bytes_per_second: table.bytes_per_second,
+                }),
+            };
+            self.document.reader.check(&request)?;
+            let (role, limits) = access::role(&self.before, &request)?;
+            check_unique(names.insert(&table.name))?;
+            // Setting a built-in role is refused, rather than reported as done before.
+            let exists = self.trial.catalog().role(&space.id, &table.name).is_some()
+                && !is_built_in(space.id, &table.name);
+            if self.begin_table("role", &table.name, None, exists) {
+                self.edit_access(AccessEdit::set_role(space.id, role, limits))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn users(&mut self, space: Space<'_>) -> Result<(), Status> {
+        let (mut names, hasher) = (BTreeSet::new(), self.context.hasher());
+        let tables = Vec::from_iter(space.tables.user.iter().enumerate());
+        // No more than the hasher runs at once, so that the passwords of other requests do not wait for all of these.
+        for batch in tables.chunks(hasher.concurrency()) {
+            tokio::task::yield_now().await;
+            let (mut stored, mut updates) = (Vec::new(), Vec::new());
+            for &(index, table) in batch {
+                self.place = space.place.child("user", index);
+                let present = self.user_named(space.id, &table.name);
+                let new = self.check_user(space.id, table, present.as_deref())?;
+                check_unique(names.insert(&table.name))?;
+                stored.push(present.clone());
+                let (is_kept, now) = (present.is_some() && self.mode == Mode::Seed, self.now);
+                updates.push(async move {
+                    if is_kept {
+                        return Ok(None);
+                    }
+                    new.into_update(hasher, present.as_deref(), now)
+                        .await
+                        .map(Some)
+                });
+            }
+            let updates = try_join_all(updates).await?;
+            for ((&(index, table), present), update) in batch.iter().zip(stored).zip(updates) {
+                self.place = space.place.child("user", index);
+                let id = present
+                    .as_ref()
+                    .map(|one| one.id)
+                    .or(update.as_ref().map(|one| one.id));
+                self.begin_table("user", &table.name, id, present.is_some());
+                let Some(mut user) = update else { continue };
+                user.passwords = user.passwords.filter(|given| !given.is_empty());
+                self.edit_access(match present {
+                    Some(present) => AccessEdit::UpdateIdentity {
+                        update: user,
+                        expected: Some(present.version),
+                    },
+                    None => AccessEdit::CreateUser {
+                        space: space.id,
+                        user,
+                    },
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn issuers(&mut self, space: Space<'_>) -> Result<(), Status> {
+        let mut names = BTreeSet::new();
+        for (index, table) in space.tables.issuer.iter().enumerate() {
+            self.place = space.place.child("issuer", index);
+            let (request, crl) = self.read_issuer(space.id, table)?;
+            let (name, spec) = (request.name.as_str(), request.spec.unwrap_or_default());
+            let policy = |is_trusted: bool| self.context.options().targets.policy(is_trusted);
+            let settings = access::issuer_settings(space.id, &spec, None, true, &policy)?;
+            let crl = crl
+                .map(|crl| revocations(crl, &settings.trust))
+                .transpose()?;
+            let options = access::issuer_options(&self.before, &spec)?;
+            check_unique(names.insert(name.to_owned()))?;
+            let known = self
+                .trial
+                .catalog()
+                .issuers(&space.id)
+                .find(|one| *one.name == *name);
+            let known = known.map(|one| one.id);
+            let id = known.map_or_else(new_id, Ok)?;
+            if self.begin_table("issuer", name, Some(id), known.is_some()) {
+                let issuer = (id, name.into());
+                self.edit_access(AccessEdit::set_issuer(
+                    space.id, issuer, None, settings, options,
+                ))?;
+            }
+            if let Some(crl) = crl {
+                if self.mode == Mode::Seed {
+                    self.begin(Action::Created, "crl", name, Some(id));
+                }
+                self.revoke(space.id, id, crl)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn list_routes(&mut self) -> Result<(), Status> {
+        let document = self.document;
+        for (_, place, tables) in document.file.spaces() {
+            for (index, table) in tables.route.iter().enumerate() {
+                self.place = place.child("route", index);
+                let key = access::route_key(&table.server_name, &table.listener)?;
+                check_unique(self.routes.insert(key))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_routes(&mut self, space: Space<'_>) -> Result<(), Status> {
+        for (index, table) in space.tables.route.iter().enumerate() {
+            self.place = space.place.child("route", index);
+            let key = access::route_key(&table.server_name, &table.listener)?;
+            let request = SetRouteRequest {
+                allow_anonymous: table.allow_anonymous,
+                allow_any_login: table.allow_any_login,
+                ..Default::default()
+            };
+            let route = access::login_route(&self.before, space.id, &request)?;
+            let known = self.trial.catalog().route(&key).map(|one| one.space);
+            // `node seed` shows where the route leads.
+            let id = (self.mode == Mode::Seed).then(|| known.unwrap_or(space.id).id());
+            if self.begin_table("route", route_name(&key), id, known.is_some()) {
+                self.edit_access(AccessEdit::set_route(key, route))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A device with this login name is a conflict, which the trial reports.
+    fn user_named(&self, space: SpaceId, name: &str) -> Option<Arc<Resource>> {
+        let catalog = self.trial.catalog();
+        let named = catalog.get(&catalog.login_named(&space, name)?)?;
+        (named.parent == ResourceParent::User(space)).then(|| Arc::clone(named))
+    }
+
+    fn check_user(
+        &self,
+        space: SpaceId,
+        user: &User,
+        present: Option<&Resource>,
+    ) -> Result<NewUser, Status> {
+        let roles = match (&user.roles, &user.rules) {
+            (None, None) => vec![UserRole::READ_WRITE.to_owned()],
+            (roles, _) => roles.clone().unwrap_or_default(),
+        };
+        let password = user.password.clone().map(Value::Text);
+        let password = password.or_else(|| user.password_hash.clone().map(Value::Hash));
+        let stored = present.and_then(|present| self.trial.catalog().identity(&present.id));
+        let is_disabled = stored.is_some_and(|stored| stored.settings.is_disabled);
+        let spec = UserSpec {
+            name: user.name.clone(),
+            anonymous: user.anonymous,
+            description: user.description.clone(),
+            rules: rules(user.rules.as_deref().unwrap_or_default())?,
+            roles,
+            attributes: user.attributes.clone(),
+            disabled: user.disabled.unwrap_or(is_disabled),
+            passwords: Vec::from_iter(password.map(|value| NewPassword { value: Some(value) })),
+        };
+        let checked = NewUser::check(self.before.level(), &spec)?;
+        access::check_no_prefix(space, &user.name)?;
+        self.document.reader.check(&CreateUserRequest {
+            space_id: space.id().to_string(),
+            user: Some(spec),
+        })?;
+        Ok(checked)
+    }
+
+    /// Also returns its CRL.
+    fn read_issuer<'t>(
+        &self,
+        space: SpaceId,
+        table: &'t RequestTable,
+    ) -> Result<(SetIssuerRequest, Option<&'t str>), Status> {
+        let no_text = || Status::invalid_argument("crl: expected a string with PEM");
+        let crl = table
+            .get("crl")
+            .map(|crl| crl.as_str().ok_or_else(no_text))
+            .transpose()?;
+        let (mut spec, mut request) = (table.clone(), RequestTable::new());
+        spec.remove("crl");
+        // An HMAC secret is base64, and a reference to one is written plainly.
+        let keys = spec
+            .get_mut("jwt")
+            .and_then(|jwt| jwt.get_mut("keys")?.as_array_mut());
+        for value in keys
+            .into_iter()
+            .flatten()
+            .filter_map(|key| key.get_mut("secret"))
+        {
+            if let Json::String(text) = value
+                && text.starts_with(secret::PREFIX)
+            {
+                *text = BASE64_STANDARD.encode(text.as_bytes());
+            }
+        }
+        request.extend(spec.remove_entry("name"));
+        request.insert("space_id".into(), space.id().as_str().into());
+        request.insert("spec".into(), spec.into());
+        Ok((self.document.reader.read(&request)?, crl))
+    }
+
+    fn revoke(&mut self, space: SpaceId, id: ResourceId, crl: Revocations) -> Result<(), Status> {
+        let issuer = self.trial.catalog().issuer(&space, &id);
+        let issuer = issuer.filter(|issuer| matches!(issuer.settings.trust, Trust::Ca(_)));
+        let issuer = issuer.ok_or_else(|| {
+            Status::failed_precondition("crl: the cluster's issuer of this name is not a CA")
+        })?;
+        let added = access::new_revocations(&self.trial, space, issuer, crl.serials)?;
+        let (leading, last) = added.split_at(added.len().saturating_sub(access::SERIALS_PER_EDIT));
+        let edit = |serials: &[SerialHash], next_update| AccessEdit::Revoke {
+            space,
+            issuer: id,
+            serials: serials.to_vec(),
+            next_update,
+        };
+        for serials in leading.chunks(access::SERIALS_PER_EDIT) {
+            self.edit_access(edit(serials, None))?;
+        }
+        self.edit_access(edit(last, crl.next_update))
+    }
+}
+
+pub(super) fn is_built_in(space: SpaceId, role: &str) -> bool {
+    UserRole::built_in(&space)
+        .iter()
+        .any(|one| *one.name == *role)
+}
+
+pub(super) fn route_name(key: &RouteKey) -> &str {
+    match key {
+        RouteKey::ServerName(name) | RouteKey::Listener(name) => name,
+        RouteKey::Default => "default",
+    }
+}
+
+fn revocations(crl: &str, trust: &Trust) -> Result<Revocations, Status> {
+    let Trust::Ca(trust) = trust else {
+        return Err(Status::invalid_argument(
+            "crl: only an issuer with ca has a CRL",
+        ));
+    };
+    Revocations::read(crl.as_bytes(), trust)
+        .map_err(|why| Status::invalid_argument(format!("crl: {why}")))
+}
+
+fn rules(texts: &[String]) -> Result<Vec<Rule>, Status> {
+    let parse = |(index, text): (usize, &String)| {
+        parse_rule(text)
+            .map_err(|error| Status::invalid_argument(format!("rules[{index}]: {error}")))
+    };
+    texts.iter().enumerate().map(parse).collect()
+}

@@ -1,0 +1,121 @@
+//! Plans the integrations and stream connections of a file. They have the fields and rules of the API's requests.
+
+use std::collections::BTreeSet;
+
+use mainstay_core::{
+    ids::FolderId,
+    state::{
+        catalog::Edit,
+        integrations::{IntegrationEdit, StreamConnection},
+    },
+};
+use mainstay_proto::mainstay::v1::{CreateIntegrationRequest, SetStreamConnectionRequest};
+use tonic::Status;
+
+use super::{
+    place::Place,
+    planner::{Planner, Space},
+};
+use crate::{
+    context::api_context::new_id,
+    services::integrations::{SettingsRules, check_level},
+};
+
+impl Planner<'_> {
+    pub(super) fn integrations(&mut self, space: Space<'_>) -> Result<(), Status> {
+        let mut names = BTreeSet::new();
+        for (index, table) in space.tables.integration.iter().enumerate() {
+            self.place = space.place.child("integration", index);
+            let rules = self.settings_rules()?;
+            let request: CreateIntegrationRequest = self.document.reader.read(table)?;
+            if !request.registry_id.is_empty() || !request.broker_id.is_empty() {
+                let message = "expected no registry_id or broker_id: its place in the file decides";
+                return Err(Status::invalid_argument(message));
+            }
+            if !names.insert(request.name.clone()) {
+                return Err(Status::invalid_argument(
+                    "name: an earlier integration has the same",
+                ));
+            }
+            let present = self
+                .trial
+                .integrations()
+                .named(&space.id, &request.name)
+                .cloned();
+            let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
+            let settings = rules.integration(id, space.id, &request)?;
+            if !self.begin_table("integration", &request.name, Some(id), present.is_some()) {
+                continue;
+            }
+            self.edit_integration(match present {
+                Some(present) if present.settings == settings => continue,
+                Some(present) => IntegrationEdit::Update {
+                    id,
+                    expected: present.version,
+                    settings,
+                },
+                None => IntegrationEdit::Create {
+                    id,
+                    space: space.id,
+                    settings,
+                },
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn connections(&mut self, folder: &FolderId) -> Result<(), Status> {
+        let (mut databases, document) = (BTreeSet::new(), self.document);
+        for (index, table) in document.file.stream_connection.iter().enumerate() {
+            self.place = Place::default().child("stream_connection", index);
+            let (rules, mut table) = (self.settings_rules()?, table.clone());
+            if table
+                .insert("folder_id".into(), folder.as_str().into())
+                .is_some()
+            {
+                let message = "expected no folder_id: the file's folder applies";
+                return Err(Status::invalid_argument(message));
+            }
+            let request: SetStreamConnectionRequest = document.reader.read(&table)?;
+            let database = request.database.as_str();
+            if !databases.insert(database.to_owned()) {
+                let message = "database: an earlier connection has the same";
+                return Err(Status::invalid_argument(message));
+            }
+            let present = self
+                .trial
+                .integrations()
+                .connection(folder, database)
+                .cloned();
+            let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
+            let wanted = StreamConnection {
+                id,
+                folder: folder.clone(),
+                database: database.into(),
+                created_at: present.as_ref().map_or(self.now, |one| one.created_at),
+                settings: rules.connection(id, &request)?,
+            };
+            if self.begin_table("stream_connection", database, Some(id), present.is_some())
+                && present.as_deref() != Some(&wanted)
+            {
+                self.edit_integration(IntegrationEdit::SetConnection(wanted))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn edit_integration(&mut self, edit: IntegrationEdit) -> Result<(), Status> {
+        self.edit(Edit::Integration(Box::new(edit)))
+    }
+
+    fn settings_rules(&self) -> Result<SettingsRules, Status> {
+        check_level(&self.before)?;
+        let options = self.context.options();
+        Ok(SettingsRules {
+            is_trusted: true,
+            policy: options.targets.policy(true),
+            max_backlog_bytes: options.spool_bytes,
+            level: self.before.level(),
+        })
+    }
+}
