@@ -157,6 +157,15 @@ groups:
       summary: A new certificate cannot be loaded
       description: '{{ or $labels.pod $labels.instance }} could not reload its {{ $labels.listener }} certificate, and kept the old one.'
       runbook_url: node/docs/operate/runbook.md#mainstaycertificateunusable
+  - alert: MainstayApplyFails
+    expr: mainstay_apply_failing{job=~"mainstay.*"} == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The watched file cannot be applied
+      description: '{{ or $labels.pod $labels.instance }} cannot read or apply its apply.file, so the cluster keeps its earlier users and integrations.'
+      runbook_url: node/docs/operate/runbook.md#mainstayapplyfails
   - alert: MainstayClocksDiffer
     expr: mainstay_clock_difference_seconds{job=~"mainstay.*"} > 0.5
     for: 5m

@@ -180,7 +180,8 @@ def test_certificates_can_be_files_of_somebody_else():
     assert config["cluster"]["ca_file"] == "/vault/secrets/peer/ca.crt"
     spec = one(objects, "StatefulSet")["spec"]["template"]["spec"]
     secrets = {v["name"]: v["secret"]["secretName"] for v in spec["volumes"] if "secret" in v}
-    assert secrets == {"further-tls-0": "old-name-tls", "further-tls-1": "older-name-tls", "seed": "mainstay-seed"}
+    optional = {"seed": "mainstay-seed", "apply-file": "mainstay-apply", "secret-references": "mainstay-secrets"}
+    assert secrets == {"further-tls-0": "old-name-tls", "further-tls-1": "older-name-tls"} | optional
     mounts = {m["mountPath"] for m in spec["containers"][0]["volumeMounts"]}
     for listener in ["mqtts", "wss"]:
         assert config["listeners"][listener]["certificate_file"] == "/vault/secrets/server/tls.crt"

@@ -44,8 +44,8 @@ class Ledger:
             threading.Thread(target=self._publish, args=[publisher], daemon=True).start()
 
     @contextlib.contextmanager
-    def client(self, name: str, clean: bool = True, seconds: float = 5) -> Iterator[Client]:
-        client = Client(self.address, self._login, self._tls, seconds)
+    def client(self, name: str, clean: bool = True, seconds: float = 5, login: Login | None = None) -> Iterator[Client]:
+        client = Client(self.address, login or self._login, self._tls, seconds)
         try:
             client.connect(name, clean=clean, keep_alive=0)
             yield client
@@ -91,6 +91,9 @@ class Ledger:
                         else:
                             self._acknowledged.append((payload, time.monotonic() - sent))
                             break
+
+    def acknowledged(self) -> set[bytes]:
+        return {payload for payload, _ in self._acknowledged.copy()}
 
     def wait_for_traffic(self) -> None:
         wanted = len(self._acknowledged) + 5 * PUBLISHERS

@@ -147,16 +147,22 @@ class Release:
             kubectl create service nodeport ledger --tcp=8883 --dry-run=client -o yaml |
               kubectl set selector --local -f - app.kubernetes.io/name=mainstay -o yaml | kubectl create -f -
         """)
+        return f"{self.host()}:{self.get('service ledger')['spec']['ports'][0]['nodePort']}"
+
+    def host(self) -> str:
+        """The address of the first machine."""
         addresses = self.get("nodes")["items"][0]["status"]["addresses"]
-        host = next(one["address"] for one in addresses if one["type"] == "InternalIP")
-        return f"{host}:{self.get('service ledger')['spec']['ports'][0]['nodePort']}"
+        return next(str(one["address"]) for one in addresses if one["type"] == "InternalIP")
+
+    def start_ledger_as(self, login: Login, ca: str) -> None:
+        self._ledger = Ledger(self.expose(), login, ca)
 
     def start_ledger(self, ca: str) -> None:
         broker = self.run(f"""
             kubectl exec mainstay-0 -- /mainstay iot broker create --name ledger --password {PASSWORD} --folder-id test \\
               --endpoint localhost --ca /etc/mainstay/tls/tls.crt --token-file /var/lib/mainstay/first-admin-token --jq .id
         """)
-        self._ledger = Ledger(self.expose(), Login(broker.strip(), PASSWORD), ca)
+        self.start_ledger_as(Login(broker.strip(), PASSWORD), ca)
 
     @property
     def ledger(self) -> Ledger:

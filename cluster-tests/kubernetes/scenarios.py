@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ledger import INTERRUPTED
-from release import ROOT, Release, blocks, replaced
+from release import PASSWORD, ROOT, Release, blocks, replaced
 from support import packets
 from support.ports import free_port
+from webhook import Webhook
 
 README = ROOT / "helm/mainstay/README.md"
 INSTALLATION = ROOT / "node/docs/install/kubernetes.md"
@@ -366,5 +367,50 @@ def memory(release: Release) -> None:
         assert pods(release) == started and [pod["status"]["containerStatuses"][0]["restartCount"] for pod in found] == [0] * 3
 
 
+def apply(release: Release) -> None:
+    if not os.environ.get("MAINSTAY_IN_RIG"):
+        print(f"SKIPPED: {release.title}: the pods reach the test's webhook only in a cluster of the test's own")
+        return
+    create, upgrade_values, rotate = blocks(README, "Users and integrations from values")
+    webhook, values = Webhook("mainstay", "First-webhook-1"), release.directory / "values.yaml"
+
+    def expect_all_at_webhook() -> None:
+        release.ledger.wait_for_traffic()
+        sent = release.ledger.acknowledged()
+        release.wait("the webhook has every acknowledged message", lambda: sent <= webhook.payloads, 300)
+
+    def logs_in(name: str, password: str) -> bool:
+        with contextlib.suppress(*INTERRUPTED), release.ledger.client("probe", login=packets.Login(name, password)):
+            return True
+        return False
+
+    def change_values(old: str, new: str) -> None:
+        values.write_text(replaced(values.read_text(), old, new))
+        release.run(upgrade_values)
+
+    with webhook.serve(release.host()):
+        with release.step("one helm install carries a user's messages to a webhook that requires a password"):
+            create = replaced(replaced(create, "SENSOR_PASSWORD", PASSWORD), "WEBHOOK_PASSWORD", webhook.password)
+            release.run(replaced(replaced(create, "https://backend.example.org/messages", webhook.url), "=REGISTRY", REGISTRY))
+            release.start_ledger_as(packets.Login("sensor", PASSWORD), release.secret("mainstay-tls", "ca.crt"))
+            expect_all_at_webhook()
+            assert not webhook.refused
+        started = pods(release)
+        with release.step("add a user and change another one"):
+            added = 'attributes = { room = "hall" }\n    [[broker.user]]\n    name = "guest"\n    password = "Guest-1"'
+            change_values('password = "${secret.sensor}"', 'password = "${secret.sensor}"\n    ' + added)
+            release.wait("the new user logs in", lambda: logs_in("guest", "Guest-1"), 300)
+        with release.step("change the user's password, and rotate that of the webhook, which refuses the old one at once"):
+            webhook.password = "Second-webhook-2"
+            release.wait("the old password is refused", lambda: webhook.refused)
+            change_values("Guest-1", "Guest-2")
+            release.run(replaced(rotate, "NEW_PASSWORD", webhook.password))
+            release.wait("the new password logs in", lambda: logs_in("guest", "Guest-2"), 300)
+            assert not logs_in("guest", "Guest-1")
+            expect_all_at_webhook()
+    found = release.get("pods")["items"]
+    assert pods(release) == started and [pod["status"]["containerStatuses"][0]["restartCount"] for pod in found] == [0] * 3
+
+
 # The longest first.
-SCENARIOS = {scenario.__name__: scenario for scenario in [upgrade, upgrade_0_2, scale, recovery, backup, memory, install]}
+SCENARIOS = {one.__name__: one for one in [upgrade, upgrade_0_2, scale, recovery, backup, memory, apply, install]}

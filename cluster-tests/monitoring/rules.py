@@ -157,6 +157,12 @@ RESOURCES = [
         NODE + " could not reload its {{ $labels.listener }} certificate, and kept the old one.",
     ),
     Alert(
+        "MainstayApplyFails", "warning", "5m",
+        "mainstay_apply_failing == 1",
+        "The watched file cannot be applied",
+        NODE + " cannot read or apply its apply.file, so the cluster keeps its earlier users and integrations.",
+    ),
+    Alert(
         "MainstayClocksDiffer", "warning", "5m",
         "mainstay_clock_difference_seconds > 0.5",
         "A node's clock is over 0.5 s from the leader's",

@@ -70,7 +70,7 @@ HEALTHY = {
     REFUSALS("certificate"): 4, "consistency_diverged": 0, "consistency_conflict": 0, "draining": 0,
     "disk_free_bytes": 1000, "disk_needed_bytes": 100, "disks_full": 0,
     "memory_needed_bytes": 100, "memory_limit_bytes": 1000, "memory_full": 0,
-    EXPIRY: 90 * DAY, RELOADS("failed"): 2, "clock_difference_seconds": 0.01,
+    EXPIRY: 90 * DAY, RELOADS("failed"): 2, "clock_difference_seconds": 0.01, "apply_failing": 0,
     CONNECTIONS("tls"): 10, CONNECTIONS("plain"): 10, "connection_files": 20, "connection_files_limit": 1000,
     'connections_limit{listener="tls"}': 100, 'connections_limit{listener="plain"}': 100,
     LOGINS("ok"): per_minute(60), LOGINS("denied"): 7, DROPPED("queue_full"): 7, DROPPED("spool_full"): 7,
@@ -174,6 +174,10 @@ CASES = {
     "CertificateUnusable": [
         Case("a reload fails", {RELOADS("failed"): {"n1": change(0, 18, 1)}}, [N1 | {"listener": "tls"}]),
         Case("a reload succeeds", {RELOADS("ok"): change(0, 18, 1)}, []),
+    ],
+    "ApplyFails": [
+        Case("on one node", {"apply_failing": {"n1": 1}}, [N1]),
+        Case("the file was corrected", {"apply_failing": change(1, 19, 0)}, []),
     ],
     "ClocksDiffer": [
         Case("by 2 s", {"clock_difference_seconds": {"n1": 2}}, [N1]),

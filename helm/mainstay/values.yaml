@@ -148,6 +148,14 @@ api:
     # -- See `service.allocateLoadBalancerNodePorts`
     allocateLoadBalancerNodePorts: null
 
+apply:
+  # -- TOML that the cluster is kept in line with: brokers, users, roles, issuers and integrations, as for `mainstay apply`; a change restarts no pod
+  content: ""
+
+secrets:
+  # -- Secret whose key NAME is the value of `${secret.NAME}`; creating or changing it restarts no pod, but another name does (default: `<fullname>-secrets`)
+  existingSecret: ""
+
 seed:
   # -- Secret with `seed.toml` (folder, registries, devices, brokers, passwords) for `mainstay node seed`; can be created at any time (default: `<fullname>-seed`)
   existingSecret: ""

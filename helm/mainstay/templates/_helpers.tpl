@@ -34,7 +34,7 @@ with it.
 {{- $_ := set .Values "api" $api -}}
 {{- if not (hasKey .Values.persistence "enabled") }}{{ $_ := set .Values.persistence "enabled" true }}{{ end -}}
 {{- $backup := dict "enabled" false "schedule" "17 2 * * *" "keep" 14 "existingClaim" "" "size" "10Gi" "storageClass" "" "browse" false -}}
-{{- range $name, $defaults := dict "scaling" (dict "enabled" true "createRole" true) "recovery" (dict "enabled" false) "restore" (dict "enabled" false) "token" (dict "existingSecret" "") "backup" $backup -}}
+{{- range $name, $defaults := dict "scaling" (dict "enabled" true "createRole" true) "recovery" (dict "enabled" false) "restore" (dict "enabled" false) "token" (dict "existingSecret" "") "apply" (dict "content" "") "secrets" (dict "existingSecret" "") "backup" $backup -}}
 {{- $values := default dict (index $.Values $name) -}}
 {{- range $key, $value := $defaults }}{{ if kindIs "invalid" (index $values $key) }}{{ $_ := set $values $key $value }}{{ end }}{{ end -}}
 {{- $_ := set $.Values $name $values -}}
@@ -217,6 +217,8 @@ trusted_networks = {{ toJson .listener.trustedNetworks }}
 {{- define "mainstay.serverSecret" }}{{ default (printf "%s-tls" (include "mainstay.fullname" .)) .Values.tls.server.existingSecret }}{{ end }}
 {{- define "mainstay.peerSecret" }}{{ default (printf "%s-peer-tls" (include "mainstay.fullname" .)) .Values.tls.peer.existingSecret }}{{ end }}
 {{- define "mainstay.seedSecret" }}{{ default (printf "%s-seed" (include "mainstay.fullname" .)) .Values.seed.existingSecret }}{{ end }}
+{{- define "mainstay.applySecret" }}{{ include "mainstay.fullname" . }}-apply{{ end }}
+{{- define "mainstay.referencedSecret" }}{{ default (printf "%s-secrets" (include "mainstay.fullname" .)) .Values.secrets.existingSecret }}{{ end }}
 {{- define "mainstay.caSecret" }}{{ include "mainstay.fullname" . }}-ca{{ end }}
 {{- define "mainstay.tokenSecret" }}{{ default (printf "%s-token" (include "mainstay.fullname" .)) .Values.token.existingSecret }}{{ end }}
 

@@ -157,6 +157,13 @@ spec:
             - name: MAINSTAY_CLUSTER_FINALIZE
               value: {{ $finalize | quote }}
             {{- end }}
+            {{- /* Also while unused, so that their first use restarts no pod; an own configuration keeps its keys until then. */}}
+            {{- range list (list "MAINSTAY_APPLY_FILE" "apply-file/apply.toml" .Values.apply.content) (list "MAINSTAY_SECRETS_DIRECTORY" "secret-references" .Values.secrets.existingSecret) }}
+            {{- if and (or (last .) (not $.Values.existingConfigMap)) (not (hasKey (include "mainstay.overrides" $ | fromJson) (first .))) }}
+            - name: {{ first . }}
+              value: /etc/mainstay/{{ index . 1 }}
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- tpl (include "mainstay.extraEnv" .) $ | nindent 12 }}
             {{- end }}
@@ -228,6 +235,11 @@ spec:
               mountPath: /etc/mainstay/peer
               readOnly: true
             {{- end }}
+            {{- range list "apply-file" "secret-references" }}
+            - name: {{ . }}
+              mountPath: /etc/mainstay/{{ . }}
+              readOnly: true
+            {{- end }}
             {{- if $ownSeed }}
             - name: seed
               mountPath: /etc/mainstay/seed
@@ -269,8 +281,15 @@ spec:
             secretName: {{ include "mainstay.peerSecret" . | quote }}
             defaultMode: 288
         {{- end }}
-        {{- if $ownSeed }}
         # Optional, so that one that is made later reaches the running pods.
+        {{- range $name, $secret := dict "apply-file" (include "mainstay.applySecret" .) "secret-references" (include "mainstay.referencedSecret" .) }}
+        - name: {{ $name }}
+          secret:
+            secretName: {{ $secret | quote }}
+            defaultMode: 288
+            optional: true
+        {{- end }}
+        {{- if $ownSeed }}
         - name: seed
           secret:
             secretName: {{ include "mainstay.seedSecret" . | quote }}
