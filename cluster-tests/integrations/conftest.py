@@ -4,14 +4,21 @@ import pytest
 
 pytest.register_assert_rewrite("integration", "source")
 
+from secret_files import SecretFiles  # noqa: E402
 from source import Broker, Registry  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 
 
 @pytest.fixture(scope="session")
-def cluster():
+def secrets(tmp_path_factory):
+    """Those of `cluster`."""
+    return SecretFiles(tmp_path_factory.mktemp("secrets"))
+
+
+@pytest.fixture(scope="session")
+def cluster(secrets):
     """One node that all tests share. A test that stops it must start it again."""
-    with Cluster(1) as cluster:
+    with Cluster(1, environment=secrets.environment()) as cluster:
         yield cluster
         assert not cluster.panics()
 

@@ -238,6 +238,21 @@ def test_tls_and_password(cluster, broker, start_mosquitto, pki, tmp_path):
     assert "u'site'" in mosquitto.log() and "-secret" not in cluster.output()
 
 
+def test_a_password_is_rotated_by_file(cluster, broker, secrets, start_mosquitto, tmp_path):
+    passwords = tmp_path / "passwords"
+    subprocess.run(["mosquitto_passwd", "-c", "-b", passwords, "site", "right-secret"], check=True)
+    mosquitto = start_mosquitto(f"password_file {passwords}")
+    # One byte more than MQTT allows.
+    (secrets.directory / "mqtt").write_text("x" * 65_536)
+    integration = broker.integration(*mosquitto.flags(), "--username", "site", "--password", "${secret.mqtt}")
+    broker.publish("t", numbered(3))
+    integration.wait_error("password of 65536 bytes")
+    secrets.write("mqtt", "right-secret")
+    assert integration.wait_drained().dead_letters == 0
+    assert payloads(mosquitto.received()) == numbered(3)
+    assert "-secret" not in cluster.output()
+
+
 def test_client_certificate(broker, start_mosquitto, pki):
     port = free_port()
     mosquitto = start_mosquitto(*tls_listener(pki, port), "require_certificate true", "use_identity_as_username true")

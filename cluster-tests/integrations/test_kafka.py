@@ -170,6 +170,17 @@ def test_a_wrong_password_is_shown_and_can_be_corrected(kafka, cluster, broker):
     assert "krafka" not in cluster.output()
 
 
+def test_a_password_is_rotated_by_file(kafka, cluster, broker, secrets):
+    topic = new_topic(kafka)
+    integration = broker.integration(*sasl_flags(kafka, topic, secrets.write("kafka", "Wrong-password-2")))
+    broker.publish("t", numbered(range(3)))
+    integration.wait_error("check the username, password")
+    secrets.write("kafka", PASSWORD)
+    integration.wait_drained()
+    assert payloads(kafka, topic) == numbered(range(3))
+    assert PASSWORD not in json.dumps(integration.cli("get")) + cluster.output()
+
+
 def test_a_missing_topic_and_a_missing_permission_are_shown_until_they_are_fixed(kafka, broker):
     missing, forbidden = unique("topic"), new_topic(kafka)
     kafka.allow(forbidden, "DESCRIBE")
