@@ -192,7 +192,7 @@ def test_nothing_is_rendered_that_is_not_built(case):
     assert {o["kind"] for o in parse(text)} <= {
         "Certificate", "ConfigMap", "CronJob", "Issuer", "Job", "NetworkPolicy", "PersistentVolumeClaim", "Pod", "PodDisruptionBudget",
         "PrometheusRule", "Role", "RoleBinding", "Service", "ServiceAccount", "ServiceMonitor", "StatefulSet",
-    }  # fmt: skip
+    } | ({"Secret"} if case == "apply" else set())  # fmt: skip
     assert "lifecycle" not in text
     hooks = {o["kind"]: o["metadata"]["annotations"]["helm.sh/hook"] for o in parse(text) if "helm.sh/hook" in o["metadata"].get("annotations", {})}
     assert hooks == ({"Pod": "test"} if kind(parse(text), "Pod") else {})
