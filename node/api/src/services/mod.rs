@@ -130,8 +130,12 @@ impl ApiContext {
 
 #[tonic::async_trait]
 impl TokenCheck for ApiContext {
+    fn is_needed(&self, method: &str) -> bool {
+        !WITHOUT_TOKEN.contains(&method)
+    }
+
     async fn check(&self, method: &str, headers: &HeaderMap) -> Result<(), Status> {
-        if !WITHOUT_TOKEN.contains(&method) {
+        if self.is_needed(method) {
             let uses = &self.options().token_uses;
             TokenIdentity::identify(self.cluster(), uses, headers).await?;
         }

@@ -122,6 +122,11 @@ impl Dispatcher {
         &self.inner.bodies
     }
 
+    pub(super) fn needs_token(&self, method: &Method) -> bool {
+        let tokens = self.inner.tokens.as_ref();
+        tokens.is_none_or(|tokens| tokens.is_needed(&method.path))
+    }
+
     fn routes(&self) -> Routes {
         self.inner.routes.clone()
     }

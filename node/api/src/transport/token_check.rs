@@ -11,6 +11,10 @@ use tonic::Status;
 /// Knows the tokens, and which methods need none.
 #[tonic::async_trait]
 pub(crate) trait TokenCheck: fmt::Debug + Send + Sync + 'static {
+    fn is_needed(&self, _method: &str) -> bool {
+        true
+    }
+
     /// Refuses a request that needs a token and has no valid one. `method` is `/package.Service/Method`.
     async fn check(&self, method: &str, headers: &HeaderMap) -> Result<(), Status>;
 }

@@ -20,8 +20,8 @@ pub(super) fn message(descriptor: &MessageDescriptor, bytes: &[u8]) -> Result<Ve
 }
 
 /// A response of HTTP with a JSON body.
-pub(super) fn response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
-    let mut response = Response::new(Body::new(Full::new(Bytes::from(body))));
+pub(super) fn response(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
+    let mut response = Response::new(Body::new(Full::new(body.into())));
     *response.status_mut() = status;
     response.headers_mut().insert(
         header::CONTENT_TYPE,

@@ -1,13 +1,16 @@
 //! The JSON binding: every method of gRPC over plain HTTP, generic from the descriptors.
 //!
 //! It turns a request into the encoded message of its method and the answer into JSON; limits, rights and the work
-//! itself are behind [`Dispatcher`], so that both bindings have them once. It knows no method by name.
+//! itself are behind [`Dispatcher`], so that both bindings have them once. Only `emqx` knows a method by name.
 
 mod decode;
+mod emqx;
 mod encode;
+mod openapi;
 mod route;
+mod schemas;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
@@ -17,7 +20,7 @@ use mainstay_proto::key_proof;
 use percent_encoding::percent_decode;
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use tonic::{Status, body::Body};
 
 pub(super) use self::decode::fill;
@@ -28,6 +31,7 @@ use super::{
     compression::{self, Compression},
     descriptors::{Error, Method},
     grpc::body_status,
+    request_id,
     validate::{Violations, shown},
 };
 
@@ -56,11 +60,16 @@ const COMPRESSIONS: [&str; 7] = [
     "x-compress",
 ];
 
+/// Turns a body into the one that the method expects.
+type Translation = fn(Map<String, Json>) -> Result<Map<String, Json>, Violations>;
+
 /// Serves JSON. A clone shares everything.
 #[derive(Clone, Debug)]
 pub(super) struct Gateway {
     table: Arc<Table>,
     caller: Dispatcher,
+    /// Generated at its first request.
+    openapi: Arc<OnceLock<Bytes>>,
 }
 
 impl Gateway {
@@ -71,11 +80,56 @@ impl Gateway {
         Ok(Self {
             table: Arc::new(Table::new(caller.descriptors())?),
             caller,
+            openapi: Arc::default(),
         })
     }
 
     /// Answers one request, always with JSON.
     pub(super) async fn answer<B>(&self, request: Request<B>, origin: Origin) -> Response<Body>
+    where
+        B: HttpBody<Data = Bytes>,
+    {
+        let (verb, path) = (request.method(), request.uri().path());
+        let response = match path {
+            emqx::PATH if verb == http::Method::POST => {
+                return self.answer_emqx(request, origin).await;
+            }
+            emqx::PATH => self.lost(verb, path, &NoRoute::Verb(vec![http::Method::POST])),
+            openapi::PATH if verb == http::Method::GET => {
+                let generate = || openapi::document(&self.caller).into();
+                encode::response(StatusCode::OK, self.openapi.get_or_init(generate).clone())
+            }
+            openapi::PATH => self.lost(verb, path, &NoRoute::Verb(vec![http::Method::GET])),
+            _ => return self.answer_route(request, origin, Ok).await,
+        };
+        self.caller.bodies().discard(request.into_body()).await;
+        response
+    }
+
+    async fn answer_emqx<B>(&self, mut request: Request<B>, origin: Origin) -> Response<Body>
+    where
+        B: HttpBody<Data = Bytes>,
+    {
+        let id = request_id::ensure(request.headers_mut());
+        let response = match emqx::translate_head(&mut request) {
+            Ok(()) => {
+                self.answer_route(request, origin, emqx::translate_body)
+                    .await
+            }
+            Err(status) => {
+                self.caller.bodies().discard(request.into_body()).await;
+                encode::error(&self.caller.descriptors().pool, &status)
+            }
+        };
+        emqx::translate_response(response, id.to_str().unwrap_or_default())
+    }
+
+    async fn answer_route<B>(
+        &self,
+        request: Request<B>,
+        origin: Origin,
+        translate: Translation,
+    ) -> Response<Body>
     where
         B: HttpBody<Data = Bytes>,
     {
@@ -120,9 +174,7 @@ impl Gateway {
                 return refused;
             }
         };
-        let result = self
-            .call(&found, head.uri.query(), &head.headers, body, origin)
-            .await;
+        let result = self.call(&found, &head, (body, translate), origin).await;
         match result {
             Ok((json, headers)) => {
                 let mut response = encode::response(StatusCode::OK, json);
@@ -141,17 +193,17 @@ impl Gateway {
     async fn call(
         &self,
         found: &RouteMatch<'_>,
-        query: Option<&str>,
-        headers: &HeaderMap,
-        WholeBody { bytes, large }: WholeBody,
+        head: &http::request::Parts,
+        (WholeBody { bytes, large }, translate): (WholeBody, Translation),
         origin: Origin,
     ) -> Result<(Vec<u8>, HeaderMap), Status> {
         let asked = GatewayRequest {
             input: found.route.method.input.clone(),
             fields: found.fields.clone(),
-            query: query.unwrap_or_default().to_owned(),
+            query: head.uri.query().unwrap_or_default().to_owned(),
             body: bytes,
             has_body: found.route.has_body,
+            translate,
         };
         let stops = || Status::unavailable("the node is shutting down");
         let message = run_blocking_if(large.is_some(), move || asked.encode());
@@ -159,7 +211,7 @@ impl Gateway {
         let method = found.route.method.clone();
         let call = Call {
             method: method.clone(),
-            headers: forwarded(headers),
+            headers: forwarded(&head.headers),
             origin,
             message: WholeBody {
                 bytes: message,
@@ -204,6 +256,7 @@ struct GatewayRequest {
     query: String,
     body: Bytes,
     has_body: bool,
+    translate: Translation,
 }
 
 impl GatewayRequest {
@@ -231,7 +284,7 @@ impl GatewayRequest {
         }
         let object = match self.json()? {
             None => return Ok(message),
-            Some(Json::Object(object)) => object,
+            Some(Json::Object(object)) => (self.translate)(object)?,
             Some(_) => return Err(Violations::one("body", "expected an object")),
         };
         if let (false, Some(name)) = (self.has_body, object.keys().next()) {
@@ -247,8 +300,7 @@ impl GatewayRequest {
         if self.body.iter().all(u8::is_ascii_whitespace) {
             return Ok(None);
         }
-        let token = |byte: &&u8| matches!(byte, b'{' | b'[' | b',');
-        if self.body.iter().filter(token).count() > TOKENS {
+        if count_tokens(&self.body) > TOKENS {
             let rule = format!("more than {TOKENS} elements");
             return Err(Violations::one("body", rule));
         }
@@ -265,6 +317,21 @@ impl GatewayRequest {
                 Violations::one("body", rule)
             })
     }
+}
+
+/// See [`TOKENS`]. Those in strings cost nothing, and a payload may have many.
+fn count_tokens(json: &[u8]) -> usize {
+    let (mut count, mut is_in_string) = (0, false);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' if is_in_string => _ = bytes.next(),
+            b'{' | b'[' | b',' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 /// The parameters of a query, in order, with their escapes undone.
