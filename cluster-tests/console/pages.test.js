@@ -74,6 +74,7 @@ async function populate(t) {
     "/issuers/:space/:name": `#/issuers/${broker.id}/apps`,
     "/routes": "#/routes",
     "/tokens": "#/tokens",
+    "/apply": "#/apply",
     "/integrations": `#/integrations${inFolder}`,
     "/integrations/:id": `#/integrations/${hook.id}`,
   };

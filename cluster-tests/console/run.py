@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from support.cluster import Cluster
@@ -15,8 +16,12 @@ def main() -> int:
     imports = "".join(f'import "./{name}";' for name in names)
     # A failed cleanup skips the later ones, whose sockets would keep the process alive.
     command = ["node", "--test-force-exit", "--test-reporter=spec", "--input-type=module", "--eval", imports]
-    with Cluster(3) as cluster:
-        environment = {**os.environ, "MAINSTAY_BIN": cluster.program, "MAINSTAY_DEV_DATA": str(cluster.data)}
+    environment = dict(os.environ)
+    with (
+        tempfile.TemporaryDirectory() as secrets,
+        Cluster(3, environment={**environment, "MAINSTAY_SECRETS_DIRECTORY": secrets}) as cluster,
+    ):
+        environment |= {"MAINSTAY_BIN": cluster.program, "MAINSTAY_DEV_DATA": str(cluster.data), "SECRETS_DIRECTORY": secrets}
         status = subprocess.run(command, cwd=directory, env=environment, check=False).returncode
         assert not cluster.panics()
         return status

@@ -3,6 +3,7 @@
 import { issuerPage } from "./pages/access/issuer.js";
 import { routesPage } from "./pages/access/routes.js";
 import { tokensPage } from "./pages/access/tokens.js";
+import { applyPage } from "./pages/apply.js";
 import { clientPage } from "./pages/clients/client.js";
 import { clientsPage } from "./pages/clients/clients.js";
 import { groupPage } from "./pages/clients/group.js";
@@ -40,6 +41,7 @@ export const ROUTES = [
   { path: "/issuers/:space/:name", section: "/issuers", render: issuerPage },
   { path: "/routes", section: "/routes", render: routesPage },
   { path: "/tokens", section: "/tokens", render: tokensPage },
+  { path: "/apply", section: "/apply", render: applyPage },
   { path: "/integrations", section: "/integrations", render: integrationsPage },
   { path: "/integrations/:id", section: "/integrations", render: integrationPage },
 ];
@@ -63,6 +65,7 @@ export const NAVIGATION = [
       { path: "/roles", label: "Roles", icon: "role" },
       { path: "/issuers", label: "Issuers", icon: "issuer" },
       { path: "/tokens", label: "Tokens", icon: "key", needsOnAllFolders: "administer" },
+      { path: "/apply", label: "Apply a file", icon: "file", needsOnAllFolders: "administer" },
     ],
   },
   {

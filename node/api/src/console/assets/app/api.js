@@ -66,11 +66,12 @@ export function get(address, query = {}, signal) {
  * @param {string} address
  * @param {object} [body]
  * @param {AbortSignal} [signal]
+ * @param {number} [timeoutMs]
  * @returns {Promise<T>}
  */
-export async function send(method, address, body, signal) {
+export async function send(method, address, body, signal, timeoutMs = TIMEOUT_MS) {
   const bearer = token();
-  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  const timeout = AbortSignal.timeout(timeoutMs);
   let response, text;
   try {
     // Relative to /console/, so that a proxy may serve the node under a prefix.

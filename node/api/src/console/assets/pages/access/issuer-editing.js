@@ -6,11 +6,13 @@ import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { checkbox, section, selectWithFields, textArea, textField } from "../../ui/form.js";
 import { pairLines, parsePairs } from "../../ui/lines.js";
 import { encodePayload } from "../../ui/payload.js";
+import { referenceHint, secretField } from "../../ui/settings.js";
 import { toast } from "../../ui/toast.js";
 import { descriptionField } from "../resources/editing.js";
 import { REGISTRY } from "../resources/kinds.js";
 import { spaceTitle } from "../spaces.js";
-import { issuerHref, issuerPath, keyName, KINDS, loadIssuers } from "./issuer-model.js";
+import { issuerHref, issuerPath, keyName, kindOf, KINDS, loadIssuers } from "./issuer-model.js";
+import { isService, serviceFields, serviceOf } from "./issuer-service.js";
 import { parseRoles, RoleChoice } from "./role-choice.js";
 import { accessNameField, loadRoles } from "./roles.js";
 
@@ -28,8 +30,15 @@ const PEM = { rows: 4, class: "mono" };
 export async function editIssuer(page, space, issuer) {
   const spec = issuer?.spec ?? {};
   const roles = new RoleChoice(await loadRoles(page, space.id), spec.roles ?? []);
-  const trustFields = (/** @type {string} */ kind) => (kind === "ca" ? caFields(spec) : jwtFields(spec));
-  const storedKind = issuer && (spec.ca ? "ca" : "jwt");
+  const trustFields = (/** @type {string} */ kind) => {
+    if (isService(kind)) return [serviceFields(kind, spec), strictField(spec)];
+    return [
+      kind === "ca" ? caFields(spec) : jwtFields(spec),
+      section("Attributes", attributesField(spec), strictField(spec)),
+      space.kind === REGISTRY && checkbox({ name: "devices", label: "Authenticate devices instead of users", checked: spec.devices }),
+    ];
+  };
+  const storedKind = issuer && kindOf(issuer);
   let name = issuer?.name ?? "";
   const isSaved = await formDialog({
     title: `${issuer ? `Edit ${name} of` : "Create issuer in"} ${spaceTitle(space)}`,
@@ -38,7 +47,6 @@ export async function editIssuer(page, space, issuer) {
       !issuer && accessNameField(),
       descriptionField(spec.description),
       storedKind ? trustFields(storedKind) : selectWithFields({ name: "kind", label: "Kind", options: Object.entries(KINDS) }, trustFields),
-      space.kind === REGISTRY && checkbox({ name: "devices", label: "Authenticate devices instead of users", checked: spec.devices }),
       textField({
         name: "createLimit",
         label: "Logins to create",
@@ -47,7 +55,6 @@ export async function editIssuer(page, space, issuer) {
         attributes: { type: "number", min: 0 },
       }),
       roles.element,
-      section("Attributes", attributeFields(spec)),
     ],
     submit: async (values) => {
       name = issuer?.name ?? values("name");
@@ -116,12 +123,14 @@ function jwtFields({ jwt = {}, loginField }) {
     section(
       "Add a static key",
       textArea({ name: "publicKey", label: "Public key", hint: "PEM, a JWK or a JWK set.", attributes: PEM }),
-      textField({ name: "secret", label: "HMAC secret", attributes: { type: "password", autocomplete: "new-password" } }),
+      secretField({ name: "secret", label: "HMAC secret" }),
+      referenceHint(),
       textField({ name: "keyId", label: "Key ID", hint: "If set, the key verifies only tokens with this kid or without one." }),
     ),
     section(
       "More JWT settings",
       textField({ name: "audienceClaim", label: "Audience claim", value: jwt.audienceClaim, hint: "Default: aud." }),
+      textField({ name: "aclClaim", label: "Rules from", value: jwt.aclClaim, hint: "A claim with an acl list in EMQX’s format." }),
       textArea({
         name: "jwksCa",
         label: "CA of the JWKS URL",
@@ -134,12 +143,14 @@ function jwtFields({ jwt = {}, loginField }) {
 }
 
 /** @param {IssuerSpec} spec */
-function attributeFields({ attributeFields: fields, strictAttributes }) {
-  const [value, hint] = [pairLines(fields).join("\n"), "One ATTRIBUTE=FIELD on each line. Each login sets them."];
-  return [
-    textArea({ name: "attributeFields", label: "Attributes of users", value, hint, attributes: { rows: 2, class: "mono" } }),
-    checkbox({ name: "strictAttributes", label: "Refuse names and attributes that contain /", checked: strictAttributes }),
-  ];
+function attributesField({ attributeFields }) {
+  const [value, hint] = [pairLines(attributeFields).join("\n"), "One ATTRIBUTE=FIELD on each line. Each login sets them."];
+  return textArea({ name: "attributeFields", label: "Attributes of users", value, hint, attributes: { rows: 2, class: "mono" } });
+}
+
+/** @param {IssuerSpec} spec */
+function strictField({ strictAttributes }) {
+  return checkbox({ name: "strictAttributes", label: "Refuse names and attributes that contain /", checked: strictAttributes });
 }
 
 /**
@@ -148,11 +159,9 @@ function attributeFields({ attributeFields: fields, strictAttributes }) {
  * @param {IssuerSpec} stored Keeps the settings that the form does not have.
  */
 function specOf(values, kind, stored) {
-  const trust =
-    kind === "ca" ? { certificates: values("certificates"), ignoreDates: values("ignoreDates") !== "" } : jwtOf(values, stored.jwt ?? {});
   return {
     ...stored,
-    [kind]: trust,
+    [kind]: trustOf(values, kind, stored),
     description: values("description"),
     loginField: values("loginField").trim(),
     devices: values("devices") !== "",
@@ -165,6 +174,17 @@ function specOf(values, kind, stored) {
 
 /**
  * @param {Values} values
+ * @param {string} kind
+ * @param {IssuerSpec} stored
+ */
+function trustOf(values, kind, stored) {
+  if (isService(kind)) return serviceOf(kind, values, stored);
+  if (kind === "ca") return { certificates: values("certificates"), ignoreDates: values("ignoreDates") !== "" };
+  return jwtOf(values, stored.jwt ?? {});
+}
+
+/**
+ * @param {Values} values
  * @param {import("./issuer-model.js").JwtTrust} stored
  */
 function jwtOf(values, stored) {
@@ -172,6 +192,6 @@ function jwtOf(values, stored) {
   const id = values("keyId").trim();
   if (values("publicKey").trim()) keys.push({ id, publicKey: values("publicKey") });
   if (values("secret")) keys.push({ id, secret: encodePayload(values("secret")) });
-  const texts = ["jwksUrl", "jwksCa", "issuer", "audience", "audienceClaim"].map((name) => [name, values(name).trim()]);
+  const texts = ["jwksUrl", "jwksCa", "issuer", "audience", "audienceClaim", "aclClaim"].map((name) => [name, values(name).trim()]);
   return { ...stored, ...Object.fromEntries(texts), keys };
 }

@@ -4,7 +4,7 @@ import { path } from "../../app/api.js";
 import { plural } from "../../ui/format.js";
 import { badge } from "../../ui/layout.js";
 
-/** @typedef {{id?: string, publicKey?: string, secret?: string}} JwtKey A stored secret is empty. */
+/** @typedef {{id?: string, publicKey?: string, secret?: string, secretReference?: string}} JwtKey A stored secret is empty. */
 /**
  * @typedef {object} JwtTrust
  * @property {JwtKey[]} [keys]
@@ -13,12 +13,15 @@ import { badge } from "../../ui/layout.js";
  * @property {string} [issuer]
  * @property {string} [audience]
  * @property {string} [audienceClaim]
+ * @property {string} [aclClaim]
  */
 /**
  * @typedef {object} IssuerSpec
  * @property {string} [description]
  * @property {{certificates?: string, ignoreDates?: boolean}} [ca]
  * @property {JwtTrust} [jwt]
+ * @property {Record<string, unknown>} [http]
+ * @property {Record<string, unknown>} [mqtt]
  * @property {string} [loginField]
  * @property {Record<string, string>} [attributeFields]
  * @property {boolean} [devices]
@@ -40,7 +43,9 @@ import { badge } from "../../ui/layout.js";
  * @property {string[]} [warnings]
  */
 
-export const KINDS = { ca: "Certificate authority", jwt: "JWT signer" };
+/** @typedef {keyof typeof KINDS} Kind */
+
+export const KINDS = { ca: "Certificate authority", jwt: "JWT signer", http: "HTTP service", mqtt: "Old MQTT broker" };
 
 /**
  * @param {string} spaceId
@@ -70,7 +75,12 @@ export async function loadIssuers(page, spaceId) {
 
 /** @param {Issuer} issuer */
 export function kindOf({ spec }) {
-  return spec.ca ? KINDS.ca : KINDS.jwt;
+  return /** @type {Kind} */ (Object.keys(KINDS).find((kind) => kind in spec) ?? "jwt");
+}
+
+/** @param {Issuer} issuer */
+export function kindName(issuer) {
+  return KINDS[kindOf(issuer)];
 }
 
 /** @param {Issuer} issuer */
@@ -82,6 +92,6 @@ export function warningBadge({ warnings }) {
  * @param {JwtKey} key
  * @param {number} index
  */
-export function keyName({ id, publicKey }, index) {
-  return `${publicKey ? "public key" : "secret"} ${id || index + 1}`;
+export function keyName({ id, publicKey, secretReference }, index) {
+  return `${publicKey ? "public key" : "secret"} ${id || index + 1}${secretReference ? ` from ${secretReference}` : ""}`;
 }

@@ -11,7 +11,8 @@ import { loadAttention } from "../cluster/attention.js";
 import { toSpace } from "../resources/kinds.js";
 import { findSpace, loadSpaces, spaceTitle } from "../spaces.js";
 import { deleteIssuer, editIssuer, revokeCertificates } from "./issuer-editing.js";
-import { issuerPath, keyName, kindOf } from "./issuer-model.js";
+import { issuerPath, keyName, kindName, kindOf } from "./issuer-model.js";
+import { isService, serviceFacts, testLoginDialog } from "./issuer-service.js";
 import { roleLinks } from "./roles.js";
 
 /** @typedef {import("./issuer-model.js").Issuer} Issuer */
@@ -26,12 +27,14 @@ export async function issuerPage(page) {
   ]);
   const { spec, spaceId } = issuer;
   const space = toSpace(findSpace(spaces, spaceId));
+  const kind = kindOf(issuer);
   const header = pageHeader({
     title: issuer.name,
     description: spec.description,
     parents: [[`Issuers of ${spaceTitle(space)}`, withQuery("#/issuers", { space: spaceId })]],
     actions: can("change") && [
       spec.ca && button("Revoke certificates", () => revokeCertificates(issuer)),
+      isService(kind) && button("Test a login", () => testLoginDialog(issuer), { icon: "send" }),
       button("Edit", () => editIssuer(page, space, issuer), { icon: "edit" }),
       button("Delete", () => deleteIssuer(issuer), { kind: "danger", icon: "trash" }),
     ],
@@ -41,17 +44,18 @@ export async function issuerPage(page) {
     ["Login name from", code(spec.loginField)],
     ["Created logins", `${count(issuer.createdIdentities)} of at most ${count(spec.createLimit)}`],
     !spec.devices && ["Their roles", roleLinks(spaceId, spec.roles)],
-    !spec.devices && ["Attributes", codeLines(pairLines(spec.attributeFields))],
+    !spec.devices && !isService(kind) && ["Attributes", codeLines(pairLines(spec.attributeFields))],
     ["Names with /", spec.strictAttributes ? "Refused" : "Accepted"],
     ["Added", dateTime(issuer.createdAt)],
   ]);
+  const trust = isService(kind) ? serviceFacts(kind, spec) : kind === "ca" ? caFacts(issuer) : jwtFacts(issuer);
   return [
     header,
     items
       .filter((item) => item.spaceId === spaceId && item.issuer === issuer.name)
       .map((item) => finding(item.severity === "ERROR" ? "error" : "warning", item.description ?? "", item.advice)),
     issuer.warnings?.map((warning) => notice("warning", withCode(capitalize(warning)))),
-    columns(card({ title: kindOf(issuer) }, spec.ca ? caFacts(issuer) : jwtFacts(issuer)), card({ title: "Logins" }, logins)),
+    columns(card({ title: kindName(issuer) }, trust), card({ title: "Logins" }, logins)),
   ];
 }
 
@@ -73,5 +77,6 @@ function jwtFacts({ spec: { jwt = {} }, jwksKeyIds }) {
     ["Static keys", capitalize(jwt.keys?.map(keyName).join(", ") ?? "")],
     ["Issuer claim", jwt.issuer && code(jwt.issuer)],
     ["Audience", jwt.audience && [code(jwt.audience), jwt.audienceClaim && [" in ", code(jwt.audienceClaim)]]],
+    jwt.aclClaim !== undefined && ["Rules from", code(jwt.aclClaim)],
   ]);
 }

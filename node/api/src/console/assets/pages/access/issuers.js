@@ -9,7 +9,7 @@ import { amount, matching } from "../../ui/sorting.js";
 import { unlessSearched } from "../../ui/states.js";
 import { pagedTable } from "../../ui/table.js";
 import { editIssuer } from "./issuer-editing.js";
-import { issuerHref, kindOf, loadIssuers, warningBadge } from "./issuer-model.js";
+import { issuerHref, kindName, loadIssuers, warningBadge } from "./issuer-model.js";
 
 /**
  * @param {import("../../app/page.js").Page} page
@@ -27,7 +27,7 @@ export function issuersList(page, space, spaceField) {
     empty: unlessSearched(page, "issuer", {
       icon: "issuer",
       title: "No issuers yet",
-      text: "With an issuer, clients log in with a certificate or a JWT that it has signed, without a password of their own.",
+      text: "With an issuer, clients log in with a certificate, a JWT, or a password that your HTTP service or old broker checks.",
     }),
     columns: [
       {
@@ -36,7 +36,7 @@ export function issuersList(page, space, spaceField) {
         cell: (issuer) =>
           twoLines([link(issuerHref(issuer.spaceId, issuer.name), issuer.name), " ", warningBadge(issuer)], issuer.spec.description),
       },
-      { title: "Kind", sort: kindOf, cell: kindOf },
+      { title: "Kind", sort: kindName, cell: kindName },
       { title: "Authenticates", cell: ({ spec }) => (spec.devices ? "Devices" : "Users") },
       { title: "Login name from", minor: true, cell: ({ spec }) => code(spec.loginField) },
       {

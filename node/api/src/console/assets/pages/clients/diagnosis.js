@@ -37,6 +37,7 @@ const CREDENTIAL_CODES = [
 ];
 /** @type {Record<string, string>} The action to check. */
 const PERMISSION_CODES = { publish_denied: "PUBLISH", filter_refused: "READ" };
+const ISSUER_CODES = ["refused_by_issuer", "refused_by_login_service", "login_service_failed"];
 const CLIENT_CODES = ["slow_consumer", "queue_full", "messages_queued", "duplicate_client_id"];
 
 /**
@@ -97,6 +98,6 @@ function actionLink({ code = "", clientId, topic }, { id, kind, href, spaceId })
   const action = kind === "user" && PERMISSION_CODES[code];
   if (action) return link(withQuery(href, { tab: "permissions", action, topic }), "Open the permissions");
   if (CLIENT_CODES.includes(code) && clientId) return link(clientHref({ principalId: id, clientId }), "Open the client");
-  if (code === "refused_by_issuer") return link(withQuery("#/issuers", { space: spaceId }), "Open the issuers");
+  if (ISSUER_CODES.includes(code)) return link(withQuery("#/issuers", { space: spaceId }), "Open the issuers");
   return code === "anonymous_not_allowed" && link("#/routes", "Open the routes");
 }

@@ -6,15 +6,16 @@ import { canOnAllFolders } from "../../app/session.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { section, selectField, selectWithFields } from "../../ui/form.js";
+import { fieldOf, referenceHint, requestOf, textOf } from "../../ui/settings.js";
 import { toast } from "../../ui/toast.js";
 import { descriptionField, nameField, sendChanges } from "../resources/editing.js";
 import { requiredChoice } from "../spaces.js";
 import { integrationHref, integrationPath, TARGET_NAMES, targetOf } from "./model.js";
-import { DELIVERY, fieldOf, requestOf, SOURCE, targetSettings, textOf } from "./settings.js";
+import { DELIVERY, SOURCE, targetSettings } from "./settings.js";
 
 /** @typedef {import("./model.js").Integration} Integration */
 /** @typedef {import("./model.js").TargetKind} TargetKind */
-/** @typedef {import("./settings.js").Setting} Setting */
+/** @typedef {import("../../ui/settings.js").Setting} Setting */
 
 /** @param {import("../spaces.js").Space[]} spaces Those to choose from. */
 export async function createIntegration(spaces) {
@@ -93,15 +94,19 @@ function allSettings(kind) {
  */
 function targetFields(kind, integration) {
   const { address, security } = targetSettings(kind);
-  return [...address.map((setting) => fieldOf(setting, integration)), settingsSection("Authentication and TLS", security, integration)];
+  return [
+    ...address.map((setting) => fieldOf(setting, integration)),
+    settingsSection("Authentication and TLS", security, integration, referenceHint()),
+  ];
 }
 
 /**
  * @param {string} title
  * @param {Setting[]} settings
  * @param {object} integration
+ * @param {import("../../ui/dom.js").Child} [hint]
  */
-function settingsSection(title, settings, integration) {
+function settingsSection(title, settings, integration, hint) {
   const fields = settings.map((setting) => fieldOf(setting, integration));
-  return section(title, fields);
+  return section(title, hint, fields);
 }

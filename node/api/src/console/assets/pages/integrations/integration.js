@@ -10,6 +10,7 @@ import { bytes, capitalize, dateTime } from "../../ui/format.js";
 import { card, code, columns, facts, link, pageHeader } from "../../ui/layout.js";
 import { codeLines } from "../../ui/lines.js";
 import { live, POLL_MS } from "../../ui/live.js";
+import { settingFact } from "../../ui/settings.js";
 import { notice } from "../../ui/states.js";
 import { tabs } from "../../ui/tabs.js";
 import { BROKER, href, loadSpace, REGISTRY } from "../resources/kinds.js";
@@ -19,7 +20,7 @@ import { deadLettersCard } from "./dead-letters.js";
 import { deleteIntegration, editIntegration } from "./editing.js";
 import { findings, healthFigures } from "./health.js";
 import { integrationPath, loadStatus, stateBadge, TARGET_NAMES, targetOf } from "./model.js";
-import { DELIVERY, targetSettings, textOf } from "./settings.js";
+import { DELIVERY, targetSettings } from "./settings.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
 /** @typedef {import("../resources/kinds.js").Space} Space */
@@ -103,21 +104,11 @@ function overview(page, integration, space) {
   ]);
   const { kind } = targetOf(integration);
   const { address, security } = targetSettings(kind);
-  const target = facts([...address, ...security, ...DELIVERY].map((setting) => settingFact(setting, integration)));
+  const limit = /** @type {string | undefined} */ (integration.delivery?.backlogBytes);
+  const target = facts(
+    [...address, ...security, ...DELIVERY].map((setting) =>
+      limit && setting.path === "delivery.backlogBytes" ? ["Backlog limit", bytes(limit)] : settingFact(setting, integration),
+    ),
+  );
   return [health.element, columns(card({ title: "Source" }, source), card({ title: `Target: ${TARGET_NAMES[kind]}` }, target))];
-}
-
-/**
- * @param {import("./settings.js").Setting} setting
- * @param {Integration} integration
- * @returns {[string, import("../../ui/dom.js").Child] | false}
- */
-function settingFact(setting, integration) {
-  const text = textOf(setting, integration);
-  if (!text) return false;
-  const { path, label, type, options } = setting;
-  if (path === "delivery.backlogBytes") return ["Backlog limit", bytes(text)];
-  if (type === "pem" || type === "secret") return [label, "Set"];
-  if (type === "flag" || type === "switch") return [label, "Yes"];
-  return [label, options?.find(([value]) => value === text)?.[1] ?? codeLines(text.split("\n"))];
 }

@@ -1,30 +1,8 @@
 // The settings of an integration, described once for the forms, the requests and the page that shows them.
 
-import { checkbox, selectField, textArea, textField } from "../../ui/form.js";
-import { pairLines, parseLines, parsePairs } from "../../ui/lines.js";
+import { BEARER_TOKEN, PASSWORD, TLS, USERNAME } from "../../ui/settings.js";
 
-/**
- * `path` is the setting's name in an update mask. A `flag` is a boolean; a `switch` is a message that is present or absent.
- * @typedef {object} Setting
- * @property {string} path
- * @property {string} label
- * @property {"secret" | "number" | "lines" | "pairs" | "pem" | "flag" | "switch"} [type] Default: one line of text.
- * @property {[string, string][]} [options]
- * @property {string} [hint]
- * @property {string} [example]
- * @property {boolean} [required]
- */
-
-/** @type {Setting} */
-const USERNAME = { path: "username", label: "Username" };
-/** @type {Setting} */
-const PASSWORD = { path: "password", label: "Password", type: "secret" };
-/** @type {Setting[]} */
-const TLS = [
-  { path: "tls.caCertificate", label: "CA certificate", type: "pem", hint: "In PEM. Replaces the system’s CAs." },
-  { path: "tls.clientCertificate", label: "Client certificate", type: "pem" },
-  { path: "tls.clientKey", label: "Client key", type: "pem" },
-];
+/** @typedef {import("../../ui/settings.js").Setting} Setting */
 
 /** @type {Record<import("./model.js").TargetKind, {address: Setting[], security: Setting[]}>} */
 const TARGETS = {
@@ -49,7 +27,7 @@ const TARGETS = {
       },
     ],
     security: [
-      { path: "bearerToken", label: "Bearer token", type: "secret" },
+      BEARER_TOKEN,
       USERNAME,
       PASSWORD,
       { path: "signingSecret", label: "Signing secret", type: "secret", hint: "Signs each request with HMAC-SHA256." },
@@ -136,61 +114,4 @@ export const DELIVERY = [
 export function targetSettings(kind) {
   const prefixed = (/** @type {Setting} */ setting) => ({ ...setting, path: `target.${kind}.${setting.path}` });
   return { address: TARGETS[kind].address.map(prefixed), security: TARGETS[kind].security.map(prefixed) };
-}
-
-/**
- * The stored value as its field has it. A secret is `***`.
- * @param {Setting} setting
- * @param {object} integration
- */
-export function textOf({ path, type }, integration) {
-  /** @type {any} */
-  const value = path.split(".").reduce((/** @type {any} */ parent, name) => parent?.[name], integration);
-  if (type === "flag" || type === "switch") return value ? "on" : "";
-  if (type === "lines" || type === "pairs") return (type === "pairs" ? pairLines(value) : (value ?? [])).join("\n");
-  // A text area has only line feeds.
-  return String(value ?? "").replaceAll("\r\n", "\n");
-}
-
-/**
- * @param {Setting} setting
- * @param {object} integration
- */
-export function fieldOf(setting, integration) {
-  const { path: name, label, type, options, hint, example: placeholder, required } = setting;
-  const field = { name, label, hint, value: textOf(setting, integration) };
-  if (options) return selectField({ ...field, options });
-  if (type === "flag" || type === "switch") return checkbox({ name, label, checked: field.value !== "" });
-  if (type === "lines" || type === "pairs" || type === "pem")
-    return textArea({ ...field, attributes: { rows: 2, class: "mono", required } });
-  if (type === "secret") return textField({ ...field, attributes: { type: "password", autocomplete: "new-password" } });
-  return textField({ ...field, attributes: { type: type ?? "text", placeholder, required } });
-}
-
-/**
- * The part of a request that has these settings. An empty one is left out, which selects its default.
- * @param {Setting[]} settings
- * @param {import("../../ui/form.js").Values} values
- */
-export function requestOf(settings, values) {
-  /** @type {Record<string, any>} */
-  const request = {};
-  for (const setting of settings.filter(({ path }) => values(path) !== "")) {
-    const names = setting.path.split(".");
-    const last = names.pop() ?? "";
-    names.reduce((parent, name) => (parent[name] ??= {}), request)[last] = parse(setting, values(setting.path));
-  }
-  return request;
-}
-
-/**
- * @param {Setting} setting
- * @param {string} text
- */
-function parse({ type, label }, text) {
-  if (type === "flag") return true;
-  if (type === "switch") return {};
-  if (type === "lines") return parseLines(text);
-  if (type === "pairs") return parsePairs(text, label);
-  return type === "secret" || type === "pem" ? text : text.trim();
 }
