@@ -7,17 +7,19 @@ import resource
 import socket
 import ssl
 import threading
+import time
 import urllib.parse
 from collections.abc import Callable, Iterable
 from email.message import Message
 from typing import Any, NamedTuple, Self
 
 from support import packets
-from support.client import Client
+from support.client import Client, Closed
 from support.packets import CONNACK, Login
 from support.spaces import Space, unique
 
 ACCEPTED, UNAVAILABLE, BAD_CREDENTIAL, DISABLED = 0, 3, 4, 5
+RETRY_SECONDS = 0.2
 JSON, FORM = "application/json", "application/x-www-form-urlencoded"
 
 
@@ -137,12 +139,13 @@ def codes_of(clients: Iterable[Client]) -> list[int]:
     return [client.expect(CONNACK)[1] for client in clients]
 
 
-def final_codes(space: Space, logins: list[Login], rounds: int = 20) -> set[int]:
+def final_codes(space: Space, logins: list[Login], seconds: float = 300) -> set[int]:
     """All log in at once, and those that are told to retry do so, as real clients would. Accepted clients stay."""
     found: set[int] = set()
-    for _ in range(rounds):
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
         clients = begin_logins(space, logins)
-        codes = codes_of(clients)
+        codes = [_code_in_storm(client) for client in clients]
         for client, code in zip(clients, codes, strict=True):
             if code != ACCEPTED:
                 client.drop()
@@ -150,4 +153,13 @@ def final_codes(space: Space, logins: list[Login], rounds: int = 20) -> set[int]
         logins = [login for login, code in zip(logins, codes, strict=True) if code == UNAVAILABLE]
         if not logins:
             return found
+        time.sleep(RETRY_SECONDS)
     return found | {UNAVAILABLE}
+
+
+def _code_in_storm(client: Client) -> int:
+    """An overloaded node may close a connection without a CONNACK."""
+    try:
+        return client.expect(CONNACK)[1]
+    except Closed:
+        return UNAVAILABLE

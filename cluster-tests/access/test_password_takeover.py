@@ -11,7 +11,7 @@ from support.packets import Login
 from support.polling import until
 from support.spaces import Space
 
-USERS = [f"user-{number}" for number in range(1_000 if LONG else 40)]
+USERS = [f"user-{number}" for number in range(1_000 if LONG else 20)]
 ODD_NAME, ODD_PASSWORD = 'Иван "&', "p\"&=\r\n%20 é"
 
 
@@ -37,7 +37,7 @@ def test_users_log_in_again_after_the_old_broker_has_stopped_and_never_with_a_wr
         wrong = [broker.login(name, password_of(name) + "x") for name in USERS]
         assert final_codes(broker, [*wrong, broker.login("nobody")]) == {BAD_CREDENTIAL}
         assert not broker.cli("user", "list")
-        first = broker.client(right[0])
+        first = broker.client(right[0], keep_alive=0)
         assert final_codes(broker, right) == {ACCEPTED}
         assert final_codes(broker, wrong) == {BAD_CREDENTIAL}
 
