@@ -3,13 +3,15 @@
 use bytes::Bytes;
 
 use super::{
+    pending_claims::MAX_PROPOSED,
     pending_subscribes_test::{count, topic},
     testing::*,
     *,
 };
 use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
-    ids::Epoch,
+    ids::{ClientId, Epoch},
+    limits::PROPOSER_QUEUE,
     protocol::{codec::QoS, reason::CloseReason},
     state::{
         catalog::Credential,
@@ -148,6 +150,63 @@ fn a_claim_without_a_quorum_fails_and_is_given_up_if_it_is_applied_later() {
         ]
     ));
     assert!(world.nodes[0].replica.session(&claim.key).is_none());
+}
+
+/// Sends the claims of many clients while the log takes none.
+fn storm(clients: usize) -> TestCluster {
+    let (mut world, claim) = with_broker();
+    world.nodes[0].does.propose = false;
+    for slot in 0..u32::try_from(clients).unwrap() {
+        let mut claim = claim.clone();
+        claim.conn.slot = slot;
+        claim.key.client_id = ClientId(slot.to_string().as_str().into());
+        let peer = Default::default();
+        world.request(0, 1, ControlRequest::Claim { claim, peer });
+    }
+    world
+}
+
+#[test]
+fn a_storm_of_claims_is_accepted_in_order() {
+    let clients = 3 * MAX_PROPOSED;
+    let mut world = storm(clients);
+    world.advance(1_000);
+    world.nodes[0].does.propose = true;
+    world.advance(1_500);
+    let events = world.nodes[0].events.iter();
+    let accepted = events.filter_map(|(_, event)| match event {
+        ShardEvent::Claimed { conn, .. } => Some(conn.slot),
+        _ => None,
+    });
+    assert!(accepted.eq(0..u32::try_from(clients).unwrap()));
+}
+
+#[test]
+fn a_storm_that_the_log_cannot_take_neither_fills_the_proposer_nor_reaches_the_log() {
+    let mut world = storm(PROPOSER_QUEUE);
+    let incarnation = world.incarnation(0);
+    // The release of a connected client must find room.
+    let release = ControlRequest::Release {
+        why: CloseReason::IoError,
+        id: None,
+        key: with_broker().1.key,
+        epoch: Epoch::default(),
+        publishes_will: false,
+        sent: 0,
+        terms: None,
+    };
+    world.request(0, 1, release);
+    assert_eq!(world.nodes[0].control.incarnation(), Some(incarnation));
+
+    world.advance(3_000);
+    let is_failed = |e: &ShardEvent| matches!(e, ShardEvent::ClaimFailed { .. });
+    assert_eq!(count(&world, 0, is_failed), PROPOSER_QUEUE);
+    world.nodes[0].does.propose = true;
+    world.advance(5_000);
+    let commands = world.commands().into_iter();
+    let claims = commands.filter(|command| matches!(command, Command::Claim(_)));
+    assert_eq!(claims.count(), MAX_PROPOSED);
+    assert_eq!(claimed(&world), None);
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Part of a running incarnation. A claim that has no answer after `fence_after` fails: the shard refuses the client
 //! with CONNACK 3. If the claim is applied after that, the session is given up again, since no client is there to own
 //! it. A claim that finds its session in a handover is proposed again when that has ended.
+//!
+//! In a reconnect storm, claims beyond [`MAX_PROPOSED`] wait here, for `fence_after` too. They then fail without a log entry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,6 +15,7 @@ use crate::{
         shard_messages::{ResumedSession, ShardEvent},
     },
     ids::{ConnId, Epoch, LogPosition, SessionKey},
+    limits::BATCH_COMMANDS,
     protocol::reason::CloseReason,
     state::{
         integrations::ClientPeer,
@@ -21,10 +24,19 @@ use crate::{
     time::{ClockEstimate, Moment},
 };
 
-/// The claims without an answer, by the number of their [`ReplyTarget::Claim`]; the proposer's bounds are theirs too.
+/// Claims in the proposer at a time. More would delay the commands of connected clients, and could fill the proposer, which
+/// ends the incarnation. They would also be applied too late, when each costs a release as well.
+pub(super) const MAX_PROPOSED: usize = BATCH_COMMANDS;
+
+/// The claims without an answer.
 #[derive(Debug, Default)]
 pub(super) struct PendingClaims {
+    /// In order of arrival, with their deadlines.
+    unproposed: VecDeque<(Moment, WaitingClaim)>,
+    /// By the number of their [`ReplyTarget::Claim`].
     waiting: BTreeMap<u64, WaitingClaim>,
+    /// How many of `waiting` are in the proposer; the others wait for a handover.
+    proposed: usize,
     deadlines: VecDeque<(Moment, u64)>,
     next: u64,
     handovers: Handovers,
@@ -39,7 +51,7 @@ struct WaitingClaim {
 
 impl PendingClaims {
     pub(super) fn add(&mut self, context: &mut Context<'_>, claim: Claim, peer: ClientPeer) {
-        let (conn, id) = (claim.conn, self.next);
+        let conn = claim.conn;
         // On a full disk, clients may still come back to sessions that exist, to consume their messages.
         let is_new = claim.session.is_persistent()
             && context
@@ -52,15 +64,14 @@ impl PendingClaims {
             context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
             return;
         }
-        self.next += 1;
         let waiting = WaitingClaim {
             claim,
             peer,
             has_failed: false,
         };
-        self.propose(context, id, waiting);
-        self.deadlines
-            .push_back((context.now + context.config.timing.fence_after, id));
+        let deadline = context.now + context.config.timing.fence_after;
+        self.unproposed.push_back((deadline, waiting));
+        self.propose_next(context);
     }
 
     /// The log has taken or refused a claim.
@@ -76,6 +87,7 @@ impl PendingClaims {
         let Some(waiting) = self.waiting.remove(&id) else {
             return Ok(());
         };
+        self.proposed -= 1;
         // The state may be newer than the outcome.
         let former = context
             .state
@@ -170,11 +182,19 @@ impl PendingClaims {
         for (at, _) in &mut self.deadlines {
             *at = until.max(*at);
         }
+        for (at, _) in &mut self.unproposed {
+            *at = until.max(*at);
+        }
     }
 
-    /// Tells the shards of claims that have waited too long, and ends late handovers.
+    /// Tells the shards of claims that have waited too long, ends late handovers, and proposes the claims that are next.
     pub(super) fn fail_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
         self.handovers.end_late(context, clock);
+        while let Some((_, late)) = self.unproposed.pop_front_if(|(at, _)| *at <= context.now) {
+            let (conn, why) = (late.claim.conn, CloseReason::NoQuorum);
+            context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
+        }
+        self.propose_next(context);
         while let Some((_, id)) = self.deadlines.pop_front_if(|(at, _)| *at <= context.now) {
             if let Some(waiting) = self.waiting.get_mut(&id) {
                 waiting.has_failed = true;
@@ -194,8 +214,25 @@ impl PendingClaims {
         let claim = self.deadlines.front().map(|(at, _)| *at);
         claim
             .into_iter()
+            .chain(self.unproposed.front().map(|(at, _)| *at))
             .chain(self.handovers.next_deadline())
             .min()
+    }
+
+    /// Each gets its whole time again: under overload, the oldest claim would otherwise always fail in the log.
+    fn propose_next(&mut self, context: &mut Context<'_>) {
+        while self.proposed < MAX_PROPOSED
+            && let Some((_, waiting)) = self.unproposed.pop_front()
+        {
+            let id = self.next;
+            self.next += 1;
+            self.propose(context, id, waiting);
+            self.deadlines
+                .push_back((context.now + context.config.timing.fence_after, id));
+            if self.unproposed.is_empty() {
+                self.unproposed.shrink_to(64);
+            }
+        }
     }
 
     fn propose(&mut self, context: &mut Context<'_>, id: u64, waiting: WaitingClaim) {
@@ -217,6 +254,7 @@ impl PendingClaims {
             .submit(Lane::Work, command, ReplyTarget::Claim(id))
             .is_ok()
         {
+            self.proposed += 1;
             self.waiting.insert(id, waiting);
         } else {
             let why = CloseReason::NoQuorum;
