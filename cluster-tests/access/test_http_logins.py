@@ -461,3 +461,12 @@ def test_a_secret_reference_rotates_and_a_restore_keeps_issuer_and_grants(servic
         cli(cluster, "import", tmp_path / "export", "--skip-conflicts")
         assert broker.cli("issuer", "get", "backend")["spec"] == before["spec"]
         assert SECRET not in cluster.output() and not cluster.panics()
+
+
+def test_guesses_of_a_shared_password_are_limited_across_client_ids(broker, service):
+    set_issuer(broker, service, "--login-field", "clientid")
+    guesses = begin_logins(broker, [broker.login("fleet", f"guess {number}") for number in range(200)])
+    assert set(codes_of(guesses)) == {BAD_CREDENTIAL}
+    more = begin_logins(broker, [broker.login("fleet", f"more {number}") for number in range(100)])
+    until("most are refused", lambda: sum(bool(client.buffer or client.fill(0)) for client in more) >= 80, 30)
+    assert len(service.requests) <= 220 and code(broker, "another-fleet") == ACCEPTED

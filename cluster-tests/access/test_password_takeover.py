@@ -1,5 +1,8 @@
 """Users move from a real Mosquitto without its password file."""
 
+import base64
+import json
+
 import pytest
 from integrations.servers.received import unavailable
 from login_service import ACCEPTED, BAD_CREDENTIAL, DISABLED, UNAVAILABLE, final_codes
@@ -76,6 +79,17 @@ def test_existing_users_keep_their_settings_and_their_sessions_on_the_old_broker
         codes = [broker.connect(broker.login(name, password_of(name))).code for name in ("off", "local", "unknown")]
         assert codes == [DISABLED, BAD_CREDENTIAL, BAD_CREDENTIAL]
         assert [len(broker.cli("user", "get", name).get("passwords") or []) for name in ("ann", "off")] == [1, 0]
+
+
+def test_a_token_does_not_become_a_password(cluster, old):
+    parts = [json.dumps(part).encode() for part in ({"alg": "HS256"}, {"sub": "ann", "exp": 1})] + [b"signature"]
+    token = ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)
+    start(old, entry("ann", token))
+    with Space(cluster) as broker:
+        broker.cli("issuer", "set", "old", "--mqtt", f"mqtt://{old.address}", "--create")
+        assert broker.connect(broker.login("ann", token)).code == BAD_CREDENTIAL
+        assert not broker.cli("user", "list")
+        assert "the password is a JWT" in broker.run("issuer", "test", "old", "--username", "ann", "--password", token)[1]
 
 
 def test_a_broker_that_accepts_any_password_proves_nothing(cluster, old):

@@ -587,6 +587,7 @@ pub(super) fn describe_metrics() {
     apply::describe_metrics();
     auth::metrics::describe();
     auth::jwt::metrics::describe();
+    auth::service::metrics::describe();
     connection_log::metrics::describe();
     queued_messages::metrics::describe_metrics();
     control::metrics::describe_metrics();

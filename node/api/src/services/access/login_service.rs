@@ -23,8 +23,9 @@ use tonic::Status;
 use crate::{
     context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest, to_proto},
     identity::rights::Action,
-    mqtt::auth::service::{
-        CLIENT_ID_FIELD, Checker, Credentials, ServiceRefusal, ServiceSettings, USERNAME_FIELD,
+    mqtt::auth::{
+        ServiceRefusal,
+        service::{CLIENT_ID_FIELD, Checker, Credentials, ServiceSettings, USERNAME_FIELD},
     },
     runtime::tasks::clock,
     services::access::{fields::invalid, lookup, messages},

@@ -23,12 +23,12 @@ use super::{
     password::HashError,
     pool::{HashTimeout, Pool},
     remembered::KnownPasswords,
-    service::{self, LoginServices, ServiceLogin, ServiceRefusal},
+    service::{self, LoginServices, ServiceLogin},
     verifier::{PasswordCheck, Verifier},
 };
 use crate::{
     cluster::control,
-    mqtt::auth::LoginRefusal,
+    mqtt::auth::{LoginRefusal, ServiceRefusal},
     runtime::{
         tasks::{Tasks, clock},
         tls::ClientCertificate,

@@ -43,7 +43,6 @@ pub fn describe() {
         "Passwords verified without the full hash because they were remembered from before the node's restart"
     );
     counter!(REMEMBERED).absolute(0);
-    super::service::metrics::describe();
     for method in [
         Method::Password,
         Method::Certificate,

@@ -36,5 +36,5 @@ pub use enrollment::EnrollmentRefusal;
 pub use login::{Authenticated, Authenticator, Connecting, LoginStartError, NotHashed};
 pub use password::{HashError, hash_password, verify_password};
 pub use pool::HashTimeout;
-pub use refusal::LoginRefusal;
+pub use refusal::{LoginRefusal, ServiceRefusal};
 pub use remembered::KnownPasswords;

@@ -1,10 +1,10 @@
 //! Why a login is refused.
 
+use std::{fmt, sync::Arc};
+
 use mainstay_core::ids::{Principal, ResourceId, SpaceId};
 
-use super::{
-    ca::CaRefusal, enrollment::EnrollmentRefusal, jwt::JwtRefusal, service::ServiceRefusal,
-};
+use super::{ca::CaRefusal, enrollment::EnrollmentRefusal, jwt::JwtRefusal};
 use crate::runtime::tls::{self};
 
 /// Why a login is refused. The texts are for the log: a client is told no more than the CONNACK code.
@@ -58,6 +58,27 @@ pub enum LoginRefusal {
     /// The check could not be made in time: CONNACK 3.
     #[error("too many pending password checks")]
     Busy,
+}
+
+/// Why a login service did not accept a login.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceRefusal {
+    /// The service said no, or its acceptance cannot be used.
+    #[error("{0}")]
+    Refused(Arc<str>),
+    /// It gave no answer, so the client should try again.
+    #[error("{0}")]
+    Failed(Arc<str>),
+}
+
+impl ServiceRefusal {
+    pub(super) fn refused(why: impl fmt::Display) -> Self {
+        Self::Refused(why.to_string().into())
+    }
+
+    pub(super) fn failed(why: impl fmt::Display) -> Self {
+        Self::Failed(why.to_string().into())
+    }
 }
 
 impl LoginRefusal {

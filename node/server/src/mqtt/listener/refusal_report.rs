@@ -11,7 +11,7 @@ use super::{ClientListener, metrics};
 use crate::{
     cluster::monitoring::RefusalEvent,
     mqtt::{
-        auth::{Attempt, LoginRefusal, service::ServiceRefusal},
+        auth::{Attempt, LoginRefusal, ServiceRefusal},
         listener::reject::Reject,
         shards::Shards,
     },

@@ -1,8 +1,10 @@
 //! What a login service is asked, and what it answers.
 
-use std::{fmt, net::IpAddr, sync::Arc};
+use std::{fmt, net::IpAddr};
 
 use mainstay_core::{state::catalog::LoginGrant, time::WallTime};
+
+use crate::mqtt::auth::ServiceRefusal;
 
 #[derive(Clone, Copy)]
 pub struct Credentials<'a> {
@@ -21,26 +23,6 @@ pub struct Acceptance {
     pub response: String,
     pub grant: LoginGrant,
     pub expires_at: Option<WallTime>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ServiceRefusal {
-    /// The service said no, or its acceptance cannot be used.
-    #[error("{0}")]
-    Refused(Arc<str>),
-    /// It gave no answer, so the client should try again.
-    #[error("{0}")]
-    Failed(Arc<str>),
-}
-
-impl ServiceRefusal {
-    pub(in crate::mqtt::auth) fn refused(why: impl fmt::Display) -> Self {
-        Self::Refused(why.to_string().into())
-    }
-
-    pub(super) fn failed(why: impl fmt::Display) -> Self {
-        Self::Failed(why.to_string().into())
-    }
 }
 
 impl fmt::Debug for Credentials<'_> {

@@ -12,13 +12,16 @@ use mainstay_targets::{
 use tokio::time::timeout;
 
 use super::{
-    answer::{Answer, Credentials, ServiceRefusal},
+    answer::{Answer, Credentials},
     http_reply,
     http_request::RequestTemplate,
     old_broker,
     settings::{CLIENT_ID_FIELD, ServiceSettings},
 };
-use crate::runtime::tasks::{blocking, clock};
+use crate::{
+    mqtt::auth::ServiceRefusal,
+    runtime::tasks::{blocking, clock},
+};
 
 /// Enough for the most rules that a user can have, with topics of ordinary length.
 const RESPONSE_BYTES: usize = 64 * 1024;

@@ -13,10 +13,10 @@ use mainstay_proto::mainstay::v1::http_trust::Reply;
 use serde_json::{Map, Value};
 
 use super::{
-    answer::{Acceptance, Answer, ServiceRefusal},
+    answer::{Acceptance, Answer},
     http_request::FORM,
 };
-use crate::mqtt::auth::acl;
+use crate::mqtt::auth::{ServiceRefusal, acl};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -64,7 +64,9 @@ pub(super) fn answer(
                     return refused(&format!(" with the result {result}"));
                 }
                 _ => {
-                    return refused(" without the result allow, deny or ignore; check --http-reply");
+                    return refused(
+                        " without the result allow, deny or ignore; check --http-reply",
+                    );
                 }
             }
             acceptance = match granted(&body, username, now) {

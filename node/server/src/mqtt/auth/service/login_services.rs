@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use super::{
-    answer::{Acceptance, Answer, Credentials, ServiceRefusal},
+    answer::{Acceptance, Answer, Credentials},
     checker::Checker,
     metrics,
     recent::Recent,
@@ -35,7 +35,7 @@ use super::{
 use crate::{
     config::Network,
     mqtt::auth::{
-        Attempt, EnrollmentRefusal, LoginRefusal,
+        Attempt, EnrollmentRefusal, LoginRefusal, ServiceRefusal,
         cache::Cache,
         guesses::FailedLogins,
         issued::{IssuedLogin, Proof},
@@ -115,8 +115,13 @@ struct CachedAcceptance {
 
 struct Tags {
     request: Tag,
-    /// A login name at an address.
-    source: Tag,
+    /// The password may belong to the user name or to the client ID, so each that names the client has a limit on guesses.
+    sources: Vec<Source>,
+}
+
+struct Source {
+    /// A name at an address.
+    tag: Tag,
     /// A password from that source.
     guess: Tag,
 }
@@ -203,14 +208,10 @@ impl LoginServices {
         let key = self.key.as_ref().ok_or(LoginRefusal::Busy)?;
         let tags = Tags::new(key, &service.settings, login);
         // Before the cache, or every refusal would rule out a guess.
-        let is_limited = self.guesses.is_limited(|| tags.source, clock::now());
-        if is_limited {
-            let delay = self.guesses.reserve_turn(tags.source, clock::now());
-            let delay = delay.or_else(|| {
-                self.guesses
-                    .reserve_retry(tags.source, tags.guess, clock::now())
-            });
-            tokio::time::sleep(delay.ok_or(LoginRefusal::TooManyGuesses)?).await;
+        let delay = self.reserve_turns(&tags)?;
+        let is_limited = delay.is_some();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
         }
         if let Some(refusal) = self.refused.get(tags.request, REFUSAL_AGE, clock::now()) {
             return Err(login.refusal(refusal));
@@ -245,6 +246,21 @@ impl LoginServices {
             }
             Err(refusal) => Err(refusal),
         }
+    }
+
+    /// The wait for a turn of every source that is past the limit on guesses; `None` if none is.
+    fn reserve_turns(&self, tags: &Tags) -> Result<Option<Duration>, LoginRefusal> {
+        let (mut longest, now) = (None, clock::now());
+        for source in tags.sources.iter().filter(|one| self.is_limited(one)) {
+            let delay = self.guesses.reserve_turn(source.tag, now);
+            let delay = delay.or_else(|| self.guesses.reserve_retry(source.tag, source.guess, now));
+            longest = longest.max(Some(delay.ok_or(LoginRefusal::TooManyGuesses)?));
+        }
+        Ok(longest)
+    }
+
+    fn is_limited(&self, source: &Source) -> bool {
+        self.guesses.is_limited(|| source.tag, clock::now())
     }
 
     fn service(&self, catalog: &Catalog, login: &ServiceLogin<'_>) -> Arc<Service> {
@@ -322,7 +338,7 @@ impl LoginServices {
             }
         };
         // The source may have reached the limit while this login waited.
-        if !has_turn && self.guesses.is_limited(|| tags.source, clock::now()) {
+        if !has_turn && tags.sources.iter().any(|one| self.is_limited(one)) {
             return Err(LoginRefusal::TooManyGuesses);
         }
         let answer = self.request(service, login).await;
@@ -424,9 +440,11 @@ impl LoginServices {
     }
 
     fn count_guess(&self, tags: &Tags) {
-        if !self.guessed.contains(tags.guess) {
-            self.guessed.insert(tags.guess);
-            self.guesses.begin(tags.source, clock::now());
+        for source in &tags.sources {
+            if !self.guessed.contains(source.guess) {
+                self.guessed.insert(source.guess);
+                self.guesses.begin(source.tag, clock::now());
+            }
         }
     }
 }
@@ -456,7 +474,17 @@ impl Tags {
             if_sent("${clientid}", client_id),
             if_sent("${peerhost}", &host),
         ];
-        let source = key.tag([issuer, name, &network].map(str::as_bytes));
+        let source = |name: &str| {
+            let tag = key.tag([issuer, name, &network].map(str::as_bytes));
+            Source {
+                tag,
+                guess: key.tag([&tag.0, password]),
+            }
+        };
+        let mut sources = vec![source(name)];
+        if username != name && !username.is_empty() && settings.sends("${username}") {
+            sources.push(source(username));
+        }
         Self {
             request: key.tag(
                 texts
@@ -464,8 +492,7 @@ impl Tags {
                     .into_iter()
                     .chain([password, &version]),
             ),
-            source,
-            guess: key.tag([&source.0, password]),
+            sources,
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use metrics::{Unit, counter, describe_counter};
 
-use super::answer::{Answer, ServiceRefusal};
+use super::answer::Answer;
+use crate::mqtt::auth::ServiceRefusal;
 
 const REQUESTS: &str = "mainstay_login_requests_total";
 

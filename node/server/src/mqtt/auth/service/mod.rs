@@ -13,7 +13,7 @@ mod old_broker;
 mod recent;
 mod settings;
 
-pub use answer::{Acceptance, Answer, Credentials, ServiceRefusal};
+pub use answer::{Acceptance, Answer, Credentials};
 pub use checker::Checker;
 pub use login_services::LoginServices;
 pub(super) use login_services::{ServiceLogin, issuer_for};

@@ -4,8 +4,11 @@ use mainstay_core::protocol::codec::{ConnackCode, Connect, Properties, Version};
 use mainstay_outbound::mqtt::{self, Connection};
 use mainstay_targets::MqttServer;
 
-use super::answer::{Acceptance, Answer, Credentials, ServiceRefusal};
-use crate::runtime::random;
+use super::answer::{Acceptance, Answer, Credentials};
+use crate::{
+    mqtt::auth::{ServiceRefusal, jwt},
+    runtime::random,
+};
 
 const KEEP_ALIVE_SECONDS: u16 = 30;
 /// With the prefix, the 23 characters that every broker must accept [MQTT-3.1.3-5].
@@ -13,6 +16,12 @@ const CLIENT_ID_RANDOM_CHARS: usize = 15;
 const PASSWORD_CHARS: usize = 24;
 
 pub(super) async fn check(server: &MqttServer, credentials: &Credentials<'_>) -> Answer {
+    // As a stored password, a token would never expire, and the client's next one would be wrong.
+    if jwt::is_token(credentials.password) {
+        return Err(ServiceRefusal::refused(
+            "the password is a JWT, which is not taken over; trust its signer with a JWT issuer",
+        ));
+    }
     log_in(server, credentials.username, credentials.password).await?;
     // A broker that allows anonymous clients may ignore passwords, and the first one offered would become the user's.
     let wrong = random::text(PASSWORD_CHARS).map_err(ServiceRefusal::failed)?;
