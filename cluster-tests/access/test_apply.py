@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from login_service import LoginService, allow
 from test_seed import code, mosquitto_hash
 
 from support import pki
@@ -162,6 +163,38 @@ def test_pruning_is_on_request_and_spares_what_is_in_use(cluster: Cluster, tmp_p
     assert len(apply(cluster, text)) == 6 and code(cluster, f"{made['pruned']}/u", "p") == 0
 
 
+def test_what_a_login_gave_a_listed_user_stays_unless_the_table_sets_it(cluster: Cluster, tmp_path: Path) -> None:
+    ca, denied = pki.root(tmp_path), {"permission": "deny", "action": "all", "topic": "secret"}
+    with LoginService() as service:
+        service.reply = allow(acl=[denied], client_attrs={"site": "north"})
+        head = '[[broker]]\nname = "granted"\nprune = true\n'
+        text = f"""{head}
+            user = [{{ name = "ann" }}, {{ name = "pump" }}]
+            [[broker.issuer]]
+            name = "service"
+            http.url = "{service.url}"
+            create_limit = 1
+            [[broker.issuer]]
+            name = "ca"
+            ca.certificates = {json.dumps(ca.pem().decode())}
+            attribute_fields = {{ site = "ou" }}
+        """
+        broker = ids(cluster, text)["granted"]
+        ann = Mqtt(cluster.nodes[0], "client", f"{broker}/ann", "p")
+        assert code(cluster, f"{broker}/", certificate=ca.issue("CN=pump,OU=south").files(), ca=cluster.ca) == 0
+        assert code(cluster, f"{broker}/created", "p") == 0
+    assert apply(cluster, text) == [] and ann.subscribe("secret", "open") == [0x80, 1]
+    edited = text.replace('"ann"', '"ann", rules = ["allow all own"]').replace('"pump"', '"pump", attributes.site = "east"')
+    assert apply(cluster, edited) == ["updated user granted/ann", "updated user granted/pump"]
+    ann.drop()
+    assert apply(cluster, text) == ["updated user granted/ann"], "the table's own rules do not pass for the service's"
+    # Without the issuers, the file has the only say. The user that one of them created is never pruned.
+    alone = head + 'user = [{ name = "ann" }, { name = "pump" }]'
+    assert len(apply(cluster, alone)) == 4 and apply(cluster, alone) == []
+    users = {user["name"]: user for user in cli(cluster, "user", "list", "--broker", broker)}
+    assert "created" in users and not any(users[name].get(key) for name in ("ann", "pump") for key in ("rules", "attributes"))
+
+
 def test_pruning_makes_room_under_a_limit(cluster: Cluster) -> None:
     def text(name: str) -> str:
         return f'[[broker]]\nname = "full"\nissuer = [{{ name = "{name}", mqtt.url = "mqtt://127.0.0.1:{free_port()}" }}]\n'
@@ -179,6 +212,8 @@ def test_pruning_makes_room_under_a_limit(cluster: Cluster) -> None:
         ('name = "good"', "line 5: broker 1, user 2: an earlier table"),
         ('name = "u"\npassword = "${secret.absent}"', "line 7: broker 1, user 2: password: cannot read the secret absent"),
         ('name = "u"\npassword = "hidden${secret.a}"', "line 7: broker 1, user 2: password: expected ${secret.NAME}"),
+        ('name = "u"\npassword = "${secrets.hidden}"', "line 7: broker 1, user 2: password: expected ${secret.NAME}"),
+        ('name = "u"\n[[broker]]\nname = "b"\npassword = "${hidden}"', "line 9: broker 2: password: expected ${secret.NAME}"),
         ('name = "u"\n[[broker.integration]]\ntarget.webhook.password = "${secret.absent}"', "line 8: broker 1, integration 1"),
         ('name = "u"\n[[broker]]\nname = "refused"', "line 7: broker 2: an earlier table"),
         ('name = "u"\n[[broker]]\nname = "two words"', "line 8: broker 2: name"),

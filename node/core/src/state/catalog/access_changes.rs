@@ -534,6 +534,7 @@ impl Editor {
             });
             let identity = Identity {
                 settings: new.clone(),
+                granted: identity.granted_after_edit(new),
                 ..*identity
             };
             self.catalog.set_identity(&principal, Arc::new(identity))?;

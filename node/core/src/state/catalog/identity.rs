@@ -61,6 +61,18 @@ impl Identity {
         after
     }
 
+    /// Rules or attributes that an operator replaces entirely are no longer a grant's, so the next login does not remove them.
+    pub(super) fn granted_after_edit(&self, new: &IdentitySettings) -> GrantedSettings {
+        let old = &self.settings;
+        let is_kept =
+            |(name, value): (&Arc<str>, &Arc<str>)| new.attributes.get(name) == Some(value);
+        GrantedSettings {
+            has_rules: self.granted.has_rules
+                && old.rules.iter().any(|rule| new.rules.contains(rule)),
+            has_attributes: self.granted.has_attributes && old.attributes.iter().any(is_kept),
+        }
+    }
+
     /// The grant that would leave it as it is.
     pub fn grant(&self) -> LoginGrant {
         let mut grant = LoginGrant::default();

@@ -6,7 +6,9 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::future::try_join_all;
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
-    state::catalog::{AccessEdit, Resource, ResourceParent, RouteKey, SerialHash, Trust, UserRole},
+    state::catalog::{
+        AccessEdit, IdentityUpdate, Resource, ResourceParent, RouteKey, SerialHash, Trust, UserRole,
+    },
 };
 use mainstay_files::secret;
 use mainstay_proto::{
@@ -20,7 +22,7 @@ use serde_json::Value as Json;
 use tonic::Status;
 
 use super::{
-    file::{RequestTable, User},
+    file::{RequestTable, User, is_listed},
     planner::{Mode, Planner, Space, check_unique},
 };
 use crate::{
@@ -91,6 +93,11 @@ impl Planner<'_> {
                 self.begin_table("user", &table.name, id, present.is_some());
                 let Some(mut user) = update else { continue };
                 user.passwords = user.passwords.filter(|given| !given.is_empty());
+                if user.passwords.is_none()
+                    && present.as_ref().is_some_and(|one| one.passwords.is_empty())
+                {
+                    self.keep_issued(space, table, &mut user);
+                }
                 self.edit_access(match present {
                     Some(present) => AccessEdit::UpdateIdentity {
                         update: user,
@@ -181,12 +188,43 @@ impl Planner<'_> {
         (named.parent == ResourceParent::User(space)).then(|| Arc::clone(named))
     }
 
+    /// Keeps the rules and attributes that logins gave a user, unless its table sets them or their issuer is pruned. Its
+    /// connections would otherwise lose their deny rules.
+    fn keep_issued(&self, space: Space<'_>, table: &User, user: &mut IdentityUpdate) {
+        let catalog = self.trial.catalog();
+        let Some(stored) = catalog.identity(&user.id) else {
+            return;
+        };
+        let settings = &mut user.settings;
+        for issuer in catalog.issuers(&space.id) {
+            if self.prunes(space) && !is_listed(&space.tables.issuer, &issuer.name) {
+                continue;
+            }
+            if issuer.settings.service().is_some() || issuer.options.acl_claim.is_some() {
+                let grant = stored.grant();
+                if table.rules.is_none() {
+                    settings.rules = grant.rules;
+                }
+                if table.attributes.is_empty() {
+                    settings.attributes.extend(grant.attributes);
+                }
+            }
+            for (name, value) in &stored.settings.attributes {
+                if issuer.settings.attribute_fields.contains_key(name) {
+                    let entry = settings.attributes.entry(Arc::clone(name));
+                    entry.or_insert_with(|| Arc::clone(value));
+                }
+            }
+        }
+    }
+
     fn check_user(
         &self,
         space: SpaceId,
         user: &User,
         present: Option<&Resource>,
     ) -> Result<NewUser, Status> {
+        self.check_no_placeholder(user.password.as_deref())?;
         let roles = match (&user.roles, &user.rules) {
             (None, None) => vec![UserRole::READ_WRITE.to_owned()],
             (roles, _) => roles.clone().unwrap_or_default(),

@@ -230,6 +230,12 @@ impl Fields<'_> {
     }
 }
 
+pub(super) fn is_listed(tables: &[RequestTable], name: &str) -> bool {
+    tables
+        .iter()
+        .any(|table| table.get("name").is_some_and(|listed| listed == name))
+}
+
 /// There is no rule for strength, since the passwords may be those of existing firmware.
 fn check_password(text: Option<&str>, hash: Option<&str>) -> Result<(), KeyError> {
     match (text, hash) {

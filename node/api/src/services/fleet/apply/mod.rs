@@ -17,7 +17,7 @@ mod watch;
 use futures_util::{TryFutureExt, future::BoxFuture};
 use mainstay_proto::{
     internal::v1::Seeded,
-    mainstay::v1::{ApplyRequest, ApplyResponse},
+    mainstay::v1::{AppliedChange, ApplyRequest, ApplyResponse},
 };
 use tonic::{Code, Status};
 
@@ -28,28 +28,48 @@ pub use self::{
 };
 use crate::context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest};
 
+/// Writes the audit log when it is dropped, so also for a call that is cut off at its time limit.
+struct AuditedCall<'a> {
+    caller: &'a AuthenticatedRequest,
+    is_dry_run: bool,
+    done: Vec<AppliedChange>,
+    code: Code,
+}
+
+impl Drop for AuditedCall<'_> {
+    fn drop(&mut self) {
+        if !self.is_dry_run || self.code != Code::Ok {
+            let (subject, request) = (self.caller.identity.subject, &self.caller.request_id);
+            audit::apply(subject, &self.done, request, self.code);
+        }
+    }
+}
+
 pub(super) async fn run(
     context: &ApiContext,
     caller: &AuthenticatedRequest,
     request: ApplyRequest,
 ) -> Result<ApplyResponse, Status> {
-    let (mut done, is_dry_run) = (Vec::new(), request.dry_run);
+    let mut call = AuditedCall {
+        caller,
+        is_dry_run: request.dry_run,
+        done: Vec::new(),
+        code: Code::DeadlineExceeded,
+    };
     let apply = async {
         caller.identity.check_admin()?;
         caller.check_precondition()?;
         let document = Document::load(context, document::normalize(&request.content)).await?;
         let plan = planner::plan(context, &document, Mode::Apply).await?;
-        if is_dry_run {
+        if request.dry_run {
             return Ok(plan.preview());
         }
-        plan.execute(context.cluster(), &|| true, &mut done).await?;
+        plan.execute(context.cluster(), &|| true, &mut call.done)
+            .await?;
         Ok(plan.response())
     };
     let result = apply.await;
-    let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
-    if !is_dry_run || code != Code::Ok {
-        audit::apply(caller.identity.subject, &done, &caller.request_id, code);
-    }
+    call.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
     result
 }
 

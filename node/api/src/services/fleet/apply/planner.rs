@@ -149,6 +149,17 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// A mistyped reference, such as `${secrets.NAME}`, would be a password that every reader of the file knows.
+    pub(super) fn check_no_placeholder(&self, password: Option<&str>) -> Result<(), Status> {
+        let is_placeholder = |text: &str| text.starts_with("${") && text.ends_with('}');
+        if self.mode == Mode::Apply && password.is_some_and(is_placeholder) {
+            return Err(Status::invalid_argument(
+                "password: expected ${secret.NAME}; if this is the password itself, give its password_hash",
+            ));
+        }
+        Ok(())
+    }
+
     pub(super) fn edit_access(&mut self, edit: AccessEdit) -> Result<(), Status> {
         self.edit(Edit::Access(Box::new(edit)))
     }
@@ -229,7 +240,7 @@ impl Planner<'_> {
         set(self, space)
     }
 
-    fn prunes(&self, space: Space<'_>) -> bool {
+    pub(super) fn prunes(&self, space: Space<'_>) -> bool {
         self.mode == Mode::Apply && space.tables.prune
     }
 

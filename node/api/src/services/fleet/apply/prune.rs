@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::{
     access::{is_built_in, route_name},
-    file::RequestTable,
+    file::is_listed,
     planner::{Planner, Space},
 };
 use crate::context::{consequences, to_proto::quoted};
@@ -120,10 +120,4 @@ impl Planner<'_> {
         let name = quoted(&format!("{}/{name}", self.space_name));
         self.plan.warnings.push(format!("{kind} {name}: {text}"));
     }
-}
-
-fn is_listed(tables: &[RequestTable], name: &str) -> bool {
-    tables
-        .iter()
-        .any(|table| table.get("name").is_some_and(|listed| listed == name))
 }

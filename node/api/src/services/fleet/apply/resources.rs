@@ -33,6 +33,7 @@ impl Planner<'_> {
         labels: &BTreeMap<String, String>,
     ) -> Result<ResourceId, Status> {
         tokio::task::yield_now().await;
+        self.check_no_placeholder(fields.password)?;
         let catalog = match self.mode {
             Mode::Apply => self.trial.catalog(),
             Mode::Seed => self.before.catalog(),
