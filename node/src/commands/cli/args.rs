@@ -280,7 +280,7 @@ Examples:
         #[command(subcommand)]
         command: access::RoleCommand,
     },
-    /// Manage issuers: trusted CAs and signers of JWTs.
+    /// Manage issuers: trusted CAs, signers of JWTs and login services.
     #[command(args_override_self = true)]
     Issuer {
         #[command(flatten)]

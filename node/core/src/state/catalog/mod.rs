@@ -50,7 +50,10 @@ pub use credential::{
 };
 pub use file_versions::{FileDigests, FileReport, FileVersions};
 pub use identity::{Identity, IdentitySettings, LoginRoute, RouteKey, UserRole};
-pub use issuer::*;
+pub use issuer::{
+    CaTrust, GrantedSettings, Issuer, IssuerOptions, IssuerSettings, JwksSource, JwtKey,
+    JwtKeyKind, JwtTrust, LoginGrant, ServiceKind, ServiceTrust, Trust,
+};
 pub use labels::check_label;
 pub use operations::{Operation, Operations};
 pub use permissions::{Decision, Permissions};
