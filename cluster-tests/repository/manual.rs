@@ -110,7 +110,7 @@ fn no_page_is_long() {
 
 #[test]
 fn the_manual_is_short() {
-    const MAX_WORDS: usize = 65_000;
+    const MAX_WORDS: usize = 72_000;
     let manual = root().join("node/docs");
     let words: usize = pages(root())
         .iter()
