@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::ArgGroup;
-use mainstay_files::{pem, text};
+use mainstay_files::text;
 use mainstay_proto::mainstay::v1::{
     CertificateTrust, DeleteIssuerRequest, GetIssuerRequest, Issuer, IssuerSpec, JwtKey, JwtTrust,
     RevokeCertificatesRequest, SetIssuerRequest, http_trust::Reply, issuer_spec::Trust,
@@ -17,7 +17,7 @@ use prost_types::Timestamp;
 
 use super::{
     Error,
-    login_service::{self, ServiceFlags, TestFlags},
+    login_service::{self, ServiceFlags, TestFlags, certificates},
     show,
     user_flags::attribute,
 };
@@ -373,16 +373,6 @@ fn trust(flags: &SetFlags) -> Result<Trust, Error> {
         audience_claim: flags.aud_claim.clone().unwrap_or_default(),
         acl_claim: flags.acl_claim.clone().unwrap_or_default(),
     }))
-}
-
-/// Only the certificates of a file, so that a private key in it is never sent.
-pub(super) fn certificates(path: &Path) -> Result<String, iot::Error> {
-    let certificates =
-        pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
-            path: path.to_owned(),
-            why: error.to_string(),
-        })?;
-    Ok(pem::write_certificates(&certificates))
 }
 
 fn public_key(path: &Path) -> Result<Material, iot::Error> {

@@ -13,7 +13,7 @@ use mainstay_proto::mainstay::v1::{
     test_issuer_response::Decision,
 };
 
-use super::{Error, issuer::certificates, show};
+use super::{Error, show};
 use crate::{
     api::{ACCESS, Secret},
     duration,
@@ -257,6 +257,16 @@ pub(super) async fn test(session: &Session<'_>, flags: &TestFlags) -> Result<(),
             "clients get CONNACK 3 until it does",
         )),
     }
+}
+
+/// Only the certificates of a file, so that a private key in it is never sent.
+pub(super) fn certificates(path: &Path) -> Result<String, iot::Error> {
+    let certificates =
+        pem::certificates_of_file(path).map_err(|error| iot::Error::Certificate {
+            path: path.to_owned(),
+            why: error.to_string(),
+        })?;
+    Ok(pem::write_certificates(&certificates))
 }
 
 fn private_key(path: &Path) -> Result<String, iot::Error> {
