@@ -70,7 +70,11 @@ pub enum ControlRequest {
         block: Block,
         /// All records are at QoS 0. Nothing slows their publishers, so they are refused before the log is overloaded.
         is_optional: bool,
+        /// The shard can take `AppendPartResult`, and keeps the order itself; see [`ShardEvent::TrackAppends`].
+        is_tracked: bool,
     },
+    /// A client has sent DISCONNECT, and its `Release` waits for its appends. Not answered.
+    DropWill { key: SessionKey, epoch: Epoch },
     /// A consumer is done with these records. `Consume` follows.
     Progress {
         partition: PartitionId,
@@ -202,6 +206,15 @@ pub enum ShardEvent {
     DeviceOffline(Principal),
     /// The outcome of an `Append`. Only control refuses one, so a refusal comes before the answers to later requests.
     AppendResult { id: RequestId, outcome: Outcome },
+    /// The outcome for these records of a tracked `Append`, which one data group stores.
+    AppendPartResult {
+        id: RequestId,
+        outcome: Outcome,
+        records: Vec<u32>,
+    },
+    /// Whether spools may be in other logs than the metadata log. A request to that log then does not follow earlier appends by
+    /// itself, so the shard has to wait for them.
+    TrackAppends(bool),
     /// The shard is the consumer of a partition; this is the newest state of it and of its group. `None`: the group has ended.
     Consume {
         partition: PartitionId,

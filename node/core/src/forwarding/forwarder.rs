@@ -20,7 +20,7 @@ use crate::{
     state::{
         injected_bug::InjectedBug,
         integrations::{ForwardingReport, Health, Integration},
-        spools::{Chunk, ChunkInfo, Partition},
+        spools::{Chunk, ChunkInfo, Partition, PartitionId},
     },
     time::{Moment, WallTime},
 };
@@ -50,6 +50,7 @@ const MIN_SHARE: usize = 256 * 1024;
 pub struct Assignment {
     pub integration: Arc<Integration>,
     pub owner: Incarnation,
+    pub partition: PartitionId,
     pub backlog: Arc<Partition>,
     pub health: Health,
     /// They are at a limit, and the integration may drop nothing.
@@ -87,6 +88,7 @@ pub fn share(forwarders: usize) -> usize {
 pub struct Forwarder {
     integration: Arc<Integration>,
     owner: Incarnation,
+    partition: PartitionId,
     share: usize,
     limits: TargetLimits,
     readers: Readers,
@@ -134,6 +136,7 @@ impl Forwarder {
         Self {
             integration: assignment.integration,
             owner: assignment.owner,
+            partition: assignment.partition,
             share: assignment.share,
             limits,
             readers: Readers::new(&assignment.backlog),
@@ -165,7 +168,11 @@ impl Forwarder {
         &self.integration
     }
 
-    /// Takes a newer state of the same spool and owner. Changed settings end all waiting: they may have fixed the fault.
+    pub fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    /// Takes a newer state of the same partition and owner. Changed settings end all waiting: they may have fixed the fault.
     pub fn update(&mut self, assignment: Assignment) {
         let is_edited = assignment.integration.version != self.integration.version;
         let is_resumed = self.are_dead_letters_full && !assignment.are_dead_letters_full;
@@ -335,6 +342,11 @@ impl Forwarder {
         overdue.chain(request).chain(self.report_due()).min()
     }
 
+    /// The forwarders of a partitioned backlog share [`WINDOW`].
+    fn window_size(&self) -> usize {
+        WINDOW / usize::from(self.partition.generation().partitions())
+    }
+
     fn is_stopped(&self) -> bool {
         self.integration.is_paused || self.are_dead_letters_full
     }
@@ -350,7 +362,7 @@ impl Forwarder {
     fn report_due(&self) -> Option<Moment> {
         let (messages, bytes) = self.reports.uncommitted();
         self.reports
-            .due(messages >= WINDOW / 4 || bytes >= self.share / 4)
+            .due(messages >= self.window_size() / 4 || bytes >= self.share / 4)
     }
 
     fn due_batch(&self, now: Moment) -> Option<usize> {
@@ -439,7 +451,8 @@ impl Forwarder {
             return Some(message);
         }
         let delayed = self.delayed.len();
-        if delayed >= WINDOW || delayed > 0 && self.readers.backlog().gaps() >= MAX_GAPS {
+        if delayed >= self.window_size() || delayed > 0 && self.readers.backlog().gaps() >= MAX_GAPS
+        {
             return None;
         }
         self.delayed.read_new(now, &mut self.readers)
@@ -448,13 +461,14 @@ impl Forwarder {
     /// Whether the window takes another message, beside so many messages and bytes that are not in memory.
     fn has_room(&self, messages: usize, bytes: usize) -> bool {
         let held = self.window.all;
-        held.messages + self.delayed.retries() + messages < WINDOW
+        held.messages + self.delayed.retries() + messages < self.window_size()
             && held.bytes + bytes < self.share
     }
 
     /// Keys that catch up leave most of the window to the others.
     fn may_catch_up(&self) -> bool {
-        self.window.late.messages < WINDOW / 4 && self.window.late.bytes < self.share / 4
+        self.window.late.messages < self.window_size() / 4
+            && self.window.late.bytes < self.share / 4
     }
 
     /// With one request at a time all keys share a queue, which keeps the order among them.

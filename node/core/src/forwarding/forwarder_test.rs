@@ -192,6 +192,7 @@ impl Rig {
 
 fn assignment(integration: &Integration, spools: &Spools) -> Assignment {
     Assignment {
+        partition: integration.spool.partition(),
         integration: Arc::new(integration.clone()),
         owner: Incarnation::default(),
         backlog: Arc::clone(spools.partition(integration.spool.partition()).unwrap()),

@@ -44,7 +44,7 @@ impl Shard {
         // Without a handover, a late release would only let the next claim publish the will.
         let may_wait = self.cluster.has_level_8() && !self.cluster.is_draining();
         if receivers.is_empty() || !may_return || !may_wait {
-            return self.request(release);
+            return self.release_after_appends(now, self.connections.reference(slot), release);
         }
         self.send_marker(slot, receivers);
         let (of, delayed) = (
@@ -69,7 +69,7 @@ impl Shard {
         {
             terms.at = self.cluster.clock.read(now);
         }
-        self.request(release);
+        self.release_after_appends(now, of, release);
     }
 
     /// Sends the releases whose deadline is no later than `due`.

@@ -321,6 +321,12 @@ impl Shard {
             }
             ShardEvent::Backlog { conn, backlog } => self.handle_backlog(now, conn, backlog),
             ShardEvent::AppendResult { id, outcome } => self.handle_append_result(now, id, outcome),
+            ShardEvent::AppendPartResult {
+                id,
+                outcome,
+                records,
+            } => self.handle_append_part_result(now, id, outcome, &records),
+            ShardEvent::TrackAppends(is_on) => self.set_tracking(is_on),
             ShardEvent::Consume { partition, state } => self.handle_consume(partition, state),
             ShardEvent::AllNodesReached { id } => self.handle_barrier_reached(now, id),
             ShardEvent::MessagesDropped { reason, copies } => self.counters.dropped(reason, copies),

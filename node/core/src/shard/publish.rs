@@ -570,6 +570,9 @@ impl Shard {
 
     /// Handles the log's answer to a message, of a client or of the API.
     pub(super) fn handle_publish_result(&mut self, now: Moment, id: RequestId, outcome: Outcome) {
+        if self.defers_publish_result(id, outcome) {
+            return;
+        }
         let (of, number) = match self.requests.take(id) {
             Some(PendingRequest::Publish(of, number)) => (of, number),
             Some(PendingRequest::ApiPublish(number)) => {

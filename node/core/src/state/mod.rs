@@ -19,6 +19,8 @@ pub mod persistent_sessions;
 
 pub mod groups;
 
+pub mod data_groups;
+
 pub mod replica;
 
 pub mod stalls;

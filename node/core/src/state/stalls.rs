@@ -10,7 +10,7 @@ use crate::{
         groups::Group,
         integrations::{Integration, IntegrationStatus},
         replica::Replica,
-        spools::{ChunkInfo, Partition, SpoolId},
+        spools::{ChunkInfo, PartitionId, SpoolId},
     },
     time::Moment,
 };
@@ -60,8 +60,8 @@ pub type Stalls = BTreeMap<SpoolId, Stall>;
 
 #[derive(Debug, Default)]
 pub struct StallDetector {
-    /// Of each backlog: how many records were acknowledged, and since when.
-    waiting: BTreeMap<SpoolId, (u64, Moment)>,
+    /// Of each partition with a backlog: how many records were acknowledged, and since when.
+    waiting: BTreeMap<PartitionId, (u64, Moment)>,
     failing_since: BTreeMap<SpoolId, Moment>,
 }
 
@@ -69,19 +69,18 @@ impl StallDetector {
     /// To be called about once a second. `lost`: the chunks that this node can neither read nor fetch.
     pub fn observe(&mut self, now: Moment, state: &Replica, lost: &[ChunkInfo]) -> Stalls {
         let (before, mut stalls) = (std::mem::take(self), Stalls::new());
-        let mut waited = |spool: SpoolId, backlog: &Partition| {
-            let acknowledged = backlog.acknowledged();
-            let known = before
-                .waiting
-                .get(&spool)
-                .filter(|(count, _)| *count == acknowledged);
-            let since = known.map_or(now, |(_, since)| *since);
-            self.waiting.insert(spool, (acknowledged, since));
-            now.since(since)
-        };
-        let backlog_of = |spool: SpoolId| {
-            let backlog = state.spools().partition(spool.partition());
-            backlog.filter(|backlog| backlog.pending() > 0)
+        // The longest wait of a partition; `None` without a backlog.
+        let mut waited = |spool: SpoolId| {
+            let waits = state.acknowledged(spool).map(|(id, acknowledged)| {
+                let known = before
+                    .waiting
+                    .get(&id)
+                    .filter(|(count, _)| *count == acknowledged);
+                let since = known.map_or(now, |(_, since)| *since);
+                self.waiting.insert(id, (acknowledged, since));
+                now.since(since)
+            });
+            waits.max()
         };
         let mut report = |spool: SpoolId, cause, duration| {
             let is_damaged = lost.iter().any(|chunk| chunk.partition.spool == spool);
@@ -93,7 +92,7 @@ impl StallDetector {
             stalls.insert(spool, Stall { cause, duration });
         };
         for (spool, group) in state.groups().iter() {
-            let Some(duration) = backlog_of(spool).map(|backlog| waited(spool, backlog)) else {
+            let Some(duration) = waited(spool) else {
                 continue;
             };
             // The label declares that a message may take this long.
@@ -108,7 +107,7 @@ impl StallDetector {
         for (integration, status) in state.integrations().iter() {
             let spool = integration.spool;
             let cutoff = Duration::from_millis(integration.settings.batch_cutoff_ms.into());
-            let waiting = backlog_of(spool).map(|backlog| waited(spool, backlog));
+            let waiting = waited(spool);
             let waiting = waiting.filter(|duration| *duration >= STALL_AFTER + cutoff);
             let failing = (status.health.is_failing && !integration.is_paused).then(|| {
                 let since = before.failing_since.get(&spool).copied().unwrap_or(now);

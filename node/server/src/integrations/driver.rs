@@ -115,8 +115,9 @@ impl Driver {
         }
         if let Some(report) = self.forwarder.poll_report(now) {
             self.log(now, &report);
+            let command = Command::forwarded(self.forwarder.partition(), report);
             self.running
-                .push(Box::pin(propose(self.node.control.clone(), report)));
+                .push(Box::pin(propose(self.node.control.clone(), command)));
         }
         match self.forwarder.next_deadline(now) {
             _ if !is_serving => RETRY_PAUSE,
@@ -195,8 +196,7 @@ impl Driver {
 }
 
 /// A refusal means that the node owns the integration no longer, which ends the driver.
-async fn propose(control: control::Handle, report: ForwardingReport) -> Done {
-    let command = Command::Forwarded(Box::new(report));
+async fn propose(control: control::Handle, command: Command) -> Done {
     while control.propose(command.clone()).await.is_err() {
         tokio::time::sleep(RETRY_PAUSE).await;
     }

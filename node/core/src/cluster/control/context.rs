@@ -6,12 +6,13 @@ use std::collections::VecDeque;
 
 use crate::{
     cluster::{
-        control::{Config, ControlBug, Output, reply_target::ReplyTarget},
+        control::{Config, ControlBug, Output, reply_target::ReplyTarget, stores::Stores},
         proposer::{Proposer, ProposerFull},
         shard_messages::{RequestId, ShardEvent},
     },
     ids::{SessionKey, ShardId},
     state::{
+        data_groups::DataGroup,
         injected_bug::InjectedBug,
         replica::{Command, FeatureLevel, Lane, LoggedPublish, Outcome, Refusal, Replica},
     },
@@ -30,6 +31,7 @@ pub(super) struct Context<'a> {
     pub(super) disks_full: bool,
     /// The state after the last applied entry.
     pub(super) state: &'a Replica,
+    pub(super) stores: &'a mut Stores,
     pub(super) proposer: &'a mut Proposer<ReplyTarget>,
     pub(super) outputs: &'a mut VecDeque<Output>,
     pub(super) bug: InjectedBug<ControlBug>,
@@ -56,6 +58,14 @@ impl Context<'_> {
     pub(super) fn has_integration(&self, key: &SessionKey) -> bool {
         let integrations = self.state.integrations();
         !integrations.of_space(&key.principal.space).is_empty()
+    }
+
+    /// Whether this node's replica of a group is being replaced, or is gone.
+    pub(super) fn is_retiring_from(&self, group: &DataGroup) -> bool {
+        group
+            .replicas
+            .on(self.config.node)
+            .is_none_or(|replica| replica.is_retiring)
     }
 
     /// Proposes a command that cannot be refused to anybody, such as the end of a session.

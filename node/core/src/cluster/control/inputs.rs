@@ -52,6 +52,7 @@ impl Control {
         if let Some((running, mut context, _)) = self.running_with_context(now) {
             running.changed_queues.send(&mut context);
             running.dropped_messages.send(&mut context);
+            running.data_lanes.handle_state(&mut context);
             running
                 .spools
                 .send_changes(&mut context, running.incarnation);
@@ -497,6 +498,7 @@ impl Control {
             }
             Effect::SpoolChanged(spool) => running.spools.handle_changed(*spool),
             Effect::HeldSpoolsChanged => running.routing.mark_log_changes(),
+            Effect::DataGroupChanged => running.spools.handle_data_group_changed(),
             Effect::DeadlineStored => running.duties.handle_deadline_stored(context.state),
             Effect::Catalog { revoked } => {
                 if let Some(revoked) = revoked {
@@ -569,6 +571,14 @@ impl Control {
                 .duties
                 .propose_due(&mut context, due, former, level)
                 .is_err();
+            if !context.state.data_groups().is_unused()
+                && let Some(clock) = running.duties.estimate()
+            {
+                running.is_broken |= running
+                    .group_duties
+                    .propose_switch(&mut context, clock.read(now))
+                    .is_err();
+            }
         }
     }
 }

@@ -9,6 +9,9 @@ mod changed_queues;
 mod context;
 mod control_bug;
 mod countable_time;
+mod data_group_duties;
+mod data_group_inputs;
+mod data_lanes;
 mod delayed_answers;
 mod dropped_messages;
 mod handovers;
@@ -29,6 +32,7 @@ mod routing;
 mod running_incarnation;
 mod separation;
 mod spool_work;
+mod stores;
 
 #[cfg(test)]
 mod alone_test;
@@ -59,7 +63,8 @@ use std::{
 };
 
 pub use control_bug::ControlBug;
-pub use output::{LinkState, Output, Renewal};
+pub use output::{GroupProposal, LinkState, Output, Renewal};
+pub use stores::GroupLeadership;
 
 use crate::{
     cluster::{
@@ -70,6 +75,7 @@ use crate::{
             reply_target::ReplyTarget,
             running_incarnation::{IncarnationStage, RunningIncarnation},
             separation::Separation,
+            stores::Stores,
         },
         lease::{Grantor, Holder, LeaseDecision, LeaseEnd},
         proposer::Proposer,
@@ -125,6 +131,7 @@ pub struct Control {
     members: Members,
     separation: Separation,
     state: Arc<Replica>,
+    stores: Stores,
     /// The node shuts down: it starts no further incarnation.
     is_draining: bool,
     /// Since when Raft has wanted to install a snapshot. The node starts no incarnation before that is done, or before
@@ -155,6 +162,7 @@ impl Control {
             members: Members::default(),
             separation: Separation::default(),
             state: Arc::default(),
+            stores: Stores::default(),
             is_draining: false,
             installing: None,
             next_node_up_id: FIRST_NODE_UP_ID,
@@ -207,6 +215,7 @@ impl Control {
             self.holder.next_deadline(),
             self.grantor.next_deadline(),
             self.proposer.next_deadline(),
+            self.stores.relay_deadline(self.state.data_groups()),
         ];
         all.into_iter().flatten().min().unwrap_or(Moment(u64::MAX))
     }
@@ -318,6 +327,7 @@ impl Control {
             disks_full: self.disks_full,
             config: &self.config,
             state: &self.state,
+            stores: &mut self.stores,
             proposer: &mut self.proposer,
             outputs: &mut self.outputs,
             bug: self.bug,
@@ -407,6 +417,12 @@ impl Control {
     /// Does what follows from the input that was just handled.
     fn run_due_work(&mut self, now: Moment) {
         self.check_lease(now);
+        if !self.stores.is_empty() {
+            // Before this node's own appends, which name the end of the relay.
+            let timing = (now, self.config.timing.retry_after);
+            self.stores
+                .propose_relays(timing, self.state.data_groups(), &mut self.outputs);
+        }
         self.update_separation();
         let is_separated = !self.separation.peers().is_empty();
         let may_start = self.separation.start_at().is_some_and(|at| now >= at);

@@ -7,8 +7,9 @@ use crate::{
     forwarding::Assignment,
     ids::{Incarnation, Index, NodeId, NodeSet, ShardId},
     state::{
+        data_groups::DataGroupId,
         replica::{Entry, FeatureLevel, Outcome},
-        spools::SpoolId,
+        spools::PartitionId,
     },
 };
 
@@ -24,6 +25,14 @@ pub struct Renewal {
     /// The newest feature level to which the cluster may rise by itself, as far as the node is concerned: the newest that its
     /// release knows, or the present one if an operator is to raise it.
     pub knows: FeatureLevel,
+}
+
+/// Names a proposal to a data group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupProposal {
+    pub group: DataGroupId,
+    /// The incarnation and its ID for the proposal; `None` for the relay.
+    pub(super) direct: Option<(Incarnation, u64)>,
 }
 
 /// What happened to a link to another node.
@@ -77,9 +86,15 @@ pub enum Output {
     },
     /// Tell all peers at once that this node has applied the log up to this index, and that all its shards route by it.
     Report(Index),
-    /// This node owns the integration with this backlog, and this is its newest state. `None`: it owns it no longer.
+    /// Propose the entry through the leader of a data group, in the order of these outputs if possible. Call
+    /// `handle_group_proposed` when it is applied there or has failed.
+    ProposeToGroup {
+        proposal: GroupProposal,
+        entry: Arc<Entry>,
+    },
+    /// This node forwards this partition of an integration's backlog, and this is its newest state. `None`: it does so no longer.
     Forward {
-        spool: SpoolId,
+        partition: PartitionId,
         assignment: Option<Assignment>,
     },
     /// The node has shut down in order: the process may exit.

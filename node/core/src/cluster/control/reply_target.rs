@@ -3,7 +3,7 @@
 //! The proposer keeps a target for each unanswered command, and gives it back when this node has applied the command.
 
 use crate::{
-    cluster::shard_messages::RequestId,
+    cluster::{control::data_group_duties::GroupDuty, shard_messages::RequestId},
     ids::{Incarnation, NodeId, ResourceId, ShardId},
 };
 
@@ -37,6 +37,7 @@ pub(super) enum ReplyTarget {
     /// [`super::local_interest`], for the end of an interest.
     InterestEnd,
     Duty(Duty),
+    GroupDuty(GroupDuty),
     /// The API or the local socket, by the `reply` of [`super::Control::handle_command`].
     Api(u64),
     Nobody,

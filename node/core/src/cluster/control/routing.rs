@@ -161,6 +161,12 @@ impl Routing {
         self.has_log_changes |= level > self.level && level >= FeatureLevel::MQTT5;
         if self.pending.is_none() && (self.has_log_changes || self.has_shard_changes) {
             let (list, up) = peers.to_table();
+            let held = context.state.held_spools();
+            let overfull = held
+                .iter()
+                .copied()
+                .filter(|id| context.state.is_overfull(id.spool));
+            let overfull_partitions = overfull.collect();
             let table = Arc::new(RoutingTable {
                 index: context.state.applied(),
                 as_of,
@@ -172,8 +178,8 @@ impl Routing {
                 routes: self.routes.clone(),
                 groups: context.state.groups().clone(),
                 integrations: context.state.integrations().routes().clone(),
-                held_partitions: context.state.spools().held().clone(),
-                overfull_partitions: context.state.spools().overfull().collect(),
+                held_partitions: held,
+                overfull_partitions,
                 catalog: context.state.catalog().clone(),
                 revoked: std::mem::take(&mut self.revoked),
             });

@@ -4,13 +4,15 @@
 //! incarnation ends. Each input first changes the part that it concerns. Then [`RunningIncarnation::run_due_work`] does
 //! what follows.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     cluster::{
         control::{
             Context, Output,
             changed_queues::ChangedQueues,
+            data_group_duties::DataGroupDuties,
+            data_lanes::{AppendRequest, DataLanes},
             delayed_answers::DelayedAnswers,
             dropped_messages::DroppedMessages,
             leader_duties::LeaderDuties,
@@ -23,7 +25,7 @@ use crate::{
             reply_target::ReplyTarget,
             reports::Reports,
             routing::Routing,
-            spool_work::{self, SpoolWork},
+            spool_work::SpoolWork,
         },
         proposer::ProposerFull,
         shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ShardEvent},
@@ -39,6 +41,9 @@ use crate::{
 
 /// How many may wait for reports: one publish and 16 UNSUBSCRIBEs of each connection that a node can hold.
 const MAX_REPORT_WAITERS: usize = (1 + 16) * 128 * 1024;
+
+/// How long a node that shuts down waits for the progress of its consumers to reach a data group.
+const DATA_GROUP_WAIT: Duration = Duration::from_secs(2);
 
 /// What the node does in this incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +92,10 @@ pub(super) struct RunningIncarnation {
     pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
     pub(super) spools: SpoolWork,
+    pub(super) data_lanes: DataLanes,
+    pub(super) group_duties: DataGroupDuties,
+    /// While the node leaves, until when it waits for its commands to data groups.
+    leave_at: Option<Moment>,
     pub(super) claims: PendingClaims,
     report_waiters: BTreeSet<(Index, ReportWaiter)>,
     pub(super) reports: Reports,
@@ -115,6 +124,9 @@ impl RunningIncarnation {
             slow_subscriber: None,
             blocked_publishes: BlockedPublishes::default(),
             spools: SpoolWork::default(),
+            data_lanes: DataLanes::new(incarnation),
+            group_duties: DataGroupDuties::default(),
+            leave_at: None,
             claims: PendingClaims::default(),
             report_waiters: BTreeSet::new(),
             reports: Reports::default(),
@@ -220,20 +232,37 @@ impl RunningIncarnation {
                 partition,
                 block,
                 is_optional,
+                is_tracked,
             } => {
-                spool_work::propose_append(
-                    context,
-                    (shard, id),
-                    Command::Append { partition, block },
+                let request = AppendRequest {
+                    shard,
+                    id,
+                    spool: partition.spool,
+                    block,
                     is_optional,
-                );
+                    is_tracked,
+                };
+                self.data_lanes.append(context, request);
                 Ok(())
             }
-            ControlRequest::Progress { partition, done } => context.propose_required(
-                Lane::Work,
-                Command::Progress { partition, done },
-                ReplyTarget::Nobody,
-            ),
+            ControlRequest::DropWill { key, epoch } => {
+                let mut owners = context
+                    .state
+                    .session(&key)
+                    .into_iter()
+                    .chain(context.state.former_owner(&key));
+                match owners.any(|owner| owner.epoch == epoch && owner.will.is_some()) {
+                    true => context.propose_required(
+                        Lane::Work,
+                        Command::DropWill { key, epoch },
+                        ReplyTarget::Nobody,
+                    ),
+                    false => Ok(()),
+                }
+            }
+            ControlRequest::Progress { partition, done } => {
+                self.data_lanes.progress(context, partition, done)
+            }
             ControlRequest::ReleaseFilters { space, filters } => {
                 filters.iter().try_for_each(|filter| {
                     self.local_interest
@@ -252,7 +281,10 @@ impl RunningIncarnation {
                 has_spools,
                 must_retain,
             } => {
-                let outcome = publish_proposals::admit(context, &message, has_spools, must_retain);
+                let outcome = match self.data_lanes.objection(context, &message) {
+                    Some(refusal) if has_spools => Outcome::Refused(refusal),
+                    _ => publish_proposals::admit(context, &message, has_spools, must_retain),
+                };
                 context.send_to_shard(shard, ShardEvent::PublishResult { id, outcome });
                 Ok(())
             }
@@ -312,6 +344,7 @@ impl RunningIncarnation {
             }
             ReplyTarget::InterestEnd => self.local_interest.handle_end_applied(),
             ReplyTarget::Duty(duty) => self.duties.handle_done(duty),
+            ReplyTarget::GroupDuty(duty) => self.group_duties.handle_done(duty),
             ReplyTarget::Api(reply) => context
                 .outputs
                 .push_back(Output::AnswerCommand { reply, outcome }),
@@ -372,6 +405,13 @@ impl RunningIncarnation {
         if self.stage == IncarnationStage::Serving {
             self.spools.propose_limits(context);
         }
+        if !context.state.data_groups().is_unused() {
+            self.is_broken |= self.data_lanes.propose_due(context).is_err();
+            self.is_broken |= self
+                .group_duties
+                .propose_due(context, self.incarnation)
+                .is_err();
+        }
         let report = self
             .reports
             .poll(context.now, adopted, self.routes_changed_at);
@@ -393,6 +433,9 @@ impl RunningIncarnation {
             self.claims.next_deadline(),
             self.delayed_answers.next_deadline(),
             self.blocked_publishes.next_deadline(),
+            self.data_lanes.next_deadline(),
+            self.group_duties.next_deadline(context),
+            self.leave_at,
         ]
         .into_iter()
         .flatten()
@@ -524,11 +567,17 @@ impl RunningIncarnation {
     /// will would be published.
     fn propose_own_end(&mut self, context: &mut Context<'_>) {
         if self.stage
-            == (IncarnationStage::Leaving {
+            != (IncarnationStage::Leaving {
                 has_proposed: false,
             })
-            && context.proposer.is_empty()
+            || !context.proposer.is_empty()
         {
+            return;
+        }
+        if self.data_lanes.is_empty()
+            || *self.leave_at.get_or_insert(context.now + DATA_GROUP_WAIT) <= context.now
+        {
+            self.leave_at = None;
             self.stage = IncarnationStage::Leaving { has_proposed: true };
             let (node, incarnation) = (context.config.node, self.incarnation);
             let command = Command::EndNode { node, incarnation };

@@ -1,4 +1,4 @@
-//! What control does for spools: it proposes appends and this node's limits, and keeps its consumers up to date.
+//! What control does for spools: it proposes this node's limits, and keeps its consumers and forwarders up to date.
 //!
 //! Part of a running incarnation. A consumer is told once, after the last of the entries that are being applied.
 
@@ -7,21 +7,26 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     cluster::{
         control::{Context, ControlBug, Output, reply_target::ReplyTarget},
-        shard_messages::{RequestId, ShardEvent},
+        shard_messages::ShardEvent,
     },
     forwarding::{self, Assignment},
     ids::{Incarnation, ShardId},
     state::{
-        replica::{Command, Lane, Outcome, Refusal},
-        spools::{HeldPartitions, SpoolId},
+        groups::Group,
+        replica::{Command, Lane},
+        spools::{Generation, HeldPartitions, Partition, PartitionId, SpoolId},
     },
 };
 
 #[derive(Debug, Default)]
 pub(super) struct SpoolWork {
     changed: BTreeSet<SpoolId>,
-    /// The backlogs of the integrations that this node forwards.
-    forwarded: BTreeSet<SpoolId>,
+    /// Every partitioned spool counts as changed.
+    has_data_group_changed: bool,
+    /// The partitions of integrations that this node forwards.
+    forwarded: BTreeSet<PartitionId>,
+    /// The partitions of partitioned groups that this node dispatches.
+    dispatched: BTreeSet<PartitionId>,
     /// As the forwarders know them.
     held: HeldPartitions,
     has_proposed_limits: bool,
@@ -32,65 +37,116 @@ impl SpoolWork {
         self.changed.insert(spool);
     }
 
+    pub(super) fn handle_data_group_changed(&mut self) {
+        self.has_data_group_changed = true;
+    }
+
     pub(super) fn send_changes(&mut self, context: &mut Context<'_>, own: Incarnation) {
         // A shared limit can release dead letters that have not changed themselves.
         let held = context.state.spools().held();
         if !self.forwarded.is_empty() && self.held != *held {
             self.held = held.clone();
-            self.changed.extend(&self.forwarded);
+            self.changed
+                .extend(self.forwarded.iter().map(|id| id.spool));
+        }
+        if std::mem::take(&mut self.has_data_group_changed) {
+            self.changed.extend(
+                context
+                    .state
+                    .data_groups()
+                    .layouts()
+                    .map(|(spool, _)| spool),
+            );
         }
         while let Some(spool) = self.changed.pop_first() {
             if spool.is_of_integration() {
-                self.send_assignment(context, own, spool);
-                continue;
+                self.send_assignments(context, own, spool);
+            } else {
+                send_undivided(context, own, spool);
+                self.send_divided(context, own, spool);
             }
-            let (group, partition) = (context.state.groups().get(spool), spool.partition());
-            if group.is_some_and(|group| group.consumer != Some(own)) {
-                continue;
-            }
-            let state = group.zip(context.state.spools().partition(partition));
-            let state = state.map(|(group, records)| (Arc::clone(group), Arc::clone(records)));
-            let shard = spool.0.index().0 % u64::from(context.config.shards);
-            context.send_to_shard(
-                ShardId(shard as u8),
-                ShardEvent::Consume { partition, state },
-            );
         }
     }
 
     /// The outputs for the end of the incarnation.
     pub(super) fn resignations(&self) -> impl Iterator<Item = Output> {
-        self.forwarded.iter().map(|&spool| Output::Forward {
-            spool,
+        self.forwarded.iter().map(|&partition| Output::Forward {
+            partition,
             assignment: None,
         })
     }
 
-    fn send_assignment(&mut self, context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
-        let integrations = context.state.integrations();
-        let status = integrations.status(spool).filter(|status| {
-            status.owner == Some(own) || context.bug.has(ControlBug::EveryNodeForwards)
-        });
-        let backlog = context.state.spools().partition(spool.partition());
-        let assignment = match (integrations.of_spool(spool), status, backlog) {
-            (Some(integration), Some(status), Some(backlog)) => {
-                self.forwarded.insert(spool);
-                self.held = context.state.spools().held().clone();
-                Some(Assignment {
-                    integration: Arc::clone(integration),
-                    owner: own,
-                    backlog: Arc::clone(backlog),
-                    health: status.health.clone(),
-                    are_dead_letters_full: context.state.are_dead_letters_full(spool),
-                    share: forwarding::share(self.forwarded.len()),
-                })
+    fn send_divided(&mut self, context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
+        let state = context.state;
+        for partition in candidates(context, &self.dispatched, spool)
+            .into_iter()
+            .filter(|id| *id != spool.partition())
+        {
+            let records = state
+                .groups()
+                .get(spool)
+                .cloned()
+                .zip(own_records(context, own, partition));
+            let Some((group, _)) = &records else {
+                if self.dispatched.remove(&partition) {
+                    consume(context, partition, None);
+                }
+                continue;
+            };
+            let remote = state
+                .data_groups()
+                .group_of(partition)
+                .zip(state.data_groups().partition(partition));
+            let is_first =
+                remote.is_some_and(|(host, remote)| host.consumer_since <= remote.created);
+            if self.dispatched.insert(partition) && is_first {
+                // A consumer drops the QoS 0 records that it finds at its start, as if a predecessor had sent them.
+                consume(
+                    context,
+                    partition,
+                    Some((Arc::clone(group), Arc::new(Partition::new(partition)))),
+                );
             }
-            _ if self.forwarded.remove(&spool) => None,
-            _ => return,
-        };
-        context
-            .outputs
-            .push_back(Output::Forward { spool, assignment });
+            consume(context, partition, records);
+        }
+    }
+
+    fn send_assignments(&mut self, context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
+        let (state, integrations) = (context.state, context.state.integrations());
+        for partition in candidates(context, &self.forwarded, spool) {
+            let backlog = match context.bug.has(ControlBug::EveryNodeForwards) {
+                true => state.spools().partition(partition).cloned(),
+                false => own_records(context, own, partition),
+            };
+            let assignment = match (
+                integrations.of_spool(spool),
+                integrations.status(spool),
+                backlog,
+            ) {
+                (Some(integration), Some(status), Some(backlog)) => {
+                    self.forwarded.insert(partition);
+                    self.held = state.spools().held().clone();
+                    let remote = state.data_groups().partition(partition);
+                    Some(Assignment {
+                        integration: Arc::clone(integration),
+                        owner: own,
+                        partition,
+                        backlog,
+                        health: remote
+                            .map_or(&status.health, |remote| &remote.health)
+                            .clone(),
+                        are_dead_letters_full: state.are_dead_letters_full(spool),
+                        share: forwarding::share(self.forwarded.len()),
+                    })
+                }
+                _ if self.forwarded.remove(&partition) => None,
+                _ => continue,
+            };
+            context.outputs.push_back(Output::Forward {
+                partition,
+                assignment,
+            });
+        }
     }
 
     /// Not before the first group or integration, which also shows that all nodes know the command.
@@ -111,23 +167,69 @@ impl SpoolWork {
     }
 }
 
-pub(super) fn propose_append(
-    context: &mut Context<'_>,
-    (shard, id): (ShardId, RequestId),
-    append: Command,
-    is_optional: bool,
-) {
-    let proposer = &mut *context.proposer;
-    let refusal = if context.disks_full {
-        Refusal::DiskFull
-    } else if is_optional && proposer.is_half_full() {
-        Refusal::Overloaded
-    } else {
-        match proposer.submit(Lane::Work, append, ReplyTarget::Append { shard, id }) {
-            Ok(()) => return,
-            Err(_) => Refusal::Overloaded,
-        }
+/// The consumer of a group's partition in the metadata log runs for as long as the group exists. While that partition waits for a
+/// former generation, the consumer is not told of its records.
+fn send_undivided(context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
+    let (group, layout) = (
+        context.state.groups().get(spool),
+        context.state.data_groups().layout(spool),
+    );
+    let waits = layout.current == Generation::UNDIVIDED && layout.former.is_some();
+    if waits || group.is_some_and(|group| group.consumer != Some(own)) {
+        return;
+    }
+    let records = context.state.spools().partition(spool.partition());
+    consume(
+        context,
+        spool.partition(),
+        group.cloned().zip(records.cloned()),
+    );
+}
+
+/// The partitions of a spool that this node runs a consumer for, or may have to.
+fn candidates(
+    context: &Context<'_>,
+    running: &BTreeSet<PartitionId>,
+    spool: SpoolId,
+) -> Vec<PartitionId> {
+    let consumed = context.state.data_groups().layout(spool).consumed();
+    let running = running
+        .range(spool.partition()..)
+        .take_while(|id| id.spool == spool);
+    running
+        .copied()
+        .filter(|id| id.generation() != consumed)
+        .chain(consumed.ids(spool))
+        .collect()
+}
+
+/// The records of a partition, if this node is to consume them now.
+fn own_records(context: &Context<'_>, own: Incarnation, id: PartitionId) -> Option<Arc<Partition>> {
+    let groups = context.state.data_groups();
+    if context.state.consumer_of(id) != Some(own)
+        || groups.layout(id.spool).consumed() != id.generation()
+    {
+        return None;
+    }
+    let log = match groups.group_of(id) {
+        None => context.state,
+        Some(group) if context.is_retiring_from(group) => return None,
+        Some(group) => context
+            .stores
+            .state(group.id)
+            .filter(|store| store.store().relayed >= group.consumer_since)?,
     };
-    let outcome = Outcome::Refused(refusal);
-    context.send_to_shard(shard, ShardEvent::AppendResult { id, outcome });
+    log.spools().partition(id).cloned()
+}
+
+fn consume(
+    context: &mut Context<'_>,
+    partition: PartitionId,
+    state: Option<(Arc<Group>, Arc<Partition>)>,
+) {
+    let shard = partition.spool.0.index().0 % u64::from(context.config.shards);
+    context.send_to_shard(
+        ShardId(shard as u8),
+        ShardEvent::Consume { partition, state },
+    );
 }

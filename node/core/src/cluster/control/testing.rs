@@ -369,7 +369,10 @@ impl TestCluster {
                         .handle_link(now, peer.slot, peer.incarnation, state);
                 }
             }
-            Output::Links { links: None } | Output::Drained | Output::Forward { .. } => {}
+            Output::Links { links: None }
+            | Output::Drained
+            | Output::Forward { .. }
+            | Output::ProposeToGroup { .. } => {}
         }
     }
 
@@ -435,7 +438,7 @@ impl TestCluster {
     pub(super) fn commands(&self) -> Vec<&Command> {
         let batches = self.log.iter().map(|entry| match entry {
             Entry::Batch { commands, .. } => commands.as_slice(),
-            Entry::NodeUp { .. } => &[],
+            _ => &[],
         });
         batches.flatten().collect()
     }

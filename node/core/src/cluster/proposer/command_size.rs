@@ -15,8 +15,11 @@ pub(super) fn of(command: &Command) -> usize {
             Command::Claim(claim) => of_claim(claim),
             Command::ClaimAt { claim, .. } => of_claim(claim) + 32,
             Command::EndSession(end) => end.key.client_id.0.len(),
-            Command::Forwarded(report) => report.bytes(),
-            Command::Release { key, .. } | Command::ReleaseAt { key, .. } => key.client_id.0.len(),
+            Command::Forwarded(report) | Command::ForwardedFrom(_, report) => report.bytes(),
+            Command::DataGroups(edit) => edit.bytes(),
+            Command::Release { key, .. }
+            | Command::ReleaseAt { key, .. }
+            | Command::DropWill { key, .. } => key.client_id.0.len(),
             Command::AddInterest { filter, .. } | Command::RemoveInterest { filter, .. } => {
                 filter.as_str().len()
             }

@@ -83,6 +83,11 @@ impl<T> Queue<T> {
         self.pending.len()
     }
 
+    /// The number of the first unanswered command.
+    pub(super) fn first(&self) -> u64 {
+        self.first
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -153,6 +153,12 @@ impl<T> Proposer<T> {
         self.lanes[place(lane)].handle_answer(sequence)
     }
 
+    /// For a log that this node need not apply: the next target whose command is among the first `applied` of the lane.
+    pub fn poll_applied(&mut self, lane: Lane, applied: u64) -> Option<T> {
+        let queue = &mut self.lanes[place(lane)];
+        queue.handle_answer(queue.first().min(applied))
+    }
+
     /// This node has applied a batch that came too early: the lane begins again at its first unanswered command.
     pub fn handle_gap(&mut self, now: Moment, lane: Lane, expected: u64) {
         let retry_after = self.retry_after;
@@ -187,6 +193,17 @@ impl<T> Proposer<T> {
         self.len() >= PROPOSER_QUEUE / 2 || self.bytes() >= PROPOSER_BYTES / 2
     }
 
+    /// Whether [`Self::submit`] takes this command.
+    pub fn has_room(&self, command: &Command) -> bool {
+        self.fits(1, command_size::of(command))
+    }
+
+    fn fits(&self, times: usize, bytes: usize) -> bool {
+        let is_full = self.len() >= times * PROPOSER_QUEUE
+            || (self.bytes() + bytes > times * PROPOSER_BYTES && !self.is_empty());
+        !is_full && self.incarnation.is_some()
+    }
+
     fn submit_within(
         &mut self,
         times: usize,
@@ -195,9 +212,7 @@ impl<T> Proposer<T> {
         target: T,
     ) -> Result<(), ProposerFull> {
         let bytes = command_size::of(&command);
-        let full = self.len() >= times * PROPOSER_QUEUE
-            || (self.bytes() + bytes > times * PROPOSER_BYTES && !self.is_empty());
-        if full || self.incarnation.is_none() {
+        if !self.fits(times, bytes) {
             return Err(ProposerFull);
         }
         self.lanes[place(lane)].push(command, target, bytes);

@@ -57,7 +57,7 @@ fn poll_all(proposer: &mut Proposer<u64>, now: u64) -> Vec<Sent> {
                 first: *first,
                 count: commands.len(),
             },
-            Entry::NodeUp { .. } => panic!("the proposer makes no NodeUp"),
+            _ => panic!("the proposer makes only batches"),
         })
         .collect()
 }

@@ -11,6 +11,7 @@ use crate::{
         Shard,
         cluster_view::GroupMatch,
         connection::{Flag, ReadPause},
+        groups::tracked_appends::TrackedRecord,
         input::PacketOutcome,
         slab::Slab,
     },
@@ -54,7 +55,7 @@ pub(in crate::shard) enum PublishSource {
 pub(in crate::shard) enum AppendWaiter {
     /// Its key in [`crate::shard::confirmations`].
     Confirmation(u64),
-    /// The message's own request to the log. That follows the append, so its success means that of both.
+    /// The message's own request to the log. Unless the append is tracked, that follows it, so its success means that of both.
     Request(RequestId),
 }
 
@@ -79,14 +80,37 @@ struct Waiters {
     confirmed: Vec<AppendWaiter>,
     /// How many are at QoS 0.
     unconfirmed: u32,
+    /// In place of both, if the block is tracked: each record by its index, until it is answered.
+    tracked: Vec<Option<TrackedRecord>>,
+    answered: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum RecordWaiter {
+    Plain(Option<AppendWaiter>),
+    Tracked(TrackedRecord),
 }
 
 impl Waiters {
-    fn add(&mut self, waiter: Option<AppendWaiter>) {
+    fn add(&mut self, waiter: RecordWaiter) {
         match waiter {
-            Some(waiter) => self.confirmed.push(waiter),
-            None => self.unconfirmed += 1,
+            RecordWaiter::Plain(Some(waiter)) => self.confirmed.push(waiter),
+            RecordWaiter::Plain(None) => self.unconfirmed += 1,
+            RecordWaiter::Tracked(record) => self.tracked.push(Some(record)),
         }
+    }
+
+    fn len(&self) -> u32 {
+        (self.confirmed.len() + self.tracked.len()) as u32 + self.unconfirmed
+    }
+
+    fn are_all_at_qos0(&self) -> bool {
+        self.confirmed.is_empty()
+            && self
+                .tracked
+                .iter()
+                .flatten()
+                .all(|record| record.waiter.is_none())
     }
 }
 
@@ -99,7 +123,7 @@ impl Appends {
         &mut self,
         (partition, time): (PartitionId, ClusterTime),
         encode: impl FnOnce(&mut Vec<u8>),
-        waiter: Option<AppendWaiter>,
+        waiter: RecordWaiter,
         requests: &mut Vec<ControlRequest>,
     ) {
         let block = self.open.entry(partition).or_insert_with(|| OpenBlock {
@@ -120,7 +144,7 @@ impl Appends {
         &mut self,
         partition: PartitionId,
         block: Block,
-        waiter: Option<AppendWaiter>,
+        waiter: RecordWaiter,
         requests: &mut Vec<ControlRequest>,
     ) {
         requests.extend(self.close(partition));
@@ -134,7 +158,7 @@ impl Appends {
         let open = self.open.remove(&partition)?;
         let block = Block {
             data: open.data.into(),
-            records: open.waiters.confirmed.len() as u32 + open.waiters.unconfirmed,
+            records: open.waiters.len(),
             time: open.time,
         };
         Some(self.request(partition, block, open.waiters))
@@ -149,7 +173,8 @@ impl Appends {
         ControlRequest::Append {
             partition,
             block,
-            is_optional: waiters.confirmed.is_empty(),
+            is_optional: waiters.are_all_at_qos0(),
+            is_tracked: !waiters.tracked.is_empty(),
             id: RequestId(self.unanswered.insert(waiters)),
         }
     }
@@ -209,6 +234,17 @@ impl Shard {
             space, topic, qos, ..
         } = *message;
         let waiter = waiter.filter(|_| qos != QoS::AtMostOnce);
+        let waiter = match message.source {
+            _ if !self.groups.tracked.is_on => RecordWaiter::Plain(waiter),
+            PublishSource::Connection(slot) => RecordWaiter::Tracked(TrackedRecord {
+                waiter,
+                publisher: Some(self.connections.reference(slot)),
+            }),
+            PublishSource::Api(..) | PublishSource::Node => RecordWaiter::Tracked(TrackedRecord {
+                waiter,
+                publisher: None,
+            }),
+        };
         let (actor, client_id, bridge) = match message.source {
             PublishSource::Connection(slot) => {
                 let key = self.connections.get(slot).map(|connection| &connection.key);
@@ -291,6 +327,9 @@ impl Shard {
                 appends.push_block(partition, block.clone(), waiter, requests);
             }
         }
+        if let (RecordWaiter::Tracked(record), 1..) = (waiter, count) {
+            self.groups.tracked.add(record, count);
+        }
         count
     }
 
@@ -325,19 +364,51 @@ impl Shard {
             self.counters.dropped(DropReason::SpoolFull, dropped);
         }
         for waiter in waiters.confirmed {
-            match waiter {
-                AppendWaiter::Confirmation(key) if is_refused => {
-                    self.handle_enqueue_result(now, key, outcome);
-                }
-                AppendWaiter::Confirmation(key) => {
-                    let requester = self.confirmations.confirm_append(key);
-                    self.notify(now, requester);
-                }
-                AppendWaiter::Request(id) if is_refused => {
-                    self.handle_publish_result(now, id, outcome);
-                }
-                AppendWaiter::Request(_) => {}
+            self.answer_waiter(now, waiter, outcome);
+        }
+        for record in waiters.tracked.into_iter().flatten() {
+            self.answer_tracked(now, record, outcome);
+        }
+    }
+
+    pub(in crate::shard) fn handle_append_part_result(
+        &mut self,
+        now: Moment,
+        id: RequestId,
+        outcome: Outcome,
+        records: &[u32],
+    ) {
+        let unanswered = &mut self.groups.appends.unanswered;
+        let Some(waiters) = unanswered.get_mut(id.0) else {
+            return;
+        };
+        let answered = records
+            .iter()
+            .filter_map(|index| waiters.tracked.get_mut(*index as usize)?.take());
+        let answered: Vec<TrackedRecord> = answered.collect();
+        waiters.answered += answered.len();
+        if waiters.answered == waiters.tracked.len() {
+            unanswered.remove(id.0);
+        }
+        for record in answered {
+            self.answer_tracked(now, record, outcome);
+        }
+    }
+
+    #[inline]
+    pub(super) fn answer_waiter(&mut self, now: Moment, waiter: AppendWaiter, outcome: Outcome) {
+        match (waiter, outcome) {
+            (AppendWaiter::Confirmation(key), Outcome::Refused(_)) => {
+                self.handle_enqueue_result(now, key, outcome)
             }
+            (AppendWaiter::Confirmation(key), _) => {
+                let requester = self.confirmations.confirm_append(key);
+                self.notify(now, requester);
+            }
+            (AppendWaiter::Request(id), Outcome::Refused(_)) => {
+                self.handle_publish_result(now, id, outcome)
+            }
+            (AppendWaiter::Request(_), _) => {}
         }
     }
 }

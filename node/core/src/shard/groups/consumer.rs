@@ -300,7 +300,11 @@ impl Consumer {
 
     fn list_members(&mut self) {
         let connections = self.group.connections();
-        let mut new: BTreeMap<_, _> = connections.map(|one| (one.address, one.window)).collect();
+        // The consumers of a partitioned group share each member's window.
+        let share = |window: u16| (window / self.id.generation().partitions()).max(1);
+        let mut new: BTreeMap<_, _> = connections
+            .map(|one| (one.address, share(one.window)))
+            .collect();
         for member in &mut self.members {
             member.is_listed = new.remove(&member.address).is_some();
         }

@@ -109,6 +109,7 @@ impl Shard {
     }
 
     fn run_groups(&mut self, now: Moment) {
+        self.send_overdue_releases(now);
         if self.groups.wake_at.take_if(|at| *at <= now).is_some() {
             self.groups.due.extend(self.groups.consumers.keys());
         }

@@ -11,6 +11,7 @@ mod envelope;
 mod members;
 mod membership;
 mod suspension;
+mod tracked_appends;
 
 #[cfg(test)]
 mod consumer_test;
@@ -30,6 +31,7 @@ use membership::Membership;
 #[derive(Debug, Default)]
 pub(super) struct ShardGroups {
     appends: Appends,
+    tracked: tracked_appends::TrackedAppends,
     consumers: BTreeMap<PartitionId, Consumer>,
     /// Consumers that may have something to send or to commit.
     due: BTreeSet<PartitionId>,
@@ -49,7 +51,8 @@ impl ShardGroups {
         if self.has_work() {
             return Some(Moment(0));
         }
-        self.wake_at.into_iter().chain(self.drain_until).min()
+        let timers = [self.wake_at, self.drain_until, self.tracked.next_deadline()];
+        timers.into_iter().flatten().min()
     }
 
     /// Since when the publishes of a member are skipped.
@@ -58,7 +61,7 @@ impl ShardGroups {
     }
 
     pub(super) fn delays_drain(&self) -> bool {
-        self.drain_until.is_some()
+        self.drain_until.is_some() || self.tracked.has_releases()
     }
 
     /// This incarnation of the node has ended.

@@ -6,6 +6,7 @@ use crate::{
     ids::SpaceId,
     state::catalog::{
         Catalog, FULL_QUEUE_LABEL, GROUP_ACK_TIMEOUT_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS,
+        PARTITIONED, SPOOLS_LABEL,
     },
 };
 
@@ -19,6 +20,10 @@ pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
     let (is_valid, expected) = match name {
         FULL_QUEUE_LABEL => (matches!(value, HOLD_PUBLISHERS | "drop"), "hold or drop"),
         GROUP_ORDER_LABEL => (matches!(value, "device" | "none"), "device or none"),
+        SPOOLS_LABEL => (
+            matches!(value, PARTITIONED | "replicated"),
+            "partitioned or replicated",
+        ),
         GROUP_ACK_TIMEOUT_LABEL => (
             parse_ack_timeout(value).is_some(),
             "a time from 1s to 24h, such as 90s or 5m",
@@ -29,6 +34,14 @@ pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
 }
 
 impl Catalog {
+    /// Whether the spools of this space are to be partitioned over the data groups.
+    pub fn partitions_spools(&self, space: &SpaceId) -> bool {
+        let label = self
+            .get(&space.id())
+            .and_then(|space| space.settings.labels.get(SPOOLS_LABEL));
+        label.is_some_and(|value| &**value == PARTITIONED)
+    }
+
     /// How long a member of a group may take to acknowledge its oldest message, if the space sets it.
     pub fn group_ack_timeout(&self, space: &SpaceId) -> Option<Duration> {
         let labels = &self.get(&space.id())?.settings.labels;

@@ -75,6 +75,8 @@ pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
 /// The label of a registry or broker that replaces [`crate::limits::MEMBER_ACK_TIMEOUT`].
 pub const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
 /// The label of a registry or broker that says what becomes of a denied publish of a user.
+pub const SPOOLS_LABEL: &str = "mainstay-spools";
+pub const PARTITIONED: &str = "partitioned";
 pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
 /// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.
 pub const IGNORE_DENIED: &str = "ignore";

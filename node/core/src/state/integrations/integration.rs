@@ -109,6 +109,13 @@ impl IntegrationSettings {
     }
 }
 
+impl EncodedTarget {
+    /// Whether it is an MQTT bridge: field 4 of the `oneof` that is all of a `Target`.
+    pub fn is_bridge(&self) -> bool {
+        self.0.first() == Some(&(4 << 3 | 2))
+    }
+}
+
 impl fmt::Debug for EncodedTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EncodedTarget").finish_non_exhaustive()

@@ -86,6 +86,10 @@ impl<'a> IntegrationRecord<'a> {
             .unwrap_or(self.client_id)
     }
 
+    pub fn hashed_key(&self) -> u64 {
+        SipHasher13::new().hash(self.key().as_bytes())
+    }
+
     /// `offset` is the record's own. The time is part of the ID, since offsets recur after a backup is restored.
     pub fn id(&self, integration: &Integration, offset: u64) -> MessageId {
         let offset = self.failure.map_or(offset, |failure| failure.offset);
@@ -104,7 +108,7 @@ impl<'a> IntegrationRecord<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let (start, body) = (out.len(), self.body);
         out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&SipHasher13::new().hash(self.key().as_bytes()).to_le_bytes());
+        out.extend_from_slice(&self.hashed_key().to_le_bytes());
         let username = Some(self.username).filter(|name| !name.is_empty());
         let header = Header {
             at: self.at,

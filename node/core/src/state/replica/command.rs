@@ -17,6 +17,7 @@ use crate::{
     },
     state::{
         catalog::{Change, Credential, Edit, Resource},
+        data_groups::{DataGroupEdit, Relayed},
         groups::GroupSubscription,
         integrations::{ClientPeer, ForwardingReport},
         persistent_sessions::{PersistentSubscription, SessionLimits},
@@ -45,6 +46,17 @@ pub enum Entry {
         /// The number of the first command. Each lane counts from 1.
         first: u64,
         /// At most [`crate::limits::BATCH_COMMANDS`].
+        commands: Vec<Command>,
+    },
+    /// Only in the log of a data group, as the next one: commands of its relay, from the offset `first` on.
+    Relay { first: u64, commands: Vec<Relayed> },
+    /// A node's `Append` and `Progress` commands, numbered as in a lane.
+    Direct {
+        incarnation: Incarnation,
+        /// The end of the relay in the node's metadata state. Unless the store has applied that much, the entry is ignored:
+        /// its partition, or an earlier will of its device, may be missing.
+        relay_end: u64,
+        first: u64,
         commands: Vec<Command>,
     },
 }
@@ -190,6 +202,15 @@ pub enum Command {
     JoinGroupWithMaxPacket(Box<GroupJoin>, u32),
     /// Drops the messages of a chunk that no node can read. A command of level 8.
     SkipChunk(ChunkInfo),
+    /// A command of level 8, as the next two.
+    DataGroups(Box<DataGroupEdit>),
+    /// `Forwarded` for a partition of a partitioned backlog.
+    ForwardedFrom(PartitionId, Box<ForwardingReport>),
+    /// A client has sent DISCONNECT, and its `Release` waits for a data group.
+    DropWill {
+        key: SessionKey,
+        epoch: Epoch,
+    },
 }
 
 /// An administrator's request to disconnect a client or delete its session.
@@ -249,7 +270,26 @@ pub enum SessionUpdate {
     Forget(Vec<u64>),
 }
 
+impl Entry {
+    /// An empty batch of an incarnation that never exists, at which nodes take a digest or a backup of their state. Every release
+    /// applies it as a no-op, so it needs no feature level.
+    pub const MARKER: Self = Self::Batch {
+        incarnation: Incarnation(LogPosition(0)),
+        lane: Lane::Liveness,
+        first: 0,
+        commands: Vec::new(),
+    };
+}
+
 impl Command {
+    /// `Forwarded`, which level 7 knows, unless the backlog is partitioned.
+    pub fn forwarded(partition: PartitionId, report: ForwardingReport) -> Self {
+        match partition == report.spool.partition() {
+            true => Self::Forwarded(Box::new(report)),
+            false => Self::ForwardedFrom(partition, Box::new(report)),
+        }
+    }
+
     /// Whether it leaves a larger state behind, for longer than its connection lasts. While no majority of the
     /// voters has space on its disks, such commands are refused before they are proposed.
     pub fn grows(&self) -> bool {

@@ -175,6 +175,8 @@ pub enum Effect {
     SpoolChanged(SpoolId),
     /// A spool began or ceased to hold its publishers.
     HeldSpoolsChanged,
+    /// A data group was created or deleted, or has another consumer. In the log of a group: its leader should report at once.
+    DataGroupChanged,
     /// The node may move the chunk's data to a file.
     ChunkSealed(Arc<Chunk>),
     /// The queue of a persistent session with a connection changed.

@@ -6,6 +6,7 @@
 
 mod apply;
 mod apply_bug;
+mod backlogs;
 mod clock;
 mod command;
 mod decode_error;
@@ -72,6 +73,7 @@ mod spaces_test;
 mod testing;
 
 pub use apply_bug::ApplyBug;
+pub use backlogs::SwitchDelay;
 pub use command::{
     Claim, Command, DeliveryPath, Entry, GroupJoin, Lane, LoggedPublish, Publisher, ReleaseTerms,
     SessionEnd, SessionEndKind, SessionExpiry, SessionRequest, SessionTerms, SessionUpdate,

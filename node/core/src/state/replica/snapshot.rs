@@ -18,6 +18,7 @@ use crate::{
     },
     state::{
         catalog::{AccessRecord, CertificateText, Operation, Resource, ServiceAccount, Token},
+        data_groups::{self, StoreRecord},
         groups, integrations,
         persistent_sessions::{self, SessionNumber},
         replica::{
@@ -109,6 +110,9 @@ enum Record {
     Presence(ResourceId, PresenceChange),
     /// Absent before [`FeatureLevel::RELEASE_0_4`].
     FormerOwner(FormerOwner),
+    /// These two are absent without data groups.
+    DataGroup(data_groups::Record),
+    Store(StoreRecord),
 }
 
 impl Replica {
@@ -351,6 +355,8 @@ impl Replica {
             )
             .chain(self.groups.records().map(Record::Group).map(Ok))
             .chain(self.integrations.records().map(Record::Integration).map(Ok))
+            .chain(self.data_groups.records().map(Record::DataGroup).map(Ok))
+            .chain(self.store.records().map(Record::Store).map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
 }

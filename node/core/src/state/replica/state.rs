@@ -15,6 +15,7 @@ use crate::{
     protocol::topic::TopicFilter,
     state::{
         catalog::{Catalog, Operations, Tokens},
+        data_groups::{DataGroups, Store},
         groups::Groups,
         injected_bug::InjectedBug,
         integrations::{DisconnectReason, Integrations},
@@ -61,6 +62,9 @@ pub struct Replica {
     pub(super) groups: Groups,
     pub(super) spools: Spools,
     pub(super) integrations: Integrations,
+    pub(super) data_groups: DataGroups,
+    /// Only in the state of a data group, which has nothing else but `spools`.
+    pub(super) store: Store,
     pub(super) bug: InjectedBug<ApplyBug>,
 }
 
@@ -111,8 +115,7 @@ impl Replica {
         let ending = self.groups.of_space(space).filter(|(_, group)| {
             !group.members.is_empty() && group.members.keys().all(|key| is_among(key))
         });
-        let backlogs = ending.filter_map(|(spool, _)| self.spools.partition(spool.partition()));
-        backlogs.map(|backlog| backlog.pending()).sum()
+        ending.map(|(spool, _)| self.backlog(spool).messages).sum()
     }
 
     pub fn node(&self, id: NodeId) -> Option<NodeInfo<'_>> {
@@ -294,6 +297,15 @@ impl Replica {
         &self.integrations
     }
 
+    pub fn data_groups(&self) -> &DataGroups {
+        &self.data_groups
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// The partitions in this log. [`Self::backlog`] includes those in data groups.
     pub fn spools(&self) -> &Spools {
         &self.spools
     }

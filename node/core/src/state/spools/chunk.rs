@@ -21,7 +21,7 @@ pub struct SpoolId(pub LogPosition);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionId {
     pub spool: SpoolId,
-    /// Rises when the spool gets another number of partitions.
+    /// A [`super::Generation`].
     pub generation: u32,
     pub number: u16,
 }
@@ -50,7 +50,7 @@ impl SpoolId {
         Self(LogPosition(self.0.0 & !1))
     }
 
-    /// The only partition while the cluster has one Raft group.
+    /// Its partition in the metadata log, which is the only one unless the spool is partitioned.
     pub fn partition(self) -> PartitionId {
         PartitionId {
             spool: self,

@@ -14,14 +14,16 @@ use crate::{
 
 /// What eviction must know of the rest of the state.
 pub trait SpoolOwners {
-    fn tenant(&self, space: &SpaceId) -> Option<FolderId>;
+    fn tenant(&self, spool: SpoolId, space: &SpaceId) -> Option<FolderId>;
     fn login(&self, spool: SpoolId) -> SpoolLogin;
     /// Whether it holds publishers, and so never loses a message.
     fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool;
 }
 
 /// The logins of a space whose spools count together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub enum SpoolLogin {
     /// The login of the registry or broker, and its integrations.
     Space,
@@ -129,7 +131,7 @@ impl Spools {
             partition.bytes() > 0 && scope.is_none_or(|scope| scope == *space)
         });
         let backlogs = partitions.map(|(id, (space, partition))| Backlog {
-            tenant: owners.tenant(space),
+            tenant: owners.tenant(id.spool, space),
             space: *space,
             login: owners.login(id.spool),
             id: *id,

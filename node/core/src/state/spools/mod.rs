@@ -1,11 +1,12 @@
 //! Spools: replicated, append-only logs of messages, with the progress of their consumers.
 //!
 //! A spool consists of partitions. A partition knows nothing of the rest of the state and does no work per record, so
-//! that another Raft group can host it. Its newest records are blocks in memory; older ones are sealed into chunks,
+//! that a data group can host it. Its newest records are blocks in memory; older ones are sealed into chunks,
 //! which the node keeps in files. Apply never reads a chunk.
 
 mod chunk;
 mod eviction;
+mod generation;
 mod limits;
 mod offset_set;
 mod partition;
@@ -20,6 +21,7 @@ mod spools;
 
 pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
 pub use eviction::{SpoolLogin, SpoolOwners};
+pub use generation::{BlockPart, Generation};
 pub use limits::SpoolLimits;
 pub use partition::{Partition, Segment};
 pub use reader::SpoolReader;

@@ -7,8 +7,8 @@ use imbl::OrdMap;
 
 use crate::{
     state::spools::{
-        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolLimits, SpoolRecord,
-        offset_set::OffsetSet,
+        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolBacklog, SpoolLimits,
+        SpoolRecord, offset_set::OffsetSet,
     },
     time::ClusterTime,
 };
@@ -60,6 +60,17 @@ impl Segment<'_> {
 }
 
 impl Partition {
+    /// Without records.
+    pub fn new(id: PartitionId) -> Self {
+        let (next, mut done) = (id.first_offset(), OffsetSet::default());
+        done.add(std::iter::once(0..next));
+        Self {
+            next,
+            done,
+            ..Self::default()
+        }
+    }
+
     /// The offset that the next record gets.
     pub fn next_offset(&self) -> u64 {
         self.next
@@ -79,6 +90,14 @@ impl Partition {
     /// How many records are neither acknowledged nor dropped.
     pub fn pending(&self) -> u64 {
         self.next - self.done.count()
+    }
+
+    pub fn backlog(&self) -> SpoolBacklog {
+        SpoolBacklog {
+            messages: self.pending(),
+            bytes: self.bytes(),
+            oldest: self.oldest_time(),
+        }
     }
 
     /// Rises with acknowledgements, and not with drops.

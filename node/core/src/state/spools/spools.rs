@@ -43,12 +43,22 @@ pub struct SpoolChanges {
     pub evicted: Vec<(PartitionId, u64)>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpoolBacklog {
     pub messages: u64,
     pub bytes: u64,
     /// When the oldest chunk or block that has a pending record began.
     pub oldest: Option<ClusterTime>,
+}
+
+impl AtLimit {
+    pub fn new(holds: bool) -> Self {
+        if holds {
+            Self::HoldPublishers
+        } else {
+            Self::DropOldest
+        }
+    }
 }
 
 impl Spools {
@@ -112,7 +122,8 @@ impl Spools {
     }
 
     pub fn create(&mut self, id: PartitionId, space: SpaceId) {
-        self.partitions.insert(id, (space, Arc::default()));
+        self.partitions
+            .insert(id, (space, Arc::new(Partition::new(id))));
     }
 
     /// A lower limit drops nothing before the next append.
@@ -305,11 +316,18 @@ impl Spools {
 }
 
 impl SpoolBacklog {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            messages: self.messages + other.messages,
+            bytes: self.bytes + other.bytes,
+            oldest: self.oldest.into_iter().chain(other.oldest).min(),
+        }
+    }
+
     fn of<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) -> Self {
-        partitions.fold(Self::default(), |sum, partition| Self {
-            messages: sum.messages + partition.pending(),
-            bytes: sum.bytes + partition.bytes(),
-            oldest: sum.oldest.into_iter().chain(partition.oldest_time()).min(),
+        partitions.fold(Self::default(), |sum, partition| {
+            sum.plus(partition.backlog())
         })
     }
 }

@@ -22,7 +22,7 @@ use mainstay_core::{
     ids::{Incarnation, Index, NodeId, NodeSlot},
     state::{
         replica::{Outcome, Replica},
-        spools::SpoolId,
+        spools::PartitionId,
     },
     time::Moment,
 };
@@ -116,7 +116,7 @@ pub struct Driver {
     barriers: HashMap<u64, oneshot::Sender<()>>,
     readers: Vec<(Index, oneshot::Sender<Arc<Replica>>)>,
     install: Option<raft::PrepareInstall>,
-    forwarders: HashMap<SpoolId, watch::Sender<Assignment>>,
+    forwarders: HashMap<PartitionId, watch::Sender<Assignment>>,
     next: u64,
     state: Arc<Replica>,
     incarnation: Option<Incarnation>,
@@ -504,20 +504,27 @@ impl Driver {
             }
             Output::Links { links } => self.parts.hub.set_links(links).await,
             Output::Report(index) => self.parts.hub.report(index),
-            Output::Forward { spool, assignment } => self.assign(spool, assignment).await,
+            Output::Forward {
+                partition,
+                assignment,
+            } => self.assign(partition, assignment).await,
+            Output::ProposeToGroup { proposal, .. } => {
+                self.control
+                    .handle_group_proposed(clock::now(), proposal, None)
+            }
             Output::Drained => {
                 self.drained.send_replace(true);
             }
         }
     }
 
-    async fn assign(&mut self, spool: SpoolId, assignment: Option<Assignment>) {
-        match (assignment, self.forwarders.get(&spool)) {
-            (None, _) => drop(self.forwarders.remove(&spool)),
+    async fn assign(&mut self, partition: PartitionId, assignment: Option<Assignment>) {
+        match (assignment, self.forwarders.get(&partition)) {
+            (None, _) => drop(self.forwarders.remove(&partition)),
             (Some(assignment), Some(forwarder)) => drop(forwarder.send_replace(assignment)),
             (Some(assignment), None) => {
                 let (sender, receiver) = watch::channel(assignment);
-                self.forwarders.insert(spool, sender);
+                self.forwarders.insert(partition, sender);
                 // Its receiver is gone only when the node stops.
                 let _gone = self.parts.assignments.send(receiver).await;
             }

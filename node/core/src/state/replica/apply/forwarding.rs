@@ -6,13 +6,15 @@ use crate::{
     ids::{Actor, Epoch, SessionKey},
     protocol::codec::QoS,
     state::{
+        data_groups::RemotePartition,
         integrations::{
-            ConnectionChange, ConnectionEvent, ForwardingReport, Integration, IntegrationRecord,
+            ConnectionChange, ConnectionEvent, ForwardingReport, Health, Integration,
+            IntegrationRecord,
         },
         replica::{
             ApplyBug, Delivery, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext,
         },
-        spools::{AtLimit, Block},
+        spools::{AtLimit, Block, PartitionId},
     },
     time::ClusterTime,
 };
@@ -21,39 +23,62 @@ impl Replica {
     pub(super) fn report_forwarding(
         &mut self,
         step: &mut CommandContext<'_>,
+        partition: PartitionId,
         report: &ForwardingReport,
     ) -> Outcome {
         let spool = report.spool;
-        let owner = self
-            .integrations
-            .status(spool)
-            .and_then(|status| status.owner);
+        let owner = self.consumer_of(partition);
         let is_owner = owner == Some(report.owner) && report.owner == step.incarnation;
         if !is_owner && !self.bug.has(ApplyBug::AnyNodeAdvances) {
             return Outcome::Refused(Refusal::StaleEpoch);
         }
-        let done = self
-            .spools
-            .partition(spool.partition())
-            .map_or(0, |partition| partition.pending_in(&report.done));
-        self.progress(step, spool.partition(), &report.done);
-        let mut dead = 0;
+        let dead = report
+            .dead_letters
+            .as_ref()
+            .map_or(0, |block| u64::from(block.records));
+        let delivered = self.complete_forwarded(step, partition, &report.done, dead);
         if let Some(block) = &report.dead_letters {
-            dead = u64::from(block.records);
             let block = Block {
                 time: self.clock.time,
                 ..block.clone()
             };
             self.append(step, spool.dead_letters().partition(), &block);
         }
+        let health = report
+            .health
+            .as_ref()
+            .map(|health| self.combine_health(partition, health));
         self.integrations.update_status(spool, |status| {
-            status.delivered += done.saturating_sub(dead);
+            status.delivered += delivered;
             status.dead_lettered += dead;
-            if let Some(health) = &report.health {
-                status.health = health.clone();
+            if let Some(health) = health {
+                status.health = health;
             }
         });
         Outcome::Done(step.position)
+    }
+
+    /// Stores the health of one forwarder. Returns that of its integration, which is failing while any of its forwarders is.
+    fn combine_health(&mut self, id: PartitionId, health: &Health) -> Health {
+        let Some(known) = self.data_groups.partition(id) else {
+            return health.clone();
+        };
+        let changed = RemotePartition {
+            health: health.clone(),
+            ..known.clone()
+        };
+        self.data_groups.set_partition(id, Some(changed));
+        let all = id
+            .generation()
+            .ids(id.spool)
+            .filter_map(|id| Some(&self.data_groups.partition(id)?.health));
+        let worst = all.max_by_key(|health| {
+            (
+                health.is_failing,
+                health.last_error.as_ref().map(|(at, _)| *at),
+            )
+        });
+        worst.unwrap_or(health).clone()
     }
 
     pub(super) fn forward_event(
@@ -134,9 +159,9 @@ impl Replica {
                 continue;
             }
             *step.will_copy_bytes -= copied;
-            self.append(
+            self.append_to_spool(
                 step,
-                spool.partition(),
+                spool,
                 block.get_or_insert_with(|| record.to_block(now)),
             );
         }

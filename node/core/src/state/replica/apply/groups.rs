@@ -69,6 +69,9 @@ impl Replica {
         // A join may follow the edit that revokes its connection.
         let ends_keeping = self.groups.is_kept(spool) && !self.is_revoked(&key);
         self.groups.set_member(spool, key, member);
+        if existing.is_none() {
+            self.partition_new_spool(spool);
+        }
         if ends_keeping {
             self.stop_keeping(step, spool);
         }

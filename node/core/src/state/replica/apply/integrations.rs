@@ -10,9 +10,10 @@ use crate::{
     protocol::{reason::DropReason, topic::TopicFilter},
     state::{
         catalog::{Conflict, ResourceParent, Status},
+        data_groups::{DataGroup, Relay, Relayed},
         integrations::{Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
-        spools::{AtLimit, Block, SpoolId},
+        spools::{AtLimit, Block, BlockPart, PartitionId, SpoolId},
     },
     time::WallTime,
 };
@@ -31,17 +32,69 @@ impl Replica {
     /// Whether the backlog takes these dead letters without reaching a limit. It tries that on a copy, since the limits
     /// of the space and of the cluster count too.
     pub fn can_replay(&self, spool: SpoolId, offsets: &[Range<u64>], records: &Block) -> bool {
-        let (backlog, mut spools) = (spool.partition(), self.spools.clone());
-        let is_empty = spools
-            .partition(backlog)
-            .is_some_and(|own| own.pending() == 0);
         // Otherwise a full backlog and full dead letters would wait for each other.
-        if is_empty || self.are_dead_letters_full(spool) {
-            return true;
-        }
+        let is_exempt = self.spools.partition(spool.partition()).is_some()
+            && self.backlog(spool).messages == 0
+            || self.are_dead_letters_full(spool);
+        let mut spools = self.spools.clone();
         spools.complete(spool.dead_letters().partition(), offsets);
-        let changes = spools.append(backlog, records, AtLimit::HoldPublishers);
-        changes.evicted.is_empty() && !spools.held().contains(&backlog)
+        let parts = self.data_groups.layout(spool).current.split(spool, records);
+        parts.iter().all(
+            |BlockPart {
+                 partition, block, ..
+             }| match self.data_groups.group_of(*partition) {
+                Some(group) => self.has_room_for_replay(group, *partition, block, is_exempt),
+                None => {
+                    is_exempt
+                        || spools
+                            .append(*partition, block, AtLimit::HoldPublishers)
+                            .evicted
+                            .is_empty()
+                            && !spools.held().contains(partition)
+                }
+            },
+        )
+    }
+
+    /// By the group's last report, and as if all of its relay were for this partition.
+    fn has_room_for_replay(
+        &self,
+        group: &DataGroup,
+        id: PartitionId,
+        block: &Block,
+        is_exempt: bool,
+    ) -> bool {
+        let Some(own) = self.data_groups.partition(id) else {
+            return false;
+        };
+        let (limits, added) = (
+            self.spools.limits(),
+            (group.relay.bytes() + block.data.len()) as u64,
+        );
+        let bytes = |space: Option<SpaceId>| {
+            let all = self.data_groups.partitions();
+            let counted = all.filter(|(other, one)| {
+                other.number == id.number && space.is_none_or(|space| space == one.policy.space)
+            });
+            added
+                + counted
+                    .map(|(_, one)| one.status.backlog.bytes)
+                    .sum::<u64>()
+        };
+        let fits = added + own.status.backlog.bytes
+            <= limits
+                .spool_bytes
+                .min(own.policy.max_bytes.unwrap_or(u64::MAX))
+            && bytes(Some(own.policy.space)) <= limits.space_bytes
+            && bytes(None) <= limits.cluster_bytes;
+        // An earlier replay may be in the relay, and in no report yet.
+        let is_reported = || {
+            !group
+                .relay
+                .iter_from(0)
+                .any(|command| matches!(command, Relayed::Append(to, _) if *to == id))
+        };
+        group.relay.bytes() < Relay::MAX_BYTES / 2 && (fits || is_exempt && is_reported())
     }
 
     /// Whether the integration with this backlog forwards nothing, because it may drop no dead letter.
@@ -126,7 +179,12 @@ impl Replica {
                 {
                     return Err(Conflict::Stale);
                 }
-                self.move_records(step, (spool.dead_letters(), spool), offsets, records)?;
+                self.move_records(
+                    step,
+                    (spool.dead_letters().partition(), spool),
+                    offsets,
+                    records,
+                )?;
             }
             IntegrationEdit::SkipMessages {
                 id,
@@ -287,6 +345,7 @@ impl Replica {
             settings,
         };
         self.store_integration(step, integration);
+        self.partition_new_spool(spool);
         self.assign_integrations(step.effects);
     }
 
@@ -324,7 +383,12 @@ impl Replica {
         records: &Block,
     ) -> Result<(), Conflict> {
         let spool = integration.spool;
-        self.move_records(step, (spool, spool.dead_letters()), offsets, records)?;
+        let first = offsets.first().map_or(0, |range| range.start);
+        let from = self
+            .partitions_of(spool)
+            .find(|id| id.has_offset(first))
+            .ok_or(Conflict::Stale)?;
+        self.move_records(step, (from, spool.dead_letters()), offsets, records)?;
         let count = u64::from(records.records);
         self.integrations
             .update_status(spool, |status| status.dead_lettered += count);
@@ -336,20 +400,28 @@ impl Replica {
     fn move_records(
         &mut self,
         step: &mut CommandContext<'_>,
-        (from, to): (SpoolId, SpoolId),
+        (from, to): (PartitionId, SpoolId),
         offsets: &[Range<u64>],
         records: &Block,
     ) -> Result<(), Conflict> {
-        let source = self.spools.partition(from.partition());
-        if source.ok_or(Conflict::NotFound)?.pending_in(offsets) != u64::from(records.records) {
+        let count = u64::from(records.records);
+        // Only a data group knows what is pending in it, so a message that it has just delivered becomes a dead letter as well.
+        if self.data_groups.partition(from).is_none()
+            && self
+                .spools
+                .partition(from)
+                .ok_or(Conflict::NotFound)?
+                .pending_in(offsets)
+                != count
+        {
             return Err(Conflict::Stale);
         }
-        self.progress(step, from.partition(), offsets);
+        self.complete_forwarded(step, from, offsets, count);
         let block = Block {
             time: self.clock.time,
             ..records.clone()
         };
-        self.append(step, to.partition(), &block);
+        self.append_to_spool(step, to, &block);
         Ok(())
     }
 

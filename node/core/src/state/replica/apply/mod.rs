@@ -6,6 +6,7 @@
 
 mod catalog;
 mod clock;
+mod data_groups;
 mod end_session;
 #[cfg(any(test, feature = "plant"))]
 mod ended_batches;
@@ -17,11 +18,13 @@ mod integrations;
 mod interest;
 mod limits;
 mod nodes;
+mod partitions;
 mod presence;
 mod publish;
 mod queues;
 mod sessions;
 mod spools;
+mod store;
 mod suspension;
 mod users;
 mod wills;
@@ -30,7 +33,10 @@ use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
     limits::{BATCH_COMMANDS, WILL_COPY_BYTES},
     protocol::reason::DropReason,
-    state::replica::{AppliedEntry, ApplyBug, Command, Effect, Entry, Lane, Outcome, Replica},
+    state::{
+        data_groups::Relayed,
+        replica::{AppliedEntry, ApplyBug, Command, Effect, Entry, Lane, Outcome, Replica},
+    },
 };
 
 /// What the functions that apply a command need to know of it.
@@ -69,6 +75,21 @@ impl Replica {
             match entry {
                 Entry::NodeUp { node, name, nonce } => {
                     self.node_up(index, *node, name, *nonce, &mut effects);
+                    self.follow_effects(0, &mut effects);
+                }
+                Entry::Relay { first, commands } => {
+                    self.apply_relay(*first, commands, &mut effects)
+                }
+                Entry::Direct {
+                    incarnation,
+                    relay_end,
+                    first,
+                    commands,
+                } => {
+                    self.apply_direct((*incarnation, *relay_end), *first, commands, &mut effects);
+                }
+                Entry::Batch { commands, .. } if commands.is_empty() && *entry == Entry::MARKER => {
+                    self.data_groups.relay_to_all(&Relayed::Marker(index));
                 }
                 Entry::Batch {
                     incarnation,
@@ -149,7 +170,9 @@ impl Replica {
                 will_copy_bytes: &mut will_copy_bytes,
             };
             let dropped = self.persistent_sessions.counts().dropped;
+            let first_effect = step.effects.len();
             let outcome = self.apply_command(&mut step, command, &mut last_publish);
+            self.follow_effects(first_effect, step.effects);
             let copies = self.persistent_sessions.counts().dropped - dropped;
             step.count_dropped(DropReason::QueueFull, copies);
             effects.push(Effect::Answer {
@@ -188,7 +211,14 @@ impl Replica {
                 self.integrations.set_wall_clock(*at);
                 Outcome::Done(step.position)
             }
-            Command::Forwarded(report) => self.report_forwarding(step, report),
+            Command::Forwarded(report) => {
+                self.report_forwarding(step, report.spool.partition(), report)
+            }
+            Command::ForwardedFrom(partition, report) => {
+                self.report_forwarding(step, *partition, report)
+            }
+            Command::DataGroups(edit) => self.edit_data_groups(step, edit),
+            Command::DropWill { key, epoch } => self.drop_will(step, key, *epoch),
             Command::EndSession(end) => self.end_by_administrator(step, end),
             Command::Release {
                 key,
@@ -228,6 +258,13 @@ impl Replica {
             Command::JoinGroup(join) => self.join_group(step, join, None),
             Command::JoinGroupWithMaxPacket(join, max) => self.join_group(step, join, Some(*max)),
             Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),
+            // Of a restored generation, which is in this log.
+            Command::Append { partition, block }
+                if self.data_groups.layout(partition.spool).current.0 != partition.generation =>
+            {
+                self.append_to_spool(step, partition.spool, block);
+                Outcome::Done(step.position)
+            }
             Command::Append { partition, block } => self.append(step, *partition, block),
             Command::Progress { partition, done } => self.progress(step, *partition, done),
             Command::SkipChunk(chunk) => self.skip_chunk(step, chunk),

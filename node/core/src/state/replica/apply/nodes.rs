@@ -187,6 +187,7 @@ impl Replica {
 
     fn end(&mut self, id: NodeId, effects: &mut Vec<Effect>) {
         if let Some((slot, incarnation)) = self.nodes.end(id) {
+            self.relay_node_down(incarnation);
             self.nodes.keep_ended(incarnation, slot);
             self.forget_if_empty(incarnation);
             effects.push(Effect::NodeDown {

@@ -9,6 +9,7 @@ use crate::{
     protocol::{codec::QoS, reason::DropReason},
     state::{
         catalog::Catalog,
+        data_groups::Relayed,
         groups::Groups,
         integrations::Integrations,
         replica::{
@@ -44,13 +45,10 @@ impl Replica {
             integrations: &self.integrations,
             level: self.level,
         };
-        let at_limit = match owners.holds(&space, spool) {
-            true => AtLimit::HoldPublishers,
-            false => AtLimit::DropOldest,
-        };
+        let at_limit = AtLimit::new(owners.holds(&space, spool));
         let evicts_all = self.level >= FeatureLevel::RELEASE_0_4
             && !self.bug.has(ApplyBug::EvictsOnlyIntegrations);
-        let changes = change_spools(&mut self.spools, step, |spools| match evicts_all {
+        let changes = change_spools(&mut self.spools, step.effects, |spools| match evicts_all {
             true => spools.append_evicting(partition, block, at_limit, &owners),
             false => spools.append(partition, block, at_limit),
         });
@@ -81,6 +79,11 @@ impl Replica {
         step: &mut CommandContext<'_>,
         chunk: &ChunkInfo,
     ) -> Outcome {
+        if self.data_groups.partition(chunk.partition).is_some() {
+            self.data_groups
+                .relay(chunk.partition.number, Relayed::SkipChunk(*chunk));
+            return Outcome::Done(step.position);
+        }
         let (offsets, spool) = ([chunk.offsets()], chunk.partition.spool);
         let partition = self.spools.partition(chunk.partition);
         let dropped = partition.map_or(0, |partition| partition.pending_in(&offsets));
@@ -100,6 +103,7 @@ impl Replica {
         limits: Option<SpoolLimits>,
     ) -> Outcome {
         self.change_spools(step, |spools| spools.set_limits(node, limits));
+        self.relay_limits();
         Outcome::Done(step.position)
     }
 
@@ -135,10 +139,10 @@ impl Replica {
                     topic: name,
                     body: will.body.at(time),
                 };
-                blocks.push((spool.partition(), record.to_block()));
+                blocks.push((spool, record.to_block()));
             });
-        for (partition, block) in blocks {
-            self.append(step, partition, &block);
+        for (spool, block) in blocks {
+            self.append_to_spool(step, spool, &block);
         }
     }
 
@@ -160,21 +164,30 @@ impl Replica {
         step: &mut CommandContext<'_>,
         change: impl FnOnce(&mut Spools) -> T,
     ) -> T {
-        change_spools(&mut self.spools, step, change)
+        change_spools(&mut self.spools, step.effects, change)
+    }
+
+    pub(super) fn spool_owners(&self) -> impl SpoolOwners {
+        Owners {
+            catalog: &self.catalog,
+            groups: &self.groups,
+            integrations: &self.integrations,
+            level: self.level,
+        }
     }
 
     /// Whether a spool that holds publishers refuses a will or an event. These cannot wait, so they are stored above the limit.
     pub(super) fn refuses_will(&self, spool: SpoolId) -> bool {
         match self.level >= FeatureLevel::RELEASE_0_4 {
-            true => self.spools.is_overfull(spool.partition()),
+            true => self.is_overfull(spool),
             false => self.spools.held().contains(&spool.partition()),
         }
     }
 }
 
-fn change_spools<T>(
+pub(super) fn change_spools<T>(
     spools: &mut Spools,
-    step: &mut CommandContext<'_>,
+    effects: &mut Vec<Effect>,
     change: impl FnOnce(&mut Spools) -> T,
 ) -> T {
     // One change only adds or only removes.
@@ -185,7 +198,7 @@ fn change_spools<T>(
     let before = counts(spools);
     let result = change(spools);
     if counts(spools) != before {
-        step.effects.push(Effect::HeldSpoolsChanged);
+        effects.push(Effect::HeldSpoolsChanged);
     }
     result
 }
@@ -198,7 +211,7 @@ struct Owners<'a> {
 }
 
 impl SpoolOwners for Owners<'_> {
-    fn tenant(&self, space: &SpaceId) -> Option<FolderId> {
+    fn tenant(&self, _: SpoolId, space: &SpaceId) -> Option<FolderId> {
         self.catalog.folder(self.catalog.get(&space.id())?)
     }
 

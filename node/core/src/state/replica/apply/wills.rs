@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    ids::SessionKey,
+    ids::{Epoch, SessionKey},
     limits::{DEADLINE_RESOLUTION, SWEEP_BATCH},
     protocol::reason::DropReason,
     state::{
         catalog::{Credential, RuleAction},
         persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, Delivery, Effect, FeatureLevel, Replica, SessionOwner, StoredWill,
+            ApplyBug, Delivery, Effect, FeatureLevel, Outcome, Replica, SessionOwner, StoredWill,
             apply::CommandContext, delayed_wills::DelayedWill,
         },
         retained::RetainedMessage,
@@ -39,6 +39,30 @@ impl Replica {
             will: Arc::clone(will),
         };
         self.delayed_wills.insert(number, delayed);
+    }
+
+    pub(super) fn drop_will(
+        &mut self,
+        step: &CommandContext<'_>,
+        key: &SessionKey,
+        epoch: Epoch,
+    ) -> Outcome {
+        if let Some(owner) = self.owners.get(key).filter(|owner| owner.epoch == epoch) {
+            let owner = SessionOwner {
+                will: None,
+                ..owner.clone()
+            };
+            let key = self.owners.shared(key);
+            self.owners.remove(&key);
+            self.owners.insert(key, owner);
+        } else if self.is_former_owner(step.incarnation, epoch)
+            && let Some(former) = self.former_owners.remove(key)
+        {
+            let mut former = Arc::unwrap_or_clone(former);
+            former.owner.will = None;
+            self.former_owners.insert(former);
+        }
+        Outcome::Done(step.position)
     }
 
     /// Publishes some of the delayed wills that are due.

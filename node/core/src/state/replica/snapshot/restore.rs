@@ -205,6 +205,8 @@ impl Replica {
             Record::Spool(record) => return self.spools.restore(record),
             Record::Group(record) => self.groups.restore(record)?,
             Record::Integration(record) => self.integrations.restore(record)?,
+            Record::DataGroup(record) => self.data_groups.restore(record)?,
+            Record::Store(record) => self.store.restore(record, &self.spools)?,
             Record::End => {
                 if self.level >= FeatureLevel::RELEASE_0_4 {
                     self.persistent_sessions.share_by_login();
@@ -227,6 +229,15 @@ impl Replica {
                         .all(|spool| self.spools.space_of(spool.partition()) == Some(one.space))
                 });
                 check(has_spools, "an integration has a backlog and dead letters")?;
+                let exists = |id| {
+                    self.spools.partition(id).is_some() || self.data_groups.partition(id).is_some()
+                };
+                check(
+                    self.data_groups
+                        .layouts()
+                        .all(|(spool, layout)| layout.partitions(spool).all(exists)),
+                    "a partitioned spool has all its partitions",
+                )?;
                 let left = |(incarnation, _)| self.has_remains(incarnation);
                 check(
                     self.nodes.ended().all(left),

@@ -1,0 +1,379 @@
+//! Brings appends and progress to the log that stores their partition.
+//!
+//! Part of a running incarnation. Shards know nothing of partitions: their blocks are split here, by the newest metadata state.
+//! Each data group has a lane with its own limits, so one without a quorum delays only the records that it stores.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use crate::{
+    cluster::{
+        control::{Context, GroupProposal, Output, reply_target::ReplyTarget},
+        proposer::{ProposeError, Proposer, ProposerFull},
+        shard_messages::{RequestId, ShardEvent},
+    },
+    ids::{Actor, Incarnation, LogPosition, ShardId},
+    limits::PROPOSER_BYTES,
+    state::{
+        data_groups::{DataGroupEdit, DataGroupId},
+        integrations::IntegrationRecord,
+        replica::{Command, Entry, Lane, LoggedPublish, Outcome, Publisher, Refusal},
+        spools::{Block, BlockPart, PartitionId, SpoolId, SpoolRecord},
+    },
+    time::Moment,
+};
+
+/// See [`crate::cluster::shard_messages::ControlRequest::Append`].
+#[derive(Debug)]
+pub(super) struct AppendRequest {
+    pub(super) shard: ShardId,
+    pub(super) id: RequestId,
+    pub(super) spool: SpoolId,
+    pub(super) block: Block,
+    pub(super) is_optional: bool,
+    pub(super) is_tracked: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct DataLanes {
+    own: Incarnation,
+    lanes: BTreeMap<DataGroupId, DataLane>,
+    /// Appends to the spools of a switch, in order.
+    paused: Vec<AppendRequest>,
+    paused_bytes: usize,
+    /// The last switch, and until it is confirmed, how many commands each lane had taken before it.
+    switch: Option<(LogPosition, Option<BTreeMap<DataGroupId, u64>>)>,
+    /// What the shards were last told.
+    is_tracking: bool,
+}
+
+#[derive(Debug)]
+struct DataLane {
+    /// Progress has no waiter.
+    proposer: Proposer<Option<Waiter>>,
+    submitted: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    shard: ShardId,
+    id: RequestId,
+    records: Vec<u32>,
+}
+
+impl DataLanes {
+    pub(super) fn new(own: Incarnation) -> Self {
+        Self {
+            own,
+            lanes: BTreeMap::new(),
+            paused: Vec::new(),
+            paused_bytes: 0,
+            switch: None,
+            is_tracking: false,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.paused.is_empty() && self.lanes.values().all(|lane| lane.proposer.is_empty())
+    }
+
+    pub(super) fn append(&mut self, context: &mut Context<'_>, request: AppendRequest) {
+        let groups = context.state.data_groups();
+        let generation = groups.layout(request.spool).current;
+        let is_paused = groups.is_switching(request.spool);
+        let is_remote = groups
+            .partition(generation.partition_of(request.spool, 0))
+            .is_some();
+        if context.disks_full {
+            request.refuse(context, Refusal::DiskFull);
+        } else if !is_paused && !is_remote {
+            request.propose_to_metadata_log(context);
+        } else if !request.is_tracked
+            || is_paused && self.paused_bytes >= PROPOSER_BYTES >> u8::from(request.is_optional)
+        {
+            request.refuse(context, Refusal::Overloaded);
+        } else if is_paused {
+            self.paused_bytes += request.block.data.len();
+            self.paused.push(request);
+        } else {
+            for part in generation.split(request.spool, &request.block) {
+                self.append_part(context, &request, part);
+            }
+        }
+    }
+
+    /// # Errors
+    /// [`ProposerFull`]: the incarnation has to end.
+    pub(super) fn progress(
+        &mut self,
+        context: &mut Context<'_>,
+        partition: PartitionId,
+        done: Vec<Range<u64>>,
+    ) -> Result<(), ProposerFull> {
+        let command = Command::Progress { partition, done };
+        let Some(group) = context.state.data_groups().group_of(partition) else {
+            return context.propose_required(Lane::Work, command, ReplyTarget::Nobody);
+        };
+        let lane = self.lane(context, group.id);
+        lane.submitted += 1;
+        lane.proposer.submit_required(Lane::Work, command, None)
+    }
+
+    /// Why a data group that may store a message of the API or of a bridge cannot take it now.
+    pub(super) fn objection(
+        &self,
+        context: &Context<'_>,
+        message: &LoggedPublish,
+    ) -> Option<Refusal> {
+        let (state, topic, groups) = (
+            context.state,
+            message.topic.as_str(),
+            context.state.data_groups(),
+        );
+        if groups.is_unused() {
+            return None;
+        }
+        let device = match message.publisher {
+            Publisher::Api(principal) => Actor::device(principal.actor),
+            Publisher::Session(_) => None,
+        };
+        let mut keys = Vec::new();
+        state
+            .groups()
+            .find(&message.space, topic, state.catalog(), |spool, _, _| {
+                keys.push((spool, SpoolRecord::key_of(topic, "")))
+            });
+        let key = IntegrationRecord {
+            topic,
+            device,
+            ..IntegrationRecord::default()
+        }
+        .hashed_key();
+        keys.extend(
+            state
+                .integrations()
+                .routes()
+                .find(&message.space, topic, None)
+                .map(|one| (one.spool, key)),
+        );
+        keys.into_iter().find_map(|(spool, key)| {
+            let group = groups.group_of(groups.layout(spool).current.partition_of(spool, key))?;
+            let is_overloaded = self
+                .lanes
+                .get(&group.id)
+                .is_some_and(|lane| lane.proposer.is_half_full());
+            group
+                .is_disk_full
+                .then_some(Refusal::DiskFull)
+                .or(is_overloaded.then_some(Refusal::Overloaded))
+        })
+    }
+
+    /// `applied`: the number of this incarnation's last command that the group has applied.
+    pub(super) fn handle_proposed(
+        &mut self,
+        context: &mut Context<'_>,
+        (group, id): (DataGroupId, u64),
+        applied: Option<u64>,
+    ) {
+        if let Some(lane) = self.lanes.get_mut(&group) {
+            lane.answer(context, applied.unwrap_or(0));
+            // Unless it is answered by now, the entry has failed or came too early.
+            lane.proposer
+                .handle_proposed(context.now, id, Err(ProposeError::Unknown));
+        }
+    }
+
+    /// Follows a new metadata state. To be called before any further request is handled.
+    #[inline]
+    pub(super) fn handle_state(&mut self, context: &mut Context<'_>) {
+        if self.is_tracking || !context.state.data_groups().is_unused() {
+            self.follow_groups(context);
+        }
+    }
+
+    /// # Errors
+    /// [`ProposerFull`]: the incarnation has to end.
+    pub(super) fn propose_due(&mut self, context: &mut Context<'_>) -> Result<(), ProposerFull> {
+        for (&group, lane) in &mut self.lanes {
+            while let Some((id, entry)) = lane.proposer.poll(context.now) {
+                let relay_end = context
+                    .state
+                    .data_groups()
+                    .get(group)
+                    .map_or(0, |group| group.relay.end());
+                if let Entry::Batch {
+                    incarnation,
+                    first,
+                    commands,
+                    ..
+                } = Arc::unwrap_or_clone(entry)
+                {
+                    let entry = Arc::new(Entry::Direct {
+                        incarnation,
+                        relay_end,
+                        first,
+                        commands,
+                    });
+                    let proposal = GroupProposal {
+                        group,
+                        direct: Some((incarnation, id)),
+                    };
+                    context
+                        .outputs
+                        .push_back(Output::ProposeToGroup { proposal, entry });
+                }
+            }
+        }
+        let is_answered = |(group, before): (&DataGroupId, &u64)| {
+            self.lanes
+                .get(group)
+                .is_none_or(|lane| lane.answered() >= *before)
+        };
+        if let Some((began, before)) = &mut self.switch
+            && before
+                .take_if(|before| before.iter().all(is_answered))
+                .is_some()
+        {
+            // In the lane of appends to the metadata log, which it has to follow too.
+            let command = Command::DataGroups(Box::new(DataGroupEdit::ConfirmSwitch(*began)));
+            context.propose_required(Lane::Work, command, ReplyTarget::Nobody)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        self.lanes
+            .values()
+            .filter_map(|lane| lane.proposer.next_deadline())
+            .min()
+    }
+
+    fn follow_groups(&mut self, context: &mut Context<'_>) {
+        let groups = context.state.data_groups();
+        if self.is_tracking == groups.is_unused() {
+            self.is_tracking = !self.is_tracking;
+            context.send_to_all_shards(&ShardEvent::TrackAppends(self.is_tracking));
+        }
+        // A deleted group had no partition, so the spools of these appends were deleted.
+        for (_, mut lane) in self
+            .lanes
+            .extract_if(.., |group, _| groups.get(*group).is_none())
+        {
+            lane.answer(context, u64::MAX);
+        }
+        let began = groups.switch().map(|switch| switch.began);
+        if began != self.switch.as_ref().map(|(began, _)| *began) {
+            let before = self
+                .lanes
+                .iter()
+                .map(|(group, lane)| (*group, lane.submitted))
+                .collect();
+            self.switch = began.map(|began| (began, Some(before)));
+            self.paused_bytes = 0;
+            for request in std::mem::take(&mut self.paused) {
+                self.append(context, request);
+            }
+        }
+    }
+
+    fn append_part(&mut self, context: &mut Context<'_>, request: &AppendRequest, part: BlockPart) {
+        let BlockPart {
+            partition,
+            block,
+            records,
+        } = part;
+        let (waiter, command) = (
+            Waiter {
+                shard: request.shard,
+                id: request.id,
+                records,
+            },
+            Command::Append { partition, block },
+        );
+        let group = context.state.data_groups().group_of(partition);
+        let Some(group) = group.filter(|group| !group.is_disk_full) else {
+            return waiter.answer(context, Outcome::Refused(Refusal::DiskFull));
+        };
+        let lane = self.lane(context, group.id);
+        if request.is_optional && lane.proposer.is_half_full() || !lane.proposer.has_room(&command)
+        {
+            return waiter.answer(context, Outcome::Refused(Refusal::Overloaded));
+        }
+        lane.submitted += u64::from(
+            lane.proposer
+                .submit(Lane::Work, command, Some(waiter))
+                .is_ok(),
+        );
+    }
+
+    fn lane(&mut self, context: &Context<'_>, group: DataGroupId) -> &mut DataLane {
+        self.lanes.entry(group).or_insert_with(|| {
+            let mut proposer = Proposer::new(&context.config.timing, 1);
+            proposer.start(self.own);
+            DataLane {
+                proposer,
+                submitted: 0,
+            }
+        })
+    }
+}
+
+impl AppendRequest {
+    fn propose_to_metadata_log(self, context: &mut Context<'_>) {
+        let Self {
+            shard,
+            id,
+            spool,
+            block,
+            is_optional,
+            ..
+        } = self;
+        let command = Command::Append {
+            partition: spool.partition(),
+            block,
+        };
+        let is_refused = is_optional && context.proposer.is_half_full()
+            || context
+                .proposer
+                .submit(Lane::Work, command, ReplyTarget::Append { shard, id })
+                .is_err();
+        if is_refused {
+            let outcome = Outcome::Refused(Refusal::Overloaded);
+            context.send_to_shard(shard, ShardEvent::AppendResult { id, outcome });
+        }
+    }
+
+    fn refuse(&self, context: &mut Context<'_>, refusal: Refusal) {
+        let (id, outcome) = (self.id, Outcome::Refused(refusal));
+        context.send_to_shard(self.shard, ShardEvent::AppendResult { id, outcome });
+    }
+}
+
+impl DataLane {
+    fn answered(&self) -> u64 {
+        self.submitted - self.proposer.len() as u64
+    }
+
+    fn answer(&mut self, context: &mut Context<'_>, applied: u64) {
+        while let Some(waiter) = self.proposer.poll_applied(Lane::Work, applied) {
+            if let Some(waiter) = waiter {
+                // Not `Done`: it has no position in the metadata log.
+                waiter.answer(context, Outcome::Unchanged);
+            }
+        }
+    }
+}
+
+impl Waiter {
+    fn answer(self, context: &mut Context<'_>, outcome: Outcome) {
+        let Self { shard, id, records } = self;
+        context.send_to_shard(
+            shard,
+            ShardEvent::AppendPartResult {
+                id,
+                outcome,
+                records,
+            },
+        );
+    }
+}

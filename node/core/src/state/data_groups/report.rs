@@ -1,0 +1,57 @@
+//! What the leader of a data group tells the metadata log. All structs are stored by the position of their fields.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::Index,
+    state::{
+        data_groups::{DataGroupId, GroupMembers},
+        spools::{PartitionId, SpoolBacklog},
+    },
+};
+
+/// Counters are totals, so a lost or repeated report changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreReport {
+    pub group: DataGroupId,
+    /// The entry of the group's log that it describes. A report of an earlier one is ignored.
+    pub index: Index,
+    /// The store has applied the relay below this offset.
+    pub relayed: u64,
+    pub members: GroupMembers,
+    /// No majority of the voters has free disk space.
+    pub is_disk_full: bool,
+    pub dropped: StoreDrops,
+    /// Those that differ from the metadata state.
+    pub partitions: Vec<(PartitionId, PartitionStatus)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionStatus {
+    pub backlog: SpoolBacklog,
+    /// It is full, and holds publishers.
+    pub is_held: bool,
+    /// It is at twice a limit.
+    pub is_overfull: bool,
+    pub is_closed: bool,
+    /// Records that were acknowledged or became dead letters.
+    pub completed: u64,
+    /// Those of them that were acknowledged.
+    pub delivered: u64,
+    pub dropped: u64,
+}
+
+/// Records that a store has dropped, by reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreDrops {
+    pub spool_full: u64,
+    pub spool_deleted: u64,
+    pub damaged: u64,
+}
+
+impl PartitionStatus {
+    /// Whether it will never have a record again.
+    pub fn is_finished(&self) -> bool {
+        self.is_closed && self.backlog.messages == 0
+    }
+}

@@ -1,0 +1,290 @@
+//! Data groups are created and deleted, get their consumers, and report.
+
+use std::sync::Arc;
+
+use crate::{
+    ids::{Incarnation, Index, NodeId},
+    protocol::reason::DropReason,
+    state::{
+        data_groups::{
+            DataGroup, DataGroupEdit, DataGroupId, PartitionStatus, Relay, Relayed,
+            RemotePartition, ReplicaEdit, Replicas, StoreDrops, StoreReport,
+        },
+        replica::{Effect, FeatureLevel, Outcome, Replica, apply::CommandContext},
+        spools::{Generation, PartitionId, SpoolId},
+    },
+};
+
+impl Replica {
+    pub(super) fn edit_data_groups(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        edit: &DataGroupEdit,
+    ) -> Outcome {
+        let is_changed = self.level >= FeatureLevel::RELEASE_0_4
+            && match edit {
+                DataGroupEdit::SetGroups(groups) => self.set_data_groups(step, groups),
+                DataGroupEdit::Replica { group, node, edit } => {
+                    self.change_data_group(step, *group, |group| group.replicas.edit(*node, *edit))
+                }
+                DataGroupEdit::Report(report) => self.apply_report(step, report),
+                DataGroupEdit::RequestReports => {
+                    self.data_groups.relay_to_all(&Relayed::Report);
+                    true
+                }
+                DataGroupEdit::Resign(group) => {
+                    let own = step.incarnation;
+                    self.change_data_group(step, *group, |group| {
+                        group
+                            .consumer
+                            .take_if(|consumer| *consumer == own)
+                            .is_some()
+                    })
+                }
+                DataGroupEdit::BeginSwitch(spools) => self.begin_switch(step.position, spools),
+                DataGroupEdit::ConfirmSwitch(began) => {
+                    self.data_groups
+                        .switch()
+                        .is_some_and(|switch| switch.began == *began)
+                        && self.confirm_switch(step.incarnation, step.effects)
+                }
+                DataGroupEdit::CancelSwitch(began) => self
+                    .data_groups
+                    .switch
+                    .take_if(|switch| switch.began == *began)
+                    .is_some(),
+            };
+        match is_changed {
+            true => Outcome::Done(step.position),
+            false => Outcome::Unchanged,
+        }
+    }
+
+    /// Tells the stores what follows from the effects of a command, which start at `first`. So no other command needs to know of
+    /// data groups.
+    #[inline]
+    pub(super) fn follow_effects(&mut self, first: usize, effects: &mut Vec<Effect>) {
+        if !self.data_groups.is_unused() {
+            self.relay_effects(first, effects);
+        }
+    }
+
+    /// The limits of spools may have changed.
+    pub(super) fn relay_limits(&mut self) {
+        let limits = self.spools.limits();
+        if !self.data_groups.groups.is_empty()
+            && std::mem::replace(&mut self.data_groups.totals.limits, limits) != limits
+        {
+            self.data_groups.relay_to_all(&Relayed::Limits(limits));
+        }
+    }
+
+    /// The end of an incarnation, which must precede the wills of its clients in the relay.
+    pub(super) fn relay_node_down(&mut self, incarnation: Incarnation) {
+        self.data_groups
+            .relay_to_all(&Relayed::NodeDown(incarnation));
+    }
+
+    pub(super) fn delete_surplus_groups(&mut self, effects: &mut Vec<Effect>) {
+        while let Some(&(number, _)) = self.data_groups.groups.get_max()
+            && number >= self.data_groups.count()
+            && self
+                .data_groups
+                .partitions()
+                .all(|(id, _)| id.number != number)
+        {
+            self.data_groups.groups.remove(&number);
+            effects.push(Effect::DataGroupChanged);
+        }
+    }
+
+    fn relay_effects(&mut self, first: usize, effects: &mut Vec<Effect>) {
+        let mut has_catalog_changed = false;
+        for at in first..effects.len() {
+            match effects[at] {
+                Effect::NodeUp { incarnation, .. } => {
+                    self.data_groups.relay_to_all(&Relayed::NodeUp(incarnation));
+                    self.assign_consumers(effects);
+                }
+                Effect::NodeDown { incarnation, .. } => {
+                    self.confirm_switch(incarnation, effects);
+                    self.assign_consumers(effects);
+                }
+                Effect::GroupChanged(spool) | Effect::IntegrationChanged(spool) => {
+                    self.update_partitions(spool, effects)
+                }
+                Effect::SpoolChanged(spool) => self.finish_generation(spool, effects),
+                Effect::Catalog { .. } => has_catalog_changed = true,
+                _ => {}
+            }
+        }
+        if has_catalog_changed {
+            let spools: Vec<SpoolId> = self.data_groups.layouts().map(|(spool, _)| spool).collect();
+            for spool in spools {
+                self.update_partitions(spool, effects);
+            }
+        }
+    }
+
+    fn set_data_groups(&mut self, step: &mut CommandContext<'_>, groups: &[Vec<NodeId>]) -> bool {
+        let count = u16::try_from(groups.len()).unwrap_or(u16::MAX);
+        if count == self.data_groups.count() || count > Generation::MAX_PARTITIONS {
+            return false;
+        }
+        self.data_groups.totals.count = count;
+        // It would end in groups that are not founded yet.
+        self.data_groups.switch = None;
+        for (number, nodes) in (0..).zip(groups) {
+            if !self.data_groups.groups.contains_key(&number) {
+                self.create_data_group(number, nodes);
+            }
+        }
+        self.delete_surplus_groups(step.effects);
+        step.effects.push(Effect::DataGroupChanged);
+        true
+    }
+
+    fn create_data_group(&mut self, number: u16, nodes: &[NodeId]) {
+        let (mut replicas, mut relay, limits) =
+            (Replicas::default(), Relay::default(), self.spools.limits());
+        for node in nodes {
+            replicas.edit(*node, ReplicaEdit::Add);
+        }
+        relay.push(Relayed::Limits(limits));
+        for incarnation in self.nodes().filter_map(|node| node.incarnation) {
+            relay.push(Relayed::NodeUp(incarnation));
+        }
+        let totals = &mut self.data_groups.totals;
+        (totals.created, totals.limits) = (totals.created + 1, limits);
+        let group = DataGroup {
+            id: DataGroupId(totals.created),
+            number,
+            replicas,
+            consumer: None,
+            consumer_since: 0,
+            reported: Index(0),
+            is_disk_full: false,
+            dropped: StoreDrops::default(),
+            relay,
+        };
+        self.data_groups.groups.insert(number, Arc::new(group));
+    }
+
+    fn change_data_group(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        id: DataGroupId,
+        change: impl FnOnce(&mut DataGroup) -> bool,
+    ) -> bool {
+        let number = self.data_groups.get(id).map(|group| group.number);
+        let is_changed = number
+            .and_then(|number| self.data_groups.group_mut(number))
+            .is_some_and(change);
+        if is_changed {
+            self.assign_consumers(step.effects);
+            step.effects.push(Effect::DataGroupChanged);
+        }
+        is_changed
+    }
+
+    /// Gives each group without a running consumer to the voter that consumes the fewest. Of several it takes the last, since the
+    /// first is likely to lead.
+    fn assign_consumers(&mut self, effects: &mut Vec<Effect>) {
+        for (number, group) in self.data_groups.groups.clone() {
+            if group
+                .consumer
+                .is_some_and(|consumer| self.nodes.running_slot(consumer).is_some())
+            {
+                continue;
+            }
+            let staying = group
+                .replicas
+                .voters()
+                .filter(|replica| !replica.is_retiring);
+            let running: Vec<_> = staying
+                .filter_map(|replica| self.node(replica.node)?.incarnation)
+                .collect();
+            let load = |node: &_| {
+                self.data_groups
+                    .iter()
+                    .filter(|group| group.consumer == Some(*node))
+                    .count()
+            };
+            let consumer = running.into_iter().rev().min_by_key(load);
+            if consumer != group.consumer
+                && let Some(group) = self.data_groups.group_mut(number)
+            {
+                group.relay.push(Relayed::Report);
+                (group.consumer, group.consumer_since) = (consumer, group.relay.end());
+                effects.push(Effect::DataGroupChanged);
+            }
+        }
+    }
+
+    pub(super) fn apply_report(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        report: &StoreReport,
+    ) -> bool {
+        let known = self
+            .data_groups
+            .get(report.group)
+            .filter(|group| group.reported <= report.index);
+        let Some(group) = known
+            .map(|group| group.number)
+            .and_then(|number| self.data_groups.group_mut(number))
+        else {
+            return false;
+        };
+        let (before, now) = (
+            std::mem::replace(&mut group.dropped, report.dropped),
+            report.dropped,
+        );
+        step.count_dropped(
+            DropReason::SpoolFull,
+            now.spool_full.saturating_sub(before.spool_full),
+        );
+        step.count_dropped(
+            DropReason::SessionEnded,
+            now.spool_deleted.saturating_sub(before.spool_deleted),
+        );
+        step.count_dropped(
+            DropReason::Damaged,
+            now.damaged.saturating_sub(before.damaged),
+        );
+        (group.reported, group.is_disk_full) = (report.index, report.is_disk_full);
+        group.relay.trim(report.relayed);
+        if report.members != group.replicas.members
+            && report.members.index >= group.replicas.members.index
+        {
+            group.replicas.members = report.members.clone();
+            self.assign_consumers(step.effects);
+        }
+        for (id, status) in &report.partitions {
+            self.set_partition_status(step, *id, *status);
+        }
+        true
+    }
+
+    fn set_partition_status(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        id: PartitionId,
+        status: PartitionStatus,
+    ) {
+        let Some(known) = self.data_groups.partition(id).cloned() else {
+            return;
+        };
+        let before = known.status;
+        self.integrations.update_status(id.spool, |total| {
+            total.delivered += status.delivered.saturating_sub(before.delivered);
+            total.dropped += status.dropped.saturating_sub(before.dropped);
+        });
+        if (status.is_held, status.is_overfull) != (before.is_held, before.is_overfull) {
+            step.effects.push(Effect::HeldSpoolsChanged);
+        }
+        self.data_groups
+            .set_partition(id, Some(RemotePartition { status, ..known }));
+        self.finish_generation(id.spool, step.effects);
+    }
+}

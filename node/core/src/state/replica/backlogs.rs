@@ -1,0 +1,202 @@
+//! Spools as a whole, whichever logs store their partitions.
+//!
+//! What the metadata state knows of a partition in a data group is that group's last report, up to a second old.
+
+use std::time::Duration;
+
+use crate::{
+    ids::{Incarnation, SpaceId},
+    state::{
+        data_groups::DataGroup,
+        replica::{Entry, Replica},
+        spools::{Generation, HeldPartitions, PartitionId, SpoolBacklog, SpoolId},
+    },
+    time::ClusterTime,
+};
+
+/// Until a former generation is consumed, one stuck record in it delays all keys. So a spool with an older backlog keeps its layout.
+const MAX_SWITCHED_AGE: Duration = Duration::from_secs(60);
+
+/// Why a spool does not have the layout that its label and `cluster.data_groups` ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SwitchDelay {
+    /// It is about to get it.
+    None,
+    /// The records of its former generation are being consumed.
+    FormerGeneration,
+    OldBacklog,
+    GroupUnavailable,
+}
+
+impl Replica {
+    pub fn backlog(&self, spool: SpoolId) -> SpoolBacklog {
+        let backlogs = self
+            .partitions_of(spool)
+            .filter_map(|id| match self.spools.partition(id) {
+                Some(partition) => Some(partition.backlog()),
+                None => Some(self.data_groups.partition(id)?.status.backlog),
+            });
+        backlogs.fold(SpoolBacklog::default(), SpoolBacklog::plus)
+    }
+
+    /// Of all spools. Looks at every partition.
+    pub fn total_backlog(&self) -> SpoolBacklog {
+        let remote = self
+            .data_groups
+            .partitions()
+            .map(|(_, partition)| partition.status.backlog);
+        remote.fold(self.spools.backlog(), SpoolBacklog::plus)
+    }
+
+    /// Of shared subscriptions alone, in one space or in all.
+    pub fn group_backlog(&self, space: Option<&SpaceId>) -> SpoolBacklog {
+        let remote = self
+            .data_groups
+            .partitions()
+            .take_while(|(id, _)| !id.spool.is_of_integration());
+        let own = remote.filter(|(_, one)| space.is_none_or(|space| one.policy.space == *space));
+        own.map(|(_, one)| one.status.backlog)
+            .fold(self.spools.group_backlog(space), SpoolBacklog::plus)
+    }
+
+    /// For each partition that is being consumed and has a backlog, a number that changes with its acknowledgements.
+    pub fn acknowledged(&self, spool: SpoolId) -> impl Iterator<Item = (PartitionId, u64)> {
+        let consumed = self.data_groups.layout(spool).consumed().ids(spool);
+        consumed.filter_map(|id| match self.spools.partition(id) {
+            Some(partition) => (partition.pending() > 0).then(|| (id, partition.acknowledged())),
+            None => {
+                let status = self.data_groups.partition(id)?.status;
+                (status.backlog.messages > 0).then_some((id, status.completed))
+            }
+        })
+    }
+
+    /// Oldest generation first.
+    pub fn partitions_of(&self, spool: SpoolId) -> impl Iterator<Item = PartitionId> + use<> {
+        self.data_groups.layout(spool).partitions(spool)
+    }
+
+    /// Whether a partition of this spool is full and holds publishers.
+    pub fn is_held(&self, spool: SpoolId) -> bool {
+        self.partitions_of(spool).any(|id| {
+            self.spools.held().contains(&id)
+                || self
+                    .data_groups
+                    .partition(id)
+                    .is_some_and(|one| one.status.is_held)
+        })
+    }
+
+    /// Whether such a partition is at twice a limit.
+    pub fn is_overfull(&self, spool: SpoolId) -> bool {
+        self.partitions_of(spool).any(|id| {
+            self.spools.is_overfull(id)
+                || self
+                    .data_groups
+                    .partition(id)
+                    .is_some_and(|one| one.status.is_overfull)
+        })
+    }
+
+    /// The spools that hold publishers, each as [`SpoolId::partition`].
+    pub fn held_spools(&self) -> HeldPartitions {
+        if self.data_groups.is_unused() {
+            return self.spools.held().clone();
+        }
+        let held = self
+            .spools
+            .held()
+            .iter()
+            .copied()
+            .chain(self.data_groups.held());
+        held.map(|id| id.spool.partition()).collect()
+    }
+
+    /// The incarnation that dispatches or forwards the records of a partition, when its generation is consumed.
+    pub fn consumer_of(&self, id: PartitionId) -> Option<Incarnation> {
+        match self.data_groups.group_of(id) {
+            Some(group) => group.consumer,
+            None if id.spool.is_of_integration() => self.integrations.status(id.spool)?.owner,
+            None => self.groups.get(id.spool)?.consumer,
+        }
+    }
+
+    /// Whether a group has reported, and the nodes of a majority of its voters run.
+    pub fn is_available(&self, group: &DataGroup) -> bool {
+        let runs = |node| {
+            self.node(node)
+                .is_some_and(|node| node.incarnation.is_some())
+        };
+        let running = group.replicas.voters().filter(|replica| runs(replica.node));
+        running.count() > group.replicas.members.voters.len() / 2
+    }
+
+    /// The spools that are not, or not only, in the layout that they should have. Looks at every spool.
+    pub fn repartitioning(&self, now: ClusterTime) -> impl Iterator<Item = (SpoolId, SwitchDelay)> {
+        let groups = self.groups.iter().map(|(spool, _)| spool);
+        let spools = groups.chain(self.integrations.iter().map(|(one, _)| one.spool));
+        let are_available = self
+            .data_groups
+            .iter()
+            .all(|group| self.is_available(group));
+        spools
+            .take_while(|_| !self.data_groups.is_unused())
+            .filter_map(move |spool| {
+                let is_old = |oldest| now.since(oldest) > MAX_SWITCHED_AGE;
+                let delay = if self.data_groups.layout(spool).former.is_some() {
+                    SwitchDelay::FormerGeneration
+                } else if !self.needs_switch(spool) {
+                    return None;
+                } else if !are_available {
+                    SwitchDelay::GroupUnavailable
+                } else if self.backlog(spool).oldest.is_some_and(is_old) {
+                    SwitchDelay::OldBacklog
+                } else {
+                    SwitchDelay::None
+                };
+                Some((spool, delay))
+            })
+    }
+
+    /// How far this store is, in the numbers of an entry of its log: the answer to its proposal, once it is applied.
+    pub fn progress_of(&self, entry: &Entry) -> u64 {
+        match entry {
+            Entry::Direct { incarnation, .. } => {
+                self.store.sequences.get(incarnation).copied().unwrap_or(0)
+            }
+            _ => self.store.relayed,
+        }
+    }
+
+    pub(super) fn needs_switch(&self, spool: SpoolId) -> bool {
+        let (layout, wanted) = (
+            self.data_groups.layout(spool),
+            self.wanted_partitions(spool),
+        );
+        let has_wanted = match layout.current {
+            Generation::UNDIVIDED => wanted == 0,
+            // A restored generation is in the metadata log.
+            current => {
+                current.partitions() == wanted
+                    && current
+                        .ids(spool)
+                        .all(|id| self.data_groups.partition(id).is_some())
+            }
+        };
+        !has_wanted && layout.former.is_none() && self.spools.partition(spool.partition()).is_some()
+    }
+
+    /// 0 for the metadata log. A bridge stays there, since it has one client ID, and so does an export, which has one order.
+    pub(super) fn wanted_partitions(&self, spool: SpoolId) -> u16 {
+        let space = match self.integrations.of_spool(spool) {
+            Some(one) => {
+                (one.stream.is_none() && !one.settings.target.is_bridge()).then_some(one.space)
+            }
+            None => self.groups.get(spool).map(|group| group.space),
+        };
+        match space.is_some_and(|space| self.catalog.partitions_spools(&space)) {
+            true => self.data_groups.count(),
+            false => 0,
+        }
+    }
+}
