@@ -83,7 +83,11 @@ impl StallDetector {
             waits.max()
         };
         let mut report = |spool: SpoolId, cause, duration| {
-            let is_damaged = lost.iter().any(|chunk| chunk.partition.spool == spool);
+            let mut remote = state
+                .partitions_of(spool)
+                .filter_map(|id| state.data_groups().partition(id));
+            let is_damaged = lost.iter().any(|chunk| chunk.partition.spool == spool)
+                || remote.any(|partition| partition.status.is_damaged);
             let cause = if is_damaged {
                 StallCause::DamagedFile
             } else {

@@ -7,6 +7,7 @@ use crate::{
     state::{
         data_groups::DataGroupId,
         replica::{AppliedEntry, Effect, Replica},
+        spools::ChunkInfo,
     },
     time::Moment,
 };
@@ -53,6 +54,11 @@ impl Control {
     ) {
         self.stores.set_leadership(group, leadership);
         self.run_due_work(now);
+    }
+
+    /// The chunks that this node can neither read nor fetch. Reports name their partitions, so that every node knows why they stall.
+    pub fn handle_lost_chunks(&mut self, lost: &[ChunkInfo]) {
+        self.stores.set_lost_chunks(lost);
     }
 
     /// This node's replica of a group has stopped for good. No other input of it may follow.

@@ -14,6 +14,7 @@ use crate::{
     state::{
         data_groups::{DataGroup, DataGroupId, DataGroups, GroupMembers, Relayed, StoreReport},
         replica::{Entry, Replica},
+        spools::{ChunkInfo, PartitionId},
     },
     time::Moment,
 };
@@ -41,6 +42,8 @@ struct LocalStore {
     /// The end offset of each entry of the relay that is not applied yet, and when it is taken for lost.
     relaying: VecDeque<(u64, Moment)>,
     relay_from: Moment,
+    /// The partitions with a file that this node can neither read nor fetch.
+    damaged: Vec<PartitionId>,
     report_at: Moment,
 }
 
@@ -76,6 +79,12 @@ impl Stores {
         if store.leadership != leadership {
             (store.leadership, store.report_at) = (leadership, Moment(0));
             store.relaying.clear();
+        }
+    }
+
+    pub(super) fn set_lost_chunks(&mut self, lost: &[ChunkInfo]) {
+        for store in self.0.values_mut() {
+            store.damaged = lost.iter().map(|chunk| chunk.partition).collect();
         }
     }
 
@@ -137,6 +146,10 @@ impl Stores {
         ) = (store.leadership.clone()?, &store.state);
         store.report_at = now + REPORT_PAUSE;
         let statuses = state.store().statuses(state.spools());
+        let statuses = statuses.map(|(id, mut status)| {
+            status.is_damaged = store.damaged.contains(&id);
+            (id, status)
+        });
         let changed = statuses.filter(|(id, status)| {
             groups
                 .partition(*id)

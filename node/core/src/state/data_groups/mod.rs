@@ -11,6 +11,7 @@
 mod data_groups;
 mod edit;
 mod layout;
+mod loss;
 mod relay;
 mod replicas;
 mod report;
@@ -19,6 +20,7 @@ mod store;
 pub use data_groups::{DataGroup, DataGroupId, DataGroups, Record, RemotePartition};
 pub use edit::DataGroupEdit;
 pub use layout::{Layout, Switch};
+pub use loss::{Loss, LossCause};
 pub use relay::{PartitionPolicy, Relay, Relayed};
 pub use replicas::{GroupMembers, GroupReplica, ReplicaEdit, ReplicaId, Replicas};
 pub use report::{PartitionStatus, StoreDrops, StoreReport};

@@ -34,6 +34,8 @@ pub struct PartitionStatus {
     /// It is at twice a limit.
     pub is_overfull: bool,
     pub is_closed: bool,
+    /// The leader can neither read nor fetch one of its files.
+    pub is_damaged: bool,
     /// Records that were acknowledged or became dead letters.
     pub completed: u64,
     /// Those of them that were acknowledged.

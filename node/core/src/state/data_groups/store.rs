@@ -58,6 +58,7 @@ impl Store {
                 is_held: spools.held().contains(&id),
                 is_overfull: spools.is_overfull(id),
                 is_closed: stored.is_closed,
+                is_damaged: false,
                 completed: stored.completed,
                 delivered: stored.delivered,
                 dropped: stored.dropped,

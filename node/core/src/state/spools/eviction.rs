@@ -50,7 +50,7 @@ impl Spools {
         at_limit: AtLimit,
         owners: &dyn SpoolOwners,
     ) -> SpoolChanges {
-        let limits = self.limits();
+        let limits = self.enforced_limits();
         let mut changes = self.store(id, block, limits);
         while let Some(payer) = self.payer(id, limits, owners) {
             if payer != id {

@@ -97,7 +97,7 @@ impl Spools {
                     is_evictable,
                     ..Partition::default()
                 };
-                self.partitions.insert(id, (space, Arc::new(partition)));
+                self.insert(id, space, partition);
                 self.held.extend(is_held.then_some(id));
             }
             Kind::Chunk(info, data) => return self.restore_chunk(info, data),

@@ -15,7 +15,7 @@ use crate::{
 /// The full partitions of spaces that hold publishers.
 pub type HeldPartitions = OrdSet<PartitionId>;
 
-/// A clone is O(1). `spaces`, `sealed_bytes` and `open_bytes` are sums over the partitions.
+/// A clone is O(1). `spaces`, `origins`, `sealed_bytes` and `open_bytes` are sums over the partitions.
 #[derive(Clone, Debug, Default)]
 pub struct Spools {
     pub(super) partitions: OrdMap<PartitionId, (SpaceId, Arc<Partition>)>,
@@ -23,6 +23,8 @@ pub struct Spools {
     /// The settings of each node.
     pub(super) limits: OrdMap<NodeId, SpoolLimits>,
     spaces: OrdMap<SpaceId, u64>,
+    /// How many partitions come from each log. There are several only after a restore or a recovery of data groups.
+    origins: OrdMap<u64, u64>,
     sealed_bytes: u64,
     open_bytes: u64,
 }
@@ -122,8 +124,17 @@ impl Spools {
     }
 
     pub fn create(&mut self, id: PartitionId, space: SpaceId) {
-        self.partitions
-            .insert(id, (space, Arc::new(Partition::new(id))));
+        self.insert(id, space, Partition::new(id));
+    }
+
+    /// Adds a partition of another log, with its records and offsets.
+    pub fn copy_partition(&mut self, id: PartitionId, from: &Self) {
+        let Some((space, partition)) = from.partitions.get(&id) else {
+            return;
+        };
+        self.create(id, *space);
+        self.update(id, |new| new.clone_from(partition));
+        self.held.extend(from.held.contains(&id).then_some(id));
     }
 
     /// A lower limit drops nothing before the next append.
@@ -138,7 +149,12 @@ impl Spools {
     /// Returns how many records were pending.
     pub fn remove(&mut self, id: PartitionId) -> u64 {
         let removed = self.update(id, std::mem::take);
-        self.partitions.remove(&id);
+        if self.partitions.remove(&id).is_some() {
+            match self.origins.get(&origin(id)).copied().unwrap_or(1) {
+                1 => self.origins.remove(&origin(id)),
+                count => self.origins.insert(origin(id), count - 1),
+            };
+        }
         self.release_held();
         removed.map_or(0, |partition| partition.pending())
     }
@@ -153,7 +169,7 @@ impl Spools {
         else {
             return false;
         };
-        let limits = partition.limits(self.limits());
+        let limits = partition.limits(self.enforced_limits());
         partition.bytes() / 2 > limits.spool_bytes
             || self
                 .spaces
@@ -168,7 +184,7 @@ impl Spools {
 
     /// Appends a block as below feature level 8, where only the spools of integrations are evicted.
     pub fn append(&mut self, id: PartitionId, block: &Block, at_limit: AtLimit) -> SpoolChanges {
-        let limits = self.limits();
+        let limits = self.enforced_limits();
         let mut changes = self.store(id, block, limits);
         while let Some(victim) = self.victim_for(id, limits) {
             let dropped = self.update(victim, Partition::drop_oldest).unwrap_or(0);
@@ -193,6 +209,24 @@ impl Spools {
             partition.acknowledged += ranges.len() as u64;
         });
         self.release_held();
+    }
+
+    /// Each data group had the shared limits to itself, so partitions that come from one bring its limits along.
+    pub(super) fn enforced_limits(&self) -> SpoolLimits {
+        let (limits, logs) = (self.limits(), self.origins.len().max(1) as u64);
+        SpoolLimits {
+            space_bytes: limits.space_bytes.saturating_mul(logs),
+            cluster_bytes: limits.cluster_bytes.saturating_mul(logs),
+            ..limits
+        }
+    }
+
+    /// `partition` has no records.
+    pub(super) fn insert(&mut self, id: PartitionId, space: SpaceId, partition: Partition) {
+        let before = self.partitions.insert(id, (space, Arc::new(partition)));
+        if before.is_none() {
+            *self.origins.entry(origin(id)).or_default() += 1;
+        }
     }
 
     pub(super) fn store(
@@ -276,7 +310,7 @@ impl Spools {
         if self.held.is_empty() {
             return;
         }
-        let limits = self.limits();
+        let limits = self.enforced_limits();
         let held = self.held.iter().copied();
         let released: Vec<_> = held.filter(|id| !self.is_full(*id, limits)).collect();
         for id in released {
@@ -329,5 +363,13 @@ impl SpoolBacklog {
         partitions.fold(Self::default(), |sum, partition| {
             sum.plus(partition.backlog())
         })
+    }
+}
+
+/// The log that a partition was created in: 0 for the metadata log, else one more than the number of its data group.
+fn origin(id: PartitionId) -> u64 {
+    match id == id.spool.partition() {
+        true => 0,
+        false => u64::from(id.number) + 1,
     }
 }

@@ -4,6 +4,7 @@
 //! This file keeps the commands of each node in order; the others apply them. Apply must do the same on every node: it
 //! never fails or waits, and looks at nothing but the state and the entry.
 
+mod absorb;
 mod catalog;
 mod clock;
 mod data_groups;
