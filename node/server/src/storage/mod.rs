@@ -9,3 +9,5 @@ pub mod queued_messages;
 pub mod connection_log;
 
 pub mod backup_file;
+
+mod gauge_share;

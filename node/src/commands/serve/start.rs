@@ -169,6 +169,7 @@ pub(super) async fn start(
         applied: consensus.feeds.runs,
         installs: consensus.feeds.prepare,
         renewals: consensus.feeds.renewals,
+        groups: consensus.feeds.groups,
         group_view: raft.group_view(),
         requests: shard_requests,
         peers: peer_events,

@@ -27,6 +27,7 @@ pub struct Spools {
     origins: OrdMap<u64, u64>,
     sealed_bytes: u64,
     open_bytes: u64,
+    appended: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +80,11 @@ impl Spools {
 
     pub fn sealed_bytes(&self) -> u64 {
         self.sealed_bytes
+    }
+
+    /// The records that were appended since this state was created or loaded. It is in no snapshot.
+    pub fn appended(&self) -> u64 {
+        self.appended
     }
 
     /// The memory that blocks take.
@@ -242,6 +248,7 @@ impl Spools {
                 changes.sealed.extend(partition.seal(id));
             }
         });
+        self.appended += u64::from(block.records);
         if self.open_bytes > OPEN_SPOOL_BYTES {
             self.seal_large(&mut changes.sealed);
         }

@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::{
     cluster::{
-        control::{Config, Control, Output},
+        control::{Config, Control, GroupProposal, Output},
         lease::LeaseEnd,
         proposer,
         shard_messages::ControlRequest,
@@ -21,7 +21,7 @@ use mainstay_core::{
     forwarding::Assignment,
     ids::{Incarnation, Index, NodeId, NodeSlot},
     state::{
-        replica::{Outcome, Replica},
+        replica::{Command, Outcome, Replica},
         spools::PartitionId,
     },
     time::Moment,
@@ -132,6 +132,7 @@ pub struct Driver {
 #[derive(Debug)]
 enum Done {
     Proposed(u64, Result<Index, proposer::ProposeError>),
+    ProposedToGroup(GroupProposal, Option<u64>),
     ReadIndex(u64, Option<Index>),
     Renewed(u64, bool),
     Confirmed(u64, Option<Index>),
@@ -225,6 +226,7 @@ impl Driver {
                 std::mem::take(&mut were_proposals) && deadline <= now + REQUEST_DELAY;
             let inbox = &mut self.parts.inbox;
             let mut applied = Vec::new();
+            let mut of_groups = Vec::new();
             let mut requests = Vec::new();
             let mut peers = Vec::new();
             let mut asks = Vec::new();
@@ -233,6 +235,11 @@ impl Driver {
                 count = inbox.applied.recv_many(&mut applied, APPLIED_RUNS), if has_room => {
                     if count == 0 { return self.ended("the consensus") }
                     self.handle_applied(applied);
+                }
+                1.. = inbox.groups.recv_many(&mut of_groups, APPLIED_RUNS) => {
+                    for event in of_groups {
+                        self.handle_group_event(event);
+                    }
                 }
                 Some(result) = self.results.recv() => self.handle_result(result),
                 Some(result) = self.proposals.next() => self.handle_result(result),
@@ -288,6 +295,7 @@ impl Driver {
                 let time = self.control.cluster_time(now);
                 metrics::record_groups(self.control.state(), time);
                 let lost = self.parts.raft.lost_chunks();
+                self.control.handle_lost_chunks(&lost);
                 self.stall_watch
                     .update(now, self.control.state(), &lost, &self.shared);
                 self.shared
@@ -345,10 +353,36 @@ impl Driver {
         }
     }
 
+    fn handle_group_event(&mut self, event: raft::GroupEvent) {
+        let now = clock::now();
+        match event {
+            raft::GroupEvent::Applied(group, mut run) => {
+                if run.state.applied() < run.index {
+                    Arc::make_mut(&mut run.state).skip(run.index);
+                }
+                self.control
+                    .handle_group_applied(now, group, &run.applied, run.state);
+            }
+            raft::GroupEvent::Leadership(group, leadership) => {
+                self.control.handle_group_leadership(now, group, leadership)
+            }
+            raft::GroupEvent::Stopped(group) => self.control.handle_group_stopped(now, group),
+            raft::GroupEvent::Propose(edit) => {
+                let name = self.name();
+                let _is_taken =
+                    self.control
+                        .handle_command(now, name, Command::DataGroups(Box::new(edit)));
+            }
+        }
+    }
+
     fn handle_result(&mut self, result: Done) {
         let now = clock::now();
         match result {
             Done::Proposed(id, outcome) => self.control.handle_proposed(now, id, outcome),
+            Done::ProposedToGroup(proposal, progress) => {
+                self.control.handle_group_proposed(now, proposal, progress)
+            }
             Done::ReadIndex(id, index) => self.control.handle_read_index(now, id, index),
             Done::Renewed(id, granted) => self.control.handle_renewed(now, id, granted),
             Done::Confirmed(id, index) => self.control.handle_confirmed(now, id, index),
@@ -437,6 +471,7 @@ impl Driver {
         self.check_separation();
         let serving = self.control.is_serving(clock::now());
         self.shared.serving.store(serving, Ordering::Relaxed);
+        self.parts.raft.set_serving(serving);
         if serving {
             self.shared.served_once.store(true, Ordering::Relaxed);
         }
@@ -508,9 +543,11 @@ impl Driver {
                 partition,
                 assignment,
             } => self.assign(partition, assignment).await,
-            Output::ProposeToGroup { proposal, .. } => {
-                self.control
-                    .handle_group_proposed(clock::now(), proposal, None)
+            Output::ProposeToGroup { proposal, entry } => {
+                let progress = raft.propose_to_group(proposal.group, &entry);
+                self.proposals.push(Box::pin(async move {
+                    Done::ProposedToGroup(proposal, progress.await)
+                }));
             }
             Output::Drained => {
                 self.drained.send_replace(true);

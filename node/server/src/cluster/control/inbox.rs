@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::cluster::{
     links::carrier::PeerEvent,
-    raft::{AppliedRun, GroupView, IncomingRenewal, PrepareInstall},
+    raft::{AppliedRun, GroupEvent, GroupView, IncomingRenewal, PrepareInstall},
 };
 
 /// Commands and reads of the API waiting for the driver; more wait at their callers.
@@ -26,6 +26,8 @@ pub struct Inbox {
     pub installs: mpsc::Receiver<PrepareInstall>,
     /// Other nodes' requests for a lease, while this one leads.
     pub renewals: mpsc::Receiver<IncomingRenewal>,
+    /// From this node's replicas of data groups.
+    pub groups: mpsc::Receiver<GroupEvent>,
     pub group_view: watch::Receiver<GroupView>,
     pub requests: mpsc::Receiver<(ShardId, ControlRequest)>,
     /// Reports and states of the links.

@@ -9,7 +9,7 @@ use mainstay_core::{ids::NodeId, state::spools::ChunkInfo};
 use mainstay_proto::internal::v1::FetchSpoolChunkRequest;
 use tonic::{Code, Status};
 
-use super::{codec, wire::GROUP};
+use super::codec;
 use crate::cluster::transport::{Channels, Endpoint};
 
 /// For a call without its bytes; it includes a read from the peer's disk.
@@ -18,6 +18,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_BYTES_PER_SECOND: u32 = 16 * 1024;
 
 pub(super) struct ChunkSources {
+    group: u32,
     me: NodeId,
     channels: Arc<Channels>,
     timing_scale: u32,
@@ -40,6 +41,7 @@ impl ChunkMissing {
 impl ChunkSources {
     /// `candidates` may contain duplicates and this node.
     pub(super) fn new(
+        group: u32,
         me: NodeId,
         channels: Arc<Channels>,
         timing_scale: u32,
@@ -53,6 +55,7 @@ impl ChunkSources {
             }
         }
         Self {
+            group,
             me,
             channels,
             timing_scale,
@@ -89,7 +92,7 @@ impl ChunkSources {
         let client = self.channels.bulk_client(peer);
         let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
         let call = client.fetch_spool_chunk(FetchSpoolChunkRequest {
-            group: GROUP,
+            group: self.group,
             from: self.me.0,
             chunk: codec::encode(&chunk)?,
         });

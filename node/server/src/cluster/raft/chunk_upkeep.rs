@@ -1,6 +1,6 @@
 //! Looks after the files of the spools: deletes those that are consumed, and fetches those that are missing or damaged.
 //!
-//! One task a node, spawned by `start`. No failure here stops the node: each step is tried again.
+//! One task for each group. No failure here stops the node: each step is tried again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,10 +11,7 @@ use crate::{
         logging::Throttle,
         tasks::{blocking, sleep_aligned},
     },
-    storage::{
-        raft_log,
-        spools::{StoredChunk, metrics},
-    },
+    storage::{raft_log, spools::StoredChunk},
 };
 
 /// A consumer asks for an unreadable chunk again as often.
@@ -67,7 +64,7 @@ impl ChunkUpkeep {
 
     async fn repair(&self, lost: Vec<Arc<StoredChunk>>) {
         let (found, mut missing) = (lost.len(), lost.len());
-        metrics::missing(missing);
+        self.shared.chunks.count_missing(missing);
         let infos = lost.iter().map(|file| *file.info());
         self.shared.chunks.set_unrepaired(infos.collect());
         if lost.is_empty() {
@@ -79,7 +76,7 @@ impl ChunkUpkeep {
                 && on_disk(move || file.write_fetched(&data)).await.is_some()
             {
                 missing -= 1;
-                metrics::missing(missing);
+                self.shared.chunks.count_missing(missing);
             }
         }
         if missing < found {

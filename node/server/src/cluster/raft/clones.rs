@@ -9,11 +9,10 @@ use std::{
     time::Duration,
 };
 
-use mainstay_proto::internal::v1::ProbeRequest;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::{member_places::MemberPlaces, types::NodeId};
+use super::{member_places::MemberPlaces, types::NodeId, wire};
 use crate::{
     cluster::transport::{CONNECT_TIMEOUT, Channels},
     runtime::logging::Throttle,
@@ -27,6 +26,7 @@ type Verdict = Option<Result<(), String>>;
 
 #[derive(Debug)]
 pub(super) struct CloneCheck {
+    group: u32,
     channels: Arc<Channels>,
     places: Arc<MemberPlaces>,
     processes: Mutex<Processes>,
@@ -43,8 +43,9 @@ struct Processes {
 }
 
 impl CloneCheck {
-    pub(super) fn new(channels: Arc<Channels>, places: Arc<MemberPlaces>) -> Self {
+    pub(super) fn new(group: u32, channels: Arc<Channels>, places: Arc<MemberPlaces>) -> Self {
         Self {
+            group,
             channels,
             places,
             processes: Mutex::default(),
@@ -114,14 +115,9 @@ impl CloneCheck {
     /// The address of a member, if a process other than this one responds there with its ID.
     pub(super) async fn other_process(&self, node: NodeId, process: u64) -> Option<String> {
         let place = self.places.of(node)?.endpoint();
-        let mut client = self.channels.client(&place).ok()?;
         // Anonymous, or the probe would start a check of this node in turn.
-        let probe = client.probe(ProbeRequest::default());
-        let response = tokio::time::timeout(CHECK_TIMEOUT, probe)
-            .await
-            .ok()?
-            .ok()?
-            .into_inner();
+        let probe = wire::probe(&self.channels, &place, self.group, 0);
+        let response = tokio::time::timeout(CHECK_TIMEOUT, probe).await.ok()??;
         (response.node_id == node && response.process != process).then_some(place.address)
     }
 

@@ -7,8 +7,8 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU8, Ordering},
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -92,10 +92,37 @@ impl Found {
     }
 }
 
-/// What this node knows of the disks; shared by all that ask.
+/// This node's disk, which all its logs share.
+#[derive(Debug, Default)]
+pub(super) struct OwnDisk {
+    level: AtomicU8,
+    spare: AtomicU64,
+    /// What the next snapshot of each group may take.
+    reserved: Mutex<BTreeMap<u32, u64>>,
+}
+
+impl OwnDisk {
+    /// Returns what the next snapshots of all groups may take.
+    pub(super) fn reserve(&self, group: u32, next_snapshot: ByteCount) -> ByteCount {
+        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        reserved.insert(group, next_snapshot.0);
+        ByteCount(reserved.values().sum())
+    }
+
+    /// Free bytes above the reserve at the last check; 0 while the disk is low.
+    pub(super) fn spare(&self) -> u64 {
+        self.spare.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_spare(&self, bytes: u64) {
+        self.spare.store(bytes, Ordering::Relaxed);
+    }
+}
+
+/// What this node knows of the disks of one group's members.
 #[derive(Debug, Default)]
 pub(super) struct Disks {
-    own: AtomicU8,
+    own: Arc<OwnDisk>,
     cluster_full: AtomicBool,
     is_reported_by_renewal: AtomicBool,
     /// Names of the voters whose disks are low.
@@ -113,8 +140,15 @@ pub(super) struct DiskReport {
 }
 
 impl Disks {
+    pub(super) fn new(own: Arc<OwnDisk>) -> Self {
+        Self {
+            own,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn own(&self) -> Level {
-        match self.own.load(Ordering::Relaxed) {
+        match self.own.level.load(Ordering::Relaxed) {
             0 => Level::Enough,
             1 => Level::Low,
             _ => Level::Full,
@@ -122,7 +156,7 @@ impl Disks {
     }
 
     pub(super) fn set_own(&self, level: Level) {
-        self.own.store(level as u8, Ordering::Relaxed);
+        self.own.level.store(level as u8, Ordering::Relaxed);
     }
 
     /// Whether the cluster has no room for what makes the state larger, as far as this node knows.

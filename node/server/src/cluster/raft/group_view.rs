@@ -16,6 +16,7 @@ use super::{
     metrics::{self, Role},
     quorum::Quorum,
     types::TypeConfig,
+    wire::GROUP,
 };
 use crate::{
     cluster::raft::machine::RaftNode,
@@ -41,6 +42,7 @@ pub struct GroupView {
 
 /// Publishes until openraft or the node stops.
 pub(super) struct Watcher {
+    pub(super) group: u32,
     pub(super) raft: RaftNode,
     pub(super) group_view: watch::Sender<GroupView>,
     /// Why openraft stopped, once it did.
@@ -70,7 +72,7 @@ impl Watcher {
                 () = self.stop.cancelled() => return,
                 changed = server.changed() => changed,
                 changed = metrics.changed(), if is_behind => changed,
-                () = sleep_aligned(GAUGE_PERIOD) => Ok(()),
+                () = sleep_aligned(GAUGE_PERIOD), if self.group == GROUP => Ok(()),
             };
             if changed.is_err() {
                 // The last metrics have the cause, unless openraft panicked.
@@ -91,24 +93,31 @@ impl Watcher {
         self.places
             .follow(membership.nodes().map(|(id, at)| (*id, at)));
         let next = group_view(metrics);
+        let is_metadata = self.group == GROUP;
         self.group_view.send_if_modified(|now| {
             if *now == next {
                 return false;
             }
-            if now.leader != next.leader && next.leader.is_some() {
+            if is_metadata && now.leader != next.leader && next.leader.is_some() {
                 metrics::leader_changed();
             }
             if (now.leads, now.term, now.leader) != (next.leads, next.term, next.leader) {
                 let leader = next.leader.map(|leader| self.places.name(leader));
                 let leader = leader.as_deref().unwrap_or("none");
-                tracing::info!(term = next.term, leads = next.leads, leader, "leadership");
+                let (group, term, leads) = (self.group, next.term, next.leads);
+                match is_metadata {
+                    true => tracing::info!(term, leads, leader, "leadership"),
+                    false => tracing::info!(group, term, leads, leader, "leadership of a data group"),
+                }
             }
             *now = next;
             true
         });
-        let has_quorum = self.quorum.absent(clock::now()).is_none();
-        metrics::has_leader(metrics.current_leader.is_some() && has_quorum);
-        gauges(metrics);
+        if is_metadata {
+            let has_quorum = self.quorum.absent(clock::now()).is_none();
+            metrics::has_leader(metrics.current_leader.is_some() && has_quorum);
+            gauges(metrics);
+        }
         match &metrics.running_state {
             Err(fatal) if !self.stop.is_cancelled() => {
                 self.fail(&fatal.to_string());

@@ -94,7 +94,9 @@ impl Guard {
     /// or before the disk was rolled back. openraft would make this process a second leader of that term.
     pub(super) async fn check_vote(&self, vote: &Vote, peer: &str) {
         #[cfg(test)]
-        if super::simulation::is_planted(super::simulation::Bug::NoCloneGuard) {
+        if super::simulation::is_planted(super::simulation::Bug::NoCloneGuard)
+            || super::simulation::skips_guard(self.me)
+        {
             return;
         }
         if vote.leader_id.voted_for != self.me {

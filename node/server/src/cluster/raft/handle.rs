@@ -10,13 +10,17 @@ use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
 };
 
+use futures_util::future::join_all;
 use mainstay_core::{
     cluster::control::Renewal,
     ids::{Incarnation, Index, NodeId},
-    state::replica::{Entry, FeatureLevel},
+    state::{
+        data_groups::{DataGroupId, ReplicaId},
+        replica::{Entry, FeatureLevel, Replica},
+    },
     time::WallTime,
 };
-use mainstay_proto::internal::v1::RenewRequest;
+use mainstay_proto::internal::v1::{RenewRequest, ReplicaDetails};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::watch,
@@ -90,7 +94,7 @@ impl RaftHandle {
     pub async fn renew(&self, renewal: Renewal) -> bool {
         let sent = Instant::now();
         if self.leads() {
-            self.shared.clocks.lead();
+            self.shared.node.clocks.lead();
             let granted = self.shared.renew_here(renewal).await;
             return self.shared.note_renewal(sent, granted);
         }
@@ -111,7 +115,7 @@ impl RaftHandle {
             disk: Some(self.shared.disk_report()),
         };
         let ask = {
-            let calls = self.shared.renewal_calls.lock();
+            let calls = self.shared.node.renewal_calls.lock();
             calls
                 .unwrap_or_else(PoisonError::into_inner)
                 .call(&leader, request)
@@ -133,7 +137,7 @@ impl RaftHandle {
         }
         if let Some(theirs) = answer.time_of_day {
             let between = (asked, clock::wall());
-            let clocks = &self.shared.clocks;
+            let clocks = &self.shared.node.clocks;
             clocks.compare(clock::now(), &leader.name, between, WallTime(theirs));
         }
         self.shared.note_renewal(sent, answer.granted)
@@ -151,12 +155,12 @@ impl RaftHandle {
 
     /// Whether a member's memory limit leaves no room for what makes the state larger.
     pub fn is_memory_full(&self) -> bool {
-        self.shared.memories.is_full()
+        self.shared.node.memories.is_full()
     }
 
     /// The names of the members that are near their memory limit, as the leader last said.
     pub fn low_memory(&self) -> Vec<String> {
-        self.shared.memories.low()
+        self.shared.node.memories.low()
     }
 
     /// Who leads, from now on.
@@ -167,7 +171,7 @@ impl RaftHandle {
     /// Waits until the consensus has failed for good, and says why; never returns as long as it has not. The node
     /// must then stop.
     pub async fn failed(&self) -> Arc<str> {
-        let mut failure = self.shared.failure.clone();
+        let mut failure = self.shared.node.failure.subscribe();
         let failed = failure.wait_for(Option::is_some);
         let failed = self.shared.stop.run_until_cancelled(failed).await;
         let why = failed.and_then(Result::ok).and_then(|why| why.clone());
@@ -181,6 +185,7 @@ impl RaftHandle {
     /// Says which incarnation others are told when they probe.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
         self.shared
+            .node
             .incarnation
             .store(incarnation.0.0, Ordering::Relaxed);
     }
@@ -231,19 +236,57 @@ impl RaftHandle {
         self.shared.status()
     }
 
-    /// Hands the leadership to a voter that has most of the log and does not drain; whether another node leads soon after.
-    /// Nothing happens on a node that does not lead.
+    /// Hands each leadership of this node to a voter that has most of the log and does not drain; whether another node takes one
+    /// over soon after. Nothing happens on a node that leads neither the metadata log nor a data group.
     pub async fn transfer_leader(&self) -> bool {
-        if !self.leads() {
+        let mut led = self.shared.node.replicas();
+        led.retain(|replica| replica.shared.group_view.borrow().leads);
+        if !self.leads() && led.is_empty() {
             return false;
         }
         // Asked anew: nodes are often told to end at the same moment.
         self.member_details().await;
         let draining = self.membership.releases.draining();
-        self.shared.transfer_leader(&draining).await
+        let state = self.shared.newest.latest();
+        let of_groups = led.iter().filter_map(|replica| {
+            let group = state.data_groups().get(DataGroupId(replica.shared.group))?;
+            let drains = |id| {
+                draining.iter().any(|node| {
+                    group
+                        .replicas
+                        .on(*node)
+                        .is_some_and(|one| one.id == Some(ReplicaId(id)))
+                })
+            };
+            let successors = replica.health.successors(&replica.shared).into_iter();
+            let (_, best) = successors.filter(|(_, id)| !drains(*id)).min()?;
+            Some(replica.shared.transfer_leader_to(best))
+        });
+        let of_groups = join_all(of_groups.collect::<Vec<_>>());
+        let (has_moved, of_groups) =
+            tokio::join!(self.shared.transfer_leader(&draining), of_groups);
+        has_moved || of_groups.contains(&true)
     }
 
-    /// Whether the other voters that answer and do not drain are a majority. Takes less than half a second.
+    /// This node's replicas of data groups.
+    pub fn replica_details(&self) -> Vec<ReplicaDetails> {
+        self.shared.node.replica_details()
+    }
+
+    /// What this node's replica of a data group has applied, if it has one.
+    pub fn replica_state(&self, group: DataGroupId) -> Option<Arc<Replica>> {
+        Some(self.shared.node.replica(group)?.shared.newest.latest())
+    }
+
+    /// Says whether this node has a lease. A data leader without one hands over.
+    pub fn set_serving(&self, is_serving: bool) {
+        self.shared
+            .node
+            .is_serving
+            .store(is_serving, Ordering::Relaxed);
+    }
+
+    /// Whether the other voters that answer and do not drain are a majority, in every Raft group. Takes less than half a second.
     pub async fn has_quorum_without_this_node(&self) -> bool {
         let details = self.member_details().await;
         let stays = |node: NodeId| {
@@ -253,23 +296,14 @@ impl RaftHandle {
         let mut voters = self.members();
         voters.retain(|member| member.role == VotingRole::Voter);
         voters.iter().filter(|voter| stays(voter.node)).count() > voters.len() / 2
+            && self.membership.groups_keep_quorum(&details)
     }
 
     /// Stops the consensus on this node; the log is whole and closed at the return.
     pub async fn shutdown(&self) {
         self.shared.stop_raft().await;
-        let tasks = std::mem::take(
-            &mut *self
-                .shared
-                .tasks
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
-        for task in tasks {
-            // A task that panicked has said so already.
-            let _ = task.await;
-        }
-        self.shared.guard.log_end.record(None).await;
+        self.shared.stopped().await;
+        self.shared.node.running().clear();
     }
 
     fn leads(&self) -> bool {
@@ -286,6 +320,7 @@ impl RaftHandle {
     /// Tells the other members whether this node sends its clients to them.
     pub fn set_drains(&self, drains: bool) {
         self.membership.releases.set_drains(drains);
+        self.shared.node.drains.store(drains, Ordering::Relaxed);
     }
 
     /// The newest feature level to which the cluster may rise by itself, as far as this node is concerned.

@@ -7,6 +7,7 @@
 use std::fmt::Debug;
 use std::io;
 
+use metrics::Counter;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -25,6 +26,7 @@ pub struct LogStore {
     log: RaftLog,
     reader: LogReader,
     committed: watch::Sender<Option<LogId>>,
+    appended_bytes: Counter,
 }
 
 impl LogStore {
@@ -38,6 +40,14 @@ impl LogStore {
             log,
             reader,
             committed: watch::Sender::new(None),
+            appended_bytes: Counter::noop(),
+        }
+    }
+
+    pub(super) fn counting(self, appended_bytes: Counter) -> Self {
+        Self {
+            appended_bytes,
+            ..self
         }
     }
 
@@ -96,6 +106,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             encoded.push((Index(entry.log_id.index), codec::encode_entry(&entry)?));
         }
+        let bytes = encoded.iter().map(|(_, bytes)| bytes.len() as u64);
+        self.appended_bytes.increment(bytes.sum());
         let done = move |result: Result<(), _>| callback.io_completed(result.map_err(Into::into));
         Ok(self.log.append(encoded, done).await?)
     }

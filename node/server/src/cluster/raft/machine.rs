@@ -18,7 +18,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 
 use super::{
@@ -29,6 +29,7 @@ use super::{
     metrics,
     snapshot::{self, SnapshotFiles, SnapshotOf},
     types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
+    wire::GROUP,
 };
 use crate::{
     cluster::raft::types::Raft,
@@ -69,6 +70,7 @@ pub struct PrepareInstall {
 
 #[derive(Debug)]
 pub(super) struct Machine {
+    group: u32,
     replica: Replica,
     /// Holds the contents of queued messages within their bound.
     contents: ContentCache,
@@ -89,6 +91,8 @@ pub(super) struct Machine {
     is_published: bool,
     sums: Arc<EntrySums>,
     markers: Arc<Markers>,
+    data_groups_changed: Arc<Notify>,
+    records_applied: ::metrics::Counter,
 }
 
 type Current = Arc<Mutex<Option<Stored>>>;
@@ -154,6 +158,7 @@ fn contents(replica: &Replica) -> ByteCount {
 pub(super) struct NewestSnapshot {
     current: Current,
     latest: Latest,
+    data_groups_changed: Arc<Notify>,
 }
 
 impl NewestSnapshot {
@@ -193,6 +198,23 @@ impl NewestSnapshot {
     pub(super) fn state(&self) -> Replica {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         Replica::clone(&latest.replica)
+    }
+
+    /// The same without a clone.
+    pub(super) fn latest(&self) -> Arc<Replica> {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&latest.replica)
+    }
+
+    /// The members as they were last applied.
+    pub(super) fn membership(&self) -> Arc<StoredMembership> {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&latest.membership)
+    }
+
+    /// Waits until the data groups or their replicas may have changed since the last call. For one caller.
+    pub(super) async fn data_groups_changed(&self) {
+        self.data_groups_changed.notified().await;
     }
 
     /// How the spools have changed since the newest snapshot.
@@ -235,6 +257,7 @@ impl Machine {
         prepare: mpsc::Sender<PrepareInstall>,
     ) -> io::Result<Self> {
         let mut machine = Self {
+            group: GROUP,
             replica: Replica::default(),
             contents,
             applied: None,
@@ -250,6 +273,8 @@ impl Machine {
             is_published: false,
             sums: Arc::default(),
             markers: Arc::default(),
+            data_groups_changed: Arc::default(),
+            records_applied: metrics::records_applied(),
         };
         if let Some(state) = machine.snapshots.latest().map_err(io::Error::from)? {
             let meta: SnapshotMeta = codec::decode(state.meta())?;
@@ -261,8 +286,13 @@ impl Machine {
         Ok(machine)
     }
 
+    pub(super) fn set_group(&mut self, group: u32) {
+        self.group = group;
+    }
+
     pub(super) fn newest(&self) -> NewestSnapshot {
         NewestSnapshot {
+            data_groups_changed: Arc::clone(&self.data_groups_changed),
             current: Arc::clone(&self.current),
             latest: Arc::clone(&self.latest),
         }
@@ -345,6 +375,15 @@ impl Machine {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *latest, version);
         drop(latest);
+        let had_groups = !before.replica.data_groups().is_unused();
+        if had_groups || !state.data_groups().is_unused() {
+            let mut effects = applied.iter().flat_map(|entry| &entry.effects);
+            if applied.is_empty()
+                || effects.any(|effect| matches!(effect, Effect::DataGroupChanged))
+            {
+                self.data_groups_changed.notify_one();
+            }
+        }
         // It may be the last that holds much, which takes its time.
         drop(before);
         Some(AppliedRun {
@@ -377,10 +416,23 @@ impl Machine {
                     tracing::error!(index = index.0, %error, "a committed entry cannot be decoded");
                     io::Error::new(io::ErrorKind::InvalidData, error)
                 })?;
+                let (marker, records) = (
+                    self.replica.store().marker,
+                    self.replica.spools().appended(),
+                );
                 let applied = self.replica.apply(index, &command);
                 self.replica.level().check()?;
+                if self.is_published {
+                    self.records_applied
+                        .increment(self.replica.spools().appended() - records);
+                }
+                // In a data group, a marker has the index that it has in the metadata log.
+                let relayed =
+                    Some(self.replica.store().marker).filter(|relayed| *relayed != marker);
                 // Nobody waits for the digest at a marker that is only replayed.
-                if self.is_published && command == MARKER {
+                if self.is_published
+                    && let Some(index) = relayed.or((command == MARKER).then_some(index))
+                {
                     self.markers.put(MarkedState {
                         index,
                         replica: self.replica.clone(),
@@ -469,6 +521,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
+            group: self.group,
             replica: self.replica.clone(),
             contents: self.contents.anew(),
             meta: SnapshotMeta {
@@ -507,6 +560,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let run = self.publish(Vec::new());
         blocking(move || remove_older(&snapshots, &keep)).await?;
         tracing::info!(
+            group = (self.group != GROUP).then_some(self.group),
             index = index.0,
             "state replaced by a snapshot of the leader"
         );
@@ -537,6 +591,7 @@ fn remove_older(snapshots: &Snapshots, keep: &Snapshot) {
 /// Writes a snapshot of the state at the moment it was made, while the machine goes on.
 #[derive(Debug)]
 pub(super) struct Builder {
+    group: u32,
     replica: Replica,
     contents: ContentCache,
     meta: SnapshotMeta,
@@ -584,7 +639,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let snapshot = loop {
             let built = self.write().await;
-            metrics::snapshot(metrics::Direction::Built, built.is_ok());
+            metrics::snapshot(self.group, metrics::Direction::Built, built.is_ok());
             match built {
                 // The log has everything still: the snapshot can wait for room.
                 Err(error) if raft_log::is_shortage(&error) => {

@@ -37,7 +37,8 @@ impl MemoryLimit {
         let sessions = state.persistent_sessions();
         let contents = state.retained_bytes() as u64
             + sessions.content_bytes().min(self.queue_memory)
-            + state.spools().open_bytes();
+            + state.spools().open_bytes()
+            + state.data_groups().relay_bytes() as u64;
         // The allocator rounds sizes up by as much as a quarter.
         contents
             + contents / 4

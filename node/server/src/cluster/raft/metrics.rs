@@ -1,17 +1,17 @@
 //! Names of the metrics that `raft` records, their labels and descriptions.
 //!
-//! `describe_metrics` is called once by `logging`. There is one group, whose kind is `meta`.
+//! `describe_metrics` is called once by `logging`. The Raft metrics describe the metadata log, whose kind is `meta`, and no data group.
 
 mod peers;
 
 use std::time::Duration;
 
-use metrics::Unit;
+use metrics::{Counter, Unit};
 
 pub use peers::write_peers;
 pub(super) use peers::{round_trip, set_peers};
 
-use super::disk::Found;
+use super::{disk::Found, wire::GROUP};
 use crate::{runtime::cgroup::MemoryUse, storage::raft_log::ByteCount};
 
 /// Gauge: 1 when this node knows a leader that a majority follows.
@@ -59,6 +59,9 @@ pub const MEMORY_LOW: &str = "mainstay_memory_low";
 /// Gauge: 1 while the cluster refuses what makes its state larger for that reason.
 pub const MEMORY_FULL: &str = "mainstay_memory_full";
 
+const APPENDED_BYTES: &str = "mainstay_log_appended_bytes_total";
+const RECORDS_APPLIED: &str = "mainstay_spool_records_applied_total";
+
 const KIND: (&str, &str) = ("group_kind", "meta");
 
 /// What this node is in the group.
@@ -99,7 +102,19 @@ pub(super) enum Outcome {
     NotLeader,
 }
 
-pub(super) fn snapshot(direction: Direction, succeeded: bool) {
+pub(super) fn appended_bytes(group: u32) -> Counter {
+    let log = if group == GROUP { "metadata" } else { "data" };
+    metrics::counter!(APPENDED_BYTES, "log" => log)
+}
+
+pub(super) fn records_applied() -> Counter {
+    metrics::counter!(RECORDS_APPLIED)
+}
+
+pub(super) fn snapshot(group: u32, direction: Direction, succeeded: bool) {
+    if group != GROUP {
+        return;
+    }
     let direction = match direction {
         Direction::Built => "built",
         Direction::Sent => "sent",
@@ -255,13 +270,24 @@ pub fn describe_metrics() {
     disks_full(false);
     memory(None, 0, false, false);
     describe_counter!(SNAPSHOTS, "Snapshots by direction and result");
+    describe_counter!(
+        APPENDED_BYTES,
+        Unit::Bytes,
+        "Bytes of entries appended on this node, to the metadata log or the logs of data groups"
+    );
+    describe_counter!(
+        RECORDS_APPLIED,
+        "Messages that this node has stored for shared subscriptions and integrations"
+    );
 }
 
 /// Records each once, for the page of all metrics.
 #[cfg(any(test, feature = "testing"))]
 pub fn record_each() {
     use crate::storage::raft_log::DiskSpace;
-    snapshot(Direction::Built, true);
+    snapshot(GROUP, Direction::Built, true);
+    appended_bytes(GROUP).increment(0);
+    records_applied().increment(0);
     proposal(Outcome::Committed, Duration::ZERO);
     drop(InFlightProposal::new());
     leader_changed();

@@ -3,7 +3,8 @@
 //! Only this module imports openraft; `commands::serve` starts it, control's driver holds its [`RaftHandle`] and takes from its
 //! [`ControlFeeds`]. It owns the replica. What a command means is core's business: here it is bytes that are applied.
 //!
-//! The files of this directory are the openraft adapter. `consistency`, `membership` and `recovery` build on it.
+//! The files of this directory are the openraft adapter, which runs the metadata log and each replica of a data group (`group`).
+//! `consistency`, `membership` and `recovery` build on it.
 
 mod appender;
 mod chunk_check;
@@ -20,6 +21,11 @@ mod disk;
 mod entry_stream;
 mod entry_sums;
 mod followers;
+mod group;
+mod group_directories;
+mod group_feed;
+mod group_proposals;
+mod group_states;
 mod group_view;
 mod guard;
 mod handle;
@@ -40,13 +46,17 @@ mod pod_seeds;
 mod proposals;
 mod quorum;
 mod recovery;
+mod replica_duties;
+mod replica_health;
 mod service;
 mod settings;
 mod shared;
+mod shared_node;
 mod snapshot;
 mod start;
 mod startup_check;
 mod status;
+mod supervisor;
 mod tick_pause;
 mod types;
 mod upkeep;
@@ -71,6 +81,7 @@ pub use consistency::{
     CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
 };
 pub use disk::MinFree;
+pub use group_feed::GroupEvent;
 pub use group_view::GroupView;
 pub use handle::RaftHandle;
 pub use log_reader::LogReader;
@@ -83,8 +94,8 @@ pub use node_file::{NodeFile, NodeFileError};
 pub use pod_seeds::PodSeeds;
 pub use quorum::NoQuorum;
 pub use recovery::{
-    FormerMember, Presence, Recovery, RecoveryError, Restore, RestoreError, Survivor,
-    ask_former_members,
+    FormerMember, Presence, Recovery, RecoveryError, Restore, RestoreError, SurvivingGroup,
+    Survivor, ask_former_members,
 };
 pub use service::RaftService;
 pub use settings::Settings;

@@ -72,6 +72,7 @@ static DAMAGE: Throttle = Throttle::per_minute();
 /// Makes connections for openraft.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
+    pub(super) group: u32,
     pub(super) me: NodeId,
     pub(super) timing_scale: u32,
     pub(super) channels: Arc<Channels>,
@@ -126,7 +127,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 return Err(unreachable("no majority responds to this leader"));
             }
             let response = self.append(&request, None).await?;
-            metrics::round_trip(&self.endpoint.name, sent.elapsed());
+            if self.network.group == GROUP {
+                metrics::round_trip(&self.endpoint.name, sent.elapsed());
+            }
             return Ok(response);
         }
         let (count, bytes) = fitting(&request.entries, self.append_bytes);
@@ -207,7 +210,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             closed = cancel => return Err(closed.into()),
             sent = self.send_snapshot(vote, snapshot) => sent,
         };
-        metrics::snapshot(metrics::Direction::Sent, sent.is_ok());
+        metrics::snapshot(self.network.group, metrics::Direction::Sent, sent.is_ok());
         Ok(sent?)
     }
 
@@ -318,7 +321,7 @@ impl Connection {
         let unreadable = |error: io::Error| self.unreadable(state, &error);
         let head = snapshot::head(vote, snapshot).map_err(unreadable)?;
         let mut chunk = SnapshotChunk {
-            group: GROUP,
+            group: self.network.group,
             from: *me,
             to: self.target,
             process: guard.process,
@@ -390,8 +393,14 @@ impl Connection {
 
     fn request(&self, kind: Kind, message: &impl Serialize) -> Result<RaftRequest, Failure> {
         let Network { me, guard, .. } = &self.network;
-        wire::request((*me, self.target), guard.process, kind, message)
-            .map_err(|status| self.failure(&status))
+        wire::request(
+            self.network.group,
+            (*me, self.target),
+            guard.process,
+            kind,
+            message,
+        )
+        .map_err(|status| self.failure(&status))
     }
 
     /// `bulk` has the bytes of a request that needs the bulk channel.
@@ -475,7 +484,13 @@ impl Follower for Recipient {
         } = &self.network;
         let stored = commit.prev_log_id.min(commit.leader_commit);
         places.store(self.target, stored.map_or(0, |id| id.index));
-        let request = wire::request((*me, self.target), guard.process, Kind::Commit, commit);
+        let request = wire::request(
+            self.network.group,
+            (*me, self.target),
+            guard.process,
+            Kind::Commit,
+            commit,
+        );
         let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
         !guard.is_stopped() && request.is_ok_and(|request| calls.notify(request))
     }

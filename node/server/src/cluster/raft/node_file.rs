@@ -245,6 +245,12 @@ impl NodeFile {
     /// Makes the node one of this cluster for good. Blocks on the disk.
     pub(super) fn join(&self, cluster: &ClusterId) -> Result<(), NodeFileError> {
         self.change(cluster, |_| {})
+            .map(|is_new| self.announce(is_new, cluster))
+    }
+
+    /// As [`Self::join`], for the file of a replica of a data group.
+    pub(super) fn join_as_replica(&self, cluster: &ClusterId) -> Result<(), NodeFileError> {
+        self.change(cluster, |_| {}).map(drop)
     }
 
     /// Makes the node the founder of a cluster. Blocks on the disk.
@@ -254,18 +260,26 @@ impl NodeFile {
         founders: Vec<Founder>,
     ) -> Result<(), NodeFileError> {
         self.change(cluster, |content| content.founders = founders)
+            .map(|is_new| self.announce(is_new, cluster))
     }
 
+    fn announce(&self, is_new: bool, cluster: &ClusterId) {
+        if is_new {
+            tracing::info!(node = %self.node, %cluster, "this node belongs to a cluster");
+        }
+    }
+
+    /// Returns whether the cluster is new to this file.
     fn change(
         &self,
         cluster: &ClusterId,
         change: impl FnOnce(&mut Content),
-    ) -> Result<(), NodeFileError> {
+    ) -> Result<bool, NodeFileError> {
         let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(ours) = self.cluster_id.get() {
             let theirs = cluster.clone();
             return if ours == theirs {
-                Ok(())
+                Ok(false)
             } else {
                 Err(NodeFileError::OtherCluster { ours, theirs })
             };
@@ -276,8 +290,7 @@ impl NodeFile {
         write(&*self.folder, &next)?;
         *content = next;
         self.cluster_id.join(cluster);
-        tracing::info!(node = %self.node, %cluster, "this node belongs to a cluster");
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::{
-    appender::{Appender, PROPOSE_TIMEOUT, ProposeError},
+    appender::{Appender, PROPOSE_TIMEOUT, ProposeError, RelayOrder},
     group_view::GroupView,
     member_places::MemberPlaces,
     metrics::{self, InFlightProposal, Outcome},
@@ -73,7 +73,8 @@ impl Submitter {
         let (from, process) = self.caller;
         if leads {
             let appender = self.appender.clone();
-            return async move { appender.append(from, entry).await }.boxed();
+            return async move { appender.append(from, entry, RelayOrder::Unrelated).await }
+                .boxed();
         }
         let Some(leader) = leader.and_then(|leader| self.places.of(leader.0)) else {
             return std::future::ready(Err(ProposeError::NotLeader)).boxed();

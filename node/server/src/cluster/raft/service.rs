@@ -13,13 +13,17 @@ use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
 use mainstay_core::{
     cluster::control::Renewal,
     ids::{Incarnation, Index, LogPosition, NodeId, NodeSet},
-    state::replica::{Departure, Entry, FeatureLevel},
+    state::{
+        data_groups::DataGroupId,
+        replica::{Departure, Entry, FeatureLevel},
+    },
 };
 use mainstay_proto::internal::v1::{
     CallerStanding, CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest,
     CheckRemovalResponse, CheckSpoolFilesRequest, CheckSpoolFilesResponse, FetchSpoolChunkRequest,
-    FetchSpoolChunkResponse, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,
-    RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
+    FetchSpoolChunkResponse, NodeDetails, ProbeReplicaRequest, ProbeRequest, ProbeResponse,
+    ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadGroupRequest,
+    ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
     ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use openraft::{
@@ -27,16 +31,20 @@ use openraft::{
     errors::Fatal,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
 };
-use tokio::sync::{Mutex, mpsc};
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    appender::{ProposeError, RelayOrder},
     consistency::Consistency,
+    group::RaftGroup,
+    group_proposals::{self, status_with_hint},
     membership::MembershipState,
     metrics::{self, Direction},
     node_file::NodeFile,
     proposals::status_of,
+    replica_health::committed_as_leader,
     shared::SharedRaft,
     snapshot::{Head, SnapshotOf, SnapshotReceiver},
     types::{MemberAddress, TypeConfig},
@@ -51,7 +59,6 @@ use crate::{
         logging::Throttle,
         tasks::{blocking, clock},
     },
-    storage::raft_log::Snapshots,
 };
 
 /// Nodes that are neither members nor seeds.
@@ -67,9 +74,7 @@ pub struct RaftService {
     pub(super) membership: Arc<MembershipState>,
     pub(super) consistency: Arc<Consistency>,
     pub(super) file: Arc<NodeFile>,
-    pub(super) snapshots: Snapshots,
-    /// One snapshot is received at a time: a second would write the same file, and be of no use.
-    pub(super) installing: Arc<Mutex<()>>,
+    pub(super) metadata: Arc<RaftGroup>,
 }
 
 impl std::fmt::Debug for RaftService {
@@ -91,23 +96,39 @@ impl RaftService {
         Box::pin(listener.serve(self, links, stop.cancelled_owned()))
     }
 
-    /// Refuses a message that is for another node or group, or names another node than the one that called. A
+    /// The metadata log, or this node's replica of a data group.
+    fn group(&self, group: u32) -> Result<Arc<RaftGroup>, Status> {
+        match group {
+            GROUP => Ok(Arc::clone(&self.metadata)),
+            _ => self.shared.node.replica(DataGroupId(group)).ok_or_else(|| {
+                Status::unavailable(format!("this node has no replica of data group {group}"))
+            }),
+        }
+    }
+
+    /// As [`Self::group`], for a call that any member of the cluster may make.
+    fn group_for_member(&self, caller: &CallingNode, group: u32) -> Result<Arc<RaftGroup>, Status> {
+        Self::check_cluster(caller, GROUP)?;
+        if !self.is_member_name(&caller.name) {
+            return Err(Status::failed_precondition("the caller is not a member"));
+        }
+        self.group(group)
+    }
+
+    /// Refuses a message that is for another node, or names another node than the one that called. A
     /// node that belongs to no cluster yet joins that of the first message that knows its ID: IDs are random, so
     /// the sender has been told of this very folder.
     async fn admit(
         &self,
         caller: &CallingNode,
-        group: u32,
+        group: &SharedRaft,
         (from, process): (u64, u64),
         to: u64,
     ) -> Result<(), Status> {
-        if self.shared.guard.is_stopped() {
+        if self.shared.guard.is_stopped() || group.guard.is_stopped() {
             return Err(Status::unavailable("raft has stopped on this node"));
         }
-        if group != GROUP {
-            return Err(Status::invalid_argument("the group does not exist"));
-        }
-        if to != self.shared.me.0 {
+        if to != group.me.0 {
             return Err(Status::failed_precondition(
                 "the message is for another node",
             ));
@@ -115,8 +136,8 @@ impl RaftService {
         if let Some(why) = self.consistency.refusal() {
             return Err(Status::unavailable(why));
         }
-        self.check_name(caller, from)?;
-        self.shared.clones.admit(from, process).await?;
+        Self::check_name(group, caller, from)?;
+        group.clones.admit(from, process).await?;
         match &caller.cluster {
             Some(cluster) => self.join(cluster).await,
             None => Err(Status::failed_precondition(
@@ -131,26 +152,32 @@ impl RaftService {
         request: RaftRequest,
     ) -> Result<RaftResponse, Status> {
         let kind = Kind::of(&request)?;
-        self.admit(
-            caller,
-            request.group,
-            (request.from, request.process),
-            request.to,
-        )
-        .await?;
-        let (raft, body) = (&self.shared.raft, &request.body);
+        let group = self.group(request.group)?;
+        let group = &*group.shared;
+        self.admit(caller, group, (request.from, request.process), request.to)
+            .await?;
+        let (raft, body) = (&group.raft, &request.body);
         match kind {
-            Kind::Append => wire::response(
-                &self
-                    .append(wire::decode(body)?, request.acknowledged, caller)
-                    .await?,
-            ),
+            Kind::Append => {
+                let append: AppendEntriesRequest<TypeConfig> = wire::decode(body)?;
+                // A data group has no renewals. A heartbeat makes the tick of its follower just as unnecessary.
+                let heartbeat =
+                    (!group.is_metadata() && append.entries.is_empty()).then(Instant::now);
+                let response = Self::append(group, append, request.acknowledged, caller).await?;
+                if let Some(arrived) =
+                    heartbeat.filter(|_| response == AppendEntriesResponse::Success)
+                {
+                    let members = group.group_view.borrow().members.len();
+                    group.tick_pause.handle_granted(arrived, members);
+                }
+                wire::response(&response)
+            }
             Kind::Commit => {
-                self.append(wire::decode(body)?, None, caller).await?;
+                Self::append(group, wire::decode(body)?, None, caller).await?;
                 Ok(RaftResponse::default())
             }
             Kind::Vote | Kind::PreVote => {
-                wire::response(&self.vote(kind, wire::decode(body)?).await?)
+                wire::response(&Self::vote(group, kind, wire::decode(body)?).await?)
             }
             Kind::TransferLeader => {
                 let answer = raft.handle_transfer_leader(wire::decode(body)?).await;
@@ -164,22 +191,43 @@ impl RaftService {
         caller: &CallingNode,
         request: ProposeRequest,
     ) -> Result<ProposeResponse, Status> {
-        Self::check_cluster(caller, request.group)?;
+        Self::check_cluster(caller, GROUP)?;
         self.shared
             .clones
             .admit(request.from, request.process)
             .await?;
+        let group = self.group(request.group)?;
+        let ProposeRequest {
+            entry: bytes, from, ..
+        } = request;
+        if !group.shared.is_metadata() && !group.shared.group_view.borrow().leads {
+            return Err(status_with_hint(&group.shared, ProposeError::NotLeader));
+        }
         // An entry that no node can decode would stop them all: it must not get into the log.
-        Entry::decode(&request.entry)
+        let entry = Entry::decode(&bytes)
             .map_err(|_| Status::invalid_argument("the entry is malformed"))?;
-        match self
-            .shared
-            .appender
-            .append(request.from, request.entry)
-            .await
-        {
-            Ok(Index(index)) => Ok(ProposeResponse { index }),
-            Err(error) => Err(status_of(error)),
+        let wrong_log = || Status::invalid_argument("the entry is for another kind of log");
+        if group.shared.is_metadata() {
+            if matches!(entry, Entry::Relay { .. } | Entry::Direct { .. }) {
+                return Err(wrong_log());
+            }
+            drop(entry);
+            let appended = self
+                .shared
+                .appender
+                .append(from, bytes, RelayOrder::Unrelated)
+                .await;
+            return Ok(ProposeResponse {
+                index: appended.map_err(status_of)?.0,
+                progress: 0,
+            });
+        }
+        let appending =
+            group_proposals::append(&group.shared, from, &entry, bytes).ok_or_else(wrong_log)?;
+        drop(entry);
+        match appending.await {
+            Ok(progress) => Ok(ProposeResponse { index: 0, progress }),
+            Err(error) => Err(status_with_hint(&group.shared, error)),
         }
     }
 
@@ -189,7 +237,7 @@ impl RaftService {
         request: RenewRequest,
     ) -> Result<RenewResponse, Status> {
         Self::check_cluster(caller, request.group)?;
-        self.check_name(caller, request.node_id)?;
+        Self::check_name(&self.shared, caller, request.node_id)?;
         self.shared
             .clones
             .admit(request.node_id, request.process)
@@ -215,34 +263,35 @@ impl RaftService {
             time_of_day: Some(clock::wall().0),
             disks: request
                 .disk
-                .map(|report| self.hear_disk(request.node_id, &report)),
+                .map(|report| Self::hear_disk(&self.shared, request.node_id, &report)),
         })
     }
 
-    fn hear_disk(&self, node: u64, report: &ReportDiskRequest) -> ReportDiskResponse {
-        let disks = &self.shared.disks;
+    fn hear_disk(group: &SharedRaft, node: u64, report: &ReportDiskRequest) -> ReportDiskResponse {
+        let disks = &group.disks;
         disks.hear(NodeId(node), report.is_low, report.is_memory_low);
         ReportDiskResponse {
             are_full: disks.is_cluster_full(),
             low: disks.low(),
-            low_memory: self.shared.memories.low(),
+            low_memory: group.node.memories.low(),
+            ..ReportDiskResponse::default()
         }
     }
 
     async fn append(
-        &self,
+        group: &SharedRaft,
         append: AppendEntriesRequest<TypeConfig>,
         acknowledged: Option<u64>,
         leader: &CallingNode,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
-        if !append.entries.is_empty() && self.shared.disks.refuses_entries() {
+        if !append.entries.is_empty() && group.disks.refuses_entries() {
             return Err(Status::unavailable("the disk of this node is full"));
         }
-        if let Some(vote) = self.shared.guard.higher_vote(&append.vote).await {
+        if let Some(vote) = group.guard.higher_vote(&append.vote).await {
             return Ok(AppendEntriesResponse::HigherVote(vote));
         }
         let must_match = wire::builds_on(&append, acknowledged);
-        let response = self.shared.raft.append_entries(append).await;
+        let response = group.raft.append_entries(append).await;
         let response = response.map_err(|error| stopped(&error.unwrap_fatal()))?;
         if must_match && response == AppendEntriesResponse::Conflict {
             let how = format!(
@@ -251,32 +300,32 @@ impl RaftService {
                 leader.name
             );
             // The leader may cancel this call at any moment.
-            let guard = Arc::clone(&self.shared.guard);
+            let guard = Arc::clone(&group.guard);
             let _ = tokio::spawn(async move { guard.stop_for_lost_data(how).await }).await;
         }
         Ok(response)
     }
 
     async fn vote(
-        &self,
+        group: &SharedRaft,
         kind: Kind,
         request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, Status> {
-        if !self.shared.guard.allows(kind, &request).await {
+        if !group.guard.allows(kind, &request).await {
             return Err(Status::unavailable(
                 "the candidate's log is behind what this node's peers reported at startup",
             ));
         }
         let response = match kind {
-            Kind::PreVote => self.shared.raft.pre_vote(request).await,
-            _ => self.shared.raft.vote(request).await,
+            Kind::PreVote => group.raft.pre_vote(request).await,
+            _ => group.raft.vote(request).await,
         };
         response.map_err(|error| stopped(&error.unwrap_fatal()))
     }
 
     /// A member may have got another name, but not that of another member.
-    fn check_name(&self, caller: &CallingNode, node: u64) -> Result<(), Status> {
-        let metrics = self.shared.raft.metrics();
+    fn check_name(group: &SharedRaft, caller: &CallingNode, node: u64) -> Result<(), Status> {
+        let metrics = group.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let Some(known) = membership.get_node(&node) else {
@@ -375,6 +424,47 @@ impl Cluster for RaftService {
     type RaftStreamStream = Responses<RaftResponse>;
     type ProposeStreamStream = Responses<ProposeResponse>;
     type RenewStreamStream = Responses<RenewResponse>;
+    type ReadGroupStream = Responses<ReadGroupResponse>;
+
+    async fn probe_replica(
+        &self,
+        request: Request<ProbeReplicaRequest>,
+    ) -> Result<Response<ProbeResponse>, Status> {
+        let caller = CallingNode::of(&request)?;
+        let ProbeReplicaRequest { group, replica_id } = request.into_inner();
+        Self::check_cluster(&caller, GROUP)?;
+        let group = self.group(group)?;
+        let (shared, status) = (&group.shared, group.shared.status());
+        let cluster = shared.cluster_id.get();
+        Ok(Response::new(ProbeResponse {
+            name: shared.channels.name().to_owned(),
+            node_id: shared.me.0,
+            cluster_id: cluster.map(|id| id.as_str().to_owned()).unwrap_or_default(),
+            last_log: status.last_log.0,
+            process: shared.node.process,
+            term: status.term,
+            caller_stored: shared.places.stored(replica_id),
+            details: Some(NodeDetails {
+                applied: status.applied.0,
+                committed: status.committed.0,
+                ..NodeDetails::default()
+            }),
+            state: Some(group.consistency.report()),
+            ..ProbeResponse::default()
+        }))
+    }
+
+    async fn read_group(
+        &self,
+        request: Request<ReadGroupRequest>,
+    ) -> Result<Response<Responses<ReadGroupResponse>>, Status> {
+        let caller = CallingNode::of(&request)?;
+        let request = request.into_inner();
+        let group = self.group_for_member(&caller, request.group)?;
+        super::group_states::serve(&group.consistency, &request.query)
+            .await
+            .map(Response::new)
+    }
 
     async fn probe(
         &self,
@@ -457,15 +547,21 @@ impl Cluster for RaftService {
         let mut chunks = request.into_inner();
         let first = chunks.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
-        self.admit(&caller, first.group, (first.from, first.process), first.to)
-            .await?;
+        let group = self.group(first.group)?;
+        self.admit(
+            &caller,
+            &group.shared,
+            (first.from, first.process),
+            first.to,
+        )
+        .await?;
         let head: Head = wire::decode(&first.head)?;
-        if self.shared.guard.higher_vote(&head.vote).await.is_some() {
+        if group.shared.guard.higher_vote(&head.vote).await.is_some() {
             return Err(Status::unavailable(
                 "the sender is the leader of an earlier term",
             ));
         }
-        let Ok(_installing) = self.installing.try_lock() else {
+        let Ok(_installing) = group.installing.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let mut spool_chunks = Vec::new();
@@ -480,19 +576,19 @@ impl Cluster for RaftService {
         let members = head.meta.last_membership.membership();
         peers.extend(members.nodes().map(|(_, at)| at.endpoint()));
         let receiver = SnapshotReceiver {
-            snapshots: self.snapshots.clone(),
-            store: self.shared.chunks.clone(),
-            progress: &self.shared.snapshot_progress,
+            snapshots: group.snapshots.clone(),
+            store: group.shared.chunks.clone(),
+            progress: &group.shared.snapshot_progress,
             sender: &caller.name,
-            sources: self.shared.chunk_sources(peers),
+            sources: group.shared.chunk_sources(peers),
         };
         let received = receiver.receive(&head, spool_chunks, &mut chunks).await;
-        metrics::snapshot(Direction::Received, received.is_ok());
+        metrics::snapshot(first.group, Direction::Received, received.is_ok());
         let snapshot = SnapshotOf {
             meta: head.meta,
             snapshot: received?,
         };
-        let answer = self
+        let answer = group
             .shared
             .raft
             .install_full_snapshot(head.vote, snapshot)
@@ -506,12 +602,9 @@ impl Cluster for RaftService {
     ) -> Result<Response<FetchSpoolChunkResponse>, Status> {
         let caller = CallingNode::of(&request)?;
         let request = request.into_inner();
-        Self::check_cluster(&caller, request.group)?;
-        if !self.is_member_name(&caller.name) {
-            return Err(Status::failed_precondition("the caller is not a member"));
-        }
-        self.shared.followers.note_fetch(request.from);
-        let (store, info) = (self.shared.chunks.clone(), wire::decode(&request.chunk)?);
+        let group = self.group_for_member(&caller, request.group)?;
+        group.shared.followers.note_fetch(request.from);
+        let (store, info) = (group.shared.chunks.clone(), wire::decode(&request.chunk)?);
         match blocking(move || store.read(&info)).await {
             Ok(Ok(Some(data))) => Ok(Response::new(FetchSpoolChunkResponse { data })),
             Ok(Ok(None)) => Err(Status::not_found("this node has no file for the chunk")),
@@ -524,11 +617,8 @@ impl Cluster for RaftService {
         request: Request<CheckSpoolFilesRequest>,
     ) -> Result<Response<CheckSpoolFilesResponse>, Status> {
         let caller = CallingNode::of(&request)?;
-        Self::check_cluster(&caller, request.get_ref().group)?;
-        if !self.is_member_name(&caller.name) {
-            return Err(Status::failed_precondition("the caller is not a member"));
-        }
-        let lost = super::chunk_check::check_own(&self.shared).await?;
+        let group = self.group_for_member(&caller, request.get_ref().group)?;
+        let lost = super::chunk_check::check_own(&group.shared).await?;
         let lost = super::codec::encode(&lost)?;
         Ok(Response::new(CheckSpoolFilesResponse { lost }))
     }
@@ -563,12 +653,9 @@ impl Cluster for RaftService {
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexResponse>, Status> {
         let caller = CallingNode::of(&request)?;
-        Self::check_cluster(&caller, request.get_ref().group)?;
-        if !self.is_member_name(&caller.name) {
-            // It would take this answer for a sign that it belongs to the quorum.
-            return Err(Status::failed_precondition("the caller is not a member"));
-        }
-        match self.shared.read_index_here().await {
+        // A node that is no member would take the response for a sign that it belongs to the quorum.
+        let group = self.group_for_member(&caller, request.get_ref().group)?;
+        match group.shared.read_index_here().await {
             Some(Index(index)) => Ok(Response::new(ReadIndexResponse { index })),
             None => Err(Status::failed_precondition(
                 "leadership could not be confirmed",
@@ -607,12 +694,22 @@ impl Cluster for RaftService {
     ) -> Result<Response<ReportDiskResponse>, Status> {
         let caller = CallingNode::of(&request)?;
         let request = request.into_inner();
-        Self::check_cluster(&caller, request.group)?;
-        self.check_name(&caller, request.node_id)?;
-        if !self.shared.group_view.borrow().leads {
+        Self::check_cluster(&caller, GROUP)?;
+        let group = self.group(request.group)?;
+        Self::check_name(&group.shared, &caller, request.node_id)?;
+        if !group.shared.group_view.borrow().leads {
             return Err(Status::failed_precondition("this node is not the leader"));
         }
-        Ok(Response::new(self.hear_disk(request.node_id, &request)))
+        let mut response = Self::hear_disk(&group.shared, request.node_id, &request);
+        if !group.shared.is_metadata() {
+            group
+                .health
+                .note_penalty(request.node_id, request.leader_penalty);
+            let compare = |entries| group.consistency.compare_entries(&caller.name, &entries);
+            response.repeat_entries = request.entries.is_some_and(compare);
+            response.committed = committed_as_leader(&group.shared);
+        }
+        Ok(Response::new(response))
     }
 
     async fn check_addresses(
@@ -622,7 +719,7 @@ impl Cluster for RaftService {
         let caller = CallingNode::of(&request)?;
         Self::check_cluster(&caller, GROUP)?;
         let request = request.into_inner();
-        self.check_name(&caller, request.node_id)?;
+        Self::check_name(&self.shared, &caller, request.node_id)?;
         let places = request.names.into_iter().zip(request.addresses);
         let mut is_reached = Vec::new();
         for (name, address) in places.take(MOST_ADDRESSES) {

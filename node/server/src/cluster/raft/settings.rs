@@ -36,6 +36,8 @@ pub struct Settings {
     pub pods: Option<Arc<PodSeeds>>,
     /// The most voters; odd.
     pub max_voters: usize,
+    /// `cluster.data_groups`.
+    pub data_groups: u16,
     /// How long a learner may be silent before it is no member any more.
     pub forget_after: Duration,
     /// Entries after which a snapshot is taken, if the log does not outgrow the last one before.
@@ -64,6 +66,7 @@ impl Settings {
             seeds: Vec::new(),
             pods: None,
             max_voters: 3,
+            data_groups: 0,
             forget_after: Duration::from_secs(24 * 60 * 60),
             snapshot_entries: 50_000,
             keep_entries: 10_000,

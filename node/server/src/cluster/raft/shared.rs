@@ -1,12 +1,9 @@
-//! What the tasks around openraft share: the Raft node, the channels to the other members, and who leads.
+//! What the tasks of one Raft group share: the Raft node, the channels to the other members, and who leads.
 //!
-//! Created by `start`. It knows nothing of admission, promotion or removal: that state is in `membership`.
+//! Created by `group`. It knows nothing of admission, promotion or removal: that state is in `membership`.
 
 use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -16,11 +13,11 @@ use mainstay_core::{
     state::replica::{Entry, Replica},
 };
 use mainstay_proto::internal::v1::{
-    ReadIndexRequest, RenewRequest, ReportDiskRequest, ReportDiskResponse,
+    ProbeResponse, ReadIndexRequest, ReportDiskRequest, ReportDiskResponse,
 };
 use openraft::{LinearizerOption, async_runtime::WatchReceiver};
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{oneshot, watch},
     task::JoinHandle,
     time::Instant,
 };
@@ -29,26 +26,25 @@ use tokio_util::sync::CancellationToken;
 use super::{
     appender::{Appender, ProposeError},
     chunk_sources::ChunkSources,
-    clocks::Clocks,
     clones::CloneCheck,
     disk::{Disks, Level},
     followers::Followers,
     group_view::GroupView,
     guard::Guard,
     latency::Latency,
-    machine::RaftNode,
+    machine::{NewestSnapshot, RaftNode},
     member_places::MemberPlaces,
-    memory::Memories,
     metrics,
     proposals::Proposal,
     quorum::Quorum,
+    shared_node::SharedNode,
     snapshot::Progress,
     status::{Status, VotingRole},
     tick_pause::TickPause,
-    wire::GROUP,
+    wire::{self, GROUP},
 };
 use crate::{
-    cluster::transport::{CallStream, Channels, ClusterStub, Endpoint, SharedClusterId},
+    cluster::transport::{Channels, ClusterStub, Endpoint, SharedClusterId},
     runtime::tasks::clock,
     storage::spools::ChunkStore,
 };
@@ -57,36 +53,33 @@ use crate::{
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A voter that lacks more entries takes the leadership only if no other can.
-const HANDOVER_LAG: u64 = 1_000;
+pub(super) const HANDOVER_LAG: u64 = 1_000;
 
 /// A renewal that reached this node, with the way back.
 pub type IncomingRenewal = (Renewal, oneshot::Sender<bool>);
 
 pub(super) struct SharedRaft {
+    /// [`GROUP`], or the ID of a data group.
+    pub(super) group: u32,
+    /// In a data group, this and the IDs of the other members are those of replicas.
     pub(super) me: NodeId,
+    pub(super) node: Arc<SharedNode>,
     pub(super) raft: RaftNode,
     pub(super) channels: Arc<Channels>,
     pub(super) cluster_id: SharedClusterId,
-    pub(super) proposals: mpsc::Sender<Proposal>,
     pub(super) appender: Appender,
-    /// This node's requests for a lease.
-    pub(super) renewal_calls: Mutex<CallStream<RenewRequest>>,
-    pub(super) renewals: mpsc::Sender<IncomingRenewal>,
-    pub(super) clocks: Clocks,
     pub(super) group_view: watch::Receiver<GroupView>,
-    pub(super) failure: watch::Receiver<Option<Arc<str>>>,
-    pub(super) incarnation: AtomicU64,
     pub(super) disks: Disks,
-    pub(super) memories: Memories,
     pub(super) quorum: Arc<Quorum>,
     pub(super) places: Arc<MemberPlaces>,
     pub(super) timing_scale: u32,
     pub(super) guard: Arc<Guard>,
     pub(super) clones: Arc<CloneCheck>,
     pub(super) followers: Arc<Followers>,
-    pub(super) latency: Latency,
+    pub(super) latency: Arc<Latency>,
     pub(super) tick_pause: TickPause,
     pub(super) chunks: ChunkStore,
+    pub(super) newest: NewestSnapshot,
     pub(super) snapshot_progress: watch::Sender<Progress>,
     /// The warning that states differ and no majority agrees. `consistency` sets it, and it blocks admission.
     pub(super) state_conflict: Mutex<Option<String>>,
@@ -95,18 +88,22 @@ pub(super) struct SharedRaft {
 }
 
 impl SharedRaft {
+    pub(super) fn is_metadata(&self) -> bool {
+        self.group == GROUP
+    }
+
     pub(super) fn ask_timeout(&self) -> Duration {
         ASK_TIMEOUT * self.timing_scale
     }
 
-    /// Proposes an entry through the leader; the index once it is committed and applied there.
+    /// Proposes an entry through the leader of the metadata log; the index once it is committed and applied there.
     pub(super) fn propose(
         &self,
         entry: &Entry,
     ) -> impl Future<Output = Result<Index, ProposeError>> + Send + use<> {
         // Queued by the call, not by the first poll: callers keep an order by the order of their calls.
         let (answer, result) = oneshot::channel();
-        let queued = self.proposals.try_send(Proposal {
+        let queued = self.node.proposals.try_send(Proposal {
             entry: entry.encode(),
             answer,
         });
@@ -124,12 +121,27 @@ impl SharedRaft {
             return self.read_index_here().await;
         }
         let (_, mut leader) = self.leader_client()?;
-        let ask = leader.read_index(ReadIndexRequest { group: GROUP });
+        let ask = leader.read_index(ReadIndexRequest { group: self.group });
         let answer = tokio::time::timeout(self.ask_timeout(), ask)
             .await
             .ok()?
             .ok()?;
         Some(Index(answer.into_inner().index))
+    }
+
+    /// A state that has all that was committed before this call. `None` without a quorum, or while this node lags.
+    pub(super) async fn current_state(&self) -> Option<Arc<Replica>> {
+        let index = self.read_index().await?;
+        let wait = self.raft.wait(Some(self.ask_timeout()));
+        wait.applied_index_at_least(Some(index.0), "read")
+            .await
+            .ok()?;
+        Some(self.newest.latest())
+    }
+
+    /// Asks a node for its part in this group, without naming the caller. The call has no timeout.
+    pub(super) async fn probe_member(&self, peer: &Endpoint) -> Option<ProbeResponse> {
+        wire::probe(&self.channels, peer, self.group, 0).await
     }
 
     /// Whether a majority follows a leader. Costs nothing while this node gets leases.
@@ -179,7 +191,7 @@ impl SharedRaft {
         let members = self.places.all().into_iter().map(|at| at.endpoint());
         let peers = first.into_iter().chain(members);
         let channels = Arc::clone(&self.channels);
-        ChunkSources::new(self.me, channels, self.timing_scale, peers)
+        ChunkSources::new(self.group, self.me, channels, self.timing_scale, peers)
     }
 
     pub(super) async fn read_index_here(&self) -> Option<Index> {
@@ -196,7 +208,7 @@ impl SharedRaft {
 
     pub(super) async fn renew_here(&self, renewal: Renewal) -> bool {
         let (answer, granted) = oneshot::channel();
-        if self.renewals.send((renewal, answer)).await.is_err() {
+        if self.node.renewals.send((renewal, answer)).await.is_err() {
             return false;
         }
         tokio::time::timeout(self.ask_timeout(), granted)
@@ -219,13 +231,12 @@ impl SharedRaft {
         let Some(target) = target.filter(|_| self.group_view.borrow().leads) else {
             return false;
         };
-        if self
-            .raft
-            .trigger()
-            .transfer_leader(target.node.0)
-            .await
-            .is_err()
-        {
+        self.transfer_leader_to(target.node.0).await
+    }
+
+    /// Whether another node leads soon after.
+    pub(super) async fn transfer_leader_to(&self, voter: u64) -> bool {
+        if self.raft.trigger().transfer_leader(voter).await.is_err() {
             return false;
         }
         let me = self.me;
@@ -246,7 +257,7 @@ impl SharedRaft {
     }
 
     pub(super) fn incarnation(&self) -> Incarnation {
-        Incarnation(LogPosition(self.incarnation.load(Ordering::Relaxed)))
+        Incarnation(LogPosition(self.node.incarnation.load(Ordering::Relaxed)))
     }
 
     pub(super) fn spawn(
@@ -274,22 +285,35 @@ impl SharedRaft {
 
     pub(super) fn disk_report(&self) -> ReportDiskRequest {
         ReportDiskRequest {
-            group: GROUP,
+            group: self.group,
             node_id: self.me.0,
             is_low: self.disks.own() != Level::Enough,
-            is_memory_low: self.memories.is_own_low(),
+            is_memory_low: self.node.memories.is_own_low(),
+            ..ReportDiskRequest::default()
         }
     }
 
     pub(super) fn handle_disk_response(&self, response: ReportDiskResponse) {
         self.learn_disks(response.are_full, response.low);
-        self.memories.set_low(response.low_memory);
+        self.node.memories.set_low(response.low_memory);
     }
 
     /// Notes whether the cluster has room and whose disks are low, and says so when the former changes.
     pub(super) fn learn_disks(&self, full: bool, low: Vec<String>) {
         let nodes = low.join(", ");
         if !self.disks.set_cluster(full, low) {
+            return;
+        }
+        if !self.is_metadata() {
+            let group = self.group;
+            match full {
+                true => tracing::warn!(
+                    group,
+                    nodes,
+                    "a data group is low on disk space: it stores no new messages"
+                ),
+                false => tracing::info!(group, "the disks of a data group have room again"),
+            }
             return;
         }
         metrics::disks_full(full);
@@ -319,6 +343,16 @@ impl SharedRaft {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "cannot stop raft");
         }
+    }
+
+    /// Waits for the tasks of a group that was told to stop, and records the end of its log.
+    pub(super) async fn stopped(&self) {
+        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        for task in tasks {
+            // A task that panicked has said so already.
+            let _ = task.await;
+        }
+        self.guard.log_end.record(None).await;
     }
 
     pub(super) fn status(&self) -> Status {

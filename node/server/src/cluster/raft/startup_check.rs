@@ -1,16 +1,23 @@
 //! Asks the other members what they know of this node, before it takes part in Raft.
 //!
-//! One task, spawned by `start`. A member that does not respond in time is skipped, so a node can start while others are down.
+//! One task, spawned for each group. A member that does not respond in time is skipped, so a node can start while others are down.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use mainstay_proto::internal::v1::ProbeResponse;
 
 use super::{
     guard::VoteFloor, machine::NewestSnapshot, membership::MembershipState, shared::SharedRaft,
-    status::VotingRole,
+    status::VotingRole, wire,
 };
-use crate::{cluster::transport::Endpoint, storage::raft_log::Reader};
+use crate::{
+    cluster::transport::{CONNECT_TIMEOUT, Endpoint},
+    storage::raft_log::Reader,
+};
+
+/// Opening a connection, and the response.
+const PROBE_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 pub(super) struct StartupCheck {
     pub(super) shared: Arc<SharedRaft>,
@@ -63,15 +70,19 @@ impl StartupCheck {
                 .filter_map(|member| Some(places.of(member.node.0)?.endpoint()))
                 .collect(),
         };
-        let responses = self.membership.probe(peers.into_iter()).await;
+        let responses = self.probe(peers).await;
         let ours = self.shared.cluster_id.get();
         let is_of_cluster = |response: &ProbeResponse| {
             ours.as_ref()
                 .is_some_and(|ours| ours.as_str() == response.cluster_id)
         };
+        #[cfg(test)]
+        let responses = responses
+            .into_iter()
+            .filter(|_| !super::simulation::skips_guard(me.0));
         let (last, mut floor) = (self.last_entry(), VoteFloor::default());
         for (peer, response) in responses {
-            let Ok(response) = response else { continue };
+            let Some(response) = response else { continue };
             self.shared
                 .clones
                 .accept(response.node_id, response.process);
@@ -99,6 +110,28 @@ impl StartupCheck {
         }
         guard.allow_votes(floor);
         self.shared.raft.runtime_config().elect(true);
+    }
+
+    async fn probe(&self, mut peers: Vec<Endpoint>) -> Vec<(Endpoint, Option<ProbeResponse>)> {
+        let SharedRaft {
+            group,
+            me,
+            channels,
+            ..
+        } = &*self.shared;
+        if self.shared.is_metadata() {
+            let responses = self.membership.probe(peers.into_iter()).await.into_iter();
+            return responses
+                .map(|(peer, response)| (peer, response.ok()))
+                .collect();
+        }
+        peers.retain(|peer| peer.name != channels.name());
+        join_all(peers.into_iter().map(|peer| async move {
+            let probe = wire::probe(channels, &peer, *group, me.0);
+            let response = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+            (peer, response.ok().flatten())
+        }))
+        .await
     }
 
     /// The last entry in the log or in the snapshot.

@@ -1,7 +1,8 @@
 //! Looks after the disk: asks openraft for snapshots by the size of the log, purges what is behind them, and says how
 //! full it is, and the memory too.
 //!
-//! One task a node, which also tells the leader how the disk is. It checks ten times a second while the log grows, since a
+//! One task for each group. That of the metadata log also checks the memory, and tells the leader how both are.
+//! It checks ten times a second while the log grows, since a
 //! disk takes some ten megabytes in that time, and otherwise once a second. A leader whose disk is low hands over to a voter that has room.
 
 use std::{sync::Arc, time::Duration};
@@ -85,12 +86,17 @@ struct Standing {
 impl Upkeep {
     pub(super) async fn run(self) {
         let stop = self.shared.stop.clone();
+        let is_metadata = self.shared.is_metadata();
         tokio::select! {
             () = self.live() => {}
-            () = self.watch_memory() => {}
-            () = self.report() => {}
+            () = self.watch_memory(), if is_metadata => {}
+            () = self.report(), if is_metadata => {}
             () = stop.cancelled() => {}
         }
+        self.shared
+            .node
+            .disk
+            .reserve(self.shared.group, ByteCount(0));
     }
 
     async fn live(&self) {
@@ -112,7 +118,7 @@ impl Upkeep {
     async fn watch_memory(&self) {
         loop {
             let due = self.next_check();
-            self.shared.memories.set_own(self.check_memory().await);
+            self.shared.node.memories.set_own(self.check_memory().await);
             due.await;
         }
     }
@@ -170,9 +176,10 @@ impl Upkeep {
             is_tight: false,
         };
         let written = self.snapshots.part_bytes();
+        let own = ByteCount(weighed.next_snapshot().0.saturating_sub(written.0));
         let found = Found {
             room,
-            next_snapshot: ByteCount(weighed.next_snapshot().0.saturating_sub(written.0)),
+            next_snapshot: self.shared.node.disk.reserve(self.shared.group, own),
         };
         let mark = self.min_free.of(room.total);
         weighed.is_tight = found.left().0 < mark.0.saturating_mul(2);
@@ -191,7 +198,10 @@ impl Upkeep {
         if std::mem::replace(&mut last.frame, sync.frame) != sync.frame {
             self.shared.latency.note_sync(sync.took);
         }
-        self.hand_over(last).await;
+        // A data leader weighs its disk with its other reasons to hand over.
+        if self.shared.is_metadata() {
+            self.hand_over(last).await;
+        }
     }
 
     fn standing(&self) -> Standing {
@@ -226,6 +236,11 @@ impl Upkeep {
         let before = self.shared.disks.own();
         let level = before.next(found.left(), mark);
         self.shared.disks.set_own(level);
+        let spare = found.left().0.saturating_sub(mark.0);
+        self.shared
+            .node
+            .disk
+            .set_spare(if level == Level::Enough { spare } else { 0 });
         metrics::disk(found, mark, level != Level::Enough);
         if level == before {
             return;
@@ -252,7 +267,9 @@ impl Upkeep {
             return;
         }
         let since = *last.led_since.get_or_insert_with(Instant::now);
-        self.judge_memory(since.elapsed());
+        if self.shared.is_metadata() {
+            self.judge_memory(since.elapsed());
+        }
         let voters: Vec<Voter> = self.voters().collect();
         let said: Vec<_> = voters.iter().map(|voter| voter.is_low).collect();
         if let Some(full) = disk::is_cluster_full(&said, since.elapsed()) {
@@ -267,7 +284,7 @@ impl Upkeep {
     /// On the leader: which members are near their memory limit. A new leader hears all before it lifts a refusal.
     fn judge_memory(&self, led: Duration) {
         let is_low = |node: NodeId| match node == self.shared.me {
-            true => self.shared.memories.is_own_low(),
+            true => self.shared.node.memories.is_own_low(),
             false => self
                 .shared
                 .disks
@@ -281,7 +298,7 @@ impl Upkeep {
             .collect();
         low.sort();
         if !low.is_empty() || led >= disk::HEARD_WITHIN {
-            self.shared.memories.set_low(low);
+            self.shared.node.memories.set_low(low);
         }
     }
 

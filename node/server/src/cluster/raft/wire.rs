@@ -1,7 +1,9 @@
 //! What the RPC `Raft` carries: the kinds of request, and openraft's messages as bytes.
 
 use bytes::Bytes;
-use mainstay_proto::internal::v1::{RaftRequest, RaftResponse};
+use mainstay_proto::internal::v1::{
+    ProbeReplicaRequest, ProbeRequest, ProbeResponse, RaftRequest, RaftResponse,
+};
 use openraft::raft::AppendEntriesRequest;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
@@ -10,8 +12,9 @@ use super::{
     codec,
     types::{NodeId, TypeConfig},
 };
+use crate::cluster::transport::{Channels, Endpoint};
 
-/// The one group; the number is in the format so that there can be more.
+/// The group of the metadata log. A data group has its ID.
 pub(super) const GROUP: u32 = 0;
 
 /// What a request is. The numbers are on the wire.
@@ -40,13 +43,14 @@ impl Kind {
 }
 
 pub(super) fn request<T: Serialize>(
+    group: u32,
     (from, to): (NodeId, NodeId),
     process: u64,
     kind: Kind,
     message: &T,
 ) -> Result<RaftRequest, Status> {
     Ok(RaftRequest {
-        group: GROUP,
+        group,
         from,
         to,
         kind: kind as u32,
@@ -54,6 +58,25 @@ pub(super) fn request<T: Serialize>(
         process,
         acknowledged: None,
     })
+}
+
+/// Asks a node for its part in a group. The caller is anonymous, unless it names its replica of a data group.
+pub(super) async fn probe(
+    channels: &Channels,
+    peer: &Endpoint,
+    group: u32,
+    replica_id: u64,
+) -> Option<ProbeResponse> {
+    let mut client = channels.client(peer).ok()?;
+    let response = match group {
+        GROUP => client.probe(ProbeRequest::default()).await,
+        _ => {
+            client
+                .probe_replica(ProbeReplicaRequest { group, replica_id })
+                .await
+        }
+    };
+    Some(response.ok()?.into_inner())
 }
 
 /// Whether an append follows an entry that its receiver has acknowledged to this leader. A conflict then means lost data.

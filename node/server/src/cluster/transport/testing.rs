@@ -11,9 +11,10 @@ use std::{
 
 use mainstay_proto::internal::v1::{
     CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest, CheckRemovalResponse,
-    FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeRequest, ProbeResponse, ProposeRequest,
-    ProposeResponse, RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest,
-    RenewResponse, ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
+    FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeReplicaRequest, ProbeRequest,
+    ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadGroupRequest,
+    ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
+    ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::mpsc;
@@ -105,6 +106,7 @@ async fn echo(request: ProposeRequest) -> Result<ProposeResponse, Status> {
         b"fail" => Err(Status::failed_precondition("")),
         b"hang" => std::future::pending().await,
         _ => Ok(ProposeResponse {
+            progress: 0,
             index: request.from,
         }),
     }
@@ -115,6 +117,21 @@ impl Cluster for TestServer {
     type RaftStreamStream = Responses<RaftResponse>;
     type ProposeStreamStream = Responses<ProposeResponse>;
     type RenewStreamStream = Responses<RenewResponse>;
+    type ReadGroupStream = Responses<ReadGroupResponse>;
+
+    async fn probe_replica(
+        &self,
+        _: Request<ProbeReplicaRequest>,
+    ) -> Result<Response<ProbeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn read_group(
+        &self,
+        _: Request<ReadGroupRequest>,
+    ) -> Result<Response<Responses<ReadGroupResponse>>, Status> {
+        Err(Status::unimplemented(""))
+    }
 
     async fn raft_stream(
         &self,

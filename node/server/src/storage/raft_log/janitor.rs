@@ -10,7 +10,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -18,10 +17,10 @@ use std::time::Duration;
 use super::{
     disk::{Folder, LEAVE_FREE, LogFile},
     error::Error,
-    metrics::WAL_BYTES,
     segment::SegmentFile,
     units::ByteCount,
 };
+use crate::storage::gauge_share::GaugeShare;
 
 /// Purged files kept for reuse: one to go on with, one while the next is already wanted.
 const MAX_SPARES: usize = 2;
@@ -56,30 +55,6 @@ pub(super) struct SpareFile {
     pub(super) size: u64,
 }
 
-/// Counts the bytes of the log's files and shows them as a metric.
-#[derive(Debug, Default)]
-pub(super) struct DiskUse(AtomicU64);
-
-impl DiskUse {
-    pub(super) fn add(&self, bytes: u64) {
-        let before = self.0.fetch_add(bytes, Ordering::Relaxed);
-        show(before.saturating_add(bytes));
-    }
-
-    pub(super) fn subtract(&self, bytes: u64) {
-        let before = self.0.fetch_sub(bytes, Ordering::Relaxed);
-        show(before.saturating_sub(bytes));
-    }
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a gauge is a float; 2^53 bytes are 8 PiB"
-)]
-fn show(bytes: u64) {
-    metrics::gauge!(WAL_BYTES).set(bytes as f64);
-}
-
 /// A spare that is or will soon be needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SpareNeed {
@@ -107,7 +82,7 @@ struct State {
 struct Inner {
     folder: Arc<dyn Folder>,
     segment_size: ByteCount,
-    disk_use: Arc<DiskUse>,
+    disk_use: Arc<GaugeShare>,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -127,7 +102,7 @@ impl Janitor {
     pub(super) fn spawn(
         folder: Arc<dyn Folder>,
         segment_size: ByteCount,
-        disk_use: Arc<DiskUse>,
+        disk_use: Arc<GaugeShare>,
     ) -> Result<Self, Error> {
         let state = adopt_spares(&*folder, segment_size, &disk_use)?;
         let path = folder.path("");
@@ -335,7 +310,7 @@ pub(super) fn rename(folder: &dyn Folder, from: &str, to: &str) -> Result<(), Er
 fn adopt_spares(
     folder: &dyn Folder,
     segment_size: ByteCount,
-    disk_use: &DiskUse,
+    disk_use: &GaugeShare,
 ) -> Result<State, Error> {
     let mut state = State::default();
     let names = folder

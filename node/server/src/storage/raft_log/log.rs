@@ -16,7 +16,8 @@ use super::{
     error::Error,
     extent::Extent,
     frame::{FrameBuffer, Sequence},
-    janitor::{DiskUse, Janitor},
+    janitor::Janitor,
+    metrics::WAL_BYTES,
     positions::Positions,
     recover::{LogMetadata, RecoveredLog, recover},
     segment::SegmentId,
@@ -24,6 +25,7 @@ use super::{
     view::{LastSync, Plan, SharedView, State},
     writer::{Command, Completion, Writer, first_segment},
 };
+use crate::storage::gauge_share::GaugeShare;
 
 /// Calls that may wait for the writer. Raft has at most a few hundred in flight; above that it is
 /// the disk that is too slow, and Raft should feel it.
@@ -85,7 +87,7 @@ impl RaftLog {
             offset,
             bytes,
         } = recovered;
-        let disk_use = Arc::new(DiskUse::default());
+        let disk_use = Arc::new(GaugeShare::new(|| metrics::gauge!(WAL_BYTES)));
         disk_use.add(bytes);
         let janitor = Janitor::spawn(Arc::clone(&folder), options.segment_size, disk_use)?;
         // A power cut may have come between a purge and the removal.

@@ -1,6 +1,6 @@
 //! The metrics of the chunk files.
 
-use metrics::Unit;
+use metrics::{Gauge, Unit};
 
 /// Described by `queued_messages`.
 const STORAGE_SIZE: &str = "mainstay_storage_size_bytes";
@@ -27,8 +27,8 @@ pub fn describe_metrics() {
     );
     metrics::counter!(DAMAGED).increment(0);
     metrics::counter!(FETCHED).increment(0);
-    missing(0);
-    stored(0);
+    missing().increment(0.0);
+    stored().increment(0.0);
 }
 
 pub(super) fn damaged() {
@@ -39,15 +39,10 @@ pub(super) fn fetched() {
     metrics::counter!(FETCHED).increment(1);
 }
 
-/// Sets the number of files that wait for a repair.
-pub fn missing(chunks: usize) {
-    metrics::gauge!(MISSING).set(f64::from(u32::try_from(chunks).unwrap_or(u32::MAX)));
+pub(super) fn missing() -> Gauge {
+    metrics::gauge!(MISSING)
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a gauge is a float, and no disk has 2^53 bytes"
-)]
-pub(super) fn stored(bytes: u64) {
-    metrics::gauge!(STORAGE_SIZE, "store" => "spools").set(bytes as f64);
+pub(super) fn stored() -> Gauge {
+    metrics::gauge!(STORAGE_SIZE, "store" => "spools")
 }

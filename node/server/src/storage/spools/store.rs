@@ -19,7 +19,10 @@ use super::{
 };
 use crate::{
     runtime::{causes::WithCauses, logging::Throttle},
-    storage::raft_log::{DiskFolder, Error, Folder, Index},
+    storage::{
+        gauge_share::GaugeShare,
+        raft_log::{DiskFolder, Error, Folder, Index},
+    },
 };
 
 static SHORTAGE: Throttle = Throttle::per_minute();
@@ -27,7 +30,7 @@ static SHORTAGE: Throttle = Throttle::per_minute();
 /// The files of one state's chunks; a clone is cheap and keeps them too.
 pub type ChunkFiles = Arc<[Arc<StoredChunk>]>;
 
-/// The chunk files of one node; clones share them. Methods block on the disk unless they say otherwise.
+/// The chunk files of one log; clones share them. Methods block on the disk unless they say otherwise.
 ///
 /// - Each chunk has one [`StoredChunk`], shared by all states, snapshots, backups and transfers that name it.
 /// - Only [`Self::sweep`] deletes a file, and only one whose handle nobody holds.
@@ -44,6 +47,8 @@ struct Shared {
     pins: Mutex<Pins>,
     /// The lost chunks that the state names, as of the last attempt to repair them.
     unrepaired: Mutex<Vec<ChunkInfo>>,
+    stored: GaugeShare,
+    missing: GaugeShare,
 }
 
 #[derive(Default)]
@@ -62,6 +67,8 @@ impl ChunkStore {
             queued: Mutex::default(),
             pins: Mutex::default(),
             unrepaired: Mutex::default(),
+            stored: GaugeShare::new(metrics::stored),
+            missing: GaugeShare::new(metrics::missing),
         }))
     }
 
@@ -212,6 +219,11 @@ impl ChunkStore {
         *lock(&self.0.unrepaired) = chunks;
     }
 
+    /// Sets the number of files that wait for a repair, for the metric. Does not block.
+    pub fn count_missing(&self, files: usize) {
+        self.0.missing.set(files as u64);
+    }
+
     /// Whether the store is known to have no chunk. Never waits for the disk.
     pub fn is_empty(&self) -> bool {
         self.0.files.try_lock().is_ok_and(|files| files.is_empty())
@@ -232,7 +244,7 @@ impl ChunkStore {
                 bytes += u64::from(info.bytes);
             }
         }
-        metrics::stored(bytes);
+        self.0.stored.set(bytes);
         let mut result = Ok(());
         for info in unused {
             let mut files = lock(&self.0.files);

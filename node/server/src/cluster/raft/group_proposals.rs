@@ -1,0 +1,192 @@
+//! Brings the proposals of any node to the leader of a data group.
+//!
+//! Each group has a stream of its own, so one without a quorum blocks no other. A node without a replica does not know the leader:
+//! it tries the replicas in turn, and one that does not lead names the leader. Control repeats a proposal that has failed.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use mainstay_core::state::{data_groups::DataGroupId, replica::Entry};
+use mainstay_proto::internal::v1::ProposeRequest;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{
+    RaftHandle,
+    appender::{PROPOSE_TIMEOUT, ProposeError, RelayOrder},
+    proposals::status_of,
+    shared::SharedRaft,
+};
+use crate::cluster::transport::{CallStream, Endpoint};
+
+#[derive(Debug, Default)]
+pub(super) struct GroupRoutes(Mutex<BTreeMap<DataGroupId, Route>>);
+
+#[derive(Debug)]
+struct Route {
+    calls: CallStream<ProposeRequest>,
+    /// The presumed leader.
+    target: Option<Arc<Endpoint>>,
+    /// The newest term whose leader this node's own replica has named.
+    term: u64,
+    failures: usize,
+}
+
+impl RaftHandle {
+    /// Proposes an entry through the leader of a data group, in the order of the calls and first polls. Gives
+    /// `Replica::progress_of` the entry in a state that has applied it, or `None` if it has failed or timed out.
+    pub fn propose_to_group(
+        &self,
+        group: DataGroupId,
+        entry: &Entry,
+    ) -> BoxFuture<'static, Option<u64>> {
+        let (node, bytes) = (&self.shared.node, entry.encode());
+        let local = node.replica(group).map(|local| Arc::clone(&local.shared));
+        if let Some(leader) = local
+            .as_ref()
+            .filter(|local| local.group_view.borrow().leads)
+        {
+            let appending = append(leader, node.id.0, entry, bytes);
+            return async move { appending?.await.ok() }.boxed();
+        }
+        let mut routes = node.routes.lock();
+        if !routes.contains_key(&group) {
+            let state = self.shared.newest.latest();
+            routes.retain(|id, _| state.data_groups().get(*id).is_some());
+        }
+        let route = routes.entry(group).or_insert_with(|| Route {
+            calls: CallStream::new(Arc::clone(&node.channels)),
+            target: None,
+            term: 0,
+            failures: 0,
+        });
+        let Some(target) = route.target(&self.shared, group, local.as_deref()) else {
+            return std::future::ready(None).boxed();
+        };
+        let request = ProposeRequest {
+            group: group.0,
+            entry: bytes,
+            from: node.id.0,
+            process: node.process,
+        };
+        let call = route.calls.call(&target, request);
+        let call = timeout(PROPOSE_TIMEOUT * self.shared.timing_scale, call);
+        let node = Arc::clone(node);
+        Box::pin(async move {
+            let hint = match call.await {
+                Ok(Ok(response)) => return Some(response.progress),
+                Ok(Err(status)) if !status.details().is_empty() => {
+                    let mut members = node.places.all().into_iter();
+                    members.find(|member| member.name.as_bytes() == status.details())
+                }
+                _ => None,
+            };
+            let hint = hint.filter(|leader| leader.name != node.channels.name());
+            let mut routes = node.routes.lock();
+            let route = routes.get_mut(&group)?;
+            // The calls on a stream fail together, in any order, and only the oldest has the hint.
+            match hint {
+                Some(leader) => route.target = Some(Arc::new(leader.endpoint())),
+                None => {
+                    let failed = route.target.take_if(|now| Arc::ptr_eq(now, &target));
+                    route.failures += usize::from(failed.is_some());
+                }
+            }
+            None
+        })
+    }
+}
+
+/// Appends an entry to the log of a data group that this node leads, and gives its progress. `bytes` is the encoded entry. `None` if
+/// it belongs in the metadata log.
+pub(super) fn append(
+    leader: &Arc<SharedRaft>,
+    from: u64,
+    entry: &Entry,
+    bytes: Bytes,
+) -> Option<impl Future<Output = Result<u64, ProposeError>> + Send + use<>> {
+    // The progress does not depend on the commands, which need not stay in memory.
+    let (order, head) = match *entry {
+        Entry::Relay {
+            first,
+            ref commands,
+        } => (
+            RelayOrder::Carries(first..first.saturating_add(commands.len() as u64)),
+            Entry::Relay {
+                first,
+                commands: Vec::new(),
+            },
+        ),
+        Entry::Direct {
+            incarnation,
+            relay_end,
+            first,
+            ..
+        } => (
+            RelayOrder::Follows(relay_end),
+            Entry::Direct {
+                incarnation,
+                relay_end,
+                first,
+                commands: Vec::new(),
+            },
+        ),
+        Entry::NodeUp { .. } | Entry::Batch { .. } => return None,
+    };
+    let leader = Arc::clone(leader);
+    Some(async move {
+        leader.appender.append(from, bytes, order).await?;
+        Ok(leader
+            .newest
+            .measure_state(|state| state.progress_of(&head)))
+    })
+}
+
+/// The response to a proposal that has failed, with the name of the leader if that is another replica.
+pub(super) fn status_with_hint(replica: &SharedRaft, error: ProposeError) -> Status {
+    let status = status_of(error);
+    match replica
+        .leader()
+        .filter(|_| !replica.group_view.borrow().leads)
+    {
+        Some(leader) => Status::with_details(status.code(), status.message(), leader.name.into()),
+        None => status,
+    }
+}
+
+impl GroupRoutes {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<DataGroupId, Route>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Route {
+    /// The leader that the local replica names counts once for each term: a replica that was removed hears of no other.
+    fn target(
+        &mut self,
+        metadata: &SharedRaft,
+        group: DataGroupId,
+        local: Option<&SharedRaft>,
+    ) -> Option<Arc<Endpoint>> {
+        if let Some(local) = local {
+            let term = local.group_view.borrow().term;
+            if term > self.term
+                && let Some(leader) = local.leader()
+            {
+                (self.term, self.target) = (term, Some(Arc::new(leader)));
+            }
+        }
+        if self.target.is_none() {
+            let state = metadata.newest.latest();
+            let mut others = metadata.node.endpoints_of(state.data_groups().get(group)?);
+            others.retain(|other| other.name != metadata.channels.name());
+            let next = self.failures.checked_rem(others.len())?;
+            self.target = Some(Arc::new(others.swap_remove(next)));
+        }
+        self.target.clone()
+    }
+}
