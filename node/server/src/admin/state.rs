@@ -13,6 +13,8 @@ pub struct ProbeState {
     started: Arc<AtomicBool>,
     draining: Arc<AtomicBool>,
     level_rising: Arc<AtomicBool>,
+    /// Never reset, so that a later outage of a data group does not take the node out of service.
+    replicas_caught_up: Arc<AtomicBool>,
 }
 
 impl ProbeState {
@@ -23,6 +25,7 @@ impl ProbeState {
             started: Arc::default(),
             draining: Arc::default(),
             level_rising: Arc::default(),
+            replicas_caught_up: Arc::default(),
         }
     }
 
@@ -47,12 +50,14 @@ impl ProbeState {
         self.started.load(Ordering::Relaxed)
     }
 
-    /// For `/readyz`: the API and the local socket open, serving, the lease far enough from its end, not draining.
+    /// For `/readyz`: the API and the local socket open, serving, the lease far enough from its end, not draining, and
+    /// the replicas of data groups caught up once.
     pub fn is_ready(&self) -> bool {
         self.is_started()
             && self.control.is_ready()
             && !self.is_draining()
             && !self.is_level_rising()
+            && self.have_replicas_caught_up()
     }
 
     /// What `/readyz` says beside "not ready": some lines, each with its end.
@@ -66,7 +71,21 @@ impl ProbeState {
         if self.is_level_rising() && self.control.is_ready() {
             return "this node is raising its feature level\n".to_owned();
         }
+        if self.control.is_ready()
+            && let Some(group) = self.control.groups_catching_up().first()
+        {
+            return format!("this node's replica of data group {group} is catching up\n");
+        }
         self.control.why_unready()
+    }
+
+    /// Only for a node that serves: an older state may not name its replicas.
+    fn have_replicas_caught_up(&self) -> bool {
+        let caught_up = &self.replicas_caught_up;
+        if !caught_up.load(Ordering::Relaxed) && self.control.groups_catching_up().is_empty() {
+            caught_up.store(true, Ordering::Relaxed);
+        }
+        caught_up.load(Ordering::Relaxed)
     }
 
     fn is_level_rising(&self) -> bool {

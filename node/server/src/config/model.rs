@@ -294,6 +294,10 @@ pub struct Cluster {
     /// Maximum number of Raft voters: 1, 3 or 5. Additional nodes are learners. Default: 3.
     #[serde(default = "default_max_voters")]
     pub max_voters: usize,
+    /// Number of [data groups](../operate/data-groups.md) over which labelled spools are partitioned: 0, or 2 to 21. A new value takes effect
+    /// when all members have it, and there are 3 nodes per group (5 if `max_voters` is 5). Default: 0.
+    #[serde(default)]
+    pub data_groups: u16,
     /// How long a learner may be offline before it is removed from the cluster. If it returns later, it joins again. Default:
     /// 86400, a day.
     #[serde(default = "default_forget_after")]
@@ -332,6 +336,8 @@ fn default_forget_after() -> u64 {
 impl Cluster {
     /// The default of `forget_after_seconds`.
     pub const FORGET_AFTER: u64 = 24 * 60 * 60;
+    /// A cluster has up to 64 nodes, and a data group needs three.
+    pub const MAX_DATA_GROUPS: u16 = 21;
 }
 
 /// With more, a failover would take over half a minute.

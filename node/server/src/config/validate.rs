@@ -7,7 +7,8 @@ use mainstay_core::{ids::ShardId, time};
 use toml::{Table, Value};
 
 use crate::config::{
-    Config, Error, Listener, ProxyProtocol, addresses::is_host_and_port, error::rule, keys::KEYS,
+    Cluster, Config, Error, Listener, ProxyProtocol, addresses::is_host_and_port, error::rule,
+    keys::KEYS,
 };
 
 /// The longest election: an election time-out after the lease of the same length, on which openraft waits first.
@@ -159,6 +160,12 @@ impl Config {
             "cluster.max_voters",
             "must be 1, 3 or 5",
             &cluster.max_voters,
+        )?;
+        rule(
+            matches!(cluster.data_groups, 0 | 2..=Cluster::MAX_DATA_GROUPS),
+            "cluster.data_groups",
+            format!("must be 0, or 2 to {}", Cluster::MAX_DATA_GROUPS),
+            &cluster.data_groups,
         )?;
         rule(
             cluster.forget_after_seconds >= MIN_FORGET_AFTER,

@@ -220,6 +220,7 @@ impl Folder {
                 seeds: (0..self.secrets.nodes).map(seed).collect(),
                 bootstrap_expect: None,
                 max_voters: if self.secrets.nodes >= 5 { 5 } else { 3 },
+                data_groups: 0,
                 ca_file: self.path.join("ca.crt"),
                 certificate_file: folder.join("peer.crt"),
                 key_file: folder.join("peer.key"),

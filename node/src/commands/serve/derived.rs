@@ -106,6 +106,7 @@ pub(super) fn settings(config: &Config, data: &Path) -> Settings {
         seeds: seeds.collect(),
         pods: PodSeeds::new(&config.kubernetes).map(Arc::new),
         max_voters: cluster.max_voters,
+        data_groups: cluster.data_groups,
         forget_after: Duration::from_secs(cluster.forget_after_seconds),
         min_free,
         memory,

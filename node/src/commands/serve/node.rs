@@ -46,6 +46,7 @@ const UNSERVED: Duration = Duration::from_secs(1);
 const LEAVE: Duration = Duration::from_secs(60);
 /// Between two tries to leave.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
+const REPLICA_CHECK: Duration = Duration::from_millis(200);
 const REST: Duration = Duration::from_secs(1);
 
 /// How the process is run.
@@ -102,6 +103,15 @@ impl Node {
             why = self.raft.failed() => return Err(Error::Consensus { why: why.to_string() }),
             never = manager.follow(|| self.admin.is_ready(), hangups) => match never {},
         };
+        if request == EndRequest::Leave {
+            // Nothing limits the time of `node leave`, and a backlog can take long to copy.
+            tokio::select! {
+                () = self.hand_replicas_over() => {}
+                signal = signals.end() => tracing::info!(signal, "no longer waiting for the replicas"),
+                why = self.raft.failed() => return Err(Error::Consensus { why: why.to_string() }),
+                () = self.tasks.stop().cancelled() => {}
+            }
+        }
         let told = Instant::now();
         manager.stopping(self.drainer.longest() + OWN_END_BY + LEAVE);
         // The time in which Kubernetes does not answer is part of this, since the grace period is not extended for it.
@@ -141,6 +151,15 @@ impl Node {
         self.api.cancel();
         // Only a running incarnation can ask for it.
         let leaves = request == EndRequest::Leave && self.leave(leave_by).await;
+        if leaves
+            && timeout_at(leave_by - OWN_END, self.hand_replicas_over())
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                "this node is exiting before its replicas of data groups were replaced: it remains a member, so keep its data directory"
+            );
+        }
         let by = (told + OWN_END_BY).max(Instant::now() + OWN_END);
         let transfer = timeout(LEADERSHIP, self.raft.transfer_leader());
         if transfer.await.is_ok_and(|moved| moved) {
@@ -182,6 +201,22 @@ impl Node {
             tracing::warn!("timed out writing device activity, token usage or the connection log");
         }
         tracing::info!("drained");
+    }
+
+    /// Waits until other nodes have taken this node's replicas of data groups.
+    async fn hand_replicas_over(&self) {
+        if self.control.hosts_needed_replica() {
+            tracing::info!(
+                "waiting until other nodes have copied this node's replicas of data groups"
+            );
+        }
+        while self.control.hosts_needed_replica() {
+            tokio::time::sleep(REPLICA_CHECK).await;
+            // A new incarnation cancels the departure.
+            if self.control.state().departure(self.raft.node()).is_none() {
+                self.leave(Instant::now() + LEAVE).await;
+            }
+        }
     }
 
     /// Asks the cluster to let this node go; whether it will.

@@ -3,8 +3,12 @@
 //! Whatever is unknown counts as a problem.
 
 use mainstay_core::{
+    cluster::membership::quorum_risks,
     ids::NodeId,
-    state::replica::{Departure, Replica},
+    state::{
+        data_groups::DataGroup,
+        replica::{Departure, Replica},
+    },
 };
 use mainstay_proto::mainstay::v1::{ClusterMember, ClusterStatus};
 
@@ -52,8 +56,18 @@ pub(super) fn judge(
     let general = outage.or(no_leader).map(str::to_owned);
     let general: Vec<String> = general.into_iter().chain(too_few_voters).collect();
 
+    let is_current = |group: &DataGroup, node: NodeId| {
+        let mut members = details.iter();
+        members.any(|told| told.node == node && told.is_current_in(group.id))
+    };
     for (index, member) in status.members.iter_mut().enumerate() {
-        member.restart_risks = [general.clone(), restart_risks(index, &conditions)].concat();
+        let of_groups = quorum_risks(state.data_groups(), NodeId(member.id), is_current);
+        member.restart_risks = [
+            general.clone(),
+            of_groups,
+            restart_risks(index, &conditions),
+        ]
+        .concat();
         member.can_restart = member.restart_risks.is_empty();
     }
     let mut reasons = general;

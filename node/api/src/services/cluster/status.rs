@@ -273,6 +273,9 @@ mod tests {
     fn details(node: u64, version: &str, knows: FeatureLevel) -> MemberDetails {
         MemberDetails {
             has_lost_chunks: false,
+            data_groups: 0,
+            spare_disk: 0,
+            replicas: Vec::new(),
             node: NodeId(node),
             name: format!("n{node}"),
             silent: None,

@@ -2,12 +2,19 @@
 //!
 //! The leader's node, or the simulation, calls [`plan()`] about once a second, makes the one change that it gives, and calls
 //! again. So each change is decided from what the one before has led to. Nothing here may look at a clock or a setting.
+//! [`Placement`] does the same for the replicas of data groups.
 
 mod member_state;
+mod placement;
+mod placement_warnings;
 mod plan;
 
+#[cfg(test)]
+mod placement_test;
 #[cfg(test)]
 mod plan_test;
 
 pub use member_state::{ANSWERS_WITHIN, MemberState, Policy, has_number, ordinal};
+pub use placement::{GroupCount, Placement};
+pub use placement_warnings::quorum_risks;
 pub use plan::{MembershipChange, plan, removal_objection};

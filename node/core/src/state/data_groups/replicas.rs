@@ -61,6 +61,31 @@ impl Replicas {
             .filter(move |replica| replica.id.is_some_and(is_voter))
     }
 
+    /// By the last report; before the first one, whether it is a founder.
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        let id = self.on(node).and_then(|replica| replica.id);
+        id.is_some_and(|id| self.voter_ids().contains(&id))
+    }
+
+    /// Whether a node's replica stays, or has yet to hand its vote over.
+    pub fn needs(&self, node: NodeId) -> bool {
+        self.on(node).is_some_and(|replica| !replica.is_retiring) || self.is_voter(node)
+    }
+
+    /// How many voters have a replica on a node that `is_present`, and how many there are.
+    pub fn count_voters(&self, is_present: impl Fn(NodeId) -> bool) -> (usize, usize) {
+        let nodes = self.all.iter().map(|replica| replica.node);
+        let present = nodes.filter(|node| self.is_voter(*node) && is_present(*node));
+        (present.count(), self.voter_ids().len())
+    }
+
+    fn voter_ids(&self) -> &[ReplicaId] {
+        match self.members.voters.is_empty() {
+            true => &self.founders,
+            false => &self.members.voters,
+        }
+    }
+
     /// Returns whether anything has changed.
     pub fn edit(&mut self, node: NodeId, edit: ReplicaEdit) -> bool {
         let before = self.all.clone();
@@ -76,9 +101,7 @@ impl Replicas {
             (ReplicaEdit::Add, Some(at)) => self.all[at].is_retiring = false,
             (ReplicaEdit::Register(id), Some(at)) => self.all[at].id = Some(id),
             (ReplicaEdit::Retire, Some(at)) => self.all[at].is_retiring = true,
-            (ReplicaEdit::Forget, Some(at)) if self.all[at].is_retiring => {
-                drop(self.all.remove(at))
-            }
+            (ReplicaEdit::Forget, Some(at)) if self.all[at].is_retiring => _ = self.all.remove(at),
             _ => {}
         }
         if self.founders.is_empty() {

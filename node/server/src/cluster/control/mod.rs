@@ -6,6 +6,7 @@ mod driver;
 mod handle;
 mod inbox;
 pub mod metrics;
+mod own_replicas;
 mod removal;
 mod stall_watch;
 mod unready;

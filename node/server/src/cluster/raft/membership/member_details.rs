@@ -34,7 +34,10 @@ impl MembershipState {
             snapshot_length,
             max_voters: u32::try_from(self.policy.max_voters).ok(),
             warnings: self.own_warnings(),
-            has_lost_chunks: !self.shared.chunks.unrepaired().is_empty(),
+            has_lost_chunks: self.has_lost_chunks(),
+            data_groups: self.data_groups.into(),
+            spare_disk_bytes: self.shared.node.disk.spare(),
+            replicas: self.shared.node.replica_details(),
             ..self.releases.details(status.applied, status.committed)
         };
         ProbeResponse {
@@ -50,6 +53,10 @@ impl MembershipState {
             details: Some(details),
             ..ProbeResponse::default()
         }
+    }
+
+    pub(super) fn has_lost_chunks(&self) -> bool {
+        !self.shared.chunks.unrepaired().is_empty() || self.shared.node.has_lost_chunks()
     }
 
     /// Why something that needs a feature level cannot be done yet, while the cluster uses a lower one: which members hold it

@@ -3,7 +3,11 @@
 //! One task a node. What comes before there is a cluster is in `founding`; whom to take in is decided in `admission`, where moved
 //! members are in `moved_members`, and who votes and who is dropped in the core. `quorum_watch` looks whether there is a quorum.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use mainstay_core::{
     cluster::membership::{ANSWERS_WITHIN, MemberState, MembershipChange, Policy, plan},
@@ -124,10 +128,11 @@ impl Members {
                 && self.shared.quorum.absent(clock::now()).is_none()
                 && let Some(state) = self.shared.replica().await
             {
-                self.keep(&state).await;
+                tokio::join!(self.keep(&state), self.membership.place_replicas());
                 self.say_lagging(&mut lagging, &state);
             } else {
                 self.membership.cancel_unrecorded_removals(|_| true);
+                self.membership.findings().placement.clear();
             }
             // A process that stood still takes everybody for silent, and may not lead any more: it has to hear first.
             let mut slept_at = clock::now();
@@ -205,7 +210,13 @@ impl Members {
                 self.change(ChangeMembers::ReplaceAllVoters(ids(voters)))
                     .await;
             }
-            Some(MembershipChange::Remove(nodes)) => {
+            Some(MembershipChange::Remove(mut nodes)) => {
+                let (state, no_disks) = (self.shared.newest.latest(), BTreeMap::new());
+                let placement = self.membership.placement(&state, &members, &no_disks);
+                nodes.retain(|node| !placement.needs(*node));
+                if nodes.is_empty() {
+                    return;
+                }
                 tracing::info!(
                     nodes = self.shared.places.names(&nodes),
                     "dropping members that left, that were silent for too long, or whose name has a new data directory"

@@ -12,6 +12,7 @@ mod members;
 mod moved_members;
 mod newcomers;
 mod own_place_check;
+mod placement;
 mod probe;
 mod quorum_watch;
 mod reachability;

@@ -10,12 +10,15 @@ use std::{
 
 use mainstay_core::{
     ids::{Index, NodeId},
-    state::replica::FeatureLevel,
+    state::{data_groups::DataGroupId, replica::FeatureLevel},
 };
-use mainstay_proto::internal::v1::{NodeDetails, ProbeResponse};
+use mainstay_proto::internal::v1::{NodeDetails, ProbeResponse, ReplicaDetails};
 
 use super::release_file::{ReleaseFile, TooOld, VERSION, since};
 use crate::runtime::tasks::blocking;
+
+/// A replica that lacks no more entries than this is less than a second behind.
+const CURRENT_LAG: u64 = 1_000;
 
 /// A member, as it describes itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +51,12 @@ pub struct MemberDetails {
     pub snapshot_progress: Option<(u64, u64)>,
     /// It has missing or damaged spool files that it has not repaired yet.
     pub has_lost_chunks: bool,
+    /// Its `cluster.data_groups`.
+    pub data_groups: u16,
+    /// Free bytes above the reserve of its disk.
+    pub spare_disk: u64,
+    /// Its running replicas of data groups.
+    pub replicas: Vec<ReplicaDetails>,
 }
 
 impl MemberDetails {
@@ -70,7 +79,22 @@ impl MemberDetails {
             warnings: Vec::new(),
             snapshot_progress: None,
             has_lost_chunks: false,
+            data_groups: 0,
+            spare_disk: 0,
+            replicas: Vec::new(),
         }
+    }
+
+    /// Whether it responds, and its replica of a data group is up to date, so that a quorum can count on it.
+    pub fn is_current_in(&self, group: DataGroupId) -> bool {
+        let replica = self
+            .replicas
+            .iter()
+            .find(|replica| replica.group == group.0);
+        let lag = replica
+            .filter(|replica| replica.has_caught_up)
+            .and_then(|replica| replica.lag);
+        self.silent.is_none() && lag.is_some_and(|lag| lag <= CURRENT_LAG)
     }
 
     /// Why the cluster cannot rise to a feature level because of this member; `None` if it can.
@@ -199,6 +223,11 @@ impl Releases {
             committed: Index(details.map_or(0, |told| told.committed)),
             drains: details.is_some_and(|told| told.drains),
             has_lost_chunks: details.is_some_and(|told| told.has_lost_chunks),
+            data_groups: details.map_or(0, |told| told.data_groups.try_into().unwrap_or(u16::MAX)),
+            spare_disk: details.map_or(0, |told| told.spare_disk_bytes),
+            replicas: details
+                .map(|told| told.replicas.clone())
+                .unwrap_or_default(),
             snapshot_progress: details
                 .filter(|told| told.snapshot_length > 0)
                 .map(|told| (told.snapshot_received, told.snapshot_length)),
@@ -227,6 +256,12 @@ impl Releases {
             .filter(|member| member.drains)
             .map(|member| member.node)
             .collect()
+    }
+
+    /// Whether some member had `cluster.data_groups` set when it last answered.
+    pub(super) fn wants_data_groups(&self) -> bool {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.values().any(|member| member.data_groups > 0)
     }
 
     /// Whether a member has said what it is.

@@ -15,7 +15,7 @@ use mainstay_core::{
 use mainstay_proto::internal::v1::{CallerStanding, CheckRemovalRequest};
 use tonic::Code;
 
-use super::state::MembershipState;
+use super::{member_details::ANSWER_WITHIN, placement::spare_disk, state::MembershipState};
 use crate::cluster::raft::wire::GROUP;
 use crate::runtime::tasks::clock;
 
@@ -130,6 +130,14 @@ impl MembershipState {
             ));
         }
         let policy = self.policy_for(&state).await;
+        let details = match state
+            .data_groups()
+            .iter()
+            .any(|group| group.replicas.on(node).is_some())
+        {
+            true => self.member_details(ANSWER_WITHIN).await,
+            false => Vec::new(),
+        };
         let mut members = self.members_as_leader(&state);
         let Some(member) = members.iter().find(|member| member.id == node) else {
             return Some("it is not a member".to_owned());
@@ -148,7 +156,12 @@ impl MembershipState {
         for member in &mut members {
             member.departs |= let_go.contains_key(&member.id);
         }
-        if let Some(objection) = removal_objection(&members, &policy, node) {
+        let spare_disk = spare_disk(&details);
+        let of_groups = || {
+            self.placement(&state, &members, &spare_disk)
+                .removal_objection(node)
+        };
+        if let Some(objection) = removal_objection(&members, &policy, node).or_else(of_groups) {
             return Some(objection);
         }
         let_go.insert(node, now);

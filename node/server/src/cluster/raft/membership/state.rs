@@ -25,6 +25,8 @@ pub(crate) struct MembershipState {
     /// Where others reach this node, host:port.
     pub(super) advertise: String,
     pub(crate) policy: Policy,
+    /// This node's `cluster.data_groups`.
+    pub(super) data_groups: u16,
     /// Since when this node leads, if it does.
     leads_since: Mutex<Option<(u64, Instant)>>,
     /// This node leaves the cluster, and is not to be admitted again before its process exits.
@@ -55,6 +57,8 @@ pub(super) struct Findings {
     pub(super) cannot_call: BTreeSet<NodeId>,
     /// On the leader: the warnings of the other members.
     pub(super) relayed: Vec<String>,
+    /// On the leader: the warnings about data groups.
+    pub(super) placement: Vec<String>,
 }
 
 impl MembershipState {
@@ -67,6 +71,7 @@ impl MembershipState {
             newcomers: Newcomers::default(),
             advertise: settings.advertise.clone(),
             policy: settings.policy(),
+            data_groups: settings.data_groups,
             leads_since: Mutex::default(),
             is_leaving: AtomicBool::new(false),
             has_left: CancellationToken::new(),

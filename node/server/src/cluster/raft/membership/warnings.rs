@@ -36,13 +36,14 @@ impl MembershipState {
         let mut all = self.connection_warnings();
         all.extend(self.foreign_warnings());
         all.extend(self.shared.latency.warnings(self.shared.channels.name()));
-        if !self.shared.chunks.unrepaired().is_empty() {
+        if self.has_lost_chunks() {
             all.push(format!(
                 "{} has missing or damaged spool files that no peer has supplied yet: check its disk and start members that are down; \
                  if no node has the files, `mainstay cluster skip-damaged` drops their messages",
                 self.shared.channels.name()
             ));
         }
+        all.extend(self.findings().placement.clone());
         all.extend(self.findings().relayed.clone());
         all
     }
@@ -83,6 +84,7 @@ impl MembershipState {
             // Foreign nodes are logged where their calls are refused.
             let mut current = self.connection_warnings();
             current.extend(max_voters_disagreement(&members));
+            current.extend(self.findings().placement.clone());
             for warning in current.iter().filter(|warning| !logged.contains(*warning)) {
                 tracing::warn!("{warning}");
             }

@@ -1,0 +1,108 @@
+//! What is wrong with the replicas of data groups, in words for `cluster status` and for commands that stop a node.
+//!
+//! `node/docs/reference/cluster-warnings.md` explains every warning.
+
+use crate::{
+    cluster::membership::{
+        Placement,
+        placement::{size_of_group, staying},
+    },
+    ids::NodeId,
+    state::data_groups::{DataGroup, DataGroups},
+};
+
+impl<'a> Placement<'a> {
+    /// Each with its remedy.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for group in self.groups.iter() {
+            if !self.has_quorum(group) {
+                all.push(self.no_quorum(group));
+                continue;
+            }
+            all.extend(self.missing_replica(group));
+            if group.is_disk_full {
+                all.push(format!(
+                    "data group {} is low on disk space and refuses new messages: free space on {}, or consume its backlog",
+                    group.id,
+                    self.names(group.replicas.voters().map(|replica| replica.node))
+                ));
+            }
+        }
+        for member in self.remaining_members() {
+            let hosted = self.groups.iter();
+            let hosted =
+                hosted.filter(|group| staying(group).any(|replica| replica.node == member.id));
+            let ids: Vec<String> = hosted.map(|group| group.id.to_string()).collect();
+            if ids.len() > 1 {
+                all.push(format!(
+                    "{} hosts replicas of the data groups {}, and carries the load of each: start or add a node, or lower \
+                     cluster.data_groups",
+                    member.name,
+                    ids.join(", ")
+                ));
+            }
+        }
+        all
+    }
+
+    pub(super) fn no_quorum(&self, group: &DataGroup) -> String {
+        let replicas = &group.replicas;
+        let (present, voters) = replicas.count_voters(|node| self.answers(node));
+        let nodes = replicas.all.iter().map(|replica| replica.node);
+        let silent =
+            self.names(nodes.filter(|node| replicas.is_voter(*node) && !self.answers(*node)));
+        let start = match silent.is_empty() {
+            true => String::new(),
+            false => format!("start {silent} with the same data directory; "),
+        };
+        format!(
+            "data group {} has no quorum ({present} of {voters} voters reachable), so publishes that need it wait: {start}if a \
+             majority of its replicas is lost, see node/docs/operate/disaster-recovery.md",
+            group.id
+        )
+    }
+
+    fn missing_replica(&self, group: &'a DataGroup) -> Option<String> {
+        let (id, size, replicas) = (group.id, size_of_group(group), &group.replicas);
+        let nodes = || staying(group).map(|replica| replica.node);
+        let lost = self.names(nodes().filter(|node| self.is_lost(*node)));
+        if !lost.is_empty() && self.candidates(group).next().is_none() {
+            return Some(format!(
+                "no node can take the replica of data group {id} from {lost}: add a node, or free disk space on one"
+            ));
+        }
+        let (present, voters) = replicas.count_voters(|node| self.answers(node));
+        let silent = self.names(nodes().filter(|node| !self.answers(*node)));
+        if !silent.is_empty() {
+            return Some(format!(
+                "data group {id} is missing its replica on {silent}: start that node; after {} s of silence, another one takes \
+                 the replica",
+                self.replace_after.as_secs()
+            ));
+        }
+        let new = self.names(nodes().filter(|node| !replicas.is_voter(*node)));
+        (present < voters && !new.is_empty()).then(|| {
+            format!(
+                "data group {id} has {present} of {size} replicas while {new} copies its data: do not stop another node of the group"
+            )
+        })
+    }
+}
+
+/// A sentence for each data group that has no quorum without this node. `is_current` says whether a quorum can count on a replica.
+pub fn quorum_risks(
+    groups: &DataGroups,
+    node: NodeId,
+    is_current: impl Fn(&DataGroup, NodeId) -> bool,
+) -> Vec<String> {
+    let risk = |group: &DataGroup| {
+        let stays = |other| other != node && is_current(group, other);
+        let (left, voters) = group.replicas.count_voters(stays);
+        let (id, needed) = (group.id, voters / 2 + 1);
+        (group.replicas.is_voter(node) && left < needed).then(|| {
+            format!("without it, {left} of {voters} voters of data group {id} would be available, and a quorum needs {needed}")
+        })
+    };
+    groups.iter().filter_map(risk).collect()
+}
