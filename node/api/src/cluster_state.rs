@@ -8,11 +8,13 @@ use mainstay_core::{
     state::{
         catalog::Change,
         replica::{Command, Outcome, Replica},
+        spools::{Partition, PartitionId},
         stalls::Stalls,
     },
     time::{ClusterTime, WallTime},
 };
 use tokio::time::sleep;
+use tonic::Status;
 
 use crate::{
     cluster::control::{Handle, Unavailable},
@@ -47,6 +49,20 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
 
     /// A state that has all that was answered before the call.
     async fn read(&self) -> Result<Arc<Replica>, Unavailable>;
+
+    /// As [`Self::read`], with the partitions of all data groups moved into it; and warnings about what it lacks.
+    async fn read_for_backup(&self) -> Result<(Arc<Replica>, Vec<String>), Status> {
+        Ok((self.read().await?, Vec::new()))
+    }
+
+    /// A partition as of `state` or later, whichever log stores it; `None` if it was removed. Reading its records blocks.
+    async fn read_partition(
+        &self,
+        state: &Replica,
+        id: PartitionId,
+    ) -> Result<Option<Arc<Partition>>, Status> {
+        Ok(state.spools().partition(id).cloned())
+    }
 
     /// Changes the catalog; returns when every node that is up has applied it, with a state that has it. So a
     /// revocation is complete when it is answered.
@@ -92,6 +108,22 @@ impl ClusterState for Handle {
                 result => return result,
             }
         }
+    }
+
+    async fn read_for_backup(&self) -> Result<(Arc<Replica>, Vec<String>), Status> {
+        let state = self.read().await?;
+        if state.data_groups().iter().next().is_none() {
+            return Ok((state, Vec::new()));
+        }
+        Ok((Arc::new(self.raft().consistent_cut().await?), Vec::new()))
+    }
+
+    async fn read_partition(
+        &self,
+        state: &Replica,
+        id: PartitionId,
+    ) -> Result<Option<Arc<Partition>>, Status> {
+        self.raft().read_partition(state, id).await
     }
 
     async fn change(&self, change: Change) -> Result<(Outcome, Arc<Replica>), Unavailable> {

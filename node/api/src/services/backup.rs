@@ -74,14 +74,14 @@ impl BackupService for Backups {
 /// Takes the state as it is now, with all that was acknowledged before, and writes it while the node goes on.
 ///
 /// # Errors
-/// If there is no quorum, or enough backups are being taken.
+/// If the cluster or a data group has no quorum, or enough backups are being taken.
 pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
     let slot = SLOTS.try_acquire().map_err(|_| {
         Status::resource_exhausted(format!(
             "{AT_ONCE} backups are already in progress on this node; try again when one has finished"
         ))
     })?;
-    let state = cluster.read().await?;
+    let (state, warnings) = cluster.read_for_backup().await?;
     let (cluster_id, node) = cluster.names();
     let description = BackupDescription {
         cluster_id,
@@ -90,6 +90,7 @@ pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
         made_at: cluster.now().0,
         index: state.applied().0,
         feature_level: state.level().0,
+        warnings,
     };
     let (parts, taken) = mpsc::channel(AHEAD);
     let (ended, end) = oneshot::channel();

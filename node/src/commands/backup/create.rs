@@ -34,6 +34,8 @@ pub struct CreatedBackup {
     pub state_bytes: u64,
     /// Older backups that were removed.
     pub removed: Vec<PathBuf>,
+    /// What the backup of a diverged node lacks.
+    pub warnings: Vec<String>,
 }
 
 /// The state of a cluster, as a node sends it.
@@ -116,6 +118,7 @@ pub async fn create(
         description,
         state_bytes,
         removed,
+        warnings: found.warnings,
     })
 }
 

@@ -95,6 +95,18 @@ pub enum Error {
     MembersUnclear { unclear: String, flags: String },
     #[error("--lost {name}: there is no such member; the others are {}", members.join(", "))]
     NoSuchMember { name: String, members: Vec<String> },
+    /// A line for each, and the flags that abandon them.
+    #[error(
+        "nothing was changed, since the directories of these data groups are missing:\n{missing}\n\
+         Copy each into the same place in this node's data directory. If no copy is left, its messages are lost: add{flags}"
+    )]
+    GroupsMissing { missing: String, flags: String },
+    #[error("--lost-group {id}: there is no such data group; --dry-run lists them")]
+    NoSuchGroup { id: u32 },
+    #[error(
+        "--lost-group {id}: this node has a copy of that data group; omit the flag to keep its messages"
+    )]
+    GroupNotLost { id: u32 },
 }
 
 impl Error {

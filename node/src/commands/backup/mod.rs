@@ -14,5 +14,7 @@ pub use create::{CreatedBackup, StateStream, create};
 pub use destination::Keep;
 pub use error::Error;
 pub use load::{BackupSummary, RestoredBackup, restore, restore_paused, verify};
-pub use recover::{RecoveredNode, ask_others, check_all_gone, recover, resume_recovery};
+pub use recover::{
+    RecoveredNode, ask_others, check_all_gone, check_groups, recover, resume_recovery,
+};
 pub use stored::{StoredBackup, fetch, list};

@@ -188,6 +188,35 @@ pub fn check_all_gone(members: &[FormerMember], lost: &[String]) -> Result<(), E
     }
 }
 
+/// Refuses to go on without a data group that has partitions, unless `lost` abandons it.
+///
+/// # Errors
+/// Names all that are missing, or an ID in `lost` that is wrong.
+pub fn check_groups(survivor: &Survivor, lost: &[u32]) -> Result<(), Error> {
+    for &id in lost {
+        match survivor.groups.iter().find(|group| group.id.0 == id) {
+            None => return Err(Error::NoSuchGroup { id }),
+            Some(group) if group.last.is_some() => return Err(Error::GroupNotLost { id }),
+            Some(_) => {}
+        }
+    }
+    let (mut missing, mut flags) = (Vec::new(), String::new());
+    for group in &survivor.groups {
+        if group.last.is_none() && group.has_partitions && !lost.contains(&group.id.0) {
+            let (path, nodes) = (group.directory.display(), group.nodes.join(", "));
+            missing.push(format!("{path}, which was on {nodes}"));
+            flags += &format!(" --lost-group {}", group.id);
+        }
+    }
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(Error::GroupsMissing {
+            missing: missing.join("\n"),
+            flags,
+        }),
+    }
+}
+
 fn lock(data: &Path) -> Result<DataLock, Error> {
     NodeFile::check_finished(data).map_err(RecoveryError::from)?;
     if !NodeFile::exists(data) {

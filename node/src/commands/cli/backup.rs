@@ -81,6 +81,10 @@ async fn of_api(settings: &Settings) -> Result<StateStream, Failure> {
 }
 
 fn show_created(made: &CreatedBackup, started: Instant, printer: &Printer) -> Result<(), Failure> {
+    for warning in &made.warnings {
+        let warning = escape::text(warning);
+        logging::plain_line(&format!("warning: the backup is incomplete: {warning}"));
+    }
     let seconds = started.elapsed().as_secs_f64();
     let description = &made.description;
     let (cluster, size) = (&description.cluster_id, size::text(made.state_bytes as f64));

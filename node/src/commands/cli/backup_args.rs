@@ -77,6 +77,9 @@ pub(super) struct RecoverOptions {
     /// Treat this member as permanently lost although another service responds at its address; can be repeated.
     #[arg(long, value_name = "NAME")]
     pub(super) lost: Vec<String>,
+    /// Abandon this data group and its messages, because no copy of its directory is left; can be repeated.
+    #[arg(long, value_name = "ID")]
+    pub(super) lost_group: Vec<u32>,
     /// Skip the confirmation prompt.
     #[arg(long, conflicts_with = "dry_run")]
     pub(super) yes: bool,

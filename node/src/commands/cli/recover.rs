@@ -6,10 +6,13 @@ use std::{
 };
 
 use mainstay_client::{
-    output::{Printer, Value},
+    output::{Printer, Value, escape},
     record, size,
 };
-use mainstay_core::time::WallTime;
+use mainstay_core::{
+    state::{replica::Replica, spools::SpoolId},
+    time::WallTime,
+};
 
 use crate::{
     cluster::raft::{FormerMember, LastHeard, Presence, Survivor},
@@ -32,8 +35,9 @@ pub(super) fn run(options: &RecoverOptions, printer: &Printer) -> Result<(), Fai
     if !options.dry_run
         && let Some(recovered) = backup::resume_recovery(&options.data)?
     {
-        return show_recovered(&recovered, options, printer);
+        return show_recovered(&recovered, &[], options, printer);
     }
+    let mut losses = Vec::new();
     let recovered = backup::recover(&options.data, runtime.handle(), |survivor| {
         if printer.is_text() {
             printer.raw(summary(survivor).as_bytes())?;
@@ -55,13 +59,15 @@ pub(super) fn run(options: &RecoverOptions, printer: &Printer) -> Result<(), Fai
             show_examined(survivor, &members, &heard, options, printer)?;
             return Ok(false);
         }
+        backup::check_groups(survivor, &options.lost_group)?;
+        losses = loss_lines(survivor);
         if !options.yes {
             confirm(survivor, options)?;
         }
         Ok::<_, Failure>(true)
     })?;
     match recovered {
-        Some(recovered) => show_recovered(&recovered, options, printer),
+        Some(recovered) => show_recovered(&recovered, &losses, options, printer),
         None => Ok(()),
     }
 }
@@ -78,11 +84,24 @@ fn summary(survivor: &Survivor) -> String {
             survivor.missing_chunks
         );
     }
+    for line in loss_lines(survivor) {
+        warnings += &format!("warning: {}\n", escape::text(&line));
+    }
+    let groups = survivor.groups.iter().map(|group| {
+        let (id, nodes) = (group.id, group.nodes.join(", "));
+        let found = match group.last {
+            Some((term, index)) => format!("last entry: term {term}, index {}", index.0),
+            None if group.has_partitions => format!("{} is missing", group.directory.display()),
+            None => "it has no partitions, and is not needed".to_owned(),
+        };
+        format!("data group {id} (on {nodes}): {found}\n")
+    });
+    let groups: String = groups.collect();
     format!(
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
          state: {} registries, devices, brokers and users, {} persistent sessions, {} retained messages, \
-         {} shared subscription groups, {} spooled messages of groups and integrations\n{warnings}",
+         {} shared subscription groups, {} spooled messages of groups and integrations\n{groups}{warnings}",
         survivor.cluster,
         survivor.name,
         survivor.term,
@@ -93,6 +112,39 @@ fn summary(survivor: &Survivor) -> String {
         state.groups().len(),
         state.spools().backlog().messages,
     )
+}
+
+/// Each loss of a data group, followed by what it costs each shared subscription and integration.
+fn loss_lines(survivor: &Survivor) -> Vec<String> {
+    let lines = survivor.losses.iter().flat_map(|loss| {
+        let spools = loss.messages.iter().map(|(spool, messages)| {
+            let owner = owner(&survivor.state, *spool);
+            format!(
+                "{owner} loses {messages} messages of data group {}",
+                loss.group
+            )
+        });
+        std::iter::once(loss.to_string()).chain(spools)
+    });
+    lines.collect()
+}
+
+fn owner(state: &Replica, spool: SpoolId) -> String {
+    match (
+        state.groups().get(spool),
+        state.integrations().of_spool(spool),
+    ) {
+        (Some(group), _) => format!(
+            "the group {} of {}",
+            group.name.asked.as_str(),
+            group.space.id()
+        ),
+        (_, Some(integration)) => format!(
+            "the integration {} ({})",
+            integration.settings.name, integration.id
+        ),
+        _ => "an unknown group or integration".to_owned(),
+    }
 }
 
 fn line(member: &FormerMember, heard: &LastHeard) -> String {
@@ -129,11 +181,17 @@ fn show_examined(
     options: &RecoverOptions,
     printer: &Printer,
 ) -> Result<(), Failure> {
+    let copy = match survivor.groups.is_empty() {
+        true => "",
+        false => {
+            "   Choose the best directory of each data group by the same rule, and copy it to that node.\n"
+        }
+    };
     let text = format!(
         "\nNothing was changed. Next:\n\
          1. Run the same command on each other node whose disk is left.\n\
          2. Choose the node whose last entry has the highest term; of several, the one with the highest index.\n\
-         3. On that node alone:\n\n    {}\n",
+         {copy}3. On that node alone:\n\n    {}\n",
         command(options)
     );
     let others = Value::list(members, |FormerMember { node, .. }| {
@@ -144,8 +202,15 @@ fn show_examined(
             last_heard = last_heard
         )
     });
+    let groups = Value::list(&survivor.groups, |group| {
+        record!(group =>
+            id = u64::from(group.id.0), nodes, has_partitions,
+            term = group.last.map(|(term, _)| term), index = group.last.map(|(_, index)| index.0),
+        )
+    });
     let value = record!(survivor =>
         cluster_id = survivor.cluster.as_str(), node = survivor.name.as_str(), term, index = survivor.index.0, others = others,
+        data_groups = groups, losses = loss_lines(survivor),
     );
     Ok(printer.report(value, &text)?)
 }
@@ -164,6 +229,9 @@ fn command(options: &RecoverOptions) -> String {
     }
     for name in &options.lost {
         command += &format!(" --lost {name}");
+    }
+    for id in &options.lost_group {
+        command += &format!(" --lost-group {id}");
     }
     command
 }
@@ -194,6 +262,7 @@ fn confirm(survivor: &Survivor, options: &RecoverOptions) -> Result<(), Failure>
 
 fn show_recovered(
     recovered: &RecoveredNode,
+    losses: &[String],
     options: &RecoverOptions,
     printer: &Printer,
 ) -> Result<(), Failure> {
@@ -201,6 +270,7 @@ fn show_recovered(
     let data = data.display();
     let value = record!(recovered =>
         new_cluster_id = recovered.cluster_id.as_str(), former_data = former.to_string(), former_bytes,
+        losses = losses.to_vec(),
     );
     let text = format!(
         "\nrecovered: this node is the first of the new cluster {}\n\

@@ -9,6 +9,7 @@ use mainstay_core::{
     },
     time::WallTime,
 };
+use tonic::Status;
 
 use crate::{
     api::ClusterState,
@@ -38,6 +39,13 @@ impl ClusterState for DivergedState {
         // Right after the start, control may not have the replayed state yet.
         let is_loaded = state.applied().0 > 0;
         is_loaded.then_some(state).ok_or(Unavailable::NoQuorum)
+    }
+
+    async fn read_for_backup(&self) -> Result<(Arc<Replica>, Vec<String>), Status> {
+        let mut state = Arc::unwrap_or_clone(self.read().await?);
+        let losses = state.absorb_data_groups(self.0.raft().own_stores());
+        let warnings = losses.iter().map(ToString::to_string).collect();
+        Ok((Arc::new(state), warnings))
     }
 
     async fn change(&self, _: Change) -> Result<(Outcome, Arc<Replica>), Unavailable> {

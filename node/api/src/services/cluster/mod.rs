@@ -129,7 +129,7 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<VerifyClusterRequest>,
     ) -> Result<Response<VerifyClusterResponse>, Status> {
-        let work = verify::verify(&self.node.control, &self.node.raft);
+        let work = verify::verify(&self.node.raft);
         self.as_admin(&request, "", work).await
     }
 

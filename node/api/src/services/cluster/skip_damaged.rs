@@ -1,8 +1,13 @@
 //! Drops the messages of spool files that no member can read, so that later ones are delivered: for `mainstay cluster skip-damaged`.
 
-use mainstay_core::state::{
-    replica::{Command, FeatureLevel, Outcome},
-    spools::ChunkInfo,
+use std::collections::{BTreeMap, BTreeSet};
+
+use mainstay_core::{
+    ids::NodeId,
+    state::{
+        replica::{Command, FeatureLevel, Outcome},
+        spools::ChunkInfo,
+    },
 };
 use mainstay_proto::mainstay::v1::{SkipDamagedRequest, SkipDamagedResponse, SkippedFile};
 use tonic::Status;
@@ -24,33 +29,45 @@ pub(super) async fn skip(
     {
         return Err(Status::failed_precondition(objection));
     }
-    let mut lost: Vec<Vec<ChunkInfo>> = Vec::new();
+    let mut lost: BTreeMap<NodeId, Vec<ChunkInfo>> = BTreeMap::new();
     for check in raft.check_chunks().await {
-        lost.push(check.lost.map_err(|error| {
+        let own = check.lost.map_err(|error| {
             Status::failed_precondition(format!(
                 "{} could not check its spool files ({}), and may have intact copies; start it, or remove it from the cluster",
                 check.name,
                 error.message()
             ))
-        })?);
+        })?;
+        lost.insert(check.node, own);
     }
     let state = control.linearizable_state().await?;
-    let chunks = state.spools().chunks().map(|chunk| *chunk.info());
-    let is_lost_everywhere =
-        |chunk: &ChunkInfo| !lost.is_empty() && lost.iter().all(|own| own.contains(chunk));
+    let is_lost_everywhere = |chunk: &&ChunkInfo| {
+        let group = state.data_groups().group_of(chunk.partition);
+        let is_host = |node| group.is_none_or(|group| group.replicas.on(node).is_some());
+        lost.iter()
+            .all(|(node, own)| own.contains(chunk) || !is_host(*node))
+    };
+    let chunks = lost.values().flatten().filter(is_lost_everywhere);
+    let chunks: BTreeSet<ChunkInfo> = chunks.copied().collect();
     let mut files = Vec::new();
-    for chunk in chunks.filter(is_lost_everywhere).collect::<Vec<_>>() {
-        if !request.dry_run
-            && let Outcome::Refused(refusal) = control.propose(Command::SkipChunk(chunk)).await?
-        {
-            return Err(Status::unavailable(refusal.to_string()));
+    for chunk in chunks {
+        let partition = raft.read_partition(&state, chunk.partition).await?;
+        let messages = partition.map_or(0, |partition| partition.pending_in(&[chunk.offsets()]));
+        // Only an older snapshot names it.
+        if messages == 0 {
+            continue;
         }
-        let partition = state.spools().partition(chunk.partition);
+        if !request.dry_run {
+            if let Outcome::Refused(refusal) = control.propose(Command::SkipChunk(chunk)).await? {
+                return Err(Status::unavailable(refusal.to_string()));
+            }
+            // Waits until a data group has dropped the messages.
+            raft.read_partition(&control.state(), chunk.partition)
+                .await?;
+        }
         files.push(SkippedFile {
             owner: name_of(&state, chunk.partition.spool),
-            messages: partition.map_or(0, |partition| {
-                signed(partition.pending_in(&[chunk.offsets()]))
-            }),
+            messages: signed(messages),
         });
     }
     Ok(SkipDamagedResponse { files })

@@ -1,18 +1,11 @@
 //! Compares the states of all members, and has them read their spool files: for `mainstay cluster verify`.
 
-use mainstay_core::state::replica::Replica;
 use mainstay_proto::mainstay::v1::{VerifiedMember, VerifyClusterResponse};
 use tonic::{Code, Status};
 
-use crate::cluster::{
-    control,
-    raft::{ChunkCheck, MemberResult, RaftHandle, Verdict},
-};
+use crate::cluster::raft::{ChunkCheck, MemberResult, RaftHandle, Verdict};
 
-pub(super) async fn verify(
-    control: &control::Handle,
-    raft: &RaftHandle,
-) -> Result<VerifyClusterResponse, Status> {
+pub(super) async fn verify(raft: &RaftHandle) -> Result<VerifyClusterResponse, Status> {
     let (result, files) = tokio::join!(raft.verify(), raft.check_chunks());
     let result = result.map_err(|error| Status::unavailable(error.to_string()))?;
     let member = |one: MemberResult| {
@@ -40,8 +33,13 @@ pub(super) async fn verify(
     };
     let mut members: Vec<VerifiedMember> = result.members.into_iter().map(member).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    let (mut warnings, state) = (raft.consistency_warnings(), control.state());
-    warnings.extend(files.iter().filter_map(|check| file_warning(&state, check)));
+    let mut warnings = raft.consistency_warnings();
+    for warning in result.group_warnings {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings.extend(files.iter().filter_map(file_warning));
     Ok(VerifyClusterResponse {
         index: result.index.0,
         members,
@@ -49,13 +47,8 @@ pub(super) async fn verify(
     })
 }
 
-fn file_warning(state: &Replica, check: &ChunkCheck) -> Option<String> {
-    let lost = check.lost.as_ref().ok()?;
-    let count = state
-        .spools()
-        .chunks()
-        .filter(|chunk| lost.contains(chunk.info()))
-        .count();
+fn file_warning(check: &ChunkCheck) -> Option<String> {
+    let count = check.lost.as_ref().ok()?.len();
     (count > 0).then(|| {
         format!(
             "{} has missing or damaged spool files ({count}), which its log names and any peer can supply: check its disk, and verify again; if no \

@@ -4,9 +4,11 @@
 
 use std::{collections::HashSet, sync::Arc};
 
+use bytes::Bytes;
 use mainstay_core::state::{
     integrations::{Integration, IntegrationRecord},
     replica::{FeatureLevel, Replica},
+    spools::{ChunkReadError, Partition},
 };
 use mainstay_proto::{
     mainstay::v1::{
@@ -26,38 +28,34 @@ use crate::{
     },
 };
 
-/// How much of the backlog a list reads.
+/// How much of each partition of the backlog a list reads.
 const SEARCHED_BYTES: usize = 32 << 20;
 
 pub(super) async fn list(
+    context: &ApiContext,
     state: Arc<Replica>,
     integration: Arc<Integration>,
     asked: ListBlockingMessagesRequest,
 ) -> Result<ListBlockingMessagesResponse, Status> {
+    // A later generation waits for this one. Offsets rise from one partition to the next.
+    let (spool, mut partitions) = (integration.spool, Vec::new());
+    for id in state.data_groups().layout(spool).consumed().ids(spool) {
+        partitions.extend(context.cluster().read_partition(&state, id).await?);
+    }
     dead_letters::run_blocking(move || {
-        let backlog = Direction::Skip.source(&state, &integration)?;
         let page = PageRequest {
             list: "blocking messages",
             of: &asked.integration_id,
             size: asked.page_size,
             token: &asked.page_token,
         };
-        let first_of_each_key = |from: u64| {
-            let (mut keys, mut bytes) = (HashSet::new(), 0);
-            let searched = dead_letters::records(backlog, 0).take_while(move |read| {
-                let is_within = bytes < SEARCHED_BYTES;
-                bytes += read.as_ref().map_or(0, |(_, record)| record.len());
-                is_within
-            });
-            searched.filter(move |read| match read {
-                Ok((offset, record)) => {
-                    keys.insert(IntegrationRecord::key_hash(record)) && *offset >= from
-                }
-                Err(_) => true,
-            })
+        let blocking = |from: u64| {
+            let unlisted = partitions
+                .iter()
+                .filter(move |one| one.next_offset() > from);
+            unlisted.flat_map(move |partition| first_of_each_key(partition, from))
         };
-        let (messages, next_page_token) =
-            dead_letters::read_page(&integration, page, first_of_each_key)?;
+        let (messages, next_page_token) = dead_letters::read_page(&integration, page, blocking)?;
         Ok(ListBlockingMessagesResponse {
             messages,
             next_page_token,
@@ -82,4 +80,21 @@ pub(super) async fn skip(
         settings::require_level(level, needed, "skipping a message needs")
     };
     dead_letters::transfer(context, caller, Direction::Skip, id, numbers, check).await
+}
+
+/// Those of them from an offset on. Blocks while it reads files.
+fn first_of_each_key(
+    partition: &Partition,
+    from: u64,
+) -> impl Iterator<Item = Result<(u64, Bytes), ChunkReadError>> {
+    let (mut keys, mut bytes) = (HashSet::new(), 0);
+    let searched = dead_letters::records(partition, 0).take_while(move |read| {
+        let is_within = bytes < SEARCHED_BYTES;
+        bytes += read.as_ref().map_or(0, |(_, record)| record.len());
+        is_within
+    });
+    searched.filter(move |read| match read {
+        Ok((offset, record)) => keys.insert(IntegrationRecord::key_hash(record)) && *offset >= from,
+        Err(_) => true,
+    })
 }

@@ -2,7 +2,7 @@
 //!
 //! A dead letter's number is its offset plus one, since JSON leaves out a zero.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use mainstay_core::{
@@ -12,7 +12,7 @@ use mainstay_core::{
             ConnectionChange, Failure, Integration, IntegrationEdit, IntegrationRecord,
         },
         replica::{Outcome, Refusal, Replica},
-        spools::{Block, ChunkReadError, Partition},
+        spools::{Block, ChunkReadError, Partition, PartitionId, SpoolId},
     },
     time::{ClusterTime, WallTime},
 };
@@ -55,19 +55,11 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    pub(super) fn source<'a>(
-        self,
-        state: &'a Replica,
-        integration: &Integration,
-    ) -> Result<&'a Partition, Status> {
-        let spool = match self {
+    fn source(self, integration: &Integration) -> SpoolId {
+        match self {
             Self::Replay => integration.spool.dead_letters(),
             Self::Skip => integration.spool,
-        };
-        let found = state.spools().partition(spool.partition());
-        found
-            .map(Arc::as_ref)
-            .ok_or_else(|| lookup::not_found(integration.id.as_str()))
+        }
     }
 
     fn noun(self) -> &'static str {
@@ -84,7 +76,7 @@ pub(super) async fn list(
     asked: ListDeadLettersRequest,
 ) -> Result<ListDeadLettersResponse, Status> {
     run_blocking(move || {
-        let partition = Direction::Replay.source(&state, &integration)?;
+        let partition = dead_letters(&state, &integration)?;
         let page = PageRequest {
             list: "dead letters",
             of: &asked.integration_id,
@@ -135,7 +127,7 @@ pub(super) async fn purge(
     asked: &PurgeDeadLettersRequest,
 ) -> Result<Operation, Status> {
     let plan = |state: &Replica, stored: &Integration| {
-        let partition = Direction::Replay.source(state, stored)?;
+        let partition = dead_letters(state, stored)?;
         let offsets = select(partition, Direction::Replay, &asked.numbers)?;
         let response = count(partition.pending_in(&offsets));
         Ok((
@@ -173,8 +165,18 @@ pub(super) async fn transfer(
     if caller.kept(&state, None)?.is_none() {
         let (stored, _) = lookup::find(caller, &state, Action::Change, id)?;
         check(&state)?;
-        let selection = select(direction.source(&state, stored)?, direction, numbers)?;
-        moved = move_batches(context, stored, direction, selection.into()).await?;
+        let spool = direction.source(stored);
+        let mut selections = Vec::new();
+        for (id, numbers) in by_partition(&state, spool, numbers) {
+            let partition = context.cluster().read_partition(&state, id).await?;
+            selections.push((
+                id,
+                select(&partition.unwrap_or_default(), direction, &numbers)?,
+            ));
+        }
+        for (id, selection) in selections {
+            moved += move_batches(context, stored, direction, id, selection.into()).await?;
+        }
     }
     // The operation is stored with an edit that changes nothing.
     let plan = |_: &Replica, stored: &Integration| {
@@ -192,20 +194,23 @@ async fn move_batches(
     context: &ApiContext,
     integration: &Arc<Integration>,
     direction: Direction,
+    from: PartitionId,
     selection: Arc<[Range<u64>]>,
 ) -> Result<u64, Status> {
     let (cluster, mut moved) = (context.cluster(), 0);
     loop {
         let (state, at) = (cluster.read().await?, cluster.now());
+        let Some(source) = cluster.read_partition(&state, from).await? else {
+            return Ok(moved);
+        };
         let (id, integration, selection) = (
             integration.id,
             Arc::clone(integration),
             Arc::clone(&selection),
         );
         let batch = run_blocking(move || {
-            let source = direction.source(&state, &integration)?;
             let skipped_at = (direction == Direction::Skip).then_some(at);
-            let batch = next_batch(&state, source, &selection, skipped_at)?;
+            let batch = next_batch(&state, &source, &selection, skipped_at)?;
             if direction == Direction::Replay
                 && let Some((offsets, block)) = &batch
                 && !state.can_replay(integration.spool, offsets, block)
@@ -308,6 +313,43 @@ fn encode_skipped(
     });
     IntegrationRecord { failure, ..record }.encode(out);
     Ok(())
+}
+
+/// They are always in the metadata log.
+fn dead_letters<'a>(
+    state: &'a Replica,
+    integration: &Integration,
+) -> Result<&'a Partition, Status> {
+    let found = state
+        .spools()
+        .partition(integration.spool.dead_letters().partition());
+    found
+        .map(Arc::as_ref)
+        .ok_or_else(|| lookup::not_found(integration.id.as_str()))
+}
+
+/// One log entry moves records of one partition. A number of no partition goes to the undivided one, where it is not found.
+fn by_partition(
+    state: &Replica,
+    spool: SpoolId,
+    numbers: &[i64],
+) -> BTreeMap<PartitionId, Vec<i64>> {
+    if numbers.is_empty() {
+        return state
+            .partitions_of(spool)
+            .map(|id| (id, Vec::new()))
+            .collect();
+    }
+    let mut parts = BTreeMap::<_, Vec<i64>>::new();
+    for &number in numbers {
+        let offset = number.cast_unsigned().wrapping_sub(1);
+        let id = state.partitions_of(spool).find(|id| id.has_offset(offset));
+        parts
+            .entry(id.unwrap_or(spool.partition()))
+            .or_default()
+            .push(number);
+    }
+    parts
 }
 
 /// Ascending ranges of offsets. Without numbers, all dead letters that exist now.

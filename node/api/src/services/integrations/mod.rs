@@ -78,11 +78,13 @@ impl IntegrationHandler {
     ) -> Result<IntegrationStatus, Status> {
         let (integration, _) = lookup::find(caller, state, Action::Read, id)?;
         let may_read_payloads = lookup::find(caller, state, Action::ReadPayloads, id).is_ok();
-        let (stalls, now) = (
-            self.context.cluster().stalls(),
-            self.context.cluster().now(),
-        );
-        status::read(state, &stalls, integration, now, may_read_payloads).await
+        status::read(
+            self.context.cluster(),
+            state,
+            integration,
+            may_read_payloads,
+        )
+        .await
     }
 
     async fn send_sample(
@@ -189,7 +191,7 @@ impl IntegrationService for IntegrationHandler {
         let listed = async {
             let found = self.find(&caller, Action::Change, &asked.integration_id);
             let (state, integration) = found.await?;
-            blocking::list(state, integration, asked).await
+            blocking::list(&self.context, state, integration, asked).await
         };
         // Audited, since it shows payloads.
         caller.answer(listed.await)

@@ -1,20 +1,21 @@
 //! The status of an integration, from the replicated state, so that every node reports the same.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mainstay_core::{
     state::{
         integrations::{Integration, IntegrationRecord},
         replica::Replica,
-        spools::{AtLimit, Partition},
-        stalls::Stalls,
+        spools::{AtLimit, Generation, Partition, SpoolId},
     },
     time::WallTime,
 };
 use mainstay_proto::mainstay::v1::{IntegrationStatus, integration_status::State};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
+    cluster_state::ClusterState,
     context::{
         stalls,
         to_proto::{self, signed},
@@ -22,15 +23,17 @@ use crate::{
     runtime::tasks::blocking,
 };
 
+/// A data group that takes longer must not hold up the rest of the status.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(super) async fn read(
+    cluster: &dyn ClusterState,
     state: &Replica,
-    stalls: &Stalls,
     integration: &Integration,
-    now: WallTime,
     may_read_payloads: bool,
 ) -> Result<IntegrationStatus, Status> {
     let (spool, spools) = (integration.spool, state.spools());
-    let (Some(status), Some(backlog), Some(dead_letters)) = (
+    let (Some(status), Some(undivided), Some(dead_letters)) = (
         state.integrations().status(spool),
         spools.partition(spool.partition()),
         spools.partition(spool.dead_letters().partition()),
@@ -51,33 +54,74 @@ pub(super) async fn read(
         true => error.map(|(_, text)| &**text),
         false => status.health.public_error(),
     };
-    let is_blocked = phase == State::Retrying && backlog.pending() > 0;
-    let blocking = is_blocked.then(|| backlog.next_pending(0) + 1);
-    let oldest = oldest_time(Arc::clone(backlog)).await;
+    let backlog = state.backlog(spool);
+    let partitions = state.data_groups().layout(spool).current.partitions();
+    let blocking = match phase {
+        State::Retrying => blocking_offset(cluster, state, spool).await,
+        _ => None,
+    };
+    let age = match state.data_groups().layout(spool).consumed() {
+        Generation::UNDIVIDED => oldest_time(Arc::clone(undivided))
+            .await
+            .map(|at| cluster.now().since(at)),
+        // As reported: the age of the oldest file or block that has a pending record.
+        _ => backlog.oldest.map(|at| cluster.cluster_time().since(at)),
+    };
     Ok(IntegrationStatus {
         integration_id: integration.id.to_string(),
         state: phase.into(),
         node,
         last_error: last_error.unwrap_or_default().to_owned(),
         last_error_at: error.map(|(at, _)| to_proto::time(*at)),
-        backlog_messages: signed(backlog.pending()),
-        backlog_bytes: signed(backlog.bytes()),
-        backlog_limit_bytes: signed(backlog.limits(spools.limits()).spool_bytes),
-        backlog_age: oldest.and_then(|at| now.since(at).try_into().ok()),
+        backlog_messages: signed(backlog.messages),
+        backlog_bytes: signed(backlog.bytes),
+        backlog_limit_bytes: signed(
+            undivided
+                .limits(spools.limits())
+                .spool_bytes
+                .saturating_mul(partitions.into()),
+        ),
+        backlog_age: age.and_then(|age| age.try_into().ok()),
         holds_publishers: integration.settings.at_limit == AtLimit::HoldPublishers
-            && spools.held().contains(&spool.partition()),
+            && state.is_held(spool),
         dead_letters: signed(dead_letters.pending()),
         delivered: signed(status.delivered),
         dropped: signed(status.dropped),
-        blocking_message: signed(blocking.unwrap_or(0)),
+        blocking_message: signed(blocking.map_or(0, |offset| offset + 1)),
         dead_letters_full: state.are_dead_letters_full(spool),
         protocol: state
             .integrations()
             .protocol(spool)
             .unwrap_or_default()
             .to_owned(),
-        stall: stalls::text(state, stalls, spool),
+        stall: stalls::text(state, &cluster.stalls(), spool),
     })
+}
+
+/// The oldest message of the first partition whose forwarder fails.
+async fn blocking_offset(
+    cluster: &dyn ClusterState,
+    state: &Replica,
+    spool: SpoolId,
+) -> Option<u64> {
+    let groups = state.data_groups();
+    for id in groups.layout(spool).consumed().ids(spool) {
+        if groups
+            .partition(id)
+            .is_some_and(|remote| !remote.health.is_failing)
+        {
+            continue;
+        }
+        let partition = timeout(PARTITION_TIMEOUT, cluster.read_partition(state, id)).await;
+        if let Some(partition) = partition
+            .ok()?
+            .ok()?
+            .filter(|partition| partition.pending() > 0)
+        {
+            return Some(partition.next_pending(0));
+        }
+    }
+    None
 }
 
 /// `None` also if this node cannot read the record, which must not hide the rest of the status.

@@ -91,6 +91,10 @@ impl Handle {
         StateReader(Arc::clone(&self.shared))
     }
 
+    pub fn raft(&self) -> &RaftHandle {
+        &self.raft
+    }
+
     /// Whether clients are served: an incarnation, a table adopted by all shards, a lease.
     pub fn is_serving(&self) -> bool {
         self.shared.serving.load(Ordering::Relaxed) && self.shared.lease_end.is_open(clock::now())

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use mainstay_core::{ids::NodeId, state::spools::ChunkInfo};
+use futures_util::future::{join_all, try_join_all};
+use mainstay_core::{
+    ids::NodeId,
+    state::{data_groups::DataGroupId, spools::ChunkInfo},
+};
 use mainstay_proto::internal::v1::CheckSpoolFilesRequest;
 use tonic::{Code, Status};
 
@@ -23,19 +26,19 @@ pub struct ChunkCheck {
 }
 
 impl RaftHandle {
+    /// Each member checks the metadata log's files and those of its replicas.
     pub async fn check_chunks(&self) -> Vec<ChunkCheck> {
-        let members = self.shared.status().members.into_iter();
-        join_all(members.map(|member| async move {
-            let lost = match member.node == self.shared.me {
-                true => check_own(&self.shared).await,
-                false => match ask(&self.shared, member.node).await {
-                    // The first call on an idle channel can meet the connection to a process that has since restarted.
-                    Err(error) if error.code() != Code::DeadlineExceeded => {
-                        ask(&self.shared, member.node).await
-                    }
-                    result => result,
-                },
-            };
+        let (members, state) = (self.shared.status().members, &self.shared.newest.latest());
+        join_all(members.into_iter().map(|member| async move {
+            let hosted = state.data_groups().iter().filter(|group| {
+                let replica = group.replicas.on(member.node);
+                replica.is_some_and(|replica| replica.id.is_some())
+            });
+            let groups = std::iter::once(self.shared.group).chain(hosted.map(|group| group.id.0));
+            let checks: Vec<_> = groups
+                .map(|group| self.check_group(member.node, group))
+                .collect();
+            let lost = try_join_all(checks).await.map(|lost| lost.concat());
             ChunkCheck {
                 node: member.node,
                 name: member.name,
@@ -47,23 +50,52 @@ impl RaftHandle {
 
     /// The chunks that this node needs and has not been able to repair yet.
     pub fn lost_chunks(&self) -> Vec<ChunkInfo> {
-        self.shared.chunks.unrepaired()
+        let mut lost = self.shared.chunks.unrepaired();
+        for replica in self.shared.node.replicas() {
+            lost.extend(replica.shared.chunks.unrepaired());
+        }
+        lost
+    }
+
+    async fn check_group(&self, node: NodeId, group: u32) -> Result<Vec<ChunkInfo>, Status> {
+        if node != self.shared.me {
+            return match ask(&self.shared, node, group).await {
+                // The first call on an idle channel can meet the connection to a process that has since restarted.
+                Err(error) if error.code() != Code::DeadlineExceeded => {
+                    ask(&self.shared, node, group).await
+                }
+                result => result,
+            };
+        }
+        if group == self.shared.group {
+            return check_own(&self.shared).await;
+        }
+        let replica = self
+            .shared
+            .node
+            .replica(DataGroupId(group))
+            .ok_or_else(|| {
+                Status::unavailable(format!("its replica of data group {group} does not run"))
+            })?;
+        check_own(&replica.shared).await
     }
 }
 
+/// Leaves out the files that are only kept for an older snapshot.
 pub(super) async fn check_own(shared: &SharedRaft) -> Result<Vec<ChunkInfo>, Status> {
-    let store = shared.chunks.clone();
-    let checked = blocking(move || store.check_all()).await;
+    let (store, newest) = (shared.chunks.clone(), shared.newest.clone());
+    let checked = blocking(move || store.check_all().map(|_| store.lost_of(&newest.state()))).await;
     let checked = checked.map_err(|error| Status::unavailable(error.to_string()))?;
-    checked.map_err(|error| Status::unavailable(WithCauses(&error).to_string()))
+    let lost = checked.map_err(|error| Status::unavailable(WithCauses(&error).to_string()))?;
+    Ok(lost.iter().map(|file| *file.info()).collect())
 }
 
-async fn ask(shared: &SharedRaft, node: NodeId) -> Result<Vec<ChunkInfo>, Status> {
+async fn ask(shared: &SharedRaft, node: NodeId, group: u32) -> Result<Vec<ChunkInfo>, Status> {
     let place = shared.places.of(node.0);
     let place = place.ok_or_else(|| Status::unavailable("its address is unknown"))?;
     let client = shared.channels.bulk_client(&place.endpoint());
     let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
-    let call = client.check_spool_files(CheckSpoolFilesRequest { group: wire::GROUP });
+    let call = client.check_spool_files(CheckSpoolFilesRequest { group });
     let response = tokio::time::timeout(CHECK_TIMEOUT, call).await;
     let response = response.map_err(|_| Status::deadline_exceeded("no response in time"))?;
     wire::decode(&response?.into_inner().lost)

@@ -1,29 +1,32 @@
 //! The marker: a log entry at which every node computes a digest of its state.
 //!
-//! The machine leaves a clone of the state here, which is O(1), and `consistency` takes it. Only the newest one waits, so a
-//! node never holds more than two old states.
+//! The machine leaves a clone of the state here, which is O(1), and `consistency` takes it. Only the newest one waits. With
+//! data groups, the states at recent markers are also kept for a short time, since together they are the cut that a backup saves.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use mainstay_core::{
-    ids::{Incarnation, Index, LogPosition},
-    state::replica::{Entry, Lane, Replica},
+    ids::Index,
+    state::replica::{Entry, Replica},
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 use super::types::StoredMembership;
 
-/// An empty batch of an incarnation that never exists. Every release applies it as a no-op, so it needs no feature level.
-pub(super) const MARKER: Entry = Entry::Batch {
-    incarnation: Incarnation(LogPosition(0)),
-    lane: Lane::Liveness,
-    first: 0,
-    commands: Vec::new(),
-};
+pub(super) const MARKER: Entry = Entry::MARKER;
+
+/// Longer than a backup tries to reach a replica.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+const KEPT_STATES: usize = 8;
 
 /// The state and the members right after a marker.
 #[derive(Debug)]
 pub(super) struct MarkedState {
+    /// In the metadata log, also if the state is that of a data group.
     pub(super) index: Index,
     pub(super) replica: Replica,
     pub(super) membership: Arc<StoredMembership>,
@@ -39,12 +42,21 @@ pub(super) struct Markers {
 struct Slot {
     newest: Index,
     waiting: Option<MarkedState>,
+    recent: VecDeque<(Index, Instant, Replica)>,
 }
 
 impl Markers {
     pub(super) fn put(&self, state: MarkedState) {
         let mut slot = self.lock();
         slot.newest = state.index;
+        let replica = &state.replica;
+        if !replica.data_groups().is_unused() || replica.store().marker == state.index {
+            let kept = (state.index, Instant::now(), replica.clone());
+            slot.recent.push_back(kept);
+            if slot.recent.len() > KEPT_STATES {
+                slot.recent.pop_front();
+            }
+        }
         let skipped = slot.waiting.replace(state);
         drop(slot);
         drop(skipped);
@@ -65,6 +77,20 @@ impl Markers {
     /// The newest marker that this process has applied since its replay; 0 without one.
     pub(super) fn newest(&self) -> Index {
         self.lock().newest
+    }
+
+    pub(super) fn state_at(&self, marker: Index) -> Option<Replica> {
+        let slot = self.lock();
+        let found = slot.recent.iter().find(|(index, ..)| *index == marker);
+        found.map(|(.., state)| state.clone())
+    }
+
+    /// To be called about once a second.
+    pub(super) fn drop_old_states(&self) {
+        let is_old = |(_, at, _): &mut (Index, Instant, Replica)| at.elapsed() > KEPT_FOR;
+        // Each is dropped outside the lock, which apply takes.
+        let next = || self.lock().recent.pop_front_if(is_old);
+        std::iter::from_fn(next).for_each(drop);
     }
 
     fn lock(&self) -> MutexGuard<'_, Slot> {

@@ -5,6 +5,8 @@
 //! never fails or waits, and looks at nothing but the state and the entry.
 
 mod absorb;
+#[cfg(test)]
+mod absorb_test;
 mod catalog;
 mod clock;
 mod data_groups;

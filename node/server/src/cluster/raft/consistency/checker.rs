@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::join_all;
 use mainstay_core::ids::{Index, NodeId};
-use mainstay_proto::internal::v1::{ProbeRequest, ProbeResponse};
+use mainstay_proto::internal::v1::ProbeResponse;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -81,7 +81,7 @@ impl Checker {
             () = stop.cancelled() => return,
             marker = self.until_diverged() => marker,
         };
-        self.consistency.go_out_of_service(marker).await;
+        self.consistency.of_node().go_out_of_service(marker).await;
     }
 
     /// Returns the marker at which this node differs from the majority.
@@ -96,6 +96,7 @@ impl Checker {
                 state = markers.take() => self.start_check(state).await,
                 () = sleep(pause) => {}
             }
+            markers.drop_old_states();
             if let Some(marker) = self.compare().await {
                 return marker;
             }
@@ -154,22 +155,36 @@ impl Checker {
         findings.send_modify(|found| found.update(index, &check.tally));
         let found = findings.borrow();
         let conflict = found.conflict(&members);
-        metrics::conflict(conflict.is_some());
+        if shared.is_metadata() {
+            metrics::conflict(conflict.is_some() || !self.consistency.group_conflicts().is_empty());
+        }
         shared.set_state_conflict(conflict);
         if found.verdict(shared.me) == Verdict::Diverged {
             return Some(index);
         }
         for warning in found.warnings(&members) {
             if !before.contains(&warning) {
-                tracing::error!(index = index.0, "{warning}");
+                let group = (!shared.is_metadata()).then_some(shared.group);
+                tracing::error!(index = index.0, group, "{warning}");
+                // The nodes without a replica learn of it at the next marker.
+                if group.is_some() {
+                    self.consistency
+                        .is_check_wanted
+                        .store(true, Ordering::Relaxed);
+                }
             }
         }
         None
     }
 
     async fn propose_if_due(&mut self) {
-        let status = self.shared.status();
         let wanted = &self.consistency.is_check_wanted;
+        if !self.shared.is_metadata() {
+            let of_node = &self.consistency.of_node().is_check_wanted;
+            of_node.fetch_or(wanted.swap(false, Ordering::Relaxed), Ordering::Relaxed);
+            return;
+        }
+        let status = self.shared.status();
         if let Some(marker) = self.proposed.take_if(|marker| *marker <= status.applied)
             && self.consistency.markers.newest() < marker
         {
@@ -209,24 +224,32 @@ impl Checker {
 }
 
 async fn fetch_report(shared: &SharedRaft, node: NodeId, marker: Index) -> Report {
-    match timeout(PROBE_TIMEOUT, probe(shared, node)).await {
+    let Some(endpoint) = shared.places.of(node.0).map(|place| place.endpoint()) else {
+        return Report::Offline;
+    };
+    ask_for_report(|| shared.probe_member(&endpoint), node, marker).await
+}
+
+/// `probe` must name no caller, so that a member that is out of service responds too.
+pub(super) async fn ask_for_report<F: Future<Output = Option<ProbeResponse>>>(
+    probe: impl Fn() -> F,
+    member: NodeId,
+    marker: Index,
+) -> Report {
+    let attempts = async {
+        for _ in 0..PROBE_ATTEMPTS {
+            if let Some(response) = probe().await {
+                return Some(response);
+            }
+            sleep(MIN_PAUSE).await;
+        }
+        None
+    };
+    match timeout(PROBE_TIMEOUT, attempts).await {
         // Another node may have the address by now.
-        Ok(Some(response)) if response.node_id == node.0 => {
+        Ok(Some(response)) if response.node_id == member.0 => {
             Report::of(response.state.as_ref(), marker)
         }
         _ => Report::Offline,
     }
-}
-
-async fn probe(shared: &SharedRaft, node: NodeId) -> Option<ProbeResponse> {
-    let endpoint = shared.places.of(node.0)?.endpoint();
-    let mut client = shared.channels.client(&endpoint).ok()?;
-    for _ in 0..PROBE_ATTEMPTS {
-        // Without an ID, so that a member that is out of service responds too.
-        match client.probe(ProbeRequest::default()).await {
-            Ok(response) => return Some(response.into_inner()),
-            Err(_) => sleep(MIN_PAUSE).await,
-        }
-    }
-    None
 }

@@ -15,7 +15,10 @@ use crate::cluster::raft::status::Member;
 pub struct CheckResult {
     /// The marker at which the states were compared; 0 if there was none.
     pub index: Index,
+    /// The verdict of a member covers its replicas of data groups.
     pub members: Vec<MemberResult>,
+    /// The differences between those replicas, each with its remedy.
+    pub group_warnings: Vec<String>,
 }
 
 /// One member in a [`CheckResult`].
@@ -105,6 +108,7 @@ impl Findings {
         CheckResult {
             index: if is_current { self.index } else { Index(0) },
             members: members.into_iter().map(result).collect(),
+            group_warnings: Vec::new(),
         }
     }
 
@@ -128,7 +132,7 @@ impl Findings {
         })
     }
 
-    fn names<'a>(&self, members: &'a [Member], verdict: &Verdict) -> Vec<&'a str> {
+    pub(super) fn names<'a>(&self, members: &'a [Member], verdict: &Verdict) -> Vec<&'a str> {
         let found = members
             .iter()
             .filter(|member| self.known.get(&member.node) == Some(verdict));

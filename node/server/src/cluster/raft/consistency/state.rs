@@ -16,7 +16,7 @@ use mainstay_core::{
 use mainstay_proto::internal::v1::{EntrySum, StateDigest, StateReport};
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -61,16 +61,24 @@ pub(crate) struct ControlSenders {
 }
 
 pub(crate) struct Consistency {
-    pub(super) shared: Arc<SharedRaft>,
+    pub(in crate::cluster::raft) shared: Arc<SharedRaft>,
     pub(crate) sums: Arc<EntrySums>,
-    pub(super) markers: Arc<Markers>,
+    pub(in crate::cluster::raft) markers: Arc<Markers>,
     pub(super) findings: watch::Sender<Findings>,
     /// The checker is to propose a marker. Set at the start.
     pub(super) is_check_wanted: AtomicBool,
     digests: Mutex<OwnDigests>,
     mismatches: Throttle,
-    directory: Arc<dyn Folder>,
-    control: ControlSenders,
+    scope: Scope,
+}
+
+enum Scope {
+    Metadata {
+        directory: Arc<dyn Folder>,
+        control: ControlSenders,
+    },
+    /// With the checks of the node's metadata log.
+    DataGroup(Arc<Consistency>),
 }
 
 #[derive(Default)]
@@ -84,12 +92,36 @@ impl Consistency {
     /// Stops Raft at once if the data directory records a divergence.
     pub(crate) async fn start(
         shared: Arc<SharedRaft>,
-        (sums, markers): (Arc<EntrySums>, Arc<Markers>),
+        inputs: (Arc<EntrySums>, Arc<Markers>),
         directory: Arc<dyn Folder>,
         control: ControlSenders,
     ) -> Arc<Self> {
         let cluster = shared.cluster_id.get();
-        let consistency = Self {
+        let has_diverged =
+            cluster.is_some_and(|cluster| divergence_file::exists(&*directory, &cluster));
+        let consistency = Self::new(shared, inputs, Scope::Metadata { directory, control });
+        if has_diverged {
+            consistency.announce_divergence();
+            consistency.stop_raft().await;
+        }
+        consistency
+    }
+
+    /// For a replica of a data group. `node` is that of the metadata log.
+    pub(crate) fn start_in_group(
+        shared: Arc<SharedRaft>,
+        inputs: (Arc<EntrySums>, Arc<Markers>),
+        node: Arc<Self>,
+    ) -> Arc<Self> {
+        Self::new(shared, inputs, Scope::DataGroup(node))
+    }
+
+    fn new(
+        shared: Arc<SharedRaft>,
+        (sums, markers): (Arc<EntrySums>, Arc<Markers>),
+        scope: Scope,
+    ) -> Arc<Self> {
+        Arc::new(Self {
             shared,
             sums,
             markers,
@@ -97,14 +129,16 @@ impl Consistency {
             is_check_wanted: AtomicBool::new(true),
             digests: Mutex::default(),
             mismatches: Throttle::per_minute(),
-            directory: Arc::clone(&directory),
-            control,
-        };
-        if cluster.is_some_and(|cluster| divergence_file::exists(&*directory, &cluster)) {
-            consistency.announce_divergence();
-            consistency.stop_raft().await;
+            scope,
+        })
+    }
+
+    /// The checks of the metadata log, which propose all markers and take the node out of service.
+    pub(super) fn of_node(&self) -> &Self {
+        match &self.scope {
+            Scope::Metadata { .. } => self,
+            Scope::DataGroup(node) => node,
         }
-        Arc::new(consistency)
     }
 
     /// Why this node is out of service, and the remedy, if it is.
@@ -132,7 +166,9 @@ impl Consistency {
 
     pub(crate) fn warnings(&self) -> Vec<String> {
         let members = self.shared.status().members;
-        self.findings.borrow().warnings(&members)
+        let mut warnings = self.findings.borrow().warnings(&members);
+        warnings.extend(self.group_conflicts());
+        warnings
     }
 
     /// Runs a check now, and waits for its result.
@@ -155,11 +191,14 @@ impl Consistency {
         };
         let mut findings = self.findings.subscribe();
         let complete = findings.wait_for(|found| found.is_diverged || found.is_complete(marker));
-        drop(timeout(VERIFY_TIMEOUT, complete).await);
-        Ok(result(
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
+        drop(timeout_at(deadline, complete).await);
+        let mut result = result(
             marker,
             "it was not part of this check; run the command again",
-        ))
+        );
+        self.verify_groups(&mut result, deadline).await;
+        Ok(result)
     }
 
     /// Compares a follower's entries with this node's. Returns whether the follower has to send them again.
@@ -184,7 +223,10 @@ impl Consistency {
     /// This node's part of a probe response.
     pub(crate) fn report(&self) -> StateReport {
         // In this order: a marker is announced before its index counts as applied.
-        let applied = self.shared.status().applied;
+        let applied = match self.scope {
+            Scope::Metadata { .. } => self.shared.status().applied,
+            Scope::DataGroup(_) => self.shared.newest.latest().store().marker,
+        };
         let marker = self.markers.newest();
         let is_diverged = self.findings.borrow().is_diverged;
         let digests = self.digests();
@@ -212,10 +254,12 @@ impl Consistency {
 
     /// Records that this node differs from the majority at a marker, and leaves Raft.
     pub(super) async fn go_out_of_service(&self, marker: Index) {
-        if let Some(cluster) = self.shared.cluster_id.get() {
+        if let Scope::Metadata { directory, .. } = &self.scope
+            && let Some(cluster) = self.shared.cluster_id.get()
+        {
             let remedy = out_of_service(self.shared.channels.name());
             let text = format!("At log index {}: {remedy}", marker.0);
-            let directory = Arc::clone(&self.directory);
+            let directory = Arc::clone(directory);
             let written = blocking(move || divergence_file::create(&*directory, &cluster, &text));
             if let Ok(Err(error)) = written.await {
                 tracing::error!(
@@ -252,9 +296,11 @@ impl Consistency {
 
     async fn stop_raft(&self) {
         self.shared.stop_raft().await;
-        self.control.group_view.send_modify(|view| {
-            (view.leads, view.leader) = (false, None);
-        });
+        if let Scope::Metadata { control, .. } = &self.scope {
+            control.group_view.send_modify(|view| {
+                (view.leads, view.leader) = (false, None);
+            });
+        }
         self.shared.record_leader();
     }
 

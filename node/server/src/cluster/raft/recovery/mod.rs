@@ -11,4 +11,4 @@ mod recovery_test;
 
 pub use former_members::{FormerMember, Presence, ask_former_members};
 pub use restore::{Restore, RestoreError};
-pub use survivor::{Recovery, RecoveryError, Survivor};
+pub use survivor::{Recovery, RecoveryError, SurvivingGroup, Survivor};

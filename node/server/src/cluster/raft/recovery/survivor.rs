@@ -13,7 +13,10 @@ use std::{
 
 use mainstay_core::{
     ids::{Index, NodeId},
-    state::replica::Replica,
+    state::{
+        data_groups::{DataGroupId, Loss},
+        replica::Replica,
+    },
 };
 use mainstay_files::atomic::{self, Durability};
 use openraft::EntryPayload;
@@ -22,6 +25,7 @@ use tokio::sync::mpsc;
 use super::restore::{RestoreError, only_member, remove, sync};
 use crate::cluster::raft::{
     data_directory::{DataDirectory, OpenError, log_continues},
+    group_directories::GROUPS,
     log_reader,
     machine::Machine,
     node_file::{
@@ -48,7 +52,7 @@ const LOG: &str = "log";
 const SNAPSHOTS: &str = "snapshots";
 const SPOOLS: &str = spools::DIRECTORY;
 /// What is moved aside, and what takes its place.
-const FORMER_PARTS: [&str; 4] = [LOG, SNAPSHOTS, SPOOLS, node_file::NAME];
+const FORMER_PARTS: [&str; 5] = [LOG, SNAPSHOTS, SPOOLS, GROUPS, node_file::NAME];
 const NEW_PARTS: [&str; 4] = [SNAPSHOTS, SPOOLS, FORMER_CLUSTERS, node_file::NAME];
 /// Entries that are in memory at once.
 const PIECE: ByteCount = ByteCount::mib(1);
@@ -80,6 +84,14 @@ pub enum RecoveryError {
          a directory first"
     )]
     Stuck(#[source] RestoreError),
+    #[error("it belongs to another cluster or another data group")]
+    ForeignGroup,
+    #[error("{} cannot be used; replace it with another copy, or move it away", path.display())]
+    Group {
+        path: PathBuf,
+        #[source]
+        source: Box<Self>,
+    },
     #[error(transparent)]
     Replace(#[from] RestoreError),
     #[error(transparent)]
@@ -121,13 +133,29 @@ pub struct Survivor {
     pub is_majority: bool,
     /// How the data directory shows that it lacks something that was durable.
     pub lost: Option<String>,
-    /// After all entries of the log, committed or not.
+    /// After all entries of the log, committed or not, and with the partitions of the data groups moved into it.
     pub state: Replica,
+    pub groups: Vec<SurvivingGroup>,
+    /// What the state lacks of these groups.
+    pub losses: Vec<Loss>,
     /// Spool files of the state that are absent or have the wrong length. Their groups will wait for them.
     pub missing_chunks: usize,
-    chunks: ChunkStore,
+    /// Of the metadata log and of each data group.
+    chunks: Vec<SpoolFiles>,
     node: NodeId,
     folder: PathBuf,
+}
+
+/// A data group, and the copy of it in a survivor's data directory.
+#[derive(Debug)]
+pub struct SurvivingGroup {
+    pub id: DataGroupId,
+    /// The names of the nodes that had a replica.
+    pub nodes: Vec<String>,
+    pub has_partitions: bool,
+    pub directory: PathBuf,
+    /// Term and index of the last entry in the copy; `None` without one.
+    pub last: Option<(u64, Index)>,
 }
 
 impl Survivor {
@@ -153,15 +181,33 @@ impl Survivor {
             _ => None,
         };
         let chunks = ChunkStore::new(Arc::clone(&directory.spools));
-        let mut read = ReadLog::new(directory, chunks.clone(), contents)?;
+        let mut read = ReadLog::new(directory, chunks.clone(), contents.anew())?;
         read.read_rest()?;
         let ReadLog {
             machine, members, ..
         } = read;
         let (last, membership) = machine.reached();
         let last = last.ok_or_else(no_cluster)?;
-        let is_majority = lost.is_none() && membership.membership().voter_ids().eq([node.0]);
-        let state = machine.into_replica();
+        let is_only_voter = membership.membership().voter_ids().eq([node.0]);
+        let mut state = machine.into_replica();
+        let mut chunks = vec![spool_files(&state, &chunks, folder)?];
+        let (mut groups, mut stores) = (list_groups(&state, folder), BTreeMap::new());
+        for group in &mut groups {
+            let read = read_group(group, &cluster, &state, contents.anew());
+            let read = read.map_err(|source| RecoveryError::Group {
+                path: group.directory.clone(),
+                source: Box::new(source),
+            });
+            if let Some((last, store, files)) = read? {
+                group.last = Some((*last.leader_id, Index(last.index)));
+                stores.insert(group.id, store);
+                chunks.push(files);
+            }
+        }
+        let losses = state.absorb_data_groups(stores);
+        let is_majority = lost.is_none() && is_only_voter && groups.is_empty();
+        let files = chunks.iter().flat_map(|(files, _)| files.iter());
+        let missing_chunks = files.filter(|file| file.is_lost()).count();
         let name = state.node(node).map(|known| known.name.to_string());
         let name = name.or_else(|| members.get(&node.0).map(|own| own.name.clone()));
         let name = name.unwrap_or_default();
@@ -180,8 +226,10 @@ impl Survivor {
             others,
             is_majority,
             lost,
-            missing_chunks: chunks.lost_of(&state).len(),
+            missing_chunks,
             state,
+            groups,
+            losses,
             chunks,
             node,
             folder: folder.to_owned(),
@@ -232,12 +280,79 @@ impl Survivor {
     }
 }
 
+fn list_groups(state: &Replica, folder: &Path) -> Vec<SurvivingGroup> {
+    let all = state.data_groups();
+    let groups = all.iter().map(|group| {
+        let nodes = group.replicas.all.iter();
+        let nodes = nodes.filter_map(|replica| state.node(replica.node));
+        SurvivingGroup {
+            id: group.id,
+            nodes: nodes.map(|node| node.name.to_string()).collect(),
+            has_partitions: all.partitions().any(|(id, _)| id.number == group.number),
+            directory: folder.join(GROUPS).join(group.id.to_string()),
+            last: None,
+        }
+    });
+    groups.collect()
+}
+
+/// With their directory.
+type SpoolFiles = (ChunkFiles, PathBuf);
+
+/// The last entry, the state after it, and its files; `None` if there is no copy, or it has no entry.
+fn read_group(
+    group: &SurvivingGroup,
+    cluster: &ClusterId,
+    metadata: &Replica,
+    contents: ContentCache,
+) -> Result<Option<(LogId, Replica, SpoolFiles)>, RecoveryError> {
+    let path = &group.directory;
+    if !NodeFile::exists(path) {
+        return Ok(None);
+    }
+    if NodeFile::open(path)?
+        .cluster_id()
+        .get()
+        .is_some_and(|own| own != *cluster)
+    {
+        return Err(RecoveryError::ForeignGroup);
+    }
+    let directory = DataDirectory::on_disk(path)?;
+    let chunks = ChunkStore::new(Arc::clone(&directory.spools));
+    let mut read = ReadLog::new(directory, chunks.clone(), contents)?;
+    read.read_rest()?;
+    let Some(last) = read.machine.reached().0 else {
+        return Ok(None);
+    };
+    let store = read.machine.into_replica();
+    // It was copied under the wrong name.
+    let mut numbers = store.store().partitions.keys().map(|id| Some(id.number));
+    let own = metadata.data_groups().get(group.id).map(|own| own.number);
+    if numbers.any(|number| number != own) {
+        return Err(RecoveryError::ForeignGroup);
+    }
+    let files = spool_files(&store, &chunks, path)?;
+    Ok(Some((last, store, files)))
+}
+
+fn spool_files(
+    state: &Replica,
+    store: &ChunkStore,
+    folder: &Path,
+) -> Result<SpoolFiles, RecoveryError> {
+    let files = store.keep_all(state.spools().chunks());
+    Ok((
+        files.map_err(RecoveryError::store("the spools"))?,
+        folder.join(SPOOLS),
+    ))
+}
+
 /// Writes the data of a new cluster beside the former in `data`, all of it durable.
 fn make(
     data: &Path,
     (node, index): (NodeId, Index),
     state: Replica,
-    former_chunks: &ChunkStore,
+    former_chunks: &[SpoolFiles],
     contents: &mut ContentCache,
 ) -> Result<(), RecoveryError> {
     let new = &data.join(NEW);
@@ -245,10 +360,12 @@ fn make(
     let folder = DiskFolder::open(&new.join(SNAPSHOTS)).map_err(failed)?;
     let snapshots = Snapshots::open(Arc::new(folder)).map_err(failed)?;
     let meta = only_member(node.0, index);
-    let written = snapshot::write(&state, &meta, &snapshots, former_chunks);
-    let written = written.map_err(RestoreError::Write)?;
     let chunks = ChunkStore::on_disk(&new.join(SPOOLS)).map_err(failed)?;
-    link_chunks(&written.chunks, &data.join(SPOOLS), &new.join(SPOOLS))?;
+    for (files, from) in former_chunks {
+        link_chunks(files, from, &new.join(SPOOLS))?;
+    }
+    let written = snapshot::write(&state, &meta, &snapshots, &chunks);
+    let written = written.map_err(RestoreError::Write)?;
     // Two states may be more than memory has room for.
     drop(state);
     // As the node will at its start.
@@ -436,6 +553,9 @@ fn check_one_disk(folder: &Path) -> Result<(), RecoveryError> {
     let own = look(&folder.join("."))?.dev();
     for part in FORMER_PARTS {
         let path = folder.join(part);
+        if part == GROUPS && !is_there(&path) {
+            continue;
+        }
         let found = look(&path)?;
         // A link is moved itself, and files of an overlay have devices of their own.
         if found.is_dir() && found.dev() != own {
