@@ -284,6 +284,7 @@ impl Node {
             | Output::Links { .. }
             | Output::Report(_)
             | Output::Forward { .. }
+            | Output::ProposeToGroup { .. }
             | Output::Drained => {}
         }
     }

@@ -234,6 +234,8 @@ impl Simulation {
         if before.is_none() || before == spool {
             return;
         }
+        // A store counts these when it has applied the relay.
+        let counted = counted + before.map_or(0, |spool| self.remote_backlog(spool));
         self.excuse_expired_of_ledger(no);
         let ledger = &mut self.ledgers[no];
         let lost = std::mem::take(&mut ledger.waiting);
@@ -279,10 +281,12 @@ impl Simulation {
         for no in 0..self.ledgers.len() {
             let (ledger, truth) = (&self.ledgers[no], self.truth());
             let backlog = match ledger.spool {
-                Some(spool) => truth
-                    .spools()
-                    .partition(spool.partition())
-                    .map(|one| one.pending()),
+                Some(spool) => {
+                    let local = truth
+                        .partitions_of(spool)
+                        .filter_map(|id| truth.spools().partition(id));
+                    Some(local.map(|one| one.pending()).sum::<u64>() + self.remote_backlog(spool))
+                }
                 None => self.queue_of(no, truth).map(|queue| queue.messages.into()),
             };
             let (backlog, drops) = (backlog.unwrap_or(0), ledger.unnamed_drops);

@@ -11,9 +11,12 @@ use mainstay_core::{
     protocol::reason::DropReason,
     state::{
         catalog::{Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS},
+        data_groups::{Relayed, StoredPartition},
         integrations::IntegrationEdit,
         replica::{Command, Effect, Entry, Replica},
-        spools::{AtLimit, Partition, Segment, SpoolId, SpoolLimits, SpoolRecord},
+        spools::{
+            AtLimit, Partition, PartitionId, Segment, SpoolId, SpoolLimits, SpoolLogin, SpoolRecord,
+        },
     },
 };
 
@@ -86,11 +89,69 @@ impl Simulation {
             let of_queues = counted(effects, DropReason::QueueFull);
             if let Some(Effect::Answer { sequence, .. }) = effects.last()
                 && (of_spools > 0 || of_queues > 0 && self.p.tenants.is_some())
+// A report repeats the drops of a store.
+&& !matches!(commands[(sequence - first) as usize], Command::DataGroups(_))
             {
                 let at = (sequence - first) as usize;
                 let states = [at, at + 1].map(|count| self.state_within(index, entry, count));
                 self.check_spool_drops(&commands[at], &states, of_spools);
                 self.check_queue_drops(&commands[at], effects, &states, of_queues);
+            }
+        }
+    }
+
+    /// A data group has committed an entry.
+    pub(super) fn check_store_discards(
+        &mut self,
+        before: &Replica,
+        after: &Replica,
+        entry: &Entry,
+    ) {
+        if before.store().dropped.spool_full == after.store().dropped.spool_full {
+            return;
+        }
+        let mut state = before.clone();
+        for count in 1.. {
+            let mut part = entry.clone();
+            let (is_whole, last) = match &mut part {
+                Entry::Relay { commands, .. } => {
+                    let is_whole = count >= commands.len();
+                    commands.truncate(count);
+                    (
+                        is_whole,
+                        match commands.last() {
+                            Some(Relayed::Append(id, block)) => Some((*id, block.clone())),
+                            _ => None,
+                        },
+                    )
+                }
+                Entry::Direct { commands, .. } => {
+                    let is_whole = count >= commands.len();
+                    commands.truncate(count);
+                    (
+                        is_whole,
+                        match commands.last() {
+                            Some(Command::Append { partition, block }) => {
+                                Some((*partition, block.clone()))
+                            }
+                            _ => None,
+                        },
+                    )
+                }
+                _ => return,
+            };
+            let earlier = state.clone();
+            state.apply(Index(state.applied().0 + 1), &part);
+            let counted = state.store().dropped.spool_full - earlier.store().dropped.spool_full;
+            if let Some((partition, block)) = last.filter(|_| counted > 0) {
+                self.check_spool_drops(
+                    &Command::Append { partition, block },
+                    &[earlier, state.clone()],
+                    counted,
+                );
+            }
+            if is_whole {
+                return;
             }
         }
     }
@@ -114,7 +175,12 @@ impl Simulation {
         let is_overfull = |one: &SpoolChange| one.holds && exceeded(one, &all, limits, 2).is_some();
         // A sweep can also fill a group with wills and then end it. Its ledger checks the sum of both losses.
         let unseen = all.iter().filter(|one| is_overfull(one) || one.has_ended);
-        let unseen: Vec<SpoolId> = unseen.map(|one| one.spool).collect();
+        let reported = states[0]
+            .data_groups()
+            .layouts()
+            .map(|(spool, _)| spool)
+            .filter(|spool| states[0].is_overfull(*spool));
+        let unseen: Vec<SpoolId> = unseen.map(|one| one.spool).chain(reported).collect();
         let may_refuse = !unseen.is_empty() && !matches!(command, Command::Append { .. });
         if lost > counted || lost < counted && !may_refuse {
             let text = format!("spools lose {lost} stored messages, and count {counted} drops");
@@ -157,9 +223,30 @@ impl Simulation {
                 .flat_map(|one| one.members.keys());
             members.any(|key| key.principal.is_user())
         };
-        let change = |(spool, space, holds, own_limit): (SpoolId, _, _, _)| {
-            let before = Arc::clone(before.spools().partition(spool.partition())?);
-            let after = after.spools().partition(spool.partition());
+        let local = groups
+            .chain(integrations)
+            .flat_map(|(spool, space, holds, own_limit)| {
+                before
+                    .partitions_of(spool)
+                    .map(move |id| (id, space, holds, own_limit, is_of_user(spool)))
+            });
+        let stored =
+            before
+                .store()
+                .partitions
+                .iter()
+                .map(|(id, StoredPartition { policy, .. })| {
+                    (
+                        *id,
+                        policy.space,
+                        policy.holds,
+                        policy.max_bytes,
+                        matches!(policy.login, SpoolLogin::User(_)),
+                    )
+                });
+        let change = |(id, space, holds, own_limit, is_of_user): (PartitionId, _, _, _, bool)| {
+            let (spool, before) = (id.spool, Arc::clone(before.spools().partition(id)?));
+            let after = after.spools().partition(id);
             let has_ended = after.is_none();
             let after = Arc::clone(after.unwrap_or(&before));
             let appended = after.next_offset() - before.next_offset();
@@ -170,7 +257,7 @@ impl Simulation {
             let taken = taken.filter(|(of, _)| *of == spool);
             let taken = taken.map_or(0, |(_, offsets)| before.pending_in(offsets));
             Some(SpoolChange {
-                payer: Some(spool).filter(|spool| is_of_user(*spool)),
+                payer: is_of_user.then_some(spool),
                 peak: before.bytes() + added,
                 lost: before.pending() + appended - taken - after.pending(),
                 has_ended,
@@ -182,7 +269,7 @@ impl Simulation {
                 after,
             })
         };
-        groups.chain(integrations).filter_map(change).collect()
+        local.chain(stored).filter_map(change).collect()
     }
 
     fn credit_drops(&mut self, victim: &SpoolChange) {
@@ -257,7 +344,9 @@ fn holds(state: &Replica, space: SpaceId) -> bool {
 /// The messages that a command takes out of one spool while it adds to another.
 fn taken_by<'a>(command: &'a Command, state: &Replica) -> Option<(SpoolId, &'a [Range<u64>])> {
     match command {
-        Command::Forwarded(report) => Some((report.spool, &report.done)),
+        Command::Forwarded(report) | Command::ForwardedFrom(_, report) => {
+            Some((report.spool, &report.done))
+        }
         Command::Change(change) => {
             let Edit::Integration(edit) = &change.edit else {
                 return None;

@@ -16,14 +16,15 @@ use mainstay_core::{
         integrations::{
             ForwardingReport, Integration, IntegrationEdit, IntegrationRecord, MessageId,
         },
-        spools::{AtLimit, Partition, SpoolId, SpoolRecord},
+        spools::{AtLimit, Generation, Partition, PartitionId, SpoolId, SpoolRecord},
     },
 };
 
 use crate::{
     conn::{ConnNo, Pub, PubNo, pub_of},
     integrations::{PERMANENT, Target},
-    invariant::{Promise, connection_events::LastEvents},
+    invariant::{Promise, connection_events::LastEvents, data_groups::records},
+    plant::Plant,
     simulation::Simulation,
 };
 
@@ -40,10 +41,14 @@ pub(crate) struct History {
     /// The order from which all nodes route to it.
     pub(crate) routed_since: Option<u64>,
     records: BTreeMap<u64, Record>,
-    next_offset: u64,
+    next_offsets: BTreeMap<PartitionId, u64>,
+    /// Oldest first. The undivided one can recur.
+    generations: Vec<Generation>,
+    /// Of each key, the place of its newest record.
+    last_places: BTreeMap<String, (usize, PartitionId)>,
     pending: BTreeSet<u64>,
-    /// By key, the offsets that no later one may pass.
-    unsent: BTreeMap<String, BTreeSet<u64>>,
+    /// By key, the generations and offsets that no later one may pass.
+    unsent: BTreeMap<String, BTreeSet<(usize, u64)>>,
     ids: BTreeSet<MessageId>,
     dead_letters: BTreeMap<MessageId, Content>,
     dead_lettered: u64,
@@ -52,9 +57,11 @@ pub(crate) struct History {
     /// As the log counts them, and those among them that were seen.
     drops: u64,
     seen_drops: u64,
+    /// Those that the metadata state knows.
+    logged_drops: u64,
     /// The last incarnation whose report was applied.
-    reporter: Option<Incarnation>,
-    newest: BTreeMap<ConnNo, PubNo>,
+    reporters: BTreeMap<PartitionId, Incarnation>,
+    newest: BTreeMap<(ConnNo, PartitionId), PubNo>,
     pub(super) last_events: LastEvents,
 }
 
@@ -68,6 +75,8 @@ pub(super) enum Content {
 #[derive(Debug)]
 struct Record {
     id: MessageId,
+    /// Its index in [`History::generations`].
+    generation: usize,
     key: String,
     content: Content,
     is_stored: bool,
@@ -86,7 +95,10 @@ impl History {
             created,
             routed_since: None,
             records: BTreeMap::new(),
-            next_offset: 0,
+            next_offsets: BTreeMap::new(),
+            generations: Vec::new(),
+            last_places: BTreeMap::new(),
+            logged_drops: 0,
             pending: BTreeSet::new(),
             unsent: BTreeMap::new(),
             ids: BTreeSet::new(),
@@ -95,7 +107,7 @@ impl History {
             settled: BTreeSet::new(),
             drops: 0,
             seen_drops: 0,
-            reporter: None,
+            reporters: BTreeMap::new(),
             newest: BTreeMap::new(),
             last_events: LastEvents::new(),
         }
@@ -115,9 +127,10 @@ impl History {
     }
 
     fn let_pass(&mut self, offset: u64) {
-        let record = self.records.get(&offset);
-        if let Some(unsent) = record.and_then(|record| self.unsent.get_mut(&record.key)) {
-            unsent.remove(&offset);
+        if let Some(record) = self.records.get(&offset)
+            && let Some(unsent) = self.unsent.get_mut(&record.key)
+        {
+            unsent.remove(&(record.generation, offset));
         }
     }
 
@@ -141,8 +154,10 @@ impl History {
     }
 
     /// Returns how many records have left the backlog without a report.
-    fn follow_done(&mut self, backlog: &Partition) -> u64 {
-        let done = self.pending.extract_if(.., |at| backlog.is_done(*at));
+    fn follow_done(&mut self, id: PartitionId, backlog: Option<&Partition>) -> u64 {
+        let done = self.pending.extract_if(.., |at| {
+            id.has_offset(*at) && backlog.is_none_or(|backlog| backlog.is_done(*at))
+        });
         let mut dropped = 0;
         for offset in done.collect::<Vec<_>>() {
             self.let_pass(offset);
@@ -189,54 +204,148 @@ impl Simulation {
                 }
                 self.integrations.push(history);
             }
-            let drops = std::mem::replace(&mut self.history_of(spool).drops, status.dropped);
+            let current = self.truth().data_groups().layout(spool).current;
+            let history = self.history_of(spool);
+            if history.generations.last() != Some(&current) {
+                history.generations.push(current);
+            }
+            let drops = std::mem::replace(&mut history.logged_drops, status.dropped);
             // They must not excuse the losses of a group.
             self.spool_drops -= status.dropped - drops;
             self.counts
                 .add_many("dropped by an integration", status.dropped - drops);
-            self.follow_backlog(spool, status.dropped - drops);
         }
+        // Events are checked in the order of the metadata log, which has made them.
+        for (id, block) in self
+            .newly_relayed()
+            .into_iter()
+            .filter(|(id, _)| id.spool.is_of_integration())
+        {
+            for record in records(&block)
+                .filter_map(IntegrationRecord::decode)
+                .filter(|record| record.failure.is_none())
+            {
+                self.check_event(id.spool, &record);
+            }
+        }
+        self.follow_backlogs();
     }
 
-    fn follow_backlog(&mut self, spool: SpoolId, counted_drops: u64) {
-        let backlog = self.truth().spools().partition(spool.partition());
-        let backlog = Arc::clone(backlog.expect("an integration has a backlog"));
-        let has_shared_limits = self.p.spool_bytes().is_some();
-        let history = self.history_of(spool);
-        let first = std::mem::replace(&mut history.next_offset, backlog.next_offset());
-        if first == backlog.next_offset() && history.pending.len() as u64 == backlog.pending() {
-            return;
-        }
-        let appended = backlog
-            .read_pending(first, usize::MAX, usize::MAX)
-            .expect("the agreed state is in memory");
-        let unseen = backlog.next_offset() - first - appended.len() as u64;
-        let dropped = history.follow_done(&backlog) + unseen;
-        let has_limit = has_shared_limits || history.integration.settings.backlog_bytes.is_some();
-        let may_drop = has_limit && !history.has_always_held;
-        if dropped > counted_drops || dropped > 0 && !may_drop {
-            let text = format!("{spool:?} drops {dropped} records, and counts {counted_drops}");
-            return self.violate(Promise::Integrations, &text);
-        }
-        for (offset, bytes) in appended {
-            match IntegrationRecord::decode(&bytes) {
-                Some(record) => self.follow_record(spool, offset, &record),
-                None => self.violate("codec", "a record of an integration cannot be decoded"),
+    /// Any log has committed an entry.
+    pub(super) fn follow_backlogs(&mut self) {
+        for (integration, status) in self.truth().integrations().clone().iter() {
+            let spool = integration.spool;
+            let drops = status.dropped + self.unreported_drops(Some(spool));
+            let present: Vec<PartitionId> = self.truth().partitions_of(spool).collect();
+            let has_shared_limits = self.p.spool_bytes().is_some();
+            let history = self.history_of(spool);
+            let counted = drops - std::mem::replace(&mut history.drops, drops);
+            let has_limit =
+                has_shared_limits || history.integration.settings.backlog_bytes.is_some();
+            let may_drop = has_limit && !history.has_always_held;
+            let former = history
+                .next_offsets
+                .keys()
+                .copied()
+                .filter(|id| !present.contains(id));
+            let all: Vec<PartitionId> = former.chain(present.iter().copied()).collect();
+            let dropped: u64 = all.into_iter().map(|id| self.follow_partition(id)).sum();
+            if dropped > counted || dropped > 0 && !may_drop {
+                let text = format!("{spool:?} drops {dropped} records, and counts {counted}");
+                return self.violate(Promise::Integrations, &text);
             }
         }
     }
 
-    fn follow_record(&mut self, spool: SpoolId, offset: u64, record: &IntegrationRecord<'_>) {
+    /// Returns how many records it has dropped.
+    fn follow_partition(&mut self, id: PartitionId) -> u64 {
+        let backlog = self.partition(id).cloned();
+        let history = self.history_of(id.spool);
+        let Some(backlog) = backlog else {
+            history.next_offsets.remove(&id);
+            return history.follow_done(id, None);
+        };
+        let first = history
+            .next_offsets
+            .insert(id, backlog.next_offset())
+            .unwrap_or(id.first_offset());
+        let known = history.pending.range(id.first_offset()..first).count();
+        if first == backlog.next_offset() && known as u64 == backlog.pending() {
+            return 0;
+        }
+        let appended = backlog
+            .read_pending(first, usize::MAX, usize::MAX)
+            .expect("the agreed state is in memory");
+        let unseen = backlog
+            .next_offset()
+            .saturating_sub(first + appended.len() as u64);
+        let dropped = history.follow_done(id, Some(&backlog)) + unseen;
+        for (offset, bytes) in appended {
+            match IntegrationRecord::decode(&bytes) {
+                Some(record) => self.follow_record(id, offset, &record),
+                None => self.violate("codec", "a record of an integration cannot be decoded"),
+            }
+        }
+        dropped
+    }
+
+    /// A key has one partition in each generation, and a published message never goes to an earlier generation than its predecessor.
+    fn check_place(
+        &mut self,
+        place: (usize, PartitionId),
+        record: &IntegrationRecord<'_>,
+        is_published: bool,
+    ) {
+        let last = self
+            .history_of(place.1.spool)
+            .last_places
+            .entry(record.key().to_owned())
+            .or_insert(place);
+        let before = std::mem::replace(last, place.max(*last));
+        if before.0 == place.0 && before != place || before.0 > place.0 && is_published {
+            self.violate(
+                Promise::Order,
+                &format!("{record:?} goes to {place:?} after {before:?}"),
+            );
+        }
+    }
+
+    fn follow_record(
+        &mut self,
+        partition: PartitionId,
+        offset: u64,
+        record: &IntegrationRecord<'_>,
+    ) {
+        let (spool, is_remote) = (
+            partition.spool,
+            self.truth().data_groups().partition(partition).is_some(),
+        );
         let Some(content) = Content::of(record) else {
             return self.violate("codec", "a record that nobody sent");
         };
+        let is_published = record.failure.is_none()
+            && matches!(content, Content::Message(no) if !self.pubs[no].is_will);
+        let mut generations = self.history_of(spool).generations.iter();
+        let generation = generations
+            .rposition(|one| *one == partition.generation())
+            .unwrap_or(0);
+        self.check_place((generation, partition), record, is_published);
+        let omitted = if self.plant == Some(Plant::PartitionOmitted) {
+            partition.first_offset()
+        } else {
+            0
+        };
         let history = self.history_of(spool);
-        let (id, key) = (record.id(&history.integration, offset), record.key());
+        let (id, key) = (
+            record.id(&history.integration, offset - omitted),
+            record.key(),
+        );
         history.pending.insert(offset);
         let unsent = history.unsent.entry(key.to_owned()).or_default();
-        unsent.insert(offset);
+        unsent.insert((generation, offset));
         let followed = Record {
             id,
+            generation,
             key: key.to_owned(),
             content,
             is_stored: false,
@@ -257,17 +366,24 @@ impl Simulation {
         }
         match content {
             Content::Message(message) => {
-                self.check_appended(spool, message, record);
+                self.check_appended(partition, message, record);
                 if self.p.tenants.is_some() {
                     self.note_copy(spool, message);
                 }
             }
+            Content::Connected(_) | Content::Disconnected(_) if is_remote => {}
             Content::Connected(_) | Content::Disconnected(_) => self.check_event(spool, record),
         }
     }
 
     /// A record is what was published, and follows the earlier messages of its connection.
-    fn check_appended(&mut self, spool: SpoolId, no: PubNo, record: &IntegrationRecord<'_>) {
+    fn check_appended(
+        &mut self,
+        partition: PartitionId,
+        no: PubNo,
+        record: &IntegrationRecord<'_>,
+    ) {
+        let spool = partition.spool;
         let message = &self.pubs[no];
         let key = &self.clients[self.conns[message.conn].client].key;
         let mut all = self.integrations.iter_mut();
@@ -284,7 +400,7 @@ impl Simulation {
         }
         if !message.is_will
             && !message.is_resent
-            && let Some(newest) = history.newest.insert(message.conn, no)
+            && let Some(newest) = history.newest.insert((message.conn, partition), no)
             && newest >= no
         {
             let text = format!("{spool:?} gets p{no} after p{newest}");
@@ -304,10 +420,14 @@ impl Simulation {
         };
         let is_repeat = std::mem::replace(&mut record.is_stored, true);
         history.settled.insert(record.content);
-        let first = history.unsent[&record.key].first().copied();
+        let (first, place) = (
+            history.unsent[&record.key].first().copied(),
+            (record.generation, offset),
+        );
         history.let_pass(offset);
-        if let Some(first) = first.filter(|first| *first < offset) {
-            let text = format!("the target of {spool:?} gets {offset} before {first} of its key");
+        if let Some(first) = first.filter(|first| *first < place) {
+            let text =
+                format!("the target of {spool:?} gets {place:?} before {first:?} of its key");
             return self.violate(Promise::Order, &text);
         }
         self.counts.add(match is_repeat {
@@ -317,11 +437,19 @@ impl Simulation {
     }
 
     /// The log has accepted a report of an incarnation.
-    pub(super) fn follow_report(&mut self, reporter: Incarnation, report: &ForwardingReport) {
+    pub(super) fn follow_report(
+        &mut self,
+        reporter: Incarnation,
+        partition: PartitionId,
+        report: &ForwardingReport,
+    ) {
         let spool = report.spool;
-        let before = self.history_of(spool).reporter.replace(reporter);
+        let before = self.history_of(spool).reporters.insert(partition, reporter);
         if let Some(before) = before.filter(|before| *before != reporter) {
-            if self.running.contains(&before) {
+            // The consumer of a data group can resign.
+            if self.running.contains(&before)
+                && self.truth().data_groups().partition(partition).is_none()
+            {
                 let text = format!("{before:?} and {reporter:?} both advance {spool:?}");
                 return self.violate(Promise::OneForwarder, &text);
             }
@@ -344,7 +472,9 @@ impl Simulation {
         for offset in report.done.iter().flat_map(Clone::clone) {
             let record = history.records.get_mut(&offset);
             let is_justified = record.is_some_and(|record| {
-                record.is_reported = true;
+                if std::mem::replace(&mut record.is_reported, true) {
+                    return false;
+                }
                 if dead.remove(&record.id) != Some(Some(record.content)) {
                     return record.is_stored;
                 }
@@ -354,7 +484,7 @@ impl Simulation {
             });
             if !is_justified {
                 let text = format!(
-                    "{offset} of {spool:?} is done before the target has confirmed or rejected it"
+                    "{offset} of {spool:?} is done twice, or before the target has confirmed or rejected it"
                 );
                 return self.violate(Promise::Integrations, &text);
             }
@@ -380,10 +510,13 @@ impl Simulation {
         let spools: Vec<SpoolId> = all.map(|(one, _)| one.spool).collect();
         let forwarded = self
             .expected()
-            .flat_map(|n| self.nodes[n].forwarders.spools());
-        let mut forwarded: Vec<SpoolId> = forwarded.collect();
+            .flat_map(|n| self.nodes[n].forwarders.partitions());
+        let mut forwarded: Vec<PartitionId> = forwarded.collect();
         forwarded.sort_unstable();
-        if forwarded != spools {
+        if !forwarded.iter().copied().eq(spools
+            .iter()
+            .flat_map(|spool| self.truth().partitions_of(*spool)))
+        {
             let text = format!("the nodes forward {forwarded:?}, the log has {spools:?}");
             return self.violate(Promise::OneForwarder, &text);
         }

@@ -9,7 +9,11 @@ use mainstay_core::{
     state::replica::{Effect, FeatureLevel},
 };
 
-use crate::{conn::ConnNo, invariant::Promise, simulation::Simulation};
+use crate::{
+    conn::{Conn, ConnNo},
+    invariant::Promise,
+    simulation::Simulation,
+};
 
 /// For which a takeover waits at least.
 const PATIENCE: u64 = 1_000;
@@ -62,13 +66,35 @@ impl Simulation {
         }
     }
 
+    /// While the metadata log has no fault, no will follows a DISCONNECT that a node has read, whatever the data groups do.
+    fn check_wills_after_disconnect(&mut self) {
+        let has_fired = |record: &Conn| {
+            record.close_reason == Some(CloseReason::ClientDisconnect)
+                && !record.keeps_will
+                && record.will.is_some_and(|will| self.pubs[will].fired > 0)
+        };
+        if let Some(conn) =
+            self.conns.iter().position(has_fired).filter(|_| {
+                self.p.is_finalized && self.p.fault_every == 0 && self.p.members_every == 0
+            })
+        {
+            self.violate(
+                Promise::LastPackets,
+                &format!("conn {conn} has sent DISCONNECT, and its will is published"),
+            );
+        }
+    }
+
     /// At the end.
     pub(crate) fn check_last_packets(&mut self) {
         // A message that a full queue or spool holds is given up with its connection, unacknowledged.
         let mut states = self.raft.states.iter();
-        let was_spool_held = states.any(|state| !state.spools().held().is_empty());
+        let was_spool_held = states.any(|state| !state.held_spools().is_empty());
         let may_hold = self.p.holds || was_spool_held || self.p.tenants.is_some();
-        let has_hold = self.p.groups.is_some_and(|groups| groups.holds);
+        // So is one that waits behind those for a data group.
+        let has_hold =
+            self.p.groups.is_some_and(|groups| groups.holds) || self.p.data_groups.is_some();
+        self.check_wills_after_disconnect();
         for PromptReconnect { conn, at, .. } in std::mem::take(&mut self.reconnects) {
             let record = &self.conns[conn];
             let is_overdue = record.closed_by_node >= Some(at + HELD_PATIENCE);

@@ -86,6 +86,7 @@ impl Simulation {
                 | Effect::IntegrationChanged(_)
                 | Effect::SpoolChanged(_)
                 | Effect::HeldSpoolsChanged
+                | Effect::DataGroupChanged
                 | Effect::ChunkSealed(_)
                 | Effect::QueueChanged { .. } => {}
             }

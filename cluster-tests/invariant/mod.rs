@@ -7,6 +7,7 @@ pub(crate) mod accounting;
 mod acknowledged_survives;
 pub(crate) mod clock_error;
 mod connection_events;
+pub(crate) mod data_groups;
 mod discards;
 pub(crate) mod integrations;
 pub(crate) mod last_packets;
@@ -53,6 +54,7 @@ pub(crate) enum Promise {
     Accounting,
     Progress,
     LastPackets,
+    DataGroups,
 }
 
 impl fmt::Display for Promise {
@@ -79,6 +81,7 @@ impl fmt::Display for Promise {
             Self::OneForwarder => "one node advances an integration",
             Self::ConnectionEvents => "connection events are complete and in order",
             Self::Accounting => "every acknowledged message is accounted for",
+            Self::DataGroups => "data groups keep the promises of one log",
             Self::Progress => "every backlog drains",
             Self::LastPackets => "what a client sent before it closed counts",
         })

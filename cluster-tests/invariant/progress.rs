@@ -13,7 +13,9 @@ impl Simulation {
         let present = self.truth().integrations();
         self.integrations.iter().find_map(|history| {
             let spool = present.of_spool(history.integration.spool)?.spool;
-            let (offset, blockers) = history.find_delayed()?;
+            // Until a former generation is consumed, it delays all keys.
+            let is_switching = self.truth().data_groups().layout(spool).former.is_some();
+            let (offset, blockers) = history.find_delayed().filter(|_| !is_switching)?;
             Some(format!(
                 "{offset} of {spool:?} waits behind the keys {blockers:?}"
             ))
@@ -22,10 +24,13 @@ impl Simulation {
 
     /// A backlog that is not empty, or still holds publishers.
     pub(crate) fn find_backlog(&self) -> Option<String> {
-        let (truth, spools) = (self.truth(), self.truth().spools());
+        let truth = self.truth();
         let describe = |spool: SpoolId| {
-            let backlog = spools.partition(spool.partition())?;
-            let (messages, bytes) = (backlog.pending(), backlog.bytes());
+            let backlog = truth.backlog(spool);
+            let (messages, bytes) = (
+                backlog.messages.max(self.remote_backlog(spool)),
+                backlog.bytes,
+            );
             (messages > 0 || bytes > 0).then(|| format!("{messages} messages in {bytes} bytes"))
         };
         for (spool, group) in truth.groups().iter() {
@@ -43,7 +48,11 @@ impl Simulation {
             let mut all = truth.integrations().iter();
             all.any(|(one, _)| one.spool.dead_letters() == spool)
         };
-        if let Some(held) = spools.held().iter().find(|id| !is_dead_letters(id.spool)) {
+        if let Some(held) = truth
+            .held_spools()
+            .iter()
+            .find(|id| !is_dead_letters(id.spool))
+        {
             return Some(format!("{held:?} holds publishers"));
         }
         if let Some(message) = self.waiting_inbound() {

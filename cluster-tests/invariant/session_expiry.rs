@@ -36,6 +36,8 @@ pub(crate) struct Tenure {
     has_last_expiry: bool,
     /// The node ended the connection, or was declared down, no earlier than this.
     ended: Option<u64>,
+    /// When its shard asked for that.
+    pub(crate) release_sent: Option<u64>,
     /// When the log ended the ownership.
     released: Option<u64>,
     /// A later connection has resumed the session, which cancels a delayed will.
@@ -46,6 +48,7 @@ impl Simulation {
     /// A shard gives up the session of an epoch, having decided so at `at` or later.
     pub(crate) fn note_release(&mut self, epoch: Epoch, at: u64) {
         if let Some(conn) = self.claimant_of(epoch) {
+            self.conns[conn].tenure.release_sent = Some(self.awake());
             self.end_tenure(conn, at);
         }
     }
@@ -105,7 +108,12 @@ impl Simulation {
                     Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _) => {
                         self.follow_join(join.epoch)
                     }
-                    Command::Forwarded(report) => self.follow_report(*incarnation, report),
+                    Command::Forwarded(report) => {
+                        self.follow_report(*incarnation, report.spool.partition(), report)
+                    }
+                    Command::ForwardedFrom(partition, report) => {
+                        self.follow_report(*incarnation, *partition, report)
+                    }
                     _ => {}
                 }
             }

@@ -42,7 +42,7 @@ pub(crate) struct Group {
     /// Such a member may lose messages.
     pub(crate) had_qos0_member: bool,
     /// As the log has them, and the order of their last change.
-    consumer: Option<(SpoolId, Option<Incarnation>)>,
+    consumer: Option<(SpoolId, Vec<Option<Incarnation>>)>,
     consumer_since: u64,
     appended: BTreeMap<PubNo, Append>,
     /// The connections for which each message has left.
@@ -158,7 +158,7 @@ impl Simulation {
         }
         if effects
             .iter()
-            .any(|effect| matches!(effect, Effect::GroupChanged(_)))
+            .any(|effect| matches!(effect, Effect::GroupChanged(_) | Effect::DataGroupChanged))
         {
             (0..self.groups.len()).for_each(|group| self.follow_consumer(group));
         }
@@ -166,13 +166,20 @@ impl Simulation {
 
     fn follow_consumer(&mut self, group: GroupNo) {
         let own = &self.groups[group];
+        let of_data_groups = || {
+            self.truth()
+                .data_groups()
+                .iter()
+                .map(|group| group.consumer)
+        };
         let consumer = self.truth().groups().iter().find_map(|(spool, known)| {
-            (known.name.asked.as_str() == own.text).then_some((spool, known.consumer))
+            (known.name.asked.as_str() == own.text)
+                .then(|| (spool, of_data_groups().chain([known.consumer]).collect()))
         });
         if consumer == own.consumer {
             return;
         }
-        self.counts.add(match (own.consumer, consumer) {
+        self.counts.add(match (&own.consumer, &consumer) {
             (None, _) => "group created",
             (_, None) => "group ended",
             _ => "consumer of a group changed",
@@ -273,12 +280,13 @@ impl Simulation {
     }
 
     fn check_group_order(&mut self, group: GroupNo, message: PubNo) {
+        let has_drops = self.spool_drops + self.unreported_drops(None) > 0;
         let (own, record) = (&mut self.groups[group], &self.pubs[message]);
         // A message that the group has given up may still be on its way to a member.
         let may_be_given_up = record.metadata.expiry.is_some()
             || own.had_qos0_member
             || group != LASTING_GROUP && !own.has_one_consumer(message)
-            || self.spool_drops > 0 && self.p.groups.is_some_and(|groups| !groups.holds);
+            || has_drops && self.p.groups.is_some_and(|groups| !groups.holds);
         // One that was published before the group began is appended only when it is sent again.
         if own.receivers[&message].len() > 1 || record.is_resent {
             return;

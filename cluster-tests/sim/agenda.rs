@@ -11,6 +11,7 @@ use mainstay_core::{shard::Fetch, state::spools::Chunk};
 use crate::{
     client::ClientNo,
     conn::ConnNo,
+    data_groups::GroupEvent,
     integrations::{ForwarderIn, TargetRequest},
     link::{LinkId, StreamNo},
     node::{NodeNo, Part},
@@ -66,6 +67,7 @@ pub(crate) enum Ev {
     ChunkRead(NodeNo, u64, usize, Arc<Chunk>),
     ToForwarders(NodeNo, u64, Box<ForwarderIn>),
     ToTarget(Box<TargetRequest>),
+    Group(Box<GroupEvent>),
     /// Invariants that hold at all times are looked at.
     Look,
 }

@@ -39,7 +39,11 @@ pub(crate) fn attach_files(replica: &Replica, source: &Replica) {
 
 impl Simulation {
     pub(crate) fn write_some_chunks(&mut self, n: NodeNo) {
-        for chunk in self.nodes[n].replica.spools().chunks() {
+        self.write_some_chunks_of(&self.nodes[n].replica.clone());
+    }
+
+    pub(crate) fn write_some_chunks_of(&mut self, state: &Replica) {
+        for chunk in state.spools().chunks() {
             if let Some(data) = chunk.in_memory()
                 && self.rng.chance(self.p.away, 100)
             {

@@ -93,6 +93,16 @@ impl Simulation {
             }
             ControlIn::Link(slot, life, state) => node.control.handle_link(now, slot, life, state),
             ControlIn::Committed(index) => node.control.handle_committed(index),
+            ControlIn::GroupApplied(group, run, state) => {
+                node.control.handle_group_applied(now, group, &run, *state)
+            }
+            ControlIn::GroupLeadership(group, leadership) => {
+                node.control.handle_group_leadership(now, group, leadership)
+            }
+            ControlIn::GroupStopped(group) => node.control.handle_group_stopped(now, group),
+            ControlIn::GroupProposed(proposal, progress) => {
+                node.control.handle_group_proposed(now, proposal, progress)
+            }
             // What is not taken is not answered: its sender tries again.
             ControlIn::Command(reply, command) => {
                 if !node.control.handle_command(now, reply, *command) {
@@ -133,6 +143,7 @@ impl Simulation {
             match output {
                 Output::Shard(shard, event) => {
                     self.note_event(n, &event);
+                    self.check_consumer_start(&event);
                     self.give(n, usize::from(shard.0), Item::Event(event));
                 }
                 Output::Propose { id, entry } => self.propose(n, id, &entry),
@@ -157,8 +168,14 @@ impl Simulation {
                     self.admin_reached(reply);
                     self.editor_reached(reply);
                 }
-                Output::Forward { spool, assignment } => {
-                    let input = ForwarderIn::Assigned(spool, assignment);
+                Output::ProposeToGroup { proposal, entry } => {
+                    self.propose_to_group(n, proposal, entry)
+                }
+                Output::Forward {
+                    partition,
+                    assignment,
+                } => {
+                    let input = ForwarderIn::Assigned(partition, assignment);
                     self.tell_forwarders(n, self.nodes[n].life, input);
                 }
                 Output::Drained => {

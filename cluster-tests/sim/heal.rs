@@ -326,6 +326,7 @@ impl Simulation {
             .find_unsettled_integration()
             .or_else(|| self.find_unsettled_group())
             .or_else(|| self.find_backlog())
+            .or_else(|| self.find_unsettled_data_group())
         {
             return Some(what);
         }

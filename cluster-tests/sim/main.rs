@@ -11,6 +11,7 @@ mod conn;
 mod contents;
 mod control;
 mod counts;
+mod data_groups;
 mod fault;
 mod heal;
 mod integrations;

@@ -297,6 +297,7 @@ impl Simulation {
             self.crash(n, None);
             self.nodes[n].standing = Standing::Lost;
         }
+        self.absorb_groups();
         let first = self.start_empty(names.remove(0), 2_000);
         note!(self, "n{first} has the restored state");
         self.nodes[first].replica = self.truth().clone();

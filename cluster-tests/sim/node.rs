@@ -10,7 +10,7 @@ use std::{
 
 use mainstay_core::{
     cluster::{
-        control::{Config, Control, LinkState, Renewal},
+        control::{Config, Control, GroupLeadership, GroupProposal, LinkState, Renewal},
         lease::LeaseEnd,
         proposer::ProposeError,
         shard_messages::ControlRequest,
@@ -18,6 +18,7 @@ use mainstay_core::{
     ids::{Incarnation, Index, NodeId, NodeSlot, ShardId},
     shard::NodeUnreadBytes,
     state::{
+        data_groups::DataGroupId,
         persistent_sessions::{Message, SessionLimits},
         replica::{AppliedEntry, Command, FeatureLevel, Replica, SpaceLimits},
     },
@@ -88,6 +89,10 @@ pub(crate) enum ControlIn {
     Report(NodeSlot, Incarnation, Index),
     Link(NodeSlot, Incarnation, LinkState),
     Committed(Index),
+    GroupApplied(DataGroupId, Vec<AppliedEntry>, Box<Replica>),
+    GroupLeadership(DataGroupId, Option<GroupLeadership>),
+    GroupStopped(DataGroupId),
+    GroupProposed(GroupProposal, Option<u64>),
     Command(u64, Box<Command>),
     Barrier(u64, Index),
     Drain,
@@ -222,7 +227,7 @@ impl Simulation {
         } else {
             self.rng.within(0, newest)
         };
-        let Some(replica) = self.read_state(n, Index(from)) else {
+        let Some(replica) = self.read_state(n, Index(from.max(self.raft.first_replayable))) else {
             return;
         };
         let contents = std::mem::take(&mut self.nodes[n].contents);

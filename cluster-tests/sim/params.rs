@@ -62,6 +62,16 @@ pub(crate) struct Params {
     pub(crate) integrations: Option<IntegrationParams>,
     /// `None`: a run with one registry and one broker, and without users.
     pub(crate) tenants: Option<TenantParams>,
+    /// `None`: a run without data groups.
+    pub(crate) data_groups: Option<DataGroupParams>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DataGroupParams {
+    /// Between two changes of their number or of a label, at most.
+    pub(crate) change_every: u64,
+    /// One in so many turns of the operator disturbs a group.
+    pub(crate) fault_one_in: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -130,6 +140,7 @@ impl Params {
             groups: None,
             integrations: None,
             tenants: None,
+            data_groups: None,
         };
         if calm && rng.chance(1, 2) {
             params.members_every = 0;
@@ -155,6 +166,13 @@ impl Params {
         if has_integrations || params.tenants.is_some() {
             let share = *own.pick(&[1_024, 16 * 1_024, usize::MAX]);
             params.integrations = Some(IntegrationParams { share });
+        }
+        if (params.groups.is_some() || params.integrations.is_some()) && (calm || own.chance(1, 2))
+        {
+            params.data_groups = Some(DataGroupParams {
+                change_every: *own.pick(&[2_000, 6_000, 60_000]),
+                fault_one_in: *own.pick(&[30, 100, 400]),
+            });
         }
         params
     }

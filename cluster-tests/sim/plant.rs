@@ -75,10 +75,49 @@ pub(crate) enum Plant {
     FailureBlocksOtherKeys,
     /// A takeover ignores the last packets of the old connection.
     TakeoverAtOnce,
+    /// An append to a data group overtakes the relay.
+    RelayRuleIgnored,
+    /// The relay is trimmed before its group has committed it.
+    TrimBeforeCommit,
+    /// Nodes append to a spool while it gets its next generation.
+    SwitchWithoutPause,
+    /// A new generation is consumed before the former one.
+    NewGenerationFirst,
+    /// A consumer starts before its store has its predecessor's progress.
+    ConsumerStartsEarly,
+    /// The first consumer of a generation drops its QoS 0 records.
+    Qos0Inherited,
+    /// A stalled data group delays appends to the others.
+    SharedLaneLimit,
+    /// A retained or QoS 2 message is acknowledged before its data group has it.
+    AckAfterMetadata,
+    /// A will overtakes its connection's messages.
+    EarlyRelease,
+    /// A will is published after a DISCONNECT that waits for a data group.
+    DropWillOmitted,
+    /// Wills and events go to another partition than their key.
+    WrongPartition,
+    /// A backup takes the state of a store before its marker.
+    CloneBeforeMarker,
+    /// An event ID leaves out the partition.
+    PartitionOmitted,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 35] = [
+    pub(crate) const ALL: [(&'static str, Self); 48] = [
+        ("relay-rule-ignored", Self::RelayRuleIgnored),
+        ("trim-before-commit", Self::TrimBeforeCommit),
+        ("switch-without-pause", Self::SwitchWithoutPause),
+        ("new-generation-first", Self::NewGenerationFirst),
+        ("consumer-starts-early", Self::ConsumerStartsEarly),
+        ("qos0-inherited", Self::Qos0Inherited),
+        ("shared-lane-limit", Self::SharedLaneLimit),
+        ("ack-after-metadata", Self::AckAfterMetadata),
+        ("early-release", Self::EarlyRelease),
+        ("drop-will-omitted", Self::DropWillOmitted),
+        ("wrong-partition", Self::WrongPartition),
+        ("clone-before-marker", Self::CloneBeforeMarker),
+        ("partition-omitted", Self::PartitionOmitted),
         ("denied-member-leaves", Self::DeniedMemberLeaves),
         ("refused-after-delivery", Self::RefusedAfterDelivery),
         ("evicts-only-integrations", Self::EvictsOnlyIntegrations),
@@ -139,6 +178,13 @@ impl Plant {
             Self::QueuesNotRouted => Some(Core::QueuesNotRouted),
             Self::TimeOfDayTrusted => Some(Core::TimeOfDayTrusted),
             Self::TwoNodesAdvance => Some(Core::EveryNodeForwards),
+            Self::RelayRuleIgnored => Some(Core::RelayRuleIgnored),
+            Self::TrimBeforeCommit => Some(Core::TrimBeforeCommit),
+            Self::SwitchWithoutPause => Some(Core::SwitchWithoutPause),
+            Self::NewGenerationFirst => Some(Core::NewGenerationFirst),
+            Self::ConsumerStartsEarly => Some(Core::ConsumerStartsEarly),
+            Self::Qos0Inherited => Some(Core::Qos0Inherited),
+            Self::SharedLaneLimit => Some(Core::SharedLaneLimit),
             _ => None,
         }
     }
@@ -158,6 +204,9 @@ impl Plant {
             Self::DepartedMemberLoses => Some(Core::DepartedMemberLoses),
             Self::ProgressPastUnacked => Some(Core::ProgressPastUnacked),
             Self::RefusedAfterDelivery => Some(Core::RefusedAfterDelivery),
+            Self::AckAfterMetadata => Some(Core::AckAfterMetadata),
+            Self::EarlyRelease => Some(Core::EarlyRelease),
+            Self::DropWillOmitted => Some(Core::DropWillOmitted),
             _ => None,
         }
     }
@@ -191,6 +240,7 @@ impl Plant {
             Self::DeniedMemberLeaves => Some(Core::DeniedMemberLeaves),
             Self::EvictsOnlyIntegrations => Some(Core::EvictsOnlyIntegrations),
             Self::TakeoverAtOnce => Some(Core::TakeoverAtOnce),
+            Self::WrongPartition => Some(Core::WrongPartition),
             _ => None,
         }
     }

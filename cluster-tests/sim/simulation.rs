@@ -14,9 +14,10 @@ use mainstay_core::{
     },
     state::{
         catalog::{
-            Alias, Credential, FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, Password,
-            Resource,
+            Alias, Credential, FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, PARTITIONED,
+            Password, Resource, SPOOLS_LABEL,
         },
+        data_groups::DataGroupId,
         replica::{Command, Entry, FeatureLevel, Lane, Replica},
         spools::SpoolId,
     },
@@ -27,11 +28,12 @@ use crate::{
     client::Client,
     conn::{Conn, ConnNo, Pub, PubNo},
     counts::Counts,
+    data_groups::{GroupLog, GroupOperator},
     heal::Healing,
     invariant::{
-        accounting::Ledger, clock_error::ClockError, integrations::History,
-        last_packets::PromptReconnect, revocation_complete::Revocation, shared_groups::Group,
-        time::Passed,
+        accounting::Ledger, clock_error::ClockError, data_groups::GroupHistory,
+        integrations::History, last_packets::PromptReconnect, revocation_complete::Revocation,
+        shared_groups::Group, time::Passed,
     },
     link::{Stream, StreamNo},
     net::Net,
@@ -58,6 +60,9 @@ pub(crate) struct Simulation {
     pub(crate) agenda: Agenda,
     pub(crate) net: Net,
     pub(crate) raft: Raft,
+    pub(crate) group_logs: BTreeMap<DataGroupId, GroupLog>,
+    pub(crate) group_operator: GroupOperator,
+    pub(crate) group_history: GroupHistory,
     pub(crate) nodes: Vec<Node>,
     pub(crate) streams: BTreeMap<StreamNo, Stream>,
     pub(crate) next_stream: StreamNo,
@@ -147,6 +152,9 @@ impl Simulation {
             agenda: Agenda::default(),
             net: Net::new(p.nodes),
             raft: Raft::default(),
+            group_logs: BTreeMap::new(),
+            group_operator: GroupOperator::default(),
+            group_history: GroupHistory::default(),
             nodes: Vec::new(),
             streams: BTreeMap::new(),
             next_stream: 1,
@@ -223,6 +231,9 @@ impl Simulation {
             self.counts.add("run with integrations");
             self.agenda.put(500, Ev::Admin);
         }
+        if self.p.data_groups.is_some() {
+            self.start_group_operator();
+        }
         if self.p.nodes == 5 {
             self.counts.add("run with five nodes");
         }
@@ -260,6 +271,7 @@ impl Simulation {
             Ev::ChunkRead(n, life, shard, chunk) => self.chunk_read(n, life, shard, &chunk),
             Ev::ToForwarders(n, life, input) => self.tell_forwarders(n, life, *input),
             Ev::ToTarget(request) => self.arrives_at_target(request),
+            Ev::Group(event) => self.handle_group_event(*event),
             Ev::Look => self.look(),
         }
     }
@@ -339,7 +351,14 @@ impl Simulation {
             .groups
             .filter(|groups| groups.is_ordered != groups.is_in_registry);
         let order = order.map(|groups| if groups.is_ordered { "device" } else { "none" });
+        let is_partitioned = self.p.data_groups.is_some();
         let create = |mut resource: Resource, n| {
+            if is_partitioned && resource.space().is_some() {
+                resource
+                    .settings
+                    .labels
+                    .insert(SPOOLS_LABEL.into(), PARTITIONED.into());
+            }
             if holds && resource.space().is_some() {
                 let labels = &mut resource.settings.labels;
                 labels.insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());

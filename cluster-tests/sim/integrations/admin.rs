@@ -92,8 +92,17 @@ impl Simulation {
         };
         let filters = self.rng.pick(&choices).iter();
         let filters = filters.map(|text| TopicFilter::new(text).expect("they are valid"));
-        let mut settings =
-            IntegrationSettings::new(name, filters.collect(), EncodedTarget::default());
+        // That one of the tenants is a bridge, which is never partitioned.
+        let is_bridge = self.p.tenants.is_some() && name == PERMANENT;
+        let target = EncodedTarget(
+            if is_bridge {
+                vec![4 << 3 | 2, 0]
+            } else {
+                Vec::new()
+            }
+            .into(),
+        );
+        let mut settings = IntegrationSettings::new(name, filters.collect(), target);
         settings.takes_events = self.rng.chance(2, 3);
         // Half of them never fill, so that every loss is found.
         if self.rng.chance(1, 2) {

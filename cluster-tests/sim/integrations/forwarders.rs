@@ -9,9 +9,8 @@ use mainstay_core::{
     forwarding::{Assignment, Forwarder, Request, Response},
     ids::Incarnation,
     state::{
-        integrations::ForwardingReport,
         replica::Command,
-        spools::{Chunk, SpoolId},
+        spools::{Chunk, PartitionId},
     },
     time::Moment,
 };
@@ -32,7 +31,7 @@ const RETRY: u64 = 50;
 #[derive(Debug, Default)]
 pub(crate) struct Forwarders {
     inputs: VecDeque<ForwarderIn>,
-    running: BTreeMap<SpoolId, Driver>,
+    running: BTreeMap<PartitionId, Driver>,
     /// How many numbers were used.
     numbers: u64,
 }
@@ -40,7 +39,7 @@ pub(crate) struct Forwarders {
 /// An input with a number that no forwarder waits for is ignored.
 #[derive(Debug)]
 pub(crate) enum ForwarderIn {
-    Assigned(SpoolId, Option<Assignment>),
+    Assigned(PartitionId, Option<Assignment>),
     Response(u64, Response),
     ChunkRead(u64, Arc<Chunk>),
     ReportApplied(u64),
@@ -56,11 +55,11 @@ struct Driver {
     due: Option<u64>,
     requests: BTreeMap<u64, Request>,
     chunk_read: Option<u64>,
-    report: Option<(u64, ForwardingReport)>,
+    report: Option<(u64, Command)>,
 }
 
 impl Forwarders {
-    pub(crate) fn spools(&self) -> impl Iterator<Item = SpoolId> {
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
         self.running.keys().copied()
     }
 
@@ -128,15 +127,15 @@ impl Simulation {
         if self.may_stall(n, Part::Forwarders) {
             return self.wake_soon(n, Part::Forwarders);
         }
-        for spool in self.nodes[n].forwarders.spools().collect::<Vec<_>>() {
-            if let Some(mut driver) = self.nodes[n].forwarders.running.remove(&spool) {
+        for partition in self.nodes[n].forwarders.partitions().collect::<Vec<_>>() {
+            if let Some(mut driver) = self.nodes[n].forwarders.running.remove(&partition) {
                 if driver.due.is_some_and(|due| due <= self.now) {
-                    self.poll_forwarder(n, spool, &mut driver);
+                    self.poll_forwarder(n, partition, &mut driver);
                 }
                 if let Some(due) = driver.due {
                     self.wake(n, Part::Forwarders, due);
                 }
-                self.nodes[n].forwarders.running.insert(spool, driver);
+                self.nodes[n].forwarders.running.insert(partition, driver);
             }
         }
     }
@@ -145,10 +144,12 @@ impl Simulation {
         let now = Moment(self.now);
         let forwarders = &mut self.nodes[n].forwarders;
         match input {
-            ForwarderIn::Assigned(spool, Some(assignment)) => self.assign(n, spool, assignment),
-            ForwarderIn::Assigned(spool, None) => {
-                forwarders.running.remove(&spool);
-                note!(self, "n{n} stops forwarding {spool:?}");
+            ForwarderIn::Assigned(partition, Some(assignment)) => {
+                self.assign(n, partition, assignment)
+            }
+            ForwarderIn::Assigned(partition, None) => {
+                forwarders.running.remove(&partition);
+                note!(self, "n{n} stops forwarding {partition:?}");
             }
             ForwarderIn::Response(number, response) => self.handle_response(n, number, &response),
             ForwarderIn::ChunkRead(number, chunk) => {
@@ -174,18 +175,18 @@ impl Simulation {
         }
     }
 
-    fn assign(&mut self, n: NodeNo, spool: SpoolId, mut assignment: Assignment) {
+    fn assign(&mut self, n: NodeNo, partition: PartitionId, mut assignment: Assignment) {
         let params = self.p.integrations.expect("only such runs create any");
         assignment.share = assignment.share.min(params.share);
-        let present = self.nodes[n].forwarders.running.get_mut(&spool);
+        let present = self.nodes[n].forwarders.running.get_mut(&partition);
         if let Some(driver) = present.filter(|driver| driver.owner == assignment.owner) {
             driver.due = Some(0);
             return driver.core.update(assignment);
         }
         let owner = assignment.owner;
-        note!(self, "n{n} forwards {spool:?} as {owner:?}");
+        note!(self, "n{n} forwards {partition:?} as {owner:?}");
         self.counts.add("forwarder started");
-        let limits = self.history_of(spool).target.limits;
+        let limits = self.history_of(partition.spool).target.limits;
         let core = Forwarder::new(assignment, limits, [self.rng.next(), self.rng.next()]);
         let driver = Driver {
             core: self.planted_forwarder(core),
@@ -195,7 +196,7 @@ impl Simulation {
             chunk_read: None,
             report: None,
         };
-        self.nodes[n].forwarders.running.insert(spool, driver);
+        self.nodes[n].forwarders.running.insert(partition, driver);
     }
 
     #[cfg(feature = "plant")]
@@ -235,14 +236,14 @@ impl Simulation {
         }
     }
 
-    fn poll_forwarder(&mut self, n: NodeNo, spool: SpoolId, driver: &mut Driver) {
+    fn poll_forwarder(&mut self, n: NodeNo, partition: PartitionId, driver: &mut Driver) {
         let (now, process) = (Moment(self.now), (n, self.nodes[n].life));
         let has_lease = self.is_open(n);
         driver.core.set_wall_clock(self.time_of_day(n));
         while has_lease && let Some(request) = driver.core.poll_request(now) {
             self.check_lease(n, "a request to a target");
             let number = self.nodes[n].forwarders.next_number();
-            self.send_to_target(process, number, spool, &request);
+            self.send_to_target(process, number, partition.spool, &request);
             driver.requests.insert(number, request);
         }
         if let Some(chunk) = driver.core.poll_chunk() {
@@ -252,6 +253,7 @@ impl Simulation {
             self.tell_forwarders_at(at, process, ForwarderIn::ChunkRead(number, chunk));
         }
         if let Some(report) = driver.core.poll_report(now) {
+            let report = Command::forwarded(partition, report);
             let number = self.nodes[n].forwarders.next_number();
             driver.report = Some((number, report.clone()));
             self.propose_report(n, number, report);
@@ -262,13 +264,12 @@ impl Simulation {
         };
         // The node's task would spin.
         if let Some(due) = driver.due.filter(|due| *due <= self.now) {
-            let text = format!("the forwarder of {spool:?} is idle, and due at {due}");
+            let text = format!("the forwarder of {partition:?} is idle, and due at {due}");
             self.violate("forwarder", &text);
         }
     }
 
-    fn propose_report(&mut self, n: NodeNo, number: u64, report: ForwardingReport) {
-        let command = Command::Forwarded(Box::new(report));
+    fn propose_report(&mut self, n: NodeNo, number: u64, command: Command) {
         self.tell_control(n, ControlIn::Command(number, Box::new(command)));
     }
 }

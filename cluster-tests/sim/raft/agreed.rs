@@ -117,12 +117,13 @@ impl Simulation {
         self.commit_soon();
     }
 
-    fn commit(&mut self, entry: Option<Arc<Entry>>) -> Index {
+    pub(crate) fn commit(&mut self, entry: Option<Arc<Entry>>) -> Index {
         let index = Index(self.raft.log.len() as u64 + 1);
         let mut state = self.truth().clone();
         let applied = apply(&mut state, index, entry.as_deref());
         self.check_clock(self.truth().time(), state.time());
         self.raft.states.push(state);
+        self.follow_relays();
         self.note_entry(index, entry.as_deref());
         self.follow_sessions(entry.as_deref(), &applied.effects);
         if let Some(entry) = &entry {
@@ -135,6 +136,19 @@ impl Simulation {
         self.counts.add("entry committed");
         self.on_commit(index, &applied.effects);
         index
+    }
+
+    /// The next entry leads to this state, as the first one of a restored cluster does.
+    pub(crate) fn replace_truth(&mut self, mut state: Replica) {
+        let index = Index(self.raft.log.len() as u64 + 1);
+        state.skip(index);
+        self.raft.states.push(state);
+        self.raft.log.push(CommittedEntry {
+            entry: None,
+            committed_at: self.now,
+        });
+        self.raft.first_replayable = index.0;
+        self.on_commit(index, &[]);
     }
 
     /// What a reader must have applied; `None` unless the node leads with a quorum.

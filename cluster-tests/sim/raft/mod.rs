@@ -98,6 +98,8 @@ pub(crate) struct Raft {
     replies: BTreeMap<u64, (NodeNo, u64, u64)>,
     next_reply: u64,
     pub(crate) change_leader: bool,
+    /// A backup has replaced the state at this index, so no node can start from an earlier one.
+    pub(crate) first_replayable: u64,
 }
 
 impl Raft {
@@ -111,7 +113,7 @@ impl Raft {
 }
 
 impl Simulation {
-    fn delay(&mut self) -> u64 {
+    pub(crate) fn delay(&mut self) -> u64 {
         let slow = if self.net.slow_until > self.now {
             self.net.slow_by
         } else {
@@ -368,6 +370,7 @@ impl Simulation {
         self.look_at_time();
         self.watch_leader();
         self.spread_leadership();
+        self.tick_groups();
         let (now, is_healing) = (self.now, self.is_healing);
         if self.leader_with_quorum().is_some() {
             let ghosts = &mut self.raft.ghosts;

@@ -100,7 +100,7 @@ impl Simulation {
 
     fn submit_inbound(&mut self, bridge: &mut Bridge) {
         let owns = |n: &NodeNo| {
-            let mut spools = self.nodes[*n].forwarders.spools();
+            let mut spools = self.nodes[*n].forwarders.partitions().map(|id| id.spool);
             spools.any(|spool| spool == bridge.spool) && self.is_running(*n) && self.is_open(*n)
         };
         let (Some(n), Some(&no)) = ((0..self.nodes.len()).find(owns), bridge.remote.front()) else {

@@ -22,6 +22,8 @@ pub(crate) use bridge::Bridge;
 use editor::{Account, Tenant};
 pub(crate) use user::User;
 
+use mainstay_core::state::catalog::{PARTITIONED, SPOOLS_LABEL};
+
 use crate::{
     client::Client,
     invariant::accounting::{Ledger, LedgerNo},
@@ -71,7 +73,13 @@ impl Simulation {
         let mut commands = Vec::new();
         for (no, holds) in (0..).zip(params.holds) {
             let id = ResourceId::from_random([2 + no; 17]);
-            let tenant = Tenant::new(id, holds, self.rng.chance(1, 2));
+            let mut tenant = Tenant::new(id, holds, self.rng.chance(1, 2));
+            // An edit of the labels removes it until that is undone.
+            if self.p.data_groups.is_some() {
+                tenant
+                    .labels
+                    .insert(SPOOLS_LABEL.into(), PARTITIONED.into());
+            }
             let mut broker = Resource::broker(id, folder.into(), &format!("tenant-{no}"));
             broker.settings.labels = tenant.labels.clone();
             commands.push(Command::create(broker));

@@ -22,4 +22,10 @@ pub enum SessionBug {
     ProgressPastUnacked,
     /// A message of the API or a bridge goes to some receivers before a queue or spool refuses it.
     RefusedAfterDelivery,
+    /// A message for the metadata log is acknowledged before a data group has it.
+    AckAfterMetadata,
+    /// A `Release` does not wait for its connection's appends.
+    EarlyRelease,
+    /// A DISCONNECT whose `Release` waits keeps its will meanwhile.
+    DropWillOmitted,
 }

@@ -72,7 +72,7 @@ impl Shard {
         }
     }
 
-    /// A rate limit or a full backlog can outlast the handover, and hide a DISCONNECT. The publishes before it are not
+    /// A rate limit, a full backlog or a data group can outlast the handover, and hide a DISCONNECT. The publishes before it are not
     /// acknowledged, and would be lost with the connection anyway.
     pub(super) fn skip_overdue_publishes(&mut self, now: Moment, slot: u32) {
         let connection = self.connections.get(slot);
@@ -80,7 +80,11 @@ impl Shard {
             return;
         };
         let pause = connection.pause;
-        if (pause == ReadPause::Rate || self.may_wait_for_room(slot))
+        let awaits_data_group = matches!(pause, ReadPause::Inflight | ReadPause::LogAnswer)
+            && self
+                .groups
+                .has_unanswered_appends(self.connections.reference(slot));
+        if (pause == ReadPause::Rate || awaits_data_group || self.may_wait_for_room(slot))
             && let Some(connection) = self.connections.get_mut(slot)
         {
             connection.set(Flag::SkipsPublishes, true);

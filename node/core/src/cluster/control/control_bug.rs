@@ -20,4 +20,18 @@ pub enum ControlBug {
     StandstillCounted,
     /// A node forwards every integration, regardless of its owner.
     EveryNodeForwards,
+    /// An append to a data group does not wait for the relay.
+    RelayRuleIgnored,
+    /// A data leader reports the relay as applied when it has proposed it.
+    TrimBeforeCommit,
+    /// Appends go on during a switch.
+    SwitchWithoutPause,
+    /// A new generation is consumed while the former one has records.
+    NewGenerationFirst,
+    /// A consumer starts before its store has the progress of its predecessor.
+    ConsumerStartsEarly,
+    /// The first consumer of a partition takes its QoS 0 records for a predecessor's.
+    Qos0Inherited,
+    /// The lanes of all data groups share one limit, which a stalled group fills.
+    SharedLaneLimit,
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     cluster::{
-        control::{Context, reply_target::ReplyTarget},
+        control::{Context, ControlBug, reply_target::ReplyTarget},
         proposer::ProposerFull,
     },
     ids::{Incarnation, LogPosition},
@@ -54,8 +54,11 @@ impl DataGroupDuties {
         let groups = context.state.data_groups();
         for group in groups.iter() {
             if !self.proposed.contains(&GroupDuty::Report(group.id))
-                && let Some(report) = context.stores.poll_report(context.now, groups, group)
+                && let Some(mut report) = context.stores.poll_report(context.now, groups, group)
             {
+                if context.bug.has(ControlBug::TrimBeforeCommit) {
+                    report.relayed = group.relay.end();
+                }
                 self.propose(
                     context,
                     GroupDuty::Report(group.id),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use crate::{
     cluster::{
-        control::{Context, GroupProposal, Output, reply_target::ReplyTarget},
+        control::{Context, ControlBug, GroupProposal, Output, reply_target::ReplyTarget},
         proposer::{ProposeError, Proposer, ProposerFull},
         shard_messages::{RequestId, ShardEvent},
     },
@@ -79,7 +79,8 @@ impl DataLanes {
     pub(super) fn append(&mut self, context: &mut Context<'_>, request: AppendRequest) {
         let groups = context.state.data_groups();
         let generation = groups.layout(request.spool).current;
-        let is_paused = groups.is_switching(request.spool);
+        let is_paused =
+            groups.is_switching(request.spool) && !context.bug.has(ControlBug::SwitchWithoutPause);
         let is_remote = groups
             .partition(generation.partition_of(request.spool, 0))
             .is_some();
@@ -194,13 +195,25 @@ impl DataLanes {
     /// # Errors
     /// [`ProposerFull`]: the incarnation has to end.
     pub(super) fn propose_due(&mut self, context: &mut Context<'_>) -> Result<(), ProposerFull> {
-        for (&group, lane) in &mut self.lanes {
+        let is_shared = context.bug.has(ControlBug::SharedLaneLimit);
+        let fullest = self
+            .lanes
+            .values()
+            .filter(|_| is_shared)
+            .map(|lane| lane.proposer.len())
+            .max();
+        let lanes = self
+            .lanes
+            .iter_mut()
+            .filter(|(_, lane)| fullest.is_none_or(|len| lane.proposer.len() == len));
+        for (&group, lane) in lanes {
             while let Some((id, entry)) = lane.proposer.poll(context.now) {
-                let relay_end = context
+                let known = context
                     .state
                     .data_groups()
                     .get(group)
-                    .map_or(0, |group| group.relay.end());
+                    .filter(|_| !context.bug.has(ControlBug::RelayRuleIgnored));
+                let relay_end = known.map_or(0, |group| group.relay.end());
                 if let Entry::Batch {
                     incarnation,
                     first,

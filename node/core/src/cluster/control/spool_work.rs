@@ -99,7 +99,10 @@ impl SpoolWork {
                 .zip(state.data_groups().partition(partition));
             let is_first =
                 remote.is_some_and(|(host, remote)| host.consumer_since <= remote.created);
-            if self.dispatched.insert(partition) && is_first {
+            if self.dispatched.insert(partition)
+                && is_first
+                && !context.bug.has(ControlBug::Qos0Inherited)
+            {
                 // A consumer drops the QoS 0 records that it finds at its start, as if a predecessor had sent them.
                 consume(
                     context,
@@ -186,13 +189,21 @@ fn send_undivided(context: &mut Context<'_>, own: Incarnation, spool: SpoolId) {
     );
 }
 
+fn consumed(context: &Context<'_>, spool: SpoolId) -> Generation {
+    let layout = context.state.data_groups().layout(spool);
+    match context.bug.has(ControlBug::NewGenerationFirst) {
+        true => layout.current,
+        false => layout.consumed(),
+    }
+}
+
 /// The partitions of a spool that this node runs a consumer for, or may have to.
 fn candidates(
     context: &Context<'_>,
     running: &BTreeSet<PartitionId>,
     spool: SpoolId,
 ) -> Vec<PartitionId> {
-    let consumed = context.state.data_groups().layout(spool).consumed();
+    let consumed = consumed(context, spool);
     let running = running
         .range(spool.partition()..)
         .take_while(|id| id.spool == spool);
@@ -206,18 +217,17 @@ fn candidates(
 /// The records of a partition, if this node is to consume them now.
 fn own_records(context: &Context<'_>, own: Incarnation, id: PartitionId) -> Option<Arc<Partition>> {
     let groups = context.state.data_groups();
-    if context.state.consumer_of(id) != Some(own)
-        || groups.layout(id.spool).consumed() != id.generation()
+    if context.state.consumer_of(id) != Some(own) || consumed(context, id.spool) != id.generation()
     {
         return None;
     }
     let log = match groups.group_of(id) {
         None => context.state,
         Some(group) if context.is_retiring_from(group) => return None,
-        Some(group) => context
-            .stores
-            .state(group.id)
-            .filter(|store| store.store().relayed >= group.consumer_since)?,
+        Some(group) => context.stores.state(group.id).filter(|store| {
+            store.store().relayed >= group.consumer_since
+                || context.bug.has(ControlBug::ConsumerStartsEarly)
+        })?,
     };
     log.spools().partition(id).cloned()
 }

@@ -60,6 +60,11 @@ impl ShardGroups {
         self.memberships.get(&slot)?.passed_over_since
     }
 
+    /// Whether a connection has messages on their way to a data group.
+    pub(super) fn has_unanswered_appends(&self, of: super::connection::ConnectionRef) -> bool {
+        self.tracked.has_unanswered(of)
+    }
+
     pub(super) fn delays_drain(&self) -> bool {
         self.drain_until.is_some() || self.tracked.has_releases()
     }

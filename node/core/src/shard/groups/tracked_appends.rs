@@ -10,6 +10,7 @@ use std::{
 use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
     protocol::reason::DropReason,
+    session::SessionBug,
     shard::{Shard, connection::ConnectionRef, groups::AppendWaiter},
     state::replica::Outcome,
     time::Moment,
@@ -47,6 +48,10 @@ impl TrackedAppends {
         }
     }
 
+    pub(super) fn has_unanswered(&self, of: ConnectionRef) -> bool {
+        self.unanswered.contains_key(&of)
+    }
+
     pub(super) fn has_releases(&self) -> bool {
         !self.releases.is_empty()
     }
@@ -75,7 +80,9 @@ impl Shard {
             return false;
         };
         *deferred = Some(outcome);
-        if matches!(outcome, Outcome::Refused(_)) {
+        if matches!(outcome, Outcome::Refused(_))
+            || self.settings.injected_bug.has(SessionBug::AckAfterMetadata)
+        {
             requests.remove(&id);
             return false;
         }
@@ -89,7 +96,8 @@ impl Shard {
         of: ConnectionRef,
         release: ControlRequest,
     ) {
-        if !self.groups.tracked.unanswered.contains_key(&of) {
+        let bug = self.settings.injected_bug;
+        if !self.groups.has_unanswered_appends(of) || bug.has(SessionBug::EarlyRelease) {
             return self.request(release);
         }
         // A reconnect would otherwise publish the will when its handover times out.
@@ -99,6 +107,7 @@ impl Shard {
             publishes_will: false,
             ..
         } = &release
+            && !bug.has(SessionBug::DropWillOmitted)
         {
             self.request(ControlRequest::DropWill {
                 key: key.clone(),

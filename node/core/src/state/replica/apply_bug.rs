@@ -28,4 +28,6 @@ pub enum ApplyBug {
     DeniedMemberLeaves,
     /// At a shared limit, only the spools of integrations are evicted.
     EvictsOnlyIntegrations,
+    /// Wills and events go to another partition than the messages of their key.
+    WrongPartition,
 }

@@ -32,11 +32,26 @@ impl Replica {
     pub fn backlog(&self, spool: SpoolId) -> SpoolBacklog {
         let backlogs = self
             .partitions_of(spool)
-            .filter_map(|id| match self.spools.partition(id) {
-                Some(partition) => Some(partition.backlog()),
-                None => Some(self.data_groups.partition(id)?.status.backlog),
-            });
+            .filter_map(|id| self.partition_backlog(id));
         backlogs.fold(SpoolBacklog::default(), SpoolBacklog::plus)
+    }
+
+    pub fn partition_backlog(&self, id: PartitionId) -> Option<SpoolBacklog> {
+        match self.spools.partition(id) {
+            Some(partition) => Some(partition.backlog()),
+            None => Some(self.data_groups.partition(id)?.status.backlog),
+        }
+    }
+
+    /// Of all partitions in a data group, and their number.
+    pub fn data_group_backlog(&self, group: &DataGroup) -> (SpoolBacklog, u64) {
+        let own = self
+            .data_groups
+            .partitions()
+            .filter(|(id, _)| id.number == group.number);
+        own.fold((SpoolBacklog::default(), 0), |(sum, count), (_, one)| {
+            (sum.plus(one.status.backlog), count + 1)
+        })
     }
 
     /// Of all spools. Looks at every partition.

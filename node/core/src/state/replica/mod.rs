@@ -34,6 +34,8 @@ mod change_test;
 #[cfg(test)]
 mod clock_test;
 #[cfg(test)]
+mod data_groups_test;
+#[cfg(test)]
 mod departures_test;
 #[cfg(test)]
 mod encode_test;

@@ -29,7 +29,14 @@ impl Replica {
                 }
                 DataGroupEdit::Report(report) => self.apply_report(step, report),
                 DataGroupEdit::RequestReports => {
-                    self.data_groups.relay_to_all(&Relayed::Report);
+                    // The relay of a group without a quorum would grow with every request.
+                    let available = self
+                        .data_groups
+                        .iter()
+                        .filter(|group| self.is_available(group));
+                    for number in available.map(|group| group.number).collect::<Vec<_>>() {
+                        self.data_groups.relay(number, Relayed::Report);
+                    }
                     true
                 }
                 DataGroupEdit::Resign(group) => {

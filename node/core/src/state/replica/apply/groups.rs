@@ -165,9 +165,13 @@ impl Replica {
         step.effects.push(Effect::GroupChanged(spool));
     }
 
-    /// Its group has ended.
+    /// Its group or integration has ended. Data groups count their own partitions.
     pub(super) fn discard_backlog(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
-        let pending = self.spools.remove(spool.partition());
+        let pending = self
+            .partitions_of(spool)
+            .map(|id| self.spools.remove(id))
+            .sum();
+        self.spools.remove(spool.partition());
         step.count_dropped(DropReason::SessionEnded, pending);
     }
 }

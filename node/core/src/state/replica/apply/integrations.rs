@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 use crate::{
     ids::{FolderId, Incarnation, ResourceId, SpaceId},
     limits::SPACE_INTEGRATIONS,
-    protocol::{reason::DropReason, topic::TopicFilter},
+    protocol::topic::TopicFilter,
     state::{
         catalog::{Conflict, ResourceParent, Status},
         data_groups::{DataGroup, Relay, Relayed},
@@ -368,8 +368,7 @@ impl Replica {
     }
 
     fn delete_integration(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
-        let pending = self.spools.remove(spool.partition());
-        step.count_dropped(DropReason::SessionEnded, pending);
+        self.discard_backlog(step, spool);
         self.spools.remove(spool.dead_letters().partition());
         self.integrations.remove(spool);
         step.effects.push(Effect::IntegrationChanged(spool));

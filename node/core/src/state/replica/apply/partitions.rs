@@ -12,7 +12,7 @@ use crate::{
         },
         integrations::Health,
         replica::{
-            Effect, Replica,
+            ApplyBug, Effect, Replica,
             apply::{CommandContext, spools::change_spools},
         },
         spools::{AtLimit, Block, Generation, PartitionId, SpoolId, SpoolOwners},
@@ -32,7 +32,10 @@ impl Replica {
             self.append(step, spool.partition(), block);
             return;
         }
-        for part in generation.split(spool, block) {
+        for mut part in generation.split(spool, block) {
+            if self.bug.has(ApplyBug::WrongPartition) {
+                part.partition.number = 0;
+            }
             match self.data_groups.group_of(part.partition) {
                 None => _ = self.append(step, part.partition, &part.block),
                 Some(group) if group.relay.bytes() > Relay::MAX_BYTES => {

@@ -1,0 +1,9 @@
+//! Data groups in a run: their logs, which stall independently, and the operator who places and resizes them.
+//!
+//! [`crate::invariant::data_groups`] checks what they do. A run without data groups draws nothing here.
+
+mod log;
+mod operator;
+
+pub(crate) use log::{GroupEvent, GroupLog};
+pub(crate) use operator::GroupOperator;

@@ -1,0 +1,359 @@
+//! Data groups in apply, where the simulation does not reach: the relay's limit, replays, and stored formats.
+
+use std::collections::BTreeSet;
+
+use super::testing::*;
+use crate::{
+    ids::{Incarnation, Index, NodeId},
+    state::{
+        catalog::{Conflict, Edit, PARTITIONED, SPOOLS_LABEL},
+        data_groups::{
+            DataGroupEdit, DataGroupId, GroupMembers, Relay, Relayed, ReplicaEdit, ReplicaId,
+            StoreReport,
+        },
+        integrations::{EncodedTarget, IntegrationEdit, IntegrationRecord, IntegrationSettings},
+        replica::{Claim, Command, Entry, Outcome, Refusal, Replica},
+        spools::{Block, Generation, SpoolId, SpoolRecord},
+    },
+    time::ClusterTime,
+};
+
+/// One node with two data groups, and a labelled space.
+struct Cluster {
+    log: Log,
+    node: Incarnation,
+    stores: [Replica; 2],
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let (log, node) = Log::start_at_newest_level();
+        let mut cluster = Self {
+            log,
+            node,
+            stores: Default::default(),
+        };
+        let resource = cluster.log.replica.catalog().get(&space().id()).unwrap();
+        let (expected, mut settings) = (resource.version, Box::new(resource.settings.clone()));
+        settings
+            .labels
+            .insert(SPOOLS_LABEL.into(), PARTITIONED.into());
+        cluster.run(catalog_edit(Edit::Update {
+            id: space().id(),
+            expected,
+            settings,
+        }));
+        let node = cluster.log.replica.nodes().next().unwrap().id;
+        cluster.edit(DataGroupEdit::SetGroups(vec![vec![node]; 2]));
+        for group in [1, 2].map(DataGroupId) {
+            let edit = ReplicaEdit::Register(ReplicaId(7));
+            cluster.edit(DataGroupEdit::Replica { group, node, edit });
+        }
+        cluster.exchange();
+        cluster
+    }
+
+    fn run(&mut self, command: Command) -> Outcome {
+        self.log.one(self.node, command).1
+    }
+
+    fn edit(&mut self, edit: DataGroupEdit) {
+        let outcome = self.run(Command::DataGroups(Box::new(edit)));
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+
+    fn create(&mut self, settings: IntegrationSettings) -> SpoolId {
+        let name = settings.name.clone();
+        self.run(create_integration(settings));
+        self.log
+            .replica
+            .integrations()
+            .get(&id(&name))
+            .unwrap()
+            .spool
+    }
+
+    /// Each store applies its relay, twice, and reports.
+    fn exchange(&mut self) {
+        let groups = self.log.replica.data_groups().clone();
+        for group in groups.iter() {
+            let store = &mut self.stores[usize::from(group.number)];
+            let (first, commands) = (
+                group.relay.first(),
+                group.relay.iter_from(0).cloned().collect(),
+            );
+            let entry = Entry::Relay { first, commands };
+            store.apply(Index(store.applied().0 + 1), &entry);
+            store.apply(Index(store.applied().0 + 1), &entry);
+            let report = StoreReport {
+                group: group.id,
+                index: store.applied(),
+                relayed: store.store().relayed,
+                members: GroupMembers {
+                    index: Index(1),
+                    voters: vec![ReplicaId(7)],
+                    learners: Vec::new(),
+                },
+                is_disk_full: false,
+                dropped: store.store().dropped,
+                partitions: store.store().statuses(store.spools()).collect(),
+            };
+            self.edit(DataGroupEdit::Report(report));
+        }
+    }
+
+    /// Makes a dead letter of this size, and tries to replay it.
+    fn replay(&mut self, spool: SpoolId, bytes: usize) -> Outcome {
+        let (partition, records) = (spool.dead_letters().partition(), record("a", bytes));
+        let first = self
+            .log
+            .replica
+            .spools()
+            .partition(partition)
+            .unwrap()
+            .next_offset();
+        self.run(Command::Append {
+            partition,
+            block: records.clone(),
+        });
+        let offsets = std::iter::once(first..first + 1).collect();
+        self.run(integration_edit(IntegrationEdit::ReplayDeadLetters {
+            id: id("hook"),
+            offsets,
+            records,
+        }))
+    }
+}
+
+fn record(client_id: &str, bytes: usize) -> Block {
+    let payload = vec![0; bytes];
+    let record = IntegrationRecord {
+        client_id,
+        topic: "t/a",
+        body: payload[..].into(),
+        ..IntegrationRecord::default()
+    };
+    record.to_block(ClusterTime(0))
+}
+
+#[test]
+fn a_block_is_split_by_the_keys_that_its_records_store() {
+    let keys = ["a", "b", "c", "d", "e", "a", "b", "c", "d", "e"];
+    let of_group = |client: &str| {
+        let (key, body) = (SpoolRecord::key_of("t/a", client), b"x"[..].into());
+        let qos = crate::protocol::codec::QoS::AtLeastOnce;
+        SpoolRecord {
+            time: ClusterTime(9),
+            key,
+            qos,
+            is_retained: false,
+            topic: ["", "t/a"],
+            body,
+        }
+        .to_block()
+    };
+    let spools = [
+        (SpoolId::of_integration(1), keys.map(|key| record(key, 3))),
+        (SpoolId(Default::default()), keys.map(of_group)),
+    ];
+    for (spool, blocks) in spools {
+        let data: Vec<u8> = blocks
+            .iter()
+            .flat_map(|block| block.data.to_vec())
+            .collect();
+        let whole = Block {
+            data: data.into(),
+            records: 10,
+            time: ClusterTime(0),
+        };
+        let parts = Generation::new(0, 3).split(spool, &whole);
+        assert!(parts.len() > 1);
+        assert_eq!(parts.iter().map(|part| part.block.records).sum::<u32>(), 10);
+        for part in parts {
+            assert!(part.records.is_sorted());
+            let own = part.records.iter().map(|at| *at as usize);
+            assert_eq!(
+                part.block.data,
+                own.clone()
+                    .flat_map(|at| blocks[at].data.to_vec())
+                    .collect::<Vec<_>>()
+            );
+            assert!(
+                own.into_iter()
+                    .all(|at| SpoolRecord::key_of("t/a", keys[at]) % 3
+                        == u64::from(part.partition.number))
+            );
+        }
+    }
+}
+
+#[test]
+fn no_two_partitions_of_a_spool_share_an_offset() {
+    let spool = SpoolId::of_integration(1);
+    let generations = (0..511).map(|serial| Generation::new(serial, Generation::MAX_PARTITIONS));
+    let ids = generations
+        .chain([Generation::UNDIVIDED])
+        .flat_map(|generation| generation.ids(spool));
+    let firsts: BTreeSet<u64> = ids.map(|id| id.first_offset()).collect();
+    assert_eq!(firsts.len(), 511 * 32 + 1);
+    assert!(*firsts.last().unwrap() < 1 << 62);
+}
+
+#[test]
+fn a_bridge_is_not_partitioned() {
+    let mut cluster = Cluster::new();
+    let target = EncodedTarget(vec![0x22, 0].into());
+    let bridge = cluster.create(IntegrationSettings {
+        target,
+        ..integration_settings("bridge", "t/#")
+    });
+    let hook = cluster.create(integration_settings("hook", "t/#"));
+    let partitions = |spool| cluster.log.replica.partitions_of(spool).count();
+    assert_eq!((partitions(bridge), partitions(hook)), (1, 2));
+    assert_eq!(
+        cluster.log.replica.repartitioning(ClusterTime(0)).count(),
+        0
+    );
+}
+
+#[test]
+fn a_replay_waits_for_room_that_the_relay_has_not_taken() {
+    let mut cluster = Cluster::new();
+    let spool = cluster.create(IntegrationSettings {
+        backlog_bytes: Some(25_000),
+        ..integration_settings("hook", "t/#")
+    });
+    cluster.exchange();
+    let stale = Outcome::Refused(Refusal::Conflict(Conflict::Stale));
+    assert_ne!(cluster.replay(spool, 10_000), stale);
+    assert_ne!(cluster.replay(spool, 10_000), stale);
+    assert_eq!(
+        cluster.replay(spool, 10_000),
+        stale,
+        "no report has the first two yet"
+    );
+    cluster.exchange();
+    assert_eq!(cluster.replay(spool, 10_000), stale);
+    assert_eq!(cluster.log.replica.backlog(spool).messages, 2);
+    assert_eq!(
+        cluster
+            .log
+            .replica
+            .integrations()
+            .status(spool)
+            .unwrap()
+            .dropped,
+        0
+    );
+}
+
+#[test]
+fn a_full_relay_drops_and_counts_records_but_takes_commands() {
+    let mut cluster = Cluster::new();
+    let spool = cluster.create(IntegrationSettings {
+        takes_events: true,
+        ..integration_settings("hook", "t/#")
+    });
+    // Its clones share the memory.
+    let (partition, block) = (spool.partition(), record("a", Relay::MAX_BYTES / 64));
+    cluster
+        .log
+        .run(cluster.node, vec![Command::Append { partition, block }; 64]);
+    let dropped = |cluster: &Cluster| {
+        cluster
+            .log
+            .replica
+            .integrations()
+            .status(spool)
+            .unwrap()
+            .dropped
+    };
+    assert_eq!(dropped(&cluster), 0);
+    cluster.log.claim(cluster.node, claim("a", 1, None));
+    assert_eq!(dropped(&cluster), 1);
+    cluster.run(integration_edit(IntegrationEdit::Delete { id: id("hook") }));
+    for group in cluster.log.replica.data_groups().iter() {
+        assert!(matches!(
+            group.relay.iter_from(0).last(),
+            Some(Relayed::Remove(_))
+        ));
+    }
+}
+
+#[test]
+fn a_dropped_will_is_not_published_by_a_takeover() {
+    let mut cluster = Cluster::new();
+    let spool = cluster.create(integration_settings("hook", "#"));
+    for (client, is_dropped) in [("a", true), ("b", false)] {
+        let (_, epoch) = cluster
+            .log
+            .claim(cluster.node, claim(client, 1, Some("gone")));
+        cluster.log.claim(
+            cluster.node,
+            Claim {
+                will: None,
+                ..claim(client, 2, None)
+            },
+        );
+        if is_dropped {
+            cluster.run(Command::DropWill {
+                key: key(client),
+                epoch,
+            });
+        }
+        cluster.run(Command::release(key(client), epoch, true, 0, None, None));
+        cluster.exchange();
+        assert_eq!(
+            cluster.log.replica.backlog(spool).messages,
+            u64::from(!is_dropped)
+        );
+    }
+}
+
+/// A change of these sums changes a stored format.
+#[test]
+fn the_stored_form_of_groups_and_stores_stays() {
+    let mut cluster = Cluster::new();
+    let spool = cluster.create(IntegrationSettings {
+        takes_events: true,
+        ..integration_settings("hook", "t/#")
+    });
+    cluster.log.claim(cluster.node, claim("a", 1, None));
+    cluster.exchange();
+    cluster.edit(DataGroupEdit::SetGroups(vec![vec![NodeId(9)]; 3]));
+    cluster.edit(DataGroupEdit::BeginSwitch([spool].into()));
+    cluster.log.push(Entry::MARKER);
+    let states = [&cluster.log.replica, &cluster.stores[0], &cluster.stores[1]];
+    for state in states {
+        assert_eq!(
+            Replica::read_snapshot(&state.write_snapshot())
+                .unwrap()
+                .hash(),
+            state.hash()
+        );
+    }
+    let commands = cluster
+        .log
+        .replica
+        .data_groups()
+        .iter()
+        .flat_map(|group| group.relay.iter_from(0).cloned());
+    let relay = Entry::Relay {
+        first: 3,
+        commands: commands.collect(),
+    };
+    let direct = Entry::Direct {
+        incarnation: cluster.node,
+        relay_end: 4,
+        first: 5,
+        commands: Vec::new(),
+    };
+    let sums = states.map(|state| crc32c::crc32c(&state.write_snapshot()));
+    assert_eq!(
+        (
+            sums,
+            [relay, direct].map(|entry| crc32c::crc32c(&entry.encode()))
+        ),
+        ([0; 3], [0; 2])
+    );
+}
