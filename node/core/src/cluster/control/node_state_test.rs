@@ -189,7 +189,7 @@ fn a_node_up_that_was_lost_to_a_snapshot_is_made_again_with_another_nonce() {
     let nonces: Vec<u64> = again
         .map(|entry| match entry {
             Entry::NodeUp { nonce, .. } => *nonce,
-            Entry::Batch { .. } => 0,
+            Entry::Batch { .. } | Entry::Relay { .. } | Entry::Direct { .. } => 0,
         })
         .collect();
     assert!(!nonces.is_empty() && !nonces.contains(&nonce));
