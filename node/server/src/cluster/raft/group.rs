@@ -121,6 +121,7 @@ impl OpenGroup {
         let (group_view_in, group_view) = watch::channel(GroupView::default());
         let log_end = LogEndFile::new(Arc::clone(&root), Arc::clone(&file), log.reader());
         let guard = Arc::new(Guard::new(
+            group,
             me,
             node.process,
             log.reader(),

@@ -33,7 +33,8 @@ struct Route {
     target: Option<Arc<Endpoint>>,
     /// The newest term whose leader this node's own replica has named.
     term: u64,
-    failures: usize,
+    /// The last target that has failed. The next one in turn follows it.
+    failed: Option<Arc<Endpoint>>,
 }
 
 impl RaftHandle {
@@ -62,7 +63,7 @@ impl RaftHandle {
             calls: CallStream::new(Arc::clone(&node.channels)),
             target: None,
             term: 0,
-            failures: 0,
+            failed: None,
         });
         let Some(target) = route.target(&self.shared, group, local.as_deref()) else {
             return std::future::ready(None).boxed();
@@ -93,7 +94,7 @@ impl RaftHandle {
                 Some(leader) => route.target = Some(Arc::new(leader.endpoint())),
                 None => {
                     let failed = route.target.take_if(|now| Arc::ptr_eq(now, &target));
-                    route.failures += usize::from(failed.is_some());
+                    route.failed = failed.or(route.failed.take());
                 }
             }
             None
@@ -184,7 +185,10 @@ impl Route {
             let state = metadata.newest.latest();
             let mut others = metadata.node.endpoints_of(state.data_groups().get(group)?);
             others.retain(|other| other.name != metadata.channels.name());
-            let next = self.failures.checked_rem(others.len())?;
+            let failed = others
+                .iter()
+                .position(|other| Some(other) == self.failed.as_deref());
+            let next = failed.map_or(0, |at| at + 1).checked_rem(others.len())?;
             self.target = Some(Arc::new(others.swap_remove(next)));
         }
         self.target.clone()

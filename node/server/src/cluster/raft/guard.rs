@@ -16,7 +16,7 @@ use super::{
     data_directory::REMEDY,
     log_end::LogEndFile,
     types::{NodeId, TypeConfig, Vote},
-    wire::Kind,
+    wire::{GROUP, Kind},
 };
 use crate::storage::raft_log::Reader;
 
@@ -29,6 +29,7 @@ pub(super) struct VoteFloor {
 
 #[derive(Debug)]
 pub(super) struct Guard {
+    group: u32,
     me: NodeId,
     /// A random number that tells this process from others with the same node ID.
     pub(super) process: u64,
@@ -42,6 +43,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(
+        group: u32,
         me: NodeId,
         process: u64,
         log: Reader,
@@ -49,6 +51,7 @@ impl Guard {
         failure: watch::Sender<Option<Arc<str>>>,
     ) -> Self {
         Self {
+            group,
             me,
             process,
             log,
@@ -120,6 +123,10 @@ impl Guard {
 
     /// Stops the node for good: it does not start with this data directory again.
     pub(super) async fn stop_for_lost_data(&self, how: String) {
+        let how = match self.group {
+            GROUP => how,
+            group => format!("in data group {group}, {how}"),
+        };
         self.is_stopped.store(true, Ordering::Relaxed);
         self.log_end.record(Some(how.clone())).await;
         self.stop(&format!("this node has lost data: {how}. {REMEDY}"));

@@ -63,6 +63,8 @@ mod upkeep;
 mod wire;
 
 #[cfg(test)]
+mod data_groups_test;
+#[cfg(test)]
 mod log_store_test;
 #[cfg(test)]
 mod raft_test;

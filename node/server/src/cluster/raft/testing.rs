@@ -1,6 +1,7 @@
 //! Nodes of one process for tests: real TLS on loopback, real folders, a control that takes all it is given.
 
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -8,8 +9,12 @@ use std::{
 };
 
 use mainstay_core::{
+    cluster::control::GroupLeadership,
     ids::{Index, NodeId},
-    state::replica::{Command, Entry, FeatureLevel, Lane, Replica},
+    state::{
+        data_groups::{DataGroupEdit, DataGroupId},
+        replica::{Command, Entry, FeatureLevel, Lane, Replica},
+    },
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -18,7 +23,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AppliedRun, ControlFeeds, GroupView, NodeFile, ProposeError, RaftHandle, Settings, feeds,
+    AppliedRun, ControlFeeds, GroupEvent, GroupView, NodeFile, ProposeError, RaftHandle, Settings,
+    feeds,
 };
 use crate::{
     cluster::transport::{Channels, ClusterListener, Endpoint, testing::Ca},
@@ -38,6 +44,11 @@ pub(crate) struct AppliedState {
     pub(crate) applied: usize,
     pub(crate) installs: usize,
     pub(crate) renewals: usize,
+    /// The state of each running replica of a data group.
+    pub(crate) stores: BTreeMap<DataGroupId, Arc<Replica>>,
+    pub(crate) leadership: Option<GroupLeadership>,
+    /// The last that a replica wanted to be proposed.
+    pub(crate) edit: Option<DataGroupEdit>,
 }
 
 pub(crate) struct Node {
@@ -280,6 +291,12 @@ async fn control(mut feeds: ControlFeeds, seen: watch::Sender<AppliedState>) {
                 seen.send_modify(|seen| seen.renewals += 1);
                 let _ = answer.send(true);
             }
+            Some(event) = feeds.groups.recv() => seen.send_modify(|seen| match event {
+                GroupEvent::Applied(group, run) => drop(seen.stores.insert(group, run.state)),
+                GroupEvent::Leadership(_, leadership) => seen.leadership = leadership,
+                GroupEvent::Stopped(group) => drop(seen.stores.remove(&group)),
+                GroupEvent::Propose(edit) => seen.edit = Some(edit),
+            }),
             else => return,
         }
     }

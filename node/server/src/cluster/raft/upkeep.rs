@@ -1,9 +1,9 @@
 //! Looks after the disk: asks openraft for snapshots by the size of the log, purges what is behind them, and says how
 //! full it is, and the memory too.
 //!
-//! One task for each group. That of the metadata log also checks the memory, and tells the leader how both are.
-//! It checks ten times a second while the log grows, since a
-//! disk takes some ten megabytes in that time, and otherwise once a second. A leader whose disk is low hands over to a voter that has room.
+//! One task for each group. It checks ten times a second while the log grows, since a disk takes some ten megabytes in that time,
+//! and otherwise every two seconds. That of the metadata log also checks the memory, tells the leader how both are, and on a
+//! leader whose disk is low hands over to a voter that has room.
 
 use std::{sync::Arc, time::Duration};
 
@@ -133,9 +133,15 @@ impl Upkeep {
     async fn check_memory(&self) -> Option<MemoryCheck> {
         let limit = self.memory.as_ref()?;
         let cgroup = limit.cgroup.clone();
+        let memory = blocking(move || cgroup.memory()).await.ok()??;
+        let replicas = self.shared.node.replicas();
+        let of_groups = replicas.iter().map(|replica| &replica.shared.newest);
+        let sizes = of_groups
+            .chain([&self.newest])
+            .map(|newest| newest.measure_state(|state| limit.state_bytes(state)));
         Some(MemoryCheck {
-            memory: blocking(move || cgroup.memory()).await.ok()??,
-            state_copy: self.newest.measure_state(|state| limit.state_bytes(state)),
+            memory,
+            state_copy: sizes.sum(),
         })
     }
 
