@@ -160,3 +160,20 @@ test("every page", async (t) => {
     await tab.main.getByRole("button", { name: "Drain n2", exact: true }).waitFor();
   });
 });
+
+test("the page of nodes lists data groups only if there are any", async (t) => {
+  const tab = await openTab(t, consoleLink());
+  const groups = tab.page.getByRole("table", { name: "Data groups" });
+  await tab.go("#/nodes");
+  await tab.page.getByRole("table", { name: "Members" }).waitFor();
+  assert.equal(await groups.count(), 0);
+  // Data groups need six nodes; integrations/test_data_groups.py checks their status.
+  const replicas = [
+    { node: "n3", state: "up" },
+    { node: "n4", state: "down" },
+  ];
+  const dataGroups = [{ id: 2, state: "unavailable", surplus: true, replicas, consumer: "n3", backlogMessages: "1200" }];
+  const json = { ...(await api("GET", "/mainstay/v1/cluster?askMembers=true")), dataGroups };
+  await tab.page.route("**/mainstay/v1/cluster?*", (route) => route.fulfill({ json }));
+  assert.match(await groups.innerText(), /2\s+Being emptied\s+Unavailable\s+n3\s+n4 \(down\).*1,200/s);
+});

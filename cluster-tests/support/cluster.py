@@ -60,12 +60,14 @@ class Cluster:
         self,
         nodes: int = 3,
         *,
+        data_groups: int = 0,
         program: Argument | None = None,
         data: Argument | None = None,
         port_base: int | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> None:
         self.count, self.port_base, self.environment = nodes, port_base, environment
+        self.data_groups = data_groups
         self.program = os.path.abspath(program) if program else binary()
         self.folder = Path(tempfile.mkdtemp(prefix="mainstay-"))
         self.data = Path(data).absolute() if data else self.folder / "dev"
@@ -95,6 +97,7 @@ class Cluster:
         if not (self.data / "secrets.json").exists():
             self.port_base = self.port_base or free_base(self.count)
             command += ["--nodes", str(self.count), "--port-base", str(self.port_base)]
+            command += ["--data-groups", str(self.data_groups)] if self.data_groups else []
         (self.data / "dev.json").unlink(missing_ok=True)
         self.process = self.processes.spawn(command, self.environment)
 

@@ -7,13 +7,14 @@ use std::{fmt, sync::Arc, time::Duration};
 use mainstay_core::{
     state::{
         catalog::Change,
+        data_groups::{DataGroup, DataGroupEdit},
         replica::{Command, Outcome, Replica},
         spools::{Partition, PartitionId},
         stalls::Stalls,
     },
     time::{ClusterTime, WallTime},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::{
@@ -24,6 +25,9 @@ use crate::{
 /// How long a read waits for a leader: longer than the next one takes, and as long as a change waits for a full queue.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_PAUSE: Duration = Duration::from_millis(50);
+/// How long a read waits for the reports of data groups. One that has just lost its quorum must not hold up the rest.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+const REPORT_PAUSE: Duration = Duration::from_millis(5);
 
 /// Reads and changes the agreed state.
 #[tonic::async_trait]
@@ -49,6 +53,17 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
 
     /// A state that has all that was answered before the call.
     async fn read(&self) -> Result<Arc<Replica>, Unavailable>;
+
+    /// `state`, or a later one in which the available data groups have reported their backlogs since.
+    async fn refresh_backlogs(&self, state: Arc<Replica>) -> Arc<Replica> {
+        state
+    }
+
+    /// As [`Self::read`], for a response that shows a backlog.
+    async fn read_with_backlogs(&self) -> Result<Arc<Replica>, Unavailable> {
+        let state = self.read().await?;
+        Ok(self.refresh_backlogs(state).await)
+    }
 
     /// As [`Self::read`], with the partitions of all data groups moved into it; and warnings about what it lacks.
     async fn read_for_backup(&self) -> Result<(Arc<Replica>, Vec<String>), Status> {
@@ -110,6 +125,23 @@ impl ClusterState for Handle {
         }
     }
 
+    async fn refresh_backlogs(&self, state: Arc<Replica>) -> Arc<Replica> {
+        if state.data_groups().partitions().next().is_none() || !self.is_serving() {
+            return state;
+        }
+        let reported = async {
+            let request = Command::DataGroups(Box::new(DataGroupEdit::RequestReports));
+            if Handle::propose(self, request).await.is_ok() {
+                while !have_reported(&state, &self.state()) {
+                    sleep(REPORT_PAUSE).await;
+                }
+            }
+        };
+        // Otherwise the last reports count.
+        let _ = timeout(REPORT_TIMEOUT, reported).await;
+        self.state()
+    }
+
     async fn read_for_backup(&self) -> Result<(Arc<Replica>, Vec<String>), Status> {
         let state = self.read().await?;
         if state.data_groups().iter().next().is_none() {
@@ -141,4 +173,17 @@ impl ClusterState for Handle {
     async fn wait_for_all_nodes(&self) -> Result<(), Unavailable> {
         Handle::wait_for_all_nodes(self, self.state().applied()).await
     }
+}
+
+/// A report that covers a command relayed after `before` also covers every append that was acknowledged before it.
+fn have_reported(before: &Replica, now: &Replica) -> bool {
+    let is_awaited = |group: &DataGroup| {
+        let earlier = before
+            .data_groups()
+            .get(group.id)
+            .filter(|earlier| before.is_available(earlier));
+        now.is_available(group)
+            && earlier.is_some_and(|earlier| group.relay.first() <= earlier.relay.end())
+    };
+    !now.data_groups().iter().any(is_awaited)
 }

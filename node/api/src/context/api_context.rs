@@ -249,7 +249,10 @@ impl ApiContext {
                 edit: plan.edit.clone(),
                 operation: Some(Box::new(operation.clone())),
             };
-            let before = state;
+            let before = match consequences::may_discard(&plan.edit) {
+                true => self.cluster().refresh_backlogs(state).await,
+                false => state,
+            };
             let (outcome, state) = self.cluster().change(change).await?;
             match outcome {
                 Outcome::Done(_) => {

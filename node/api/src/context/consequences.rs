@@ -1,4 +1,4 @@
-//! Warns the caller of a change that has discarded messages, suspended members of groups or ended a reservation.
+//! Warns the caller of a change that has discarded messages, suspended members of groups, ended a reservation or has no effect.
 //!
 //! The methods of the Yandex API cannot gain fields, so the warnings are metadata of the response.
 
@@ -41,13 +41,33 @@ pub(crate) fn warnings(
                 == Some(&operation.folder)
         }
     };
-    if matches!(
-        edit,
-        Edit::Delete { .. } | Edit::Integration(_) | Edit::RemoveExport { .. }
-    ) {
+    if may_discard(edit) {
         warnings.extend(of_integrations(before, after, is_affected));
     }
+    let labelled = resource.and_then(|resource| resource.space());
+    warnings.extend(
+        labelled
+            .filter(|space| !catalog.partitions_spools(space))
+            .and_then(|space| unused_label(after, space)),
+    );
     warnings
+}
+
+pub(crate) fn may_discard(edit: &Edit) -> bool {
+    matches!(
+        edit,
+        Edit::Delete { .. } | Edit::Integration(_) | Edit::RemoveExport { .. }
+    )
+}
+
+/// Explains a label that asks for partitions in a cluster without data groups.
+pub(crate) fn unused_label(state: &Replica, space: SpaceId) -> Option<String> {
+    (state.data_groups().count() == 0 && state.catalog().partitions_spools(&space)).then(|| {
+        format!(
+            "the label mainstay-spools=partitioned of {space} has no effect while the cluster has no data groups \
+             (cluster.data_groups): every node stores its backlogs"
+        )
+    })
 }
 
 fn of_integrations(
@@ -65,10 +85,11 @@ fn of_integrations(
             let (backlog, dead) = (pending(before, one.spool), pending(before, one.spool.dead_letters()));
             return (backlog + dead > 0).then(|| format!("{} was deleted with {} and {}", name(), counted(backlog, "undelivered message"), counted(dead, "dead letter")));
         };
-        let backlog = after.spools().partition(one.spool.partition())?;
-        let is_above = backlog.bytes() > backlog.limits(after.spools().limits()).spool_bytes;
+        let limit = after.spools().partition(one.spool.partition())?.limits(after.spools().limits()).spool_bytes;
+        let mut backlogs = after.partitions_of(one.spool).filter_map(|id| after.partition_backlog(id));
+        let is_above = backlogs.any(|backlog| backlog.bytes > limit);
         (now.version != one.version && is_above && now.settings.at_limit == AtLimit::DropOldest).then(|| {
-            let backlog = counted(backlog.pending(), "message");
+            let backlog = counted(pending(after, one.spool), "message");
             format!("{} is above its backlog limit: the next message drops the oldest of its {backlog}", name())
         })
     });
@@ -89,7 +110,7 @@ fn discarded_with(state: &Replica, resource: &Resource) -> Option<String> {
         .sum();
     let shared = match login {
         Some(login) => state.group_backlog_of(&space, |member| member.principal == login),
-        None => state.spools().group_backlog(Some(&space)).messages,
+        None => state.group_backlog(Some(&space)).messages,
     };
     (queued + shared > 0).then(|| {
         let (queued, shared) = (counted(queued, "message"), counted(shared, "message"));
@@ -128,8 +149,7 @@ pub(crate) fn suspended(before: &Replica, after: &Replica, space: &SpaceId) -> V
 }
 
 fn pending(state: &Replica, spool: SpoolId) -> u64 {
-    let partition = state.spools().partition(spool.partition());
-    partition.map_or(0, |partition| partition.pending())
+    state.backlog(spool).messages
 }
 
 fn counted(count: u64, noun: &str) -> String {

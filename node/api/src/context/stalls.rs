@@ -31,10 +31,8 @@ pub(crate) fn text(state: &Replica, stalls: &Stalls, spool: SpoolId) -> String {
 /// For the status of the cluster, the largest backlogs first.
 pub(crate) fn warnings(state: &Replica, stalls: &Stalls) -> Vec<String> {
     let sized = |spool: &SpoolId| {
-        Some((
-            state.spools().partition(spool.partition())?.pending(),
-            *spool,
-        ))
+        state.spools().partition(spool.partition())?;
+        Some((state.backlog(*spool).messages, *spool))
     };
     let mut spools: Vec<_> = stalls.keys().filter_map(sized).collect();
     spools.sort_unstable_by(|one, other| other.cmp(one));

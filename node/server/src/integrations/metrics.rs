@@ -11,7 +11,7 @@ use mainstay_core::{
     state::{
         integrations::{Integration, IntegrationStatus},
         replica::Replica,
-        spools::{Partition, SpoolLimits},
+        spools::{Partition, SpoolBacklog},
     },
     time::ClusterTime,
 };
@@ -34,9 +34,9 @@ pub struct IntegrationMetric {
 struct Observed<'a> {
     integration: &'a Integration,
     status: &'a IntegrationStatus,
-    backlog: &'a Partition,
+    backlog: SpoolBacklog,
     dead_letters: &'a Partition,
-    limits: SpoolLimits,
+    limit_bytes: u64,
     now: ClusterTime,
 }
 
@@ -44,24 +44,24 @@ pub const PER_INTEGRATION: [IntegrationMetric; 10] = [
     IntegrationMetric {
         name: "mainstay_integration_backlog_messages",
         help: "Messages that the target of an integration has not confirmed yet",
-        value: |one| one.backlog.pending(),
+        value: |one| one.backlog.messages,
     },
     IntegrationMetric {
         name: "mainstay_integration_backlog_bytes",
         help: "Size of the backlog of an integration",
-        value: |one| one.backlog.bytes(),
+        value: |one| one.backlog.bytes,
     },
     IntegrationMetric {
         name: "mainstay_integration_backlog_limit_bytes",
         help: "Limit of the backlog of an integration",
-        value: |one| one.backlog.limits(one.limits).spool_bytes,
+        value: |one| one.limit_bytes,
     },
     IntegrationMetric {
         name: "mainstay_integration_backlog_age_seconds",
         help: "Age of the oldest chunk in the backlog of an integration, by the cluster clock",
         value: |one| {
             one.backlog
-                .oldest_time()
+                .oldest
                 .map_or(0, |time| one.now.since(time).as_secs())
         },
     },
@@ -118,12 +118,15 @@ pub fn write_owned(state: &Replica, node: NodeId, now: ClusterTime, text: &mut S
         .iter()
         .filter(|(_, status)| own.is_some() && status.owner == own);
     let observed = owned.filter_map(|(integration, status)| {
+        let spool = integration.spool;
+        let limits = spools.partition(spool.partition())?.limits(spools.limits());
+        let partitions = state.data_groups().layout(spool).current.partitions();
         Some(Observed {
             integration,
             status,
-            backlog: spools.partition(integration.spool.partition())?,
-            dead_letters: spools.partition(integration.spool.dead_letters().partition())?,
-            limits: spools.limits(),
+            backlog: state.backlog(spool),
+            dead_letters: spools.partition(spool.dead_letters().partition())?,
+            limit_bytes: limits.spool_bytes.saturating_mul(partitions.into()),
             now,
         })
     });

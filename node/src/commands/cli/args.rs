@@ -445,6 +445,9 @@ pub(super) struct Dev {
     /// Number of nodes, 1 to 9 (default: 1).
     #[arg(long)]
     nodes: Option<u16>,
+    /// Number of data groups, 2 or 3, with three nodes each; the demo registry and broker use them (default: 0).
+    #[arg(long, value_name = "G")]
+    data_groups: Option<u16>,
     /// Directory for the cluster's files and data (default: a temporary directory, deleted on exit).
     #[arg(long)]
     data: Option<PathBuf>,
@@ -460,6 +463,7 @@ impl From<Dev> for dev::Options {
     fn from(
         Dev {
             nodes,
+            data_groups,
             data,
             port_base,
             node,
@@ -467,6 +471,7 @@ impl From<Dev> for dev::Options {
     ) -> Self {
         Self {
             nodes,
+            data_groups,
             data,
             port_base,
             node,

@@ -2,11 +2,12 @@
 
 use mainstay_client::{
     output::{Error, Printer, Table, Value, escape, non_empty},
-    record,
+    record, size,
 };
 use mainstay_proto::mainstay::v1::{
-    AttentionItem, ClusterMember, ClusterStatistics, ClusterStatus, GetClusterStatisticsRequest,
-    GetClusterStatusRequest, ListAttentionRequest, ListAttentionResponse, NodeListener,
+    AttentionItem, ClusterMember, ClusterStatistics, ClusterStatus, DataGroupReplica,
+    DataGroupStatus, GetClusterStatisticsRequest, GetClusterStatusRequest, ListAttentionRequest,
+    ListAttentionResponse, NodeListener,
 };
 use tonic::Code;
 
@@ -21,6 +22,17 @@ const HEADERS: [&str; 8] = [
     "ZONE",
     "CONNECTIONS",
     "ADDRESS",
+];
+
+const GROUP_HEADERS: [&str; 8] = [
+    "DATA GROUP",
+    "STATE",
+    "REPLICAS",
+    "LEADER",
+    "CONSUMER",
+    "BACKLOG",
+    "SIZE",
+    "RELAY",
 ];
 
 pub(super) async fn overview(target: &Target, printer: &Printer) -> Result<(), Failure> {
@@ -111,7 +123,8 @@ fn cluster_text(status: &ClusterStatus, statistics: &ClusterStatistics) -> Strin
         out += &format!("in progress: {line}\n");
     }
     let table = Table::of(HEADERS, &status.members, |member| row(member, status));
-    format!("{out}\n{}\n\n", table.plain().trim_end())
+    let tables = with_data_groups(table.plain(), status);
+    format!("{out}\n{}\n\n", tables.trim_end())
 }
 
 fn attention_text(attention: &ListAttentionResponse) -> String {
@@ -158,10 +171,21 @@ fn value(status: &ClusterStatus) -> Value {
     let waiting = waiting.map(|node| record!(node => name, address, reason, silent_seconds));
     let no_quorum = status.no_quorum.as_ref();
     let no_quorum = no_quorum.map(|found| record!(found => voters, answering, problem, advice));
+    let data_groups = Value::list(&status.data_groups, |group| {
+        let replicas = Value::list(
+            &group.replicas,
+            |replica| record!(replica => node, state, lag),
+        );
+        record!(group =>
+            id, state, surplus, replicas = replicas, leader = non_empty(&group.leader), consumer = non_empty(&group.consumer),
+            partitions, backlog_messages, backlog_bytes, relay_bytes,
+        )
+    });
     record!(status =>
         cluster_id, leader = non_empty(&status.leader), members = members, waiting = Vec::from_iter(waiting),
         low_disks, low_memory, no_quorum = no_quorum, feature_level, under_way, warnings,
-        health = non_empty(&status.health), health_reasons, draining_connections,
+        health = non_empty(&status.health), health_reasons, draining_connections, data_groups = data_groups,
+        repartitioning_spools, notes,
     )
 }
 
@@ -206,8 +230,39 @@ pub(super) fn text(status: &ClusterStatus) -> String {
     for line in &status.under_way {
         out += &format!("\nin progress: {line}");
     }
+    for line in &status.notes {
+        out += &format!("\nnote: {line}");
+    }
     let table = Table::of(HEADERS, &status.members, |member| row(member, status));
-    out + "\n" + &table.plain()
+    out + "\n" + &with_data_groups(table.plain(), status)
+}
+
+fn with_data_groups(members: String, status: &ClusterStatus) -> String {
+    if status.data_groups.is_empty() {
+        return members;
+    }
+    let groups = Table::of(GROUP_HEADERS, &status.data_groups, group_row);
+    format!("{}\n\n{}", members.trim_end(), groups.plain())
+}
+
+fn group_row(group: &DataGroupStatus) -> [String; 8] {
+    let replica = |replica: &DataGroupReplica| match replica.state.as_str() {
+        "up" => replica.node.clone(),
+        state => format!("{} ({state})", replica.node),
+    };
+    [
+        group.id.to_string(),
+        match group.surplus {
+            true => format!("{}, surplus", group.state),
+            false => group.state.clone(),
+        },
+        Vec::from_iter(group.replicas.iter().map(replica)).join(", "),
+        non_empty(&group.leader).unwrap_or("-").to_owned(),
+        non_empty(&group.consumer).unwrap_or("-").to_owned(),
+        group.backlog_messages.to_string(),
+        size::text(group.backlog_bytes as f64),
+        size::text(group.relay_bytes as f64),
+    ]
 }
 
 fn row(member: &ClusterMember, status: &ClusterStatus) -> [String; 8] {

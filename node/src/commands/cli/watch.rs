@@ -52,6 +52,16 @@ fn without_numbers(status: &ClusterStatus) -> ClusterStatus {
     for member in &mut steady.members {
         (member.applied_index, member.lag, member.connections) = (0, None, 0);
     }
+    for group in &mut steady.data_groups {
+        (
+            group.backlog_messages,
+            group.backlog_bytes,
+            group.relay_bytes,
+        ) = (0, 0, 0);
+        for replica in &mut group.replicas {
+            replica.lag = None;
+        }
+    }
     for waiting in &mut steady.waiting {
         waiting.silent_seconds = None;
     }

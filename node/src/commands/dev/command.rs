@@ -16,6 +16,13 @@ pub fn run(options: &Options, signals: Signals) -> Result<(), Error> {
     {
         return Err(Error::Nodes { given: nodes });
     }
+    let is_made = options
+        .data
+        .as_ref()
+        .is_some_and(|data| data.join("secrets.json").exists());
+    if !is_made {
+        options.check_data_groups()?;
+    }
     let temporary = std::env::temp_dir().join(format!("mainstay-dev-{}", std::process::id()));
     match (&options.data, options.node) {
         (None, Some(_)) => Err(Error::NodeNeedsData),

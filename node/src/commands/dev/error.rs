@@ -39,6 +39,11 @@ pub enum Error {
     /// More nodes than a machine is for.
     #[error("--nodes {given}: expected 1 to 9")]
     Nodes { given: u16 },
+    /// The data groups do not fit the nodes.
+    #[error(
+        "--data-groups {given} with --nodes {nodes}: expected 0, or 2 with at least 6 nodes, or 3 with 9"
+    )]
+    DataGroups { given: u16, nodes: u16 },
     /// A node ended before the cluster was ready.
     #[error("node n{node} exited before the cluster was ready ({status}); see its log above")]
     Died { node: u16, status: String },

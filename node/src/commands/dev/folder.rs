@@ -67,7 +67,8 @@ impl Folder {
                 (None, 1) => None,
                 (base, _) => Some(base.unwrap_or(1883)),
             };
-            let secrets = Secrets::make(nodes, port_base).map_err(file_error(&secrets_file))?;
+            let mut secrets = Secrets::make(nodes, port_base).map_err(file_error(&secrets_file))?;
+            secrets.data_groups = options.data_groups.unwrap_or(0);
             let text = serde_json::to_string_pretty(&secrets).unwrap_or_default();
             write_secret_file(&secrets_file, &text).map_err(file_error(&secrets_file))?;
             secrets
@@ -219,8 +220,13 @@ impl Folder {
                 advertise: Some(format!("127.0.0.1:{}", mine.peer)),
                 seeds: (0..self.secrets.nodes).map(seed).collect(),
                 bootstrap_expect: None,
-                max_voters: if self.secrets.nodes >= 5 { 5 } else { 3 },
-                data_groups: 0,
+                // With five voters, each data group would need five nodes.
+                max_voters: if self.secrets.nodes >= 5 && self.secrets.data_groups == 0 {
+                    5
+                } else {
+                    3
+                },
+                data_groups: self.secrets.data_groups,
                 ca_file: self.path.join("ca.crt"),
                 certificate_file: folder.join("peer.crt"),
                 key_file: folder.join("peer.key"),

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 pub struct Options {
     /// How many nodes; 1 unless given, or as the folder was made.
     pub nodes: Option<u16>,
+    /// `cluster.data_groups`; 0 unless given, or as the folder was made.
+    pub data_groups: Option<u16>,
     /// The folder; a temporary one unless given.
     pub data: Option<PathBuf>,
     /// The first port.
@@ -18,6 +20,15 @@ pub struct Options {
 }
 
 impl Options {
+    /// Refuses data groups that a new folder has too few nodes for.
+    pub(super) fn check_data_groups(&self) -> Result<(), Error> {
+        let (given, nodes) = (self.data_groups.unwrap_or(0), self.nodes.unwrap_or(1));
+        if given == 1 || given > nodes / 3 {
+            return Err(Error::DataGroups { given, nodes });
+        }
+        Ok(())
+    }
+
     /// Refuses options that the folder was not made with.
     pub(super) fn check_against(&self, kept: &Secrets) -> Result<(), Error> {
         if let Some(nodes) = self.nodes
@@ -28,6 +39,15 @@ impl Options {
                 option: "nodes",
                 given: nodes,
                 kept,
+            });
+        }
+        if let Some(given) = self.data_groups
+            && given != kept.data_groups
+        {
+            return Err(Error::Contradiction {
+                option: "data-groups",
+                given,
+                kept: format!("{} data groups", kept.data_groups),
             });
         }
         if let Some(base) = self.port_base

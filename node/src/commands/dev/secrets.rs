@@ -5,7 +5,10 @@ use std::{
     path::Path,
 };
 
-use mainstay_core::ids::ResourceId;
+use mainstay_core::{
+    ids::ResourceId,
+    state::catalog::{PARTITIONED, SPOOLS_LABEL},
+};
 use mainstay_files::atomic::{self, AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +21,8 @@ pub(super) const USER: &str = "demo";
 pub(super) struct Secrets {
     /// How many nodes the folder is for.
     pub(super) nodes: u16,
+    #[serde(default)]
+    pub(super) data_groups: u16,
     /// The first port; absent: one node with the usual ports.
     pub(super) port_base: Option<u16>,
     pub(super) api_token: String,
@@ -43,6 +48,7 @@ impl Secrets {
     pub(super) fn make(nodes: u16, port_base: Option<u16>) -> io::Result<Self> {
         Ok(Self {
             nodes,
+            data_groups: 0,
             port_base,
             api_token: format!("mainstay_{}", random::text(40)?),
             folder_id: random::resource_id()?,
@@ -70,11 +76,15 @@ impl Secrets {
         let user = self.user_password.as_ref().map_or_else(String::new, |password| {
             format!("\n[[broker.route]]\n\n[[broker.user]]\nname = \"{USER}\"\npassword = \"{password}\"\n")
         });
+        let labels = match self.data_groups {
+            0 => String::new(),
+            _ => format!("labels = {{ {SPOOLS_LABEL} = \"{PARTITIONED}\" }}\n"),
+        };
         format!(
             "folder = \"{folder_id}\"\n\n\
-             [[registry]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n\n\
+             [[registry]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n{labels}\n\
              [[registry.device]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n\n\
-             [[broker]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n{user}",
+             [[broker]]\nid = \"{}\"\nname = \"{}\"\npassword = \"{}\"\n{labels}{user}",
             registry.id,
             registry.name,
             registry.password,

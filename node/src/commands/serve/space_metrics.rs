@@ -66,12 +66,12 @@ const METRICS: [SpaceMetric; 11] = [
     SpaceMetric {
         name: "mainstay_space_group_backlog_messages",
         help: "Messages of shared subscription groups that no member has acknowledged yet",
-        value: |usage, state| state.spools().group_backlog(Some(&usage.space)).messages as f64,
+        value: |usage, state| state.group_backlog(Some(&usage.space)).messages as f64,
     },
     SpaceMetric {
         name: "mainstay_space_group_backlog_bytes",
         help: "Size of the spools of shared subscription groups",
-        value: |usage, state| state.spools().group_backlog(Some(&usage.space)).bytes as f64,
+        value: |usage, state| state.group_backlog(Some(&usage.space)).bytes as f64,
     },
 ];
 

@@ -65,7 +65,7 @@ async fn end(
     caller.set_name(client_id);
     caller.check_precondition()?;
     let cluster = context.cluster();
-    let state = cluster.read().await?;
+    let state = cluster.read_with_backlogs().await?;
     let key = SessionKey {
         principal: caller.principal(&state, Action::Change, principal_id)?,
         client_id: ClientId(client_id.into()),

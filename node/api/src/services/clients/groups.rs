@@ -30,7 +30,7 @@ pub(super) async fn list(
     caller: &AuthenticatedRequest,
     request: &ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Status> {
-    let state = context.cluster().read().await?;
+    let state = context.cluster().read_with_backlogs().await?;
     let scope = match request.space_id.as_str() {
         "-" => Scope::new(caller, &state, Selection::default())?,
         id => Scope::Space(caller.space(&state, Action::Read, id)?.0),
@@ -95,8 +95,7 @@ fn message(
             suspended: state.is_suspended(group, key),
         }
     });
-    let backlog = state.spools().partition(spool.partition());
-    let oldest = backlog.and_then(|backlog| backlog.oldest_time());
+    let backlog = state.backlog(spool);
     let (space_name, folder_id) = space_names(state.catalog(), group.space);
     v1::Group {
         space_id: group.space.id().to_string(),
@@ -107,9 +106,11 @@ fn message(
         members: members.collect(),
         member_count: signed(group.members.len() as u64),
         connected_count: group.connected.into(),
-        backlog_messages: backlog.map_or(0, |backlog| signed(backlog.pending())),
-        backlog_bytes: backlog.map_or(0, |backlog| signed(backlog.bytes())),
-        backlog_age: oldest.and_then(|time| now.since(time).try_into().ok()),
+        backlog_messages: signed(backlog.messages),
+        backlog_bytes: signed(backlog.bytes),
+        backlog_age: backlog
+            .oldest
+            .and_then(|time| now.since(time).try_into().ok()),
         stall: stalls::text(state, stalls, spool),
     }
 }

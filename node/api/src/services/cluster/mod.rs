@@ -3,6 +3,7 @@
 //! Unlike the other services it needs the node itself, not only the replicated state.
 
 mod attention;
+mod data_groups;
 mod finalize;
 mod health;
 mod members;

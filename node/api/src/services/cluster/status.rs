@@ -12,7 +12,7 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::{AwaitedNode, ClusterMember, ClusterStatus, NoQuorum};
 
 use super::{
-    NodeParts,
+    NodeParts, data_groups,
     health::{self, USUAL_LAG},
 };
 use crate::{
@@ -182,6 +182,7 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
         draining_connections: draining.map(|left| left as u64),
         ..ClusterStatus::default()
     };
+    data_groups::describe(&mut found, &state, &details, control.cluster_time());
     if asks_members {
         health::judge(&mut found, &details, &state, too_few_voters);
     }

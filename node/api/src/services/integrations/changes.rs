@@ -2,6 +2,7 @@
 
 use mainstay_core::state::{
     catalog::{Edit, Operation as Kept},
+    data_groups::Layout,
     integrations::{Integration, IntegrationEdit},
     replica::Replica,
 };
@@ -88,6 +89,9 @@ pub(super) async fn update(
         rules.max_backlog_bytes = rules.max_backlog_bytes.max(own_limit);
         let settings = rules.integration(stored.id, stored.space, &after)?;
         update.check_kept_secrets(&before, &after)?;
+        if settings.target.is_bridge() && !stored.settings.target.is_bridge() {
+            check_not_partitioned(state, stored)?;
+        }
         let updated = Integration {
             settings,
             ..stored.clone()
@@ -197,4 +201,16 @@ fn check_not_export(stored: &Integration, instead: &str) -> Result<(), Status> {
         "integration_id: {} runs the data stream export with the same ID; {instead}",
         stored.id
     )))
+}
+
+/// Each partition has a forwarder, and bridges with one client ID would disconnect each other.
+fn check_not_partitioned(state: &Replica, stored: &Integration) -> Result<(), Status> {
+    let groups = state.data_groups();
+    let is_wanted = groups.count() > 0 && state.catalog().partitions_spools(&stored.space);
+    if is_wanted || groups.layout(stored.spool) != Layout::default() {
+        return Err(Status::failed_precondition(
+            "target: an integration that is partitioned over data groups cannot become an MQTT bridge; create a new integration",
+        ));
+    }
+    Ok(())
 }

@@ -122,7 +122,10 @@ impl IntegrationService for IntegrationHandler {
         request: Request<ListIntegrationsRequest>,
     ) -> Answer<ListIntegrationsResponse> {
         let caller = self.context.authenticate(&request).await?;
-        let state = self.context.cluster().read().await?;
+        let state = match request.get_ref().with_status {
+            true => self.context.cluster().read_with_backlogs().await?,
+            false => self.context.cluster().read().await?,
+        };
         let mut page = lookup::list(&caller, &state, request.get_ref())?;
         for listed in page
             .integrations
@@ -169,7 +172,7 @@ impl IntegrationService for IntegrationHandler {
     ) -> Answer<IntegrationStatus> {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
-        let state = self.context.cluster().read().await?;
+        let state = self.context.cluster().read_with_backlogs().await?;
         self.status(&caller, &state, id).await.map(Response::new)
     }
 

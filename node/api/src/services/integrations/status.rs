@@ -45,10 +45,7 @@ pub(super) async fn read(
         (false, true) => State::Retrying,
         (false, false) => State::Running,
     };
-    let owner = state
-        .nodes()
-        .find(|node| status.owner.is_some() && node.incarnation == status.owner);
-    let node = owner.map(|node| node.name.to_string()).unwrap_or_default();
+    let nodes = forwarding_nodes(state, spool);
     let error = status.health.last_error.as_ref();
     let last_error = match may_read_payloads {
         true => error.map(|(_, text)| &**text),
@@ -70,7 +67,8 @@ pub(super) async fn read(
     Ok(IntegrationStatus {
         integration_id: integration.id.to_string(),
         state: phase.into(),
-        node,
+        node: nodes.first().cloned().unwrap_or_default(),
+        nodes: if nodes.len() > 1 { nodes } else { Vec::new() },
         last_error: last_error.unwrap_or_default().to_owned(),
         last_error_at: error.map(|(at, _)| to_proto::time(*at)),
         backlog_messages: signed(backlog.messages),
@@ -96,6 +94,18 @@ pub(super) async fn read(
             .to_owned(),
         stall: stalls::text(state, &cluster.stalls(), spool),
     })
+}
+
+/// Their names, sorted.
+fn forwarding_nodes(state: &Replica, spool: SpoolId) -> Vec<String> {
+    let consumed = state.data_groups().layout(spool).consumed().ids(spool);
+    let owners: Vec<_> = consumed.filter_map(|id| state.consumer_of(id)).collect();
+    let nodes = state
+        .nodes()
+        .filter(|node| node.incarnation.is_some_and(|one| owners.contains(&one)));
+    let mut names: Vec<_> = nodes.map(|node| node.name.to_string()).collect();
+    names.sort();
+    names
 }
 
 /// The oldest message of the first partition whose forwarder fails.

@@ -133,7 +133,9 @@ fn describe_target(target: &target::Kind) -> String {
 /// `name` selects the integration in commands.
 fn describe_status(status: &IntegrationStatus, name: &str) -> String {
     let mut state = status.state().as_str_name().to_owned();
-    if !status.node.is_empty() {
+    if !status.nodes.is_empty() {
+        state += &format!(" on nodes {}", status.nodes.join(", "));
+    } else if !status.node.is_empty() {
         state += &format!(" on node {}", status.node);
     }
     let error = match (status.last_error.as_str(), status.state()) {

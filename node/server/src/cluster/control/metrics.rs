@@ -4,6 +4,7 @@
 
 use mainstay_core::{
     state::{
+        data_groups::DataGroupId,
         persistent_sessions::Counts,
         replica::Replica,
         stalls::{StallCause, Stalls},
@@ -23,6 +24,11 @@ const BACKLOG_BYTES: &str = "mainstay_group_backlog_bytes";
 const BACKLOG_AGE: &str = "mainstay_group_backlog_age_seconds";
 const STALLED_GROUPS: &str = "mainstay_stalled_groups";
 const STALLED_INTEGRATIONS: &str = "mainstay_stalled_integrations";
+const DATA_GROUPS: &str = "mainstay_data_groups";
+const REPARTITIONING: &str = "mainstay_spools_repartitioning";
+const DATA_GROUP_UNAVAILABLE: &str = "mainstay_data_group_unavailable";
+const DATA_GROUP_BACKLOG: &str = "mainstay_data_group_backlog_bytes";
+const DATA_GROUP_RELAY: &str = "mainstay_data_group_relay_bytes";
 const RETAINED: &str = "mainstay_retained_messages";
 const RETAINED_BYTES: &str = "mainstay_retained_bytes";
 const LEVEL: &str = "mainstay_feature_level";
@@ -70,6 +76,35 @@ pub fn describe_metrics() {
         "Cluster time, by which persistent sessions expire; it pauses while the cluster serves no clients"
     );
     describe_group_metrics();
+    describe_data_group_metrics();
+}
+
+fn describe_data_group_metrics() {
+    describe_gauge!(
+        DATA_GROUPS,
+        Unit::Count,
+        "The value of cluster.data_groups that is in effect"
+    );
+    describe_gauge!(
+        REPARTITIONING,
+        Unit::Count,
+        "Spools that have yet to follow a change of their label or of the number of data groups"
+    );
+    describe_gauge!(
+        DATA_GROUP_UNAVAILABLE,
+        Unit::Count,
+        "1 while a data group is starting or a majority of its voters is down, otherwise 0, also after its deletion"
+    );
+    describe_gauge!(
+        DATA_GROUP_BACKLOG,
+        Unit::Bytes,
+        "Size of the partitions in a data group"
+    );
+    describe_gauge!(
+        DATA_GROUP_RELAY,
+        Unit::Bytes,
+        "Size of the wills, events and commands that wait for a data group; above 256 MiB, new wills and events are dropped"
+    );
 }
 
 fn describe_group_metrics() {
@@ -169,13 +204,44 @@ pub(super) fn record_groups(state: &Replica, now: Option<ClusterTime>) {
     gauge!(GROUPS).set(counts.groups as f64);
     gauge!(MEMBERS, "state" => "online").set(counts.connected as f64);
     gauge!(MEMBERS, "state" => "offline").set(counts.offline as f64);
-    let backlog = state.spools().group_backlog(None);
+    let backlog = state.group_backlog(None);
     gauge!(BACKLOG).set(backlog.messages as f64);
     gauge!(BACKLOG_BYTES).set(backlog.bytes as f64);
     let age = now
         .zip(backlog.oldest)
         .map(|(now, oldest)| now.since(oldest));
     gauge!(BACKLOG_AGE).set(age.unwrap_or_default().as_secs_f64());
+    record_data_groups(state, now.unwrap_or_default());
+}
+
+fn record_data_groups(state: &Replica, now: ClusterTime) {
+    let groups = state.data_groups();
+    gauge!(DATA_GROUPS).set(f64::from(groups.count()));
+    gauge!(REPARTITIONING).set(state.repartitioning(now).count() as f64);
+    // A series cannot be removed, so those of a deleted group are set to 0.
+    for id in (1..u32::MAX).map(DataGroupId) {
+        match groups.get(id) {
+            Some(group) => {
+                let is_unavailable = u64::from(!state.is_available(group));
+                let (backlog, _) = state.data_group_backlog(group);
+                record_data_group(
+                    id,
+                    [is_unavailable, backlog.bytes, group.relay.bytes() as u64],
+                );
+            }
+            None if groups.is_deleted(id) => record_data_group(id, [0; 3]),
+            None => break,
+        }
+    }
+}
+
+fn record_data_group(id: DataGroupId, values: [u64; 3]) {
+    for (name, value) in [DATA_GROUP_UNAVAILABLE, DATA_GROUP_BACKLOG, DATA_GROUP_RELAY]
+        .into_iter()
+        .zip(values)
+    {
+        gauge!(name, "group" => id.to_string()).set(value as f64);
+    }
 }
 
 pub(super) fn record_stalls(stalls: &Stalls) {
@@ -208,6 +274,7 @@ pub(super) fn record_stalls(stalls: &Stalls) {
 pub fn record_each() {
     record(&Replica::default(), &mut QueueCounters::default());
     record_groups(&Replica::default(), None);
+    record_data_group(DataGroupId(1), [0; 3]);
     record_stalls(&Stalls::new());
     gauge!(CLOCK).set(0.0);
 }

@@ -184,8 +184,7 @@ impl Backlogs<'_> {
     }
 
     fn pending(self, spool: SpoolId) -> i64 {
-        let backlog = self.state.spools().partition(spool.partition());
-        backlog.map_or(0, |backlog| signed(backlog.pending()))
+        signed(self.state.backlog(spool).messages)
     }
 }
 

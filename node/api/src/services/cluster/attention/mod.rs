@@ -10,7 +10,7 @@ mod item;
 mod nodes;
 mod refusals;
 
-use std::{cmp::Reverse, collections::HashMap};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::ListAttentionResponse;
@@ -48,7 +48,8 @@ pub(super) async fn list(
             Err(_) => Vec::new(),
         }
     };
-    let (mut items, clients, (refused, mut missing_nodes)) = tokio::join!(
+    let (reported, mut items, clients, (refused, mut missing_nodes)) = tokio::join!(
+        context.cluster().refresh_backlogs(Arc::clone(&state)),
         of_nodes,
         handler.backlogs.clients(context, &state, &scope),
         client_service::refusals::since(context, &state, &scope, WallTime(now.0 - RECENT)),
@@ -60,7 +61,7 @@ pub(super) async fn list(
 
     let stalls = context.cluster().stalls();
     let describe = move || {
-        let (state, commands) = (&*state, CommandLine::new(state.catalog()));
+        let (state, commands) = (&*reported, CommandLine::new(reported.catalog()));
         let mut response = backlogs::report(state, commands, &stalls, &scope);
         items.append(&mut response.items);
         items.extend(

@@ -8,6 +8,7 @@ import { badge, card, code, pageHeader, twoLines } from "../../ui/layout.js";
 import { live, POLL_MS } from "../../ui/live.js";
 import { table } from "../../ui/table.js";
 import { toast } from "../../ui/toast.js";
+import { dataGroupsCard } from "./data-groups.js";
 import { logLevelCard } from "./log-level.js";
 import { statisticsSampler } from "./statistics.js";
 import { clientsLink, healthNotice, lag, loadStatus, stateBadge } from "./status.js";
@@ -30,6 +31,7 @@ export function nodesPage(page) {
         { title: "Members", description: "Lag is the number of committed log entries that a node has not applied." },
         membersTable(status.members, () => region.refresh()),
       ),
+      status.dataGroups && dataGroupsCard(status.dataGroups),
       card({ title: "Load" }, loadTable(statistics)),
       card({ title: "Listeners and certificates" }, listenersTable(statistics)),
     ],

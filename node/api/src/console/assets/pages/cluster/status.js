@@ -29,6 +29,8 @@ import { notice } from "../../ui/states.js";
  * @property {string[]} [warnings]
  * @property {string} [health]
  * @property {string[]} [healthReasons]
+ * @property {string[]} [notes]
+ * @property {import("./data-groups.js").DataGroup[]} [dataGroups]
  */
 
 /** @type {Record<string, "ok" | "warning" | "error">} */
@@ -47,8 +49,9 @@ export function loadStatus(page) {
  * @param {import("../../ui/dom.js").Child} [addition]
  */
 export function healthNotice(status, addition) {
-  const { health = "", healthReasons = [], noQuorum, warnings = [], underWay = [] } = status;
-  const details = [noQuorum?.problem, noQuorum?.advice, ...warnings, ...underWay].filter((text) => text && !healthReasons.includes(text));
+  const { health = "", healthReasons = [], noQuorum, warnings = [], underWay = [], notes = [] } = status;
+  const all = [noQuorum?.problem, noQuorum?.advice, ...warnings, ...underWay, ...notes];
+  const details = all.filter((text) => text && !healthReasons.includes(text));
   const items = details.map((text) => h("li", {}, withCode(text)));
   return notice(
     HEALTH_TONES[health] ?? "info",

@@ -57,7 +57,8 @@ export function findings(integration, space, status) {
       ]),
   ].filter(Boolean);
   const protocol = status.protocol ? `, using ${status.protocol}` : "";
-  const healthy = finding("ok", "No problem found.", status.node && `Node ${status.node} forwards its messages${protocol}.`);
+  const forwarders = status.nodes ? `Nodes ${status.nodes.join(", ")} forward` : `Node ${status.node} forwards`;
+  const healthy = finding("ok", "No problem found.", status.node && `${forwarders} its messages${protocol}.`);
   const earlier = !isRetrying && status.lastError && finding("info", "The last error was:", lastError);
   return [...(problems.length > 0 ? problems : [healthy]), earlier];
 }

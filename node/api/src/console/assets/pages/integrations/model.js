@@ -24,6 +24,7 @@ import { badge } from "../../ui/layout.js";
  * @typedef {object} Status
  * @property {"RUNNING" | "RETRYING" | "PAUSED"} [state]
  * @property {string} [node]
+ * @property {string[]} [nodes]
  * @property {string} [lastError]
  * @property {string} [lastErrorAt]
  * @property {string} [backlogMessages]
