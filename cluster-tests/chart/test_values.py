@@ -40,6 +40,17 @@ def test_names_that_yaml_reads_as_something_else_stay_names(word):
     assert {o["metadata"]["namespace"] for o in objects} == {word}
 
 
+def test_data_groups_reach_the_nodes_and_their_recovery():
+    def variables(values):
+        return [e["value"] for e in pod(values)["containers"][0]["env"] if e["name"] == "MAINSTAY_CLUSTER_DATA_GROUPS"]
+
+    assert variables({}) == [] and variables({"replicaCount": 6, "dataGroups": 2}) == ["2"]
+    assert variables({"replicaCount": 9, "dataGroups": 2, "extraEnv": [{"name": "MAINSTAY_CLUSTER_DATA_GROUPS", "value": 3}]}) == ["3"]
+    recovery = kind(parse(render({"recovery": {"enabled": True, "lostGroups": [2, 5]}})), "Pod")
+    (first,) = [o for o in recovery if o["metadata"]["name"] == "mainstay-recovery-0"]
+    assert first["spec"]["containers"][0]["args"][-2:] == ["--lost-group=2", "--lost-group=5"]
+
+
 def test_variables_may_be_numbers_and_truth_values():
     values = {"extraEnv": [{"name": "A", "value": 1000000}, {"name": "B", "value": True}, {"name": "C", "value": "{{ .Release.Name }}"}]}
     env = {e["name"]: e.get("value") for e in pod(values)["containers"][0]["env"]}

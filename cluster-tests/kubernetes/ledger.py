@@ -11,10 +11,12 @@ import time
 from collections.abc import Iterator
 
 from support.client import Client, Closed
-from support.packets import Login
+from support.packets import BYE, Login
 from support.polling import until
 
 PUBLISHERS = 3
+# Their keys are all but certain to reach every data group.
+SHARED_PUBLISHERS = 16
 PAUSE_SECONDS = 0.2
 RECOVERS_WITHIN = 120
 # A refused CONNECT and a timeout are assertion errors of the client.
@@ -22,10 +24,11 @@ INTERRUPTED = (OSError, Closed, AssertionError)
 
 
 class Ledger:
-    """`address` may be changed at any time."""
+    """`address` may be changed at any time. With `shared`, each session is the only member of a shared subscription."""
 
-    def __init__(self, address: str, login: Login, ca: str) -> None:
-        self.address, self._login = address, login
+    def __init__(self, address: str, login: Login, ca: str, *, shared: bool = False) -> None:
+        self.address, self.login = address, login
+        publishers = SHARED_PUBLISHERS if shared else PUBLISHERS
         self._tls = ssl.create_default_context(cadata=ca)
         # The address is that of a machine, which no certificate names.
         self._tls.check_hostname = False
@@ -35,27 +38,27 @@ class Ledger:
         self._acknowledged: list[tuple[bytes, float]] = []
         self._settled = 0
         self._arrived: dict[str, set[bytes]] = {"connected": set(), "offline": set()}
-        self._publishing = [threading.Lock() for _ in range(PUBLISHERS)]
+        self._publishing = [threading.Lock() for _ in range(publishers)]
         for session in self._arrived:
-            self._subscribe(session)
+            self._subscribe(session, f"$share/{session}/ledger/#" if shared else "ledger/#")
         self.resume()
         threading.Thread(target=self._consume, daemon=True).start()
-        for publisher in range(PUBLISHERS):
+        for publisher in range(publishers):
             threading.Thread(target=self._publish, args=[publisher], daemon=True).start()
 
     @contextlib.contextmanager
     def client(self, name: str, clean: bool = True, seconds: float = 5) -> Iterator[Client]:
-        client = Client(self.address, self._login, self._tls, seconds)
+        client = Client(self.address, self.login, self._tls, seconds)
         try:
             client.connect(name, clean=clean, keep_alive=0)
             yield client
         finally:
             client.drop()
 
-    def _subscribe(self, session: str) -> None:
+    def _subscribe(self, session: str, topic_filter: str) -> None:
         def is_subscribed() -> bool:
             with contextlib.suppress(*INTERRUPTED), self.client(session, clean=False) as client:
-                return client.subscribe("ledger/#") == [1]
+                return client.subscribe(topic_filter) == [1]
             return False
 
         until(f"the session {session} is subscribed", is_subscribed, RECOVERS_WITHIN, PAUSE_SECONDS)
@@ -93,7 +96,7 @@ class Ledger:
                             break
 
     def wait_for_traffic(self) -> None:
-        wanted = len(self._acknowledged) + 5 * PUBLISHERS
+        wanted = len(self._acknowledged) + 5 * len(self._publishing)
         until("messages are acknowledged", lambda: len(self._acknowledged) >= wanted, RECOVERS_WITHIN)
 
     def pause(self) -> None:
@@ -106,6 +109,14 @@ class Ledger:
 
     def resume(self) -> None:
         self._may_publish.set()
+
+    def read_offline(self) -> None:
+        """Lets the offline session receive what was acknowledged so far, unless it is interrupted."""
+        wanted = {payload for payload, _ in self._acknowledged[self._settled :]}
+        with contextlib.suppress(*INTERRUPTED), self.client("offline", clean=False) as client:
+            while not wanted <= self._arrived["offline"]:
+                self._receive(client, "offline")
+            client.send(BYE)
 
     def settle(self) -> tuple[int, int, float]:
         """Since the last call: the messages acknowledged, those of them that a session did not get, and the longest wait."""

@@ -51,7 +51,7 @@ class Release:
 
     def __init__(self, scenario: str, helm: int, log: Path) -> None:
         self.helm, self.title = helm, f"{scenario}, Helm {helm}"
-        self.namespace = f"mainstay-test-{scenario}-{helm}-{secrets.token_hex(2)}"
+        self.namespace = f"mainstay-test-{scenario.replace('_', '-')}-{helm}-{secrets.token_hex(2)}"
         self.directory = Path(tempfile.mkdtemp(prefix="mainstay-kubernetes-"))
         self.steps: list[Step] = []
         self._ledger: Ledger | None = None
@@ -151,12 +151,12 @@ class Release:
         host = next(one["address"] for one in addresses if one["type"] == "InternalIP")
         return f"{host}:{self.get('service ledger')['spec']['ports'][0]['nodePort']}"
 
-    def start_ledger(self, ca: str) -> None:
+    def start_ledger(self, ca: str, *, shared: bool = False) -> None:
         broker = self.run(f"""
             kubectl exec mainstay-0 -- /mainstay iot broker create --name ledger --password {PASSWORD} --folder-id test \\
               --endpoint localhost --ca /etc/mainstay/tls/tls.crt --token-file /var/lib/mainstay/first-admin-token --jq .id
         """)
-        self._ledger = Ledger(self.expose(), Login(broker.strip(), PASSWORD), ca)
+        self._ledger = Ledger(self.expose(), Login(broker.strip(), PASSWORD), ca, shared=shared)
 
     @property
     def ledger(self) -> Ledger:

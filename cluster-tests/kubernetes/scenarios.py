@@ -15,13 +15,14 @@ from support.ports import free_port
 README = ROOT / "helm/mainstay/README.md"
 INSTALLATION = ROOT / "node/docs/install/kubernetes.md"
 OPERATIONS = ROOT / "node/docs/operate/kubernetes-operations.md"
+DATA_GROUPS = ROOT / "node/docs/operate/data-groups.md"
 RELEASES = {"0.3.0": "9439034065729dd696370be97611e74b23122424", "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01"}
 # Small requests let the pods of all scenarios fit one machine.
 REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
 HELM_UPGRADE = "helm upgrade mainstay ./helm/mainstay --reuse-values"
 
 
-def install_chart(release: Release, replicas: int = 3, readme: Path = README) -> None:
+def install_chart(release: Release, replicas: int = 3, readme: Path = README, *, shared: bool = False) -> None:
     (commands,) = blocks(readme, "Install")
     assert len(commands.replace("\\\n", "").splitlines()) == 3
     count = "" if replicas == 3 else f",replicaCount={replicas}"
@@ -32,7 +33,7 @@ def install_chart(release: Release, replicas: int = 3, readme: Path = README) ->
     (save_ca,) = re.findall(r"^ +(kubectl .* > ca\.crt)$", output, re.M)
     (check,) = re.findall(r"^ +(kubectl .* iot mqtt check .*)$", output, re.M)
     assert "message: arrived" in release.run(check)
-    release.start_ledger(release.run(f"{save_ca}; cat ca.crt; rm ca.crt"))
+    release.start_ledger(release.run(f"{save_ca}; cat ca.crt; rm ca.crt"), shared=shared)
 
 
 def wait_for_members(release: Release, count: int) -> None:
@@ -318,6 +319,86 @@ def recovery(release: Release) -> None:
     scale_to(release, 5, "helm")
 
 
+def wait_for_data_groups(release: Release, count: int) -> None:
+    def is_complete() -> bool:
+        groups = release.status()["data_groups"]
+        states = [[group["state"], *(replica["state"] for replica in group["replicas"])] for group in groups]
+        return states == [["available", "up", "up", "up"]] * count
+
+    release.wait(f"{count} data groups have all their replicas", is_complete)
+
+
+def wait_for_repartitioning(release: Release, count: int) -> None:
+    """A spool follows a change only as its backlog is consumed."""
+    def is_done() -> bool:
+        release.ledger.read_offline()
+        status = release.status()
+        return not status["repartitioning_spools"] and [group["partitions"] for group in status["data_groups"]] == [2] * count
+
+    release.wait(f"both spools of the ledger are in {count} data groups", is_done)
+
+
+def wait_for_backlogs(release: Release) -> None:
+    release.wait("each data group has a backlog", lambda: all(one["backlog_messages"] for one in release.status()["data_groups"]))
+
+
+def data_groups(release: Release) -> None:
+    """The ledger's offline worker lets a backlog grow during each step."""
+    check_out_release(release, "0.3.0")
+    install_chart(release, readme=release.directory / "helm/mainstay/README.md", shared=True)
+    release.check_out(ROOT)
+    _, label = blocks(DATA_GROUPS, "Enable data groups")
+    enable, lower, show = blocks(DATA_GROUPS, "In Kubernetes")
+    empty, _, begin, restore, start = blocks(OPERATIONS, "Restore")
+    *_, renew = blocks(OPERATIONS, "Recover in Kubernetes")
+
+    def node_ids() -> set[str]:
+        return {member["id"] for member in release.status()["members"]}
+
+    with release.step("upgrade from 0.3.0 with a backlog, and finalize"):
+        release.ledger.wait_for_traffic()
+        release.run(*blocks(OPERATIONS, "Upgrade"))
+        wait_for_members(release, 3)
+        release.run(*blocks(OPERATIONS, "Finalize"))
+    with release.step("two data groups on three pods are refused"):
+        assert "needs 6 pods" in release.attempt(enable)
+    scale_to(release, 6, "helm")
+    with release.step("enable two data groups, and label the broker"):
+        release.run(enable)
+        wait_for_data_groups(release, 2)
+        in_pod = replaced(label, "mainstay broker", "kubectl exec mainstay-0 -- /mainstay broker")
+        release.run(replaced(in_pod, "default", str(release.ledger.login.user)))
+        wait_for_repartitioning(release, 2)
+    with release.step("lose a volume with a backlog"):
+        wait_for_backlogs(release)
+        former = node_ids()
+        release.run(replaced(renew, "mainstay-2", "mainstay-4") + "kubectl rollout status statefulset/mainstay")
+        release.wait("a new node replaces the former", lambda: len(node_ids() ^ former) == 2)
+        wait_for_data_groups(release, 2)
+    with release.step("back up with a backlog in both groups, and restore in place"):
+        release.run(*blocks(OPERATIONS, "Save the settings"))
+        wait_for_backlogs(release)
+        release.ledger.pause()
+        release.run(*blocks(OPERATIONS, "Save a backup to your machine"))
+        release.run(empty)
+        release.ledger.resume()
+        release.run(begin)
+        assert "restored" in release.run(restore)
+        release.run(start)
+        wait_for_members(release, 6)
+        wait_for_data_groups(release, 2)
+        wait_for_repartitioning(release, 2)
+    with release.step("lowering pods and data groups together is refused"):
+        assert "lower dataGroups alone" in release.attempt(replaced(lower, "dataGroups=0", "dataGroups=0,replicaCount=3"))
+    with release.step("return to no data groups with a backlog"):
+        wait_for_backlogs(release)
+        release.run(lower)
+        release.wait("the status says what keeps the groups", lambda: "is being emptied" in release.run(show))
+        wait_for_repartitioning(release, 0)
+        assert "DATA GROUP" not in release.run(show)
+    scale_to(release, 3, "helm")
+
+
 def memory(release: Release) -> None:
     # Helm has no part in the outcome, so its versions share the sizes. Small messages cost mostly overhead.
     limit, payload, window = 512 << 20, bytes({3: 4096, 4: 200}[release.helm]), 500
@@ -367,4 +448,6 @@ def memory(release: Release) -> None:
 
 
 # The longest first.
-SCENARIOS = {scenario.__name__: scenario for scenario in [upgrade, upgrade_0_2, scale, recovery, backup, memory, install]}
+SCENARIOS = {
+    scenario.__name__: scenario for scenario in [data_groups, upgrade, upgrade_0_2, scale, recovery, backup, memory, install]
+}

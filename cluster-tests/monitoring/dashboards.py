@@ -1,5 +1,6 @@
 """The Grafana dashboards. Gauges that every node reports for the whole cluster are aggregated with `max`."""
 
+from grafana_foundation_sdk.builders import timeseries
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
 from .panels import board, graph, number, state
@@ -16,6 +17,10 @@ def rate(counter: str) -> str:
 
 def per_node(expression: str) -> dict[str, str]:
     return {NODE: f"sum by (instance, pod) ({expression})"}
+
+
+def per_data_group(title: str, unit: str, description: str, gauge: str) -> timeseries.Panel:
+    return graph(title, unit, description, {"group {{group}}": f"max by (group) ({gauge})"}).no_value("No data groups")
 
 
 def per_integration(expression: str) -> dict[str, str]:
@@ -176,6 +181,14 @@ def storage() -> Dashboard:
             graph("Round-trip time", "s", "99th percentile of the leader's heartbeats to each peer",
                   {"{{peer}}": quantile(0.99, "mainstay_raft_peer_rtt_seconds", "peer")}).no_value("No peers"),
             graph("Clock skew", "s", "Difference from the leader's wall clock", {NODE: "mainstay_clock_difference_seconds"}),
+        ]],
+        "Data groups": [[
+            per_data_group("Unavailable", "none", "1 while a group has no quorum", "mainstay_data_group_unavailable").max(1),
+            per_data_group("Backlog", "bytes", "Size of each group's partitions", "mainstay_data_group_backlog_bytes"),
+            per_data_group("Relay", "bytes", "Wills, events and commands that wait for a group",
+                           "mainstay_data_group_relay_bytes"),
+            graph("Repartitioning", "short", "Spools that have yet to follow a change; `mainstay cluster status` says why",
+                  {"spools": "max(mainstay_spools_repartitioning)"}),
         ]],
     })
 

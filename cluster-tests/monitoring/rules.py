@@ -68,6 +68,18 @@ AVAILABILITY = [
         f"{NODE} knows no leader with a quorum, and serves no clients.",
     ),
     Alert(
+        "MainstayDataGroupUnavailable", "critical", "1m",
+        f"max by ({CLUSTER}, group) (mainstay_data_group_unavailable) == 1",
+        "A data group has no quorum",
+        "Publishes that need data group {{ $labels.group }} wait, and its backlog is not delivered.",
+    ),
+    Alert(
+        "MainstayRepartitioningStuck", "warning", "1h",
+        f"max by ({CLUSTER}) (mainstay_spools_repartitioning) > 0",
+        "A change of data groups is unfinished",
+        "{{ $value }} spools have yet to follow their label or the number of data groups.",
+    ),
+    Alert(
         "MainstayNodesRefuseEachOther", "warning", "5m",
         'increase(mainstay_peer_refusals_total{reason!="handshake"}[5m]) > 0',
         "Nodes refuse each other's connections",

@@ -37,7 +37,7 @@ def panels(name):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3) as cluster:
+    with Cluster(6, data_groups=2) as cluster:
         yield cluster
         assert not cluster.panics()
 

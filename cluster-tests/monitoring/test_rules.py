@@ -75,6 +75,7 @@ HEALTHY = {
     'connections_limit{listener="tls"}': 100, 'connections_limit{listener="plain"}': 100,
     LOGINS("ok"): per_minute(60), LOGINS("denied"): 7, DROPPED("queue_full"): 7, DROPPED("spool_full"): 7,
     "group_backlog_age_seconds": 1, "spool_chunks_missing": 0,
+    'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0,
     **{bucket(bound): per_minute(1000) for bucket in [FSYNC, ACK] for bound in ["0.25", "2.5", "+Inf"]},
     **{series: {"n0": value} for series, value in {AGE: 1, PAUSED: 0, FAILING: 0, BYTES: 100, DROPS: 7, DEAD_LETTERS: 0}.items()},
     integration("backlog_limit_bytes"): {"n0": 1000},
@@ -201,6 +202,14 @@ CASES = {
     "GroupLags": [
         Case("no worker", {"group_backlog_age_seconds": "600+60x20"}, [{}]),
         Case("ten minutes behind", {"group_backlog_age_seconds": 600}, []),
+    ],
+    "DataGroupUnavailable": [
+        Case("two of three replicas are down", {'data_group_unavailable{group="2"}': 1}, [{"group": "2"}]),
+        Case("starting", {'data_group_unavailable{group="2"}': change(0, 20, 1)}, [], 20),
+    ],
+    "RepartitioningStuck": [
+        Case("an old backlog", {"spools_repartitioning": 1}, [{}], 65),
+        Case("consumed after half an hour", {"spools_repartitioning": change(1, 30, 0)}, [], 65),
     ],
     "GroupStalled": [
         Case("no worker", {'stalled_groups{cause="no_member"}': 1}, [{"cause": "no_member"}]),

@@ -12,6 +12,8 @@ clusterDomain: cluster.local
 
 # -- Number of nodes, 1 to 9; can be changed at any time. Use an odd number: 3 nodes tolerate one failure, 5 tolerate two (with `config.cluster.max_voters: 5`)
 replicaCount: 3
+# -- Number of data groups over which labelled registries and brokers partition their backlogs: 0, 2 (at least 6 pods) or 3 (9 pods). A change restarts the pods in turn. Lower it before you scale in; see node/docs/operate/data-groups.md#in-kubernetes
+dataGroups: 0
 
 scaling:
   # -- Let each pod read the replica count from Kubernetes, so that new nodes join and surplus nodes leave the cluster before they exit. The token can read only the StatefulSet and its volume claims. With `false`, changing `replicaCount` restarts all pods, and you remove nodes with `mainstay cluster remove`
@@ -22,6 +24,8 @@ scaling:
 recovery:
   # -- Disaster recovery after a majority of the voters has lost its volumes: stop all nodes and start a pod per volume that shows its contents and can bootstrap a new cluster from it. See node/docs/operate/kubernetes-operations.md#recover-in-kubernetes
   enabled: false
+  # -- IDs of data groups to abandon, with their messages, if the chosen volume has no copy of them
+  lostGroups: []
 
 restore:
   # -- Run no node, and start the pod `<fullname>-restore`, in which you restore a backup to the volume of the first node. See node/docs/operate/kubernetes-operations.md#restore

@@ -35,6 +35,24 @@ groups:
       summary: A node has no quorum
       description: '{{ or $labels.pod $labels.instance }} knows no leader with a quorum, and serves no clients.'
       runbook_url: node/docs/operate/runbook.md#mainstaynodewithoutquorum
+  - alert: MainstayDataGroupUnavailable
+    expr: max by (job, namespace, service, group) (mainstay_data_group_unavailable{job=~"mainstay.*"}) == 1
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: A data group has no quorum
+      description: Publishes that need data group {{ $labels.group }} wait, and its backlog is not delivered.
+      runbook_url: node/docs/operate/runbook.md#mainstaydatagroupunavailable
+  - alert: MainstayRepartitioningStuck
+    expr: max by (job, namespace, service) (mainstay_spools_repartitioning{job=~"mainstay.*"}) > 0
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: A change of data groups is unfinished
+      description: '{{ $value }} spools have yet to follow their label or the number of data groups.'
+      runbook_url: node/docs/operate/runbook.md#mainstayrepartitioningstuck
   - alert: MainstayNodesRefuseEachOther
     expr: increase(mainstay_peer_refusals_total{job=~"mainstay.*", reason!="handshake"}[5m]) > 0
     for: 5m

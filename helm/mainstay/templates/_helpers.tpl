@@ -432,6 +432,21 @@ spec:
 {{- round (mulf (float64 $number) (get $units (trimPrefix $number (toString .)) | default 1 | float64)) 0 | int64 -}}
 {{- end }}
 
+{{/* The pods' `cluster.data_groups`. Fails if there are too few of them. */}}
+{{- define "mainstay.dataGroups" -}}
+{{- $overrides := include "mainstay.overrides" . | fromJson -}}
+{{- $groups := get $overrides "MAINSTAY_CLUSTER_DATA_GROUPS" | default .Values.dataGroups | int -}}
+{{- $size := get $overrides "MAINSTAY_CLUSTER_MAX_VOTERS" | default (dig "cluster" "max_voters" 3 .Values.config) | int | max 3 -}}
+{{- if lt (int .Values.replicaCount) (mul $groups $size) -}}
+{{- fail (printf "dataGroups is %d, which needs %d pods (%d for each group, by config.cluster.max_voters), and replicaCount is %d: raise replicaCount or lower dataGroups. %s" $groups (mul $groups $size) $size (int .Values.replicaCount) (include "mainstay.scaleInAdvice" .)) -}}
+{{- end -}}
+{{- $groups -}}
+{{- end }}
+
+{{- define "mainstay.scaleInAdvice" -}}
+To scale in, lower dataGroups alone, wait until `mainstay cluster status` lists no surplus data group, and then lower replicaCount; see node/docs/operate/data-groups.md#in-kubernetes
+{{- end }}
+
 {{/*
 Refuses what Kubernetes would refuse of a change to the set that is there: all but a few fields are fixed when it is made.
 `lookup` finds it in an upgrade by Helm and Flux, not where manifests are rendered without the cluster.
@@ -454,6 +469,11 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- $isUpdating := lt (dig "status" "updatedReplicas" 0 . | int) (dig "status" "replicas" 0 . | int) -}}
 {{- if or (not $canScale) $isUpdating -}}
 {{- fail (printf "replicaCount is %d, and there are %d pods that do not all run this release yet: upgrade with %d first, and change the number when that is done" $wanted $had $had) -}}
+{{- end -}}
+{{- /* Surplus pods stop together, and their grace period cannot cover every backlog. */ -}}
+{{- $hadGroups := regexFind "MAINSTAY_CLUSTER_DATA_GROUPS(\",\"value\":\"|=)[0-9]+" $template | regexFind "[0-9]+$" | int -}}
+{{- if and (lt $wanted $had) (lt (include "mainstay.dataGroups" $ | int) $hadGroups) -}}
+{{- fail (printf "replicaCount and dataGroups are both lowered, which would stop pods that still store messages. %s" (include "mainstay.scaleInAdvice" $)) -}}
 {{- end -}}
 {{- if and (not $canLeave) (lt $wanted (sub $had 1 | int)) -}}
 {{- fail (printf "replicaCount is %d, and there are %d pods that run without scaling.enabled: enable it first, and change the number when all are updated; or lower it by one at a time, and remove each node as described in node/docs/install/kubernetes.md#scaling" $wanted $had) -}}

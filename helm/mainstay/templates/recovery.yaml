@@ -13,6 +13,7 @@
 {{- $container := first $spec.containers }}
 {{- range list "ports" "startupProbe" "readinessProbe" "livenessProbe" }}{{ $_ := unset $container . }}{{ end }}
 {{- $_ := set $container "args" (list "cluster" "recover" "--data" "/var/lib/mainstay" "--config" "/etc/mainstay/mainstay.toml") }}
+{{- range $.Values.recovery.lostGroups }}{{ $_ := set $container "args" (append $container.args (printf "--lost-group=%d" (int .))) }}{{ end }}
 {{- /* The ID of the cluster is typed by `kubectl attach`. */}}
 {{- $_ := set $container "stdin" true }}
 {{- $_ := set $container "env" (prepend (rest $container.env) (dict "name" "MAINSTAY_NODE_NAME" "value" $node)) }}

@@ -157,6 +157,11 @@ spec:
             - name: MAINSTAY_CLUSTER_FINALIZE
               value: {{ $finalize | quote }}
             {{- end }}
+            {{- $dataGroups := include "mainstay.dataGroups" . }}
+            {{- if and (int $dataGroups) (not (hasKey (include "mainstay.overrides" . | fromJson) "MAINSTAY_CLUSTER_DATA_GROUPS")) }}
+            - name: MAINSTAY_CLUSTER_DATA_GROUPS
+              value: {{ $dataGroups | quote }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- tpl (include "mainstay.extraEnv" .) $ | nindent 12 }}
             {{- end }}
