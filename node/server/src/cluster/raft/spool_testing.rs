@@ -22,7 +22,7 @@ use mainstay_core::{
 
 /// A chunk is sealed after four records.
 const SPOOL_BYTES: u64 = 16 * 600;
-const CONN: ConnId = ConnId {
+pub(super) const CONN: ConnId = ConnId {
     shard: ShardId(0),
     slot: 0,
     generation: 0,
@@ -50,16 +50,21 @@ pub(super) fn connect(node: NodeId) -> Vec<Command> {
 
 /// Lets the session join a group; `None` until the state has applied [`connect`].
 pub(super) fn join(state: &Replica) -> Option<Command> {
-    let filter = TopicFilter::new("t").unwrap();
+    join_as(state, &worker(), "t")
+}
+
+/// Lets a session join the group of a topic; `None` until the state has its claim.
+pub(super) fn join_as(state: &Replica, session: &SessionKey, topic: &str) -> Option<Command> {
+    let filter = TopicFilter::new(topic).unwrap();
     let name = GroupName {
-        asked: TopicFilter::new("$share/g/t").unwrap(),
+        asked: TopicFilter::new(&format!("$share/g/{topic}")).unwrap(),
         filter: filter.clone(),
         form: TopicForm::Canonical,
         canonical: vec![filter],
         aliased: Vec::new(),
     };
     Some(Command::JoinGroup(Box::new(GroupJoin {
-        epoch: state.session(&worker())?.epoch,
+        epoch: state.session(session)?.epoch,
         conn: CONN,
         subscription: GroupSubscription {
             name: Arc::new(name),
@@ -97,17 +102,18 @@ pub(super) fn append(partition: PartitionId, offset: u64) -> Command {
 
 /// Consumes all records below `end`.
 pub(super) fn consume(partition: PartitionId, end: u64) -> Command {
-    let done = std::iter::once(0..end).collect();
+    let done = std::iter::once(partition.first_offset()..end).collect();
     Command::Progress { partition, done }
 }
 
 /// The first of these offsets whose record is not pending, or cannot be read as [`append`] made it.
 pub(super) fn first_unreadable(state: &Replica, mut offsets: Range<u64>) -> Option<u64> {
-    offsets.find(|offset| read(state, *offset) != Some(*offset))
+    offsets.find(|offset| partition(state).and_then(|id| read(state, id, *offset)) != Some(*offset))
 }
 
-fn read(state: &Replica, offset: u64) -> Option<u64> {
-    let partition = state.spools().partition(partition(state)?)?;
+/// The number that a pending record carries.
+pub(super) fn read(state: &Replica, id: PartitionId, offset: u64) -> Option<u64> {
+    let partition = state.spools().partition(id)?;
     let segment = partition.segment(offset);
     let segment = segment.filter(|_| !partition.is_done(offset))?;
     let data = match segment {

@@ -31,6 +31,10 @@ pub(crate) enum Bug {
     NamedChunkDeleted,
     /// A snapshot names spool chunks that were never synced.
     ChunksNotSynced,
+    /// A replica of a data group that lost its directory comes back with the same Raft ID.
+    RaftIdReused,
+    /// A replica of a data group takes part in Raft although its peers know that it has lost data.
+    GroupGuardSkipped,
 }
 
 impl Bug {
@@ -54,6 +58,11 @@ impl Bug {
         (Self::ChunksNotSynced, "that its snapshot names"),
     ];
 
+    pub(super) const OF_DATA_GROUPS: [(Self, &str); 2] = [
+        (Self::RaftIdReused, "has acknowledged the"),
+        (Self::GroupGuardSkipped, "two processes lead"),
+    ];
+
     /// Where the search for a rare bug begins. It only saves time: after a change of the runs, the search goes on from here.
     pub(super) fn last_found_at(self) -> u64 {
         match self {
@@ -71,16 +80,28 @@ thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     /// The commands of the log, from which a state without names is built.
     static ENTRIES: RefCell<BTreeMap<(u64, u64), Option<Entry>>> = const { RefCell::new(BTreeMap::new()) };
+    /// The Raft IDs of the replicas of data groups.
+    static REPLICAS: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
 }
 
 /// For the next run on this thread.
 pub(super) fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
     ENTRIES.take();
+    REPLICAS.take();
 }
 
 pub(crate) fn is_planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
+}
+
+pub(super) fn note_replica(id: u64) {
+    REPLICAS.with_borrow_mut(|replicas| replicas.push(id));
+}
+
+/// Whether the guard of this Raft ID checks nothing.
+pub(crate) fn skips_guard(id: u64) -> bool {
+    is_planted(Bug::GroupGuardSkipped) && REPLICAS.with_borrow(|replicas| replicas.contains(&id))
 }
 
 pub(super) fn note_entry(entry: &LogEntry) {

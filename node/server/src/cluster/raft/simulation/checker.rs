@@ -1,4 +1,4 @@
-//! The invariants of a run, and its trace. The first violation ends the run.
+//! The invariants of a run, and its trace. The first violation ends the run. In each Raft group, so that none forks:
 //!
 //! - One index and term has the same bytes on every disk.
 //! - Each term has one leading process, which holds all that earlier terms committed.
@@ -6,7 +6,8 @@
 //! - A node starts with every vote and entry that it has acknowledged.
 //!
 //! `clients` and `cluster` add: no acknowledged write or spool record is lost, every spool file of a snapshot is intact, reads are
-//! linearizable, no healthy node stops, and the cluster converges when the faults end.
+//! linearizable, no healthy node stops, and the cluster converges when the faults end. `data_clients` adds: a data group
+//! keeps every acknowledged record, and applies each relayed command once.
 //!
 //! One loss is outside the fault model, and ends a run without a violation: see `Checker::roll_back`.
 
@@ -14,6 +15,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     hash::{DefaultHasher, Hash, Hasher},
+    ops::RangeBounds,
     sync::Mutex,
 };
 
@@ -29,6 +31,8 @@ use crate::{
 /// What a node has told openraft to be durable on one disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Promises {
+    /// The Raft ID that made them.
+    pub(super) id: u64,
     pub(super) vote: Option<Vote>,
     pub(super) last_entry: Option<LogId>,
     /// An append that was queued before a truncation promises nothing.
@@ -37,14 +41,15 @@ pub(super) struct Promises {
 
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    history: Mutex<History>,
+    trace: Mutex<DefaultHasher>,
+    /// By Raft group; 0 is the metadata log.
+    histories: Mutex<BTreeMap<u32, History>>,
     /// The first reason to end the run early; an error is a violation.
     end: watch::Sender<Option<Result<(), String>>>,
 }
 
 #[derive(Debug, Default)]
 struct History {
-    trace: DefaultHasher,
     entries: BTreeMap<LogId, Bytes>,
     /// The leading process, by term.
     leaders: BTreeMap<u64, u64>,
@@ -64,6 +69,13 @@ impl Checker {
         self.end_run(Err(what));
     }
 
+    pub(super) fn fail_in(&self, group: u32, what: impl fmt::Display) {
+        match group {
+            0 => self.fail(what),
+            _ => self.fail(format_args!("in data group {group}, {what}")),
+        }
+    }
+
     fn end_run(&self, result: Result<(), String>) {
         self.end
             .send_modify(|first| *first = first.take().or(Some(result)));
@@ -77,29 +89,33 @@ impl Checker {
 
     /// Adds an event and its time to the trace.
     pub(super) fn trace(&self, event: impl Hash) {
-        (clock::nanos(), event).hash(&mut self.history.lock().unwrap().trace);
+        (clock::nanos(), event).hash(&mut *self.trace.lock().unwrap());
     }
 
     pub(super) fn trace_hash(&self) -> u64 {
-        self.history.lock().unwrap().trace.finish()
+        self.trace.lock().unwrap().finish()
     }
 
     /// A node has appended an entry, or found it on its disk.
-    pub(super) fn entry(&self, host: usize, entry: &LogEntry) {
+    pub(super) fn entry(&self, group: u32, host: usize, entry: &LogEntry) {
         let (id, bytes) = (entry.log_id, codec::encode_entry(entry).unwrap());
         self.trace((host, id.index, &bytes));
-        if differs(&mut self.history.lock().unwrap().entries, id, &bytes) {
-            self.fail(format_args!(
-                "the log has forked: n{host} has other bytes at {id}"
-            ));
+        let mut histories = self.histories.lock().unwrap();
+        let history = histories.entry(group).or_default();
+        if differs(&mut history.entries, id, &bytes) {
+            self.fail_in(
+                group,
+                format_args!("the log has forked: n{host} has other bytes at {id}"),
+            );
         }
     }
 
     /// A process has won an election, with a log that ends with `last`.
-    pub(super) fn leader(&self, process: u64, term: u64, last: Option<LogId>) {
-        let mut history = self.history.lock().unwrap();
+    pub(super) fn leader(&self, group: u32, process: u64, term: u64, last: Option<LogId>) {
+        let mut histories = self.histories.lock().unwrap();
+        let history = histories.entry(group).or_default();
         if differs(&mut history.leaders, term, &process) {
-            self.fail(format_args!("two processes lead term {term}"));
+            self.fail_in(group, format_args!("two processes lead term {term}"));
         }
         let committed = history
             .committed_by_term
@@ -114,7 +130,7 @@ impl Checker {
             tracing::warn!("the run ends: only a disk that was rolled back knew of a commit");
             self.end_run(Ok(()));
         } else {
-            self.fail(format_args!(
+            self.fail_in(group, format_args!(
                 "the leader of term {term} ends with {last:?}, before the committed {committed:?}"
             ));
         }
@@ -122,34 +138,43 @@ impl Checker {
 
     /// A host gets an older copy of its disk. If it led, it may forget commits that no other host has learned of. Nobody can
     /// detect that (`node/docs/operate/consistency.md#lost-data`), so the next leader may lack those entries, but no others.
-    pub(super) fn roll_back(&self, host: usize) {
-        let mut history = self.history.lock().unwrap();
-        let own = history.committed_by_host.remove(&host);
-        let others = history.committed_by_host.values().max().copied();
-        history.rollback = Some((others, own));
+    pub(super) fn roll_back(&self, groups: impl RangeBounds<u32>, host: usize) {
+        let mut histories = self.histories.lock().unwrap();
+        for (_, history) in histories.range_mut(groups) {
+            let own = history.committed_by_host.remove(&host);
+            let others = history.committed_by_host.values().max().copied();
+            history.rollback = Some((others, own));
+        }
     }
 
     /// A node in `term` takes an entry for committed.
-    pub(super) fn committed(&self, host: usize, term: u64, id: LogId) {
-        let mut history = self.history.lock().unwrap();
+    pub(super) fn committed(&self, group: u32, host: usize, term: u64, id: LogId) {
+        let mut histories = self.histories.lock().unwrap();
+        let history = histories.entry(group).or_default();
         let known = history.committed_by_host.entry(host).or_insert(id);
         *known = id.max(*known);
         if differs(&mut history.committed, id.index, &id) {
-            self.fail(format_args!(
-                "{id} and {} were both committed",
-                history.committed[&id.index]
-            ));
+            self.fail_in(
+                group,
+                format_args!(
+                    "{id} and {} were both committed",
+                    history.committed[&id.index]
+                ),
+            );
         }
         let last = history.committed_by_term.entry(term).or_insert(id);
         *last = id.max(*last);
     }
 
-    pub(super) fn state(&self, host: usize, index: u64, hash: StateHash) {
+    pub(super) fn state(&self, group: u32, host: usize, index: u64, hash: StateHash) {
         self.trace((host, index, hash));
-        if differs(&mut self.history.lock().unwrap().states, index, &hash) {
-            self.fail(format_args!(
-                "the state of n{host} differs at index {index}"
-            ));
+        let mut histories = self.histories.lock().unwrap();
+        let history = histories.entry(group).or_default();
+        if differs(&mut history.states, index, &hash) {
+            self.fail_in(
+                group,
+                format_args!("the state of n{host} differs at index {index}"),
+            );
         }
     }
 }

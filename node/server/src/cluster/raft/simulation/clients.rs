@@ -24,7 +24,7 @@ use super::{
 use crate::cluster::raft::spool_testing;
 
 /// Unconsumed records stay well below the spool's limit, at which they would be dropped.
-const MAX_BACKLOG: u64 = 60;
+pub(super) const MAX_BACKLOG: u64 = 60;
 
 /// The writes that were acknowledged.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl Ledger {
             .filter_map(|host| cluster.node(host))
         {
             let (index, state) = node.state.lock().unwrap().clone();
-            cluster.checker.state(node.host, index.0, state.hash());
+            cluster.checker.state(0, node.host, index.0, state.hash());
             if let Some(offset) =
                 spool_testing::first_unreadable(&state, self.spooled().start..appended)
             {
@@ -90,7 +90,7 @@ impl Ledger {
 pub(super) struct Client {
     cluster: Arc<Cluster>,
     number: u64,
-    incarnation: Incarnation,
+    pub(super) incarnation: Incarnation,
     next: u64,
 }
 
@@ -247,7 +247,10 @@ async fn propose(cluster: &Cluster, entry: &Entry) -> Index {
 }
 
 /// Waits until the state of some node has it.
-async fn find_in_states<T>(cluster: &Cluster, find: fn(&Replica) -> Option<T>) -> T {
+pub(super) async fn find_in_states<T>(
+    cluster: &Cluster,
+    find: impl Fn(&Replica) -> Option<T>,
+) -> T {
     loop {
         let mut nodes = cluster.nodes().into_iter();
         if let Some(found) = nodes.find_map(|node| find(&node.state.lock().unwrap().1)) {

@@ -12,7 +12,10 @@ use std::{
 
 use mainstay_core::{
     ids::{Index, NodeId},
-    state::replica::Replica,
+    state::{
+        data_groups::{DataGroup, ReplicaId},
+        replica::Replica,
+    },
 };
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -20,21 +23,25 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     checker::Checker,
+    data_control::{self, Duties},
     disk::{Disk, SyncTime},
     network::{Link, Network, endpoint},
     process::{Directory, Process, STARTING},
 };
 use crate::{
     cluster::{
-        raft::{ControlFeeds, NodeFile, RaftHandle, Settings, data_directory::REMEDY, feeds},
+        raft::{
+            AppliedRun, ControlFeeds, GroupEvent, NodeFile, RaftHandle, Settings,
+            data_directory::REMEDY, feeds,
+        },
         transport::Channels,
     },
     runtime::causes::WithCauses,
     storage::queued_messages::ContentCache,
 };
 
-/// Machines that can be members.
-pub(super) const HOSTS: usize = 5;
+/// The most machines that can be members: two data groups and a spare node.
+pub(super) const HOSTS: usize = 7;
 /// The machine of a clone. It calls the others, and nobody knows its address.
 pub(super) const CLONE: usize = HOSTS;
 /// A cluster without faults converges within this.
@@ -46,6 +53,8 @@ pub(super) struct Params {
     /// So many hosts bootstrap the cluster.
     pub(super) founders: usize,
     pub(super) max_voters: usize,
+    /// 0 or 2.
+    pub(super) data_groups: u16,
     pub(super) snapshot_entries: u64,
     pub(super) keep_entries: u64,
     pub(super) timing_scale: u32,
@@ -59,12 +68,20 @@ impl Default for Params {
         Self {
             founders: 3,
             max_voters: 3,
+            data_groups: 0,
             snapshot_entries: 50_000,
             keep_entries: 10_000,
             timing_scale: 1,
             delay: 1..2,
             sync_time: 1..2,
         }
+    }
+}
+
+impl Params {
+    /// How many machines can be members.
+    pub(super) fn hosts(&self) -> usize {
+        if self.data_groups == 0 { 5 } else { HOSTS }
     }
 }
 
@@ -147,7 +164,7 @@ impl Cluster {
     }
 
     pub(super) fn hosts_in(&self, roles: &[Role]) -> Vec<usize> {
-        (0..HOSTS)
+        (0..self.params.hosts())
             .filter(|host| roles.contains(&self.host(*host).role))
             .collect()
     }
@@ -195,10 +212,11 @@ impl Cluster {
 
     async fn launch(self: &Arc<Self>, process: &Arc<Process>) -> Result<(), String> {
         let host = process.host;
-        let (directory, own) = {
+        let (directory, groups, own) = {
             let machine = self.host(host);
             (
                 machine.disk.mount(process, &machine.sync_time),
+                machine.disk.mount_groups(process, &machine.sync_time),
                 endpoint(machine.clone_of.unwrap_or(host)),
             )
         };
@@ -210,22 +228,29 @@ impl Cluster {
             network.route(&from, to)
         });
         let seeds = if self.is_bootstrapped.load(Ordering::Relaxed) {
-            HOSTS
+            self.params.hosts()
         } else {
             self.params.founders
         };
         let settings = Settings {
             seeds: (0..seeds).map(endpoint).collect(),
             max_voters: self.params.max_voters,
+            data_groups: self.params.data_groups,
             snapshot_entries: self.params.snapshot_entries,
             keep_entries: self.params.keep_entries,
             timing_scale: self.params.timing_scale,
             ..Settings::new(own.name.into(), own.address)
         };
         let ((starter, feeds), state) = (feeds(), Arc::default());
-        tokio::spawn(control(feeds, Arc::clone(process), Arc::clone(&state)));
+        let duties = Arc::new(Mutex::new(Duties::default()));
+        tokio::spawn(control(
+            feeds,
+            Arc::clone(process),
+            Arc::clone(&state),
+            Arc::clone(&duties),
+        ));
         let (contents, runtime) = (ContentCache::unbounded(), tokio::runtime::Handle::current());
-        let starting = starter.start_in(
+        let starting = starter.with_group_directories(groups).start_in(
             directory,
             settings,
             file,
@@ -249,11 +274,16 @@ impl Cluster {
             ));
         }
         self.network.listen(process, cluster_id, service);
-        self.host(host).node = Some(Node {
+        let node = Node {
             host,
             handle: handle.clone(),
             state,
-        });
+        };
+        if self.params.data_groups > 0 {
+            let work = data_control::run(node.clone(), duties);
+            tokio::spawn(process.dead.clone().run_until_cancelled_owned(work));
+        }
+        self.host(host).node = Some(node);
         let (cluster, process) = (Arc::clone(self), Arc::clone(process));
         tokio::spawn(async move {
             let stopped = async {
@@ -356,10 +386,14 @@ impl Cluster {
         let deadline = Instant::now() + within;
         while !holds().await {
             if Instant::now() > deadline {
-                let nodes = self
-                    .nodes()
-                    .into_iter()
-                    .map(|node| format!("\nn{}: {:?}", node.host, node.handle.status()));
+                let nodes = self.nodes().into_iter().map(|node| {
+                    format!(
+                        "\nn{}: {:?} {:?}",
+                        node.host,
+                        node.handle.status(),
+                        node.handle.replica_details()
+                    )
+                });
                 self.checker.fail(format_args!(
                     "not within {within:?}: {what}{}",
                     nodes.collect::<String>()
@@ -377,7 +411,7 @@ impl Cluster {
             self.start_all().await;
             leader = self
                 .leader()
-                .filter(|leader| self.has_final_members(leader));
+                .filter(|leader| self.has_final_members(leader) && self.has_final_replicas(leader));
             let Some(leader) = &leader else { return false };
             if committed.is_none() {
                 committed = leader.handle.confirm().await;
@@ -394,6 +428,43 @@ impl Cluster {
             self.host(host).role = Role::Spare;
         }
         leader.unwrap()
+    }
+
+    /// Whether each data group has a leader, and three current voters on nodes that stay, as the metadata log knows.
+    fn has_final_replicas(&self, leader: &Node) -> bool {
+        let state = leader.state.lock().unwrap().1.clone();
+        let nodes: Vec<Node> = self
+            .hosts_in(&[Role::Member])
+            .into_iter()
+            .filter_map(|host| self.node(host))
+            .collect();
+        let is_final = |group: &DataGroup| {
+            let running = group.replicas.voters().filter_map(|replica| {
+                let node = nodes
+                    .iter()
+                    .find(|node| node.handle.node() == replica.node)?;
+                let mut own = node.handle.replica_details().into_iter();
+                own.find(|own| {
+                    Some(ReplicaId(own.replica_id)) == replica.id
+                        && own.is_voter
+                        && own.has_caught_up
+                        && own.lag.is_some()
+                })
+            });
+            let running: Vec<_> = running.collect();
+            let sizes = [
+                running.len(),
+                group.replicas.all.len(),
+                group.replicas.members.voters.len(),
+            ];
+            sizes == [3; 3] && running.iter().any(|replica| replica.leads)
+        };
+        state
+            .data_groups()
+            .iter()
+            .filter(|group| is_final(group))
+            .count()
+            == usize::from(self.params.data_groups)
     }
 
     fn has_final_members(&self, leader: &Node) -> bool {
@@ -419,6 +490,19 @@ impl Cluster {
     }
 }
 
+fn check_run(process: &Process, group: u32, run: &AppliedRun) {
+    // A hash costs as much as a snapshot, and a difference does not go away.
+    if process.is_alive() && (run.applied.is_empty() || run.index.0.is_multiple_of(8)) {
+        process
+            .checker
+            .state(group, process.host, run.index.0, run.state.hash());
+    }
+    // After a start or a snapshot.
+    if process.is_alive() && run.applied.is_empty() {
+        check_chunks(process, &run.state);
+    }
+}
+
 fn check_chunks(process: &Process, state: &Replica) {
     if let Some(chunk) = state.spools().chunks().find(|chunk| chunk.read().is_err()) {
         let host = process.host;
@@ -433,19 +517,19 @@ async fn control(
     mut feeds: ControlFeeds,
     process: Arc<Process>,
     state: Arc<Mutex<(Index, Replica)>>,
+    duties: Arc<Mutex<Duties>>,
 ) {
     loop {
         tokio::select! {
             Some(run) = feeds.runs.recv() => {
-                // A hash costs as much as a snapshot, and a difference does not go away.
-                if process.is_alive() && (run.applied.is_empty() || run.index.0 % 8 == 0) {
-                    process.checker.state(process.host, run.index.0, run.state.hash());
-                }
-                // After a start or a snapshot.
-                if process.is_alive() && run.applied.is_empty() {
-                    check_chunks(&process, &run.state);
-                }
+                check_run(&process, 0, &run);
                 *state.lock().unwrap() = (run.index, Arc::unwrap_or_clone(run.state));
+            }
+            Some(event) = feeds.groups.recv() => {
+                if let GroupEvent::Applied(group, run) = &event {
+                    check_run(&process, group.0, run);
+                }
+                duties.lock().unwrap().handle_event(event);
             }
             Some(prepare) = feeds.prepare.recv() => drop(prepare.answer.send(())),
             Some((_, answer)) = feeds.renewals.recv() => drop(answer.send(true)),

@@ -1,20 +1,30 @@
 //! The disk of a simulated machine: four [`FakeDisk`] directories, as one process at a time sees them.
 
 use std::{
+    collections::BTreeMap,
     io,
     ops::Range,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
+use mainstay_core::{ids::NodeId, state::data_groups::DataGroupId};
+
 use super::{
+    Bug, ObservedStore, bugs,
     checker::Promises,
-    pick,
+    is_planted, pick,
     process::{Directory, Process},
     random,
 };
 use crate::{
-    cluster::raft::data_directory::DataDirectory,
+    cluster::raft::{
+        LogStore,
+        data_directory::{DataDirectory, OpenError},
+        group_directories::GroupDirectories,
+        node_file,
+    },
     storage::raft_log::{
         ByteCount, DiskSpace, Folder, LogFile, Options,
         fake_disk::{FakeDisk, RandomNumbers, TornWrite},
@@ -31,17 +41,23 @@ pub(super) struct Disk {
     pub(super) snapshots: FakeDisk,
     pub(super) spools: FakeDisk,
     pub(super) promises: Arc<Mutex<Promises>>,
+    /// The replicas of data groups, each laid out as a disk.
+    pub(super) groups: Arc<Mutex<BTreeMap<DataGroupId, Disk>>>,
 }
 
 impl Disk {
     /// An atomic copy, as a snapshot of the volume gives.
     pub(super) fn copy(&self) -> Self {
+        let groups = self.groups.lock().unwrap();
         Self {
             root: self.root.copy(),
             log: self.log.copy(),
             snapshots: self.snapshots.copy(),
             spools: self.spools.copy(),
             promises: Arc::new(Mutex::new(*self.promises.lock().unwrap())),
+            groups: Arc::new(Mutex::new(
+                groups.iter().map(|(id, disk)| (*id, disk.copy())).collect(),
+            )),
         }
     }
 
@@ -57,6 +73,34 @@ impl Disk {
         ] {
             *directory = FakeDisk::power_cut(&directory.events(), tear, &mut dice);
         }
+        self.groups
+            .lock()
+            .unwrap()
+            .values_mut()
+            .for_each(Self::cut_power);
+    }
+
+    /// Deletes the files of a replica. Its Raft ID keeps what it has promised.
+    pub(super) fn lose_files(&mut self) {
+        let lost = std::mem::take(self);
+        self.promises = lost.promises;
+        if is_planted(Bug::RaftIdReused) {
+            let text = format!("node_id = \"{}\"", NodeId(self.promises.lock().unwrap().id));
+            self.root.replace(node_file::NAME, text.as_bytes()).unwrap();
+        }
+    }
+
+    pub(super) fn mount_groups(
+        &self,
+        process: &Arc<Process>,
+        sync_time: &SyncTime,
+    ) -> Arc<dyn GroupDirectories> {
+        Arc::new(Mounted {
+            inner: Arc::clone(&self.groups),
+            directory: Directory::Root,
+            process: Arc::clone(process),
+            sync_time: Arc::clone(sync_time),
+        })
     }
 
     pub(super) fn mount(&self, process: &Arc<Process>, sync_time: &SyncTime) -> DataDirectory {
@@ -110,6 +154,50 @@ impl<T> Mounted<T> {
             process: Arc::clone(&self.process),
             sync_time: Arc::clone(&self.sync_time),
         })
+    }
+}
+
+impl GroupDirectories for Mounted<Arc<Mutex<BTreeMap<DataGroupId, Disk>>>> {
+    fn list(&self) -> io::Result<Vec<DataGroupId>> {
+        Ok(self.to_read()?.lock().unwrap().keys().copied().collect())
+    }
+
+    fn open(&self, group: DataGroupId) -> Result<DataDirectory, OpenError> {
+        let groups = self
+            .to_change()
+            .map_err(|dead| OpenError::Lost(dead.to_string()))?;
+        let mut groups = groups.lock().unwrap();
+        Ok(groups
+            .entry(group)
+            .or_default()
+            .mount(&self.process, &self.sync_time))
+    }
+
+    fn remove(&self, group: DataGroupId) -> io::Result<()> {
+        self.to_change()?.lock().unwrap().remove(&group);
+        Ok(())
+    }
+
+    fn observe(
+        &self,
+        group: DataGroupId,
+        store: LogStore,
+        me: u64,
+        snapshot: u64,
+    ) -> BoxFuture<'static, ObservedStore> {
+        bugs::note_replica(me);
+        let promises = self
+            .inner
+            .lock()
+            .unwrap()
+            .get(&group)
+            .map(|disk| Arc::clone(&disk.promises));
+        let owner = (
+            Some(Arc::clone(&self.process)),
+            group.0,
+            promises.unwrap_or_default(),
+        );
+        Box::pin(ObservedStore::in_group(owner, store, me, snapshot))
     }
 }
 

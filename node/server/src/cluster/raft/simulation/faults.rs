@@ -5,12 +5,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mainstay_core::{state::replica::Command, time::WallTime};
+use mainstay_core::{
+    state::{data_groups::DataGroupId, replica::Command},
+    time::WallTime,
+};
 
 use super::{
     chance,
     clients::{Client, Ledger, spawn_reader, spawn_spool_writer, spawn_writers},
     cluster::{CLONE, Cluster, HOSTS, Params, Role},
+    data_clients::{DataLedger, spawn_data_writers},
+    data_control::spawn_departures,
+    disk::Disk,
     pause, pick,
     process::Directory,
     random,
@@ -45,6 +51,10 @@ enum Fault {
     ShortenLog,
     RollBackDisk,
     CloneNode,
+    /// The next three harm only the directory of a replica of a data group.
+    LoseReplica,
+    ShortenReplicaLog,
+    RollBackReplica,
 }
 
 /// With their weights.
@@ -70,17 +80,28 @@ const ALL: [(Fault, usize); 19] = [
     (Fault::CloneNode, 2),
 ];
 
+/// Added with data groups.
+const OF_REPLICAS: [(Fault, usize); 3] = [
+    (Fault::LoseReplica, 2),
+    (Fault::ShortenReplicaLog, 1),
+    (Fault::RollBackReplica, 2),
+];
+
 /// Gives the hash of the trace, or the first violation.
-pub(super) async fn run() -> Result<u64, String> {
-    let params = Params {
+pub(super) async fn run(data_groups: u16) -> Result<u64, String> {
+    let mut params = Params {
         founders: pick(&[1, 3, 3, 3, 3, 3, 4, 5]).unwrap(),
         max_voters: pick(&[3, 3, 5]).unwrap(),
+        data_groups,
         snapshot_entries: random(10..120),
         keep_entries: random(0..30),
         timing_scale: 1,
         delay: 0..random(1..15),
         sync_time: 0..random(1..20),
     };
+    if data_groups > 0 {
+        (params.founders, params.max_voters) = (pick(&[6, 6, HOSTS]).unwrap(), 3);
+    }
     tracing::warn!(?params);
     Cluster::run(params, async |cluster| {
         if chance(25) {
@@ -97,10 +118,20 @@ pub(super) async fn run() -> Result<u64, String> {
         let ledger = Arc::new(Ledger::default());
         let pauses = 0..random(50..400);
         spawn_writers(cluster, &ledger, 1, &pauses);
-        spawn_spool_writer(cluster, &ledger, 2, pauses);
+        spawn_spool_writer(cluster, &ledger, 2, pauses.clone());
         spawn_reader(cluster, &ledger);
+        let data = (data_groups > 0).then(Arc::<DataLedger>::default);
+        if let Some(data) = &data {
+            spawn_departures(cluster, 3);
+            spawn_data_writers(cluster, (&ledger, data), 4, pauses);
+            // Otherwise the faults hit the founding of the groups.
+            if chance(70) {
+                data.wait_for_writes(cluster, SOON).await;
+            }
+        }
         let weighted: Vec<Fault> = ALL
             .iter()
+            .chain(OF_REPLICAS.iter().filter(|_| data.is_some()))
             .flat_map(|(fault, weight)| vec![*fault; *weight])
             .collect();
         for _ in 0..FAULTS {
@@ -119,9 +150,16 @@ pub(super) async fn run() -> Result<u64, String> {
             })
             .await;
         ledger.check(cluster).await;
+        if let Some(data) = &data {
+            data.wait_for_writes(cluster, SOON).await;
+            data.check(cluster, SOON).await;
+        }
         // The disks alone must have it all, too.
-        (0..HOSTS).for_each(|host| cluster.cut_power(host));
+        (0..cluster.params.hosts()).for_each(|host| cluster.cut_power(host));
         ledger.check(cluster).await;
+        if let Some(data) = &data {
+            data.check(cluster, SOON).await;
+        }
     })
     .await
 }
@@ -165,7 +203,7 @@ async fn inject(fault: Fault, cluster: &Arc<Cluster>, operator: &mut Client) {
         Fault::Isolate => cluster.change_links(host, |link| link.loss_percent = 100),
         Fault::CutOneDirection => {
             let is_inbound = chance(50);
-            for other in (0..HOSTS).filter(|other| *other != host && chance(70)) {
+            for other in (0..cluster.params.hosts()).filter(|other| *other != host && chance(70)) {
                 let (from, to) = if is_inbound {
                     (other, host)
                 } else {
@@ -198,7 +236,10 @@ async fn inject(fault: Fault, cluster: &Arc<Cluster>, operator: &mut Client) {
         | Fault::ReplaceDisk
         | Fault::ShortenLog
         | Fault::RollBackDisk
-        | Fault::CloneNode => {
+        | Fault::CloneNode
+        | Fault::LoseReplica
+        | Fault::ShortenReplicaLog
+        | Fault::RollBackReplica => {
             inject_when_converged(fault, cluster, operator).await;
         }
     }
@@ -214,6 +255,9 @@ async fn inject_when_converged(fault: Fault, cluster: &Arc<Cluster>, operator: &
     };
     tracing::warn!(host, leader = leader.host, "converged");
     match fault {
+        // No node would be left to take its replicas.
+        Fault::Leave | Fault::RemoveDead
+            if cluster.params.data_groups > 0 && view.members.len() <= 3 => {}
         Fault::Leave if view.members.len() > 1 => {
             cluster.host(host).role = Role::Leaving;
             operator
@@ -241,6 +285,9 @@ async fn inject_when_converged(fault: Fault, cluster: &Arc<Cluster>, operator: &
         Fault::ShortenLog => shorten_log(cluster, host).await,
         Fault::RollBackDisk => roll_back_disk(cluster, host, operator).await,
         Fault::CloneNode => clone_node(cluster, host).await,
+        Fault::LoseReplica | Fault::ShortenReplicaLog | Fault::RollBackReplica => {
+            harm_replica(fault, cluster).await
+        }
         _ => {}
     }
 }
@@ -295,25 +342,76 @@ async fn shorten_log(cluster: &Arc<Cluster>, host: usize) {
     {
         let mut machine = cluster.host(host);
         machine.is_tampered = true;
-        let log = &mut machine.disk.log;
-        match random(0..3) {
-            0 => *log = older,
-            1 => *log = FakeDisk::default(),
+        shorten(&mut machine.disk.log, older);
+    }
+    cluster.start(host, None).await;
+}
+
+fn shorten(log: &mut FakeDisk, older: FakeDisk) {
+    match random(0..3) {
+        0 => *log = older,
+        1 => *log = FakeDisk::default(),
+        _ => {
+            let names = log.names().unwrap();
+            let last = names
+                .iter()
+                .rfind(|name| name.ends_with(".segment"))
+                .unwrap();
+            let content = log.content(last);
+            log.set_content(
+                last,
+                content[..random(0..content.len() as u64) as usize].to_vec(),
+            );
+        }
+    }
+}
+
+/// Restarts a node whose replica of a data group is gone, has a shorter log, or is an older copy.
+async fn harm_replica(fault: Fault, cluster: &Arc<Cluster>) {
+    let replicas = cluster.nodes().into_iter().flat_map(|node| {
+        let own = node
+            .handle
+            .replica_details()
+            .into_iter()
+            .filter(|replica| replica.is_voter);
+        own.map(move |replica| (node.host, DataGroupId(replica.group), replica.replica_id))
+    });
+    let Some((host, group, id)) = pick(&replicas.collect::<Vec<_>>()) else {
+        return;
+    };
+    tracing::warn!(host, %group, "harmed replica");
+    let groups = Arc::clone(&cluster.host(host).disk.groups);
+    let older = groups.lock().unwrap().get(&group).map(Disk::copy);
+    // So that the copy lacks a term which it has led.
+    let mut replicas = cluster
+        .nodes()
+        .into_iter()
+        .filter_map(|node| node.handle.shared.node.replica(group));
+    if let Some(leader) = replicas
+        .find(|replica| replica.shared.group_view.borrow().leads)
+        .filter(|_| chance(50))
+    {
+        leader.shared.transfer_leader_to(id).await;
+    }
+    // Longer than the evidence of the log's end lags behind.
+    pause(2_500..3_000).await;
+    cluster.kill(host);
+    if let (Some(disk), Some(older)) = (groups.lock().unwrap().get_mut(&group), older) {
+        match fault {
+            Fault::LoseReplica => disk.lose_files(),
+            Fault::ShortenReplicaLog => shorten(&mut disk.log, older.log),
             _ => {
-                let names = log.names().unwrap();
-                let last = names
-                    .iter()
-                    .rfind(|name| name.ends_with(".segment"))
-                    .unwrap();
-                let content = log.content(last);
-                log.set_content(
-                    last,
-                    content[..random(0..content.len() as u64) as usize].to_vec(),
-                );
+                cluster.checker.roll_back(group.0..=group.0, host);
+                *disk = older;
             }
         }
     }
+    cluster.host(host).is_tampered |= !matches!(fault, Fault::LoseReplica);
     cluster.start(host, None).await;
+    // An older copy is found out only by peers that remember what it had stored.
+    if matches!(fault, Fault::RollBackReplica) {
+        cluster.converge().await;
+    }
 }
 
 /// Restarts a node on an older copy of its disk. The leader that knows better must make it stop.
@@ -332,7 +430,7 @@ async fn roll_back_disk(cluster: &Arc<Cluster>, host: usize, operator: &mut Clie
         pause(200..500).await;
     }
     cluster.kill(host);
-    cluster.checker.roll_back(host);
+    cluster.checker.roll_back(.., host);
     {
         let mut machine = cluster.host(host);
         (machine.disk, machine.is_tampered) = (older, true);

@@ -3,12 +3,16 @@
 //! All nodes run on one thread with a paused Tokio clock. Disk and network are simulated, and a stub takes the place of control;
 //! TLS, HTTP/2 and MQTT are left to the tests with real processes. One seed always gives the same run.
 //!
+//! With data groups, `data_control` is their part of that stub, and `data_clients` their load.
+//!
 //! `faults` injects random faults, `checker` holds the invariants, and the tests are in `seeds_test` and `scenarios_test`.
 
 mod bugs;
 mod checker;
 mod clients;
 mod cluster;
+mod data_clients;
+mod data_control;
 mod disk;
 mod faults;
 mod network;
@@ -21,7 +25,7 @@ use std::{fmt, time::Duration};
 
 use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 
-pub(super) use bugs::{Bug, chunks_to_sync, is_planted, state_to_snapshot};
+pub(super) use bugs::{Bug, chunks_to_sync, is_planted, skips_guard, state_to_snapshot};
 pub(super) use observed_store::ObservedStore;
 
 use crate::runtime::{simulated, tasks::clock};

@@ -2,7 +2,11 @@
 //!
 //! Outside a simulation it passes everything through.
 
-use std::{io, pin::pin, sync::Arc};
+use std::{
+    io,
+    pin::pin,
+    sync::{Arc, Mutex},
+};
 
 use futures_util::FutureExt;
 use openraft::{
@@ -13,6 +17,7 @@ use openraft::{
 
 use super::{
     bugs::{self, Bug, is_planted},
+    checker::Promises,
     process::{Process, STARTING},
 };
 use crate::cluster::raft::{LogEntry, LogId, LogReader, LogStore, TypeConfig, Vote};
@@ -22,17 +27,41 @@ pub(crate) struct ObservedStore {
     me: u64,
     term: u64,
     process: Option<Arc<Process>>,
+    /// 0 is the metadata log.
+    group: u32,
+    promises: Arc<Mutex<Promises>>,
 }
 
 impl ObservedStore {
     /// Checks what the disk of a starting node has. `snapshot` is the last index of its snapshot.
     pub(crate) async fn new(store: LogStore, me: u64, snapshot: u64) -> Self {
         let process = STARTING.try_with(Arc::clone).ok();
+        let promises = process
+            .as_ref()
+            .map(|process| Arc::clone(&process.promises));
+        Self::in_group(
+            (process, 0, promises.unwrap_or_default()),
+            store,
+            me,
+            snapshot,
+        )
+        .await
+    }
+
+    /// As [`Self::new`], for any Raft group.
+    pub(super) async fn in_group(
+        (process, group, promises): (Option<Arc<Process>>, u32, Arc<Mutex<Promises>>),
+        store: LogStore,
+        me: u64,
+        snapshot: u64,
+    ) -> Self {
         let mut observed = Self {
             store,
             me,
             term: 0,
             process,
+            group,
+            promises,
         };
         if let Some(process) = observed.process() {
             // An error comes from a process that has died, or is openraft's to report.
@@ -48,27 +77,41 @@ impl ObservedStore {
             reader.read_vote().await?,
             reader.try_get_log_entries(..).await?,
         );
-        entries.iter().for_each(|entry| checker.entry(host, entry));
+        entries
+            .iter()
+            .for_each(|entry| checker.entry(self.group, host, entry));
         let last = self.store.get_log_state().await?.last_log_id;
         self.term = vote.map_or(0, |vote| vote.leader_id.term);
-        let mut promises = process.promises.lock().unwrap();
+        let mut promises = self.promises.lock().unwrap();
+        if promises.id != self.me {
+            *promises = Promises {
+                id: self.me,
+                ..Promises::default()
+            };
+        }
         if promises.vote.is_some()
             && !vote
                 .partial_cmp(&promises.vote)
                 .is_some_and(std::cmp::Ordering::is_ge)
         {
-            checker.fail(format_args!(
-                "n{host} has acknowledged the vote {:?}, and starts with {vote:?}",
-                promises.vote
-            ));
+            checker.fail_in(
+                self.group,
+                format_args!(
+                    "n{host} has acknowledged the vote {:?}, and starts with {vote:?}",
+                    promises.vote
+                ),
+            );
         }
         // A snapshot replaces entries that conflict with it, of any term.
         let is_replaced = entries.is_empty() && last.is_some_and(|last| last.index == snapshot);
         if last < promises.last_entry && !is_replaced {
-            checker.fail(format_args!(
-                "n{host} has acknowledged the entry {:?}, and starts with {last:?}",
-                promises.last_entry
-            ));
+            checker.fail_in(
+                self.group,
+                format_args!(
+                    "n{host} has acknowledged the entry {:?}, and starts with {last:?}",
+                    promises.last_entry
+                ),
+            );
         }
         promises.last_entry = promises.last_entry.min(last);
         Ok(())
@@ -101,17 +144,21 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
             return Ok(());
         };
         self.term = vote.leader_id.term;
-        process.promises.lock().unwrap().vote = Some(*vote);
+        self.promises.lock().unwrap().vote = Some(*vote);
         if vote.committed && vote.leader_id.voted_for == self.me {
             let last = self.store.get_log_state().await?.last_log_id;
-            process.checker.leader(process.id, self.term, last);
+            process
+                .checker
+                .leader(self.group, process.id, self.term, last);
         }
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let (Some(process), Some(id)) = (self.process(), committed) {
-            process.checker.committed(process.host, self.term, id);
+            process
+                .checker
+                .committed(self.group, process.host, self.term, id);
         }
         self.store.save_committed(committed).await
     }
@@ -130,7 +177,7 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
             return self.store.append(entries, callback).await;
         };
         for entry in &entries {
-            process.checker.entry(process.host, entry);
+            process.checker.entry(self.group, process.host, entry);
             bugs::note_entry(entry);
         }
         let last = entries.last().map(|entry| entry.log_id);
@@ -143,7 +190,8 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
                 .map(|id| id.index);
             entries.retain(|entry| Some(entry.log_id.index) > kept);
         }
-        let truncations = process.promises.lock().unwrap().truncations;
+        let promises = Arc::clone(&self.promises);
+        let truncations = promises.lock().unwrap().truncations;
         let (done, synced) = TypeConfig::oneshot();
         tokio::spawn(async move {
             let result = match is_planted(Bug::AppendAcknowledgedBeforeSync) {
@@ -152,7 +200,7 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
                     .await
                     .unwrap_or_else(|gone| Err(io::Error::other(gone))),
             };
-            let mut promises = process.promises.lock().unwrap();
+            let mut promises = promises.lock().unwrap();
             if result.is_ok() && process.is_alive() && promises.truncations == truncations {
                 promises.last_entry = promises.last_entry.max(last);
             }
@@ -162,8 +210,8 @@ impl RaftLogStorage<TypeConfig> for ObservedStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        if let Some(process) = self.process() {
-            let mut promises = process.promises.lock().unwrap();
+        if self.process().is_some() {
+            let mut promises = self.promises.lock().unwrap();
             promises.last_entry = promises.last_entry.min(last);
             promises.truncations += 1;
         }

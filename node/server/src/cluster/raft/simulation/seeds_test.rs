@@ -22,12 +22,22 @@ use super::{
 };
 
 const SHORT_FORM: Range<u64> = 0..40;
+/// A seed with data groups has twice the nodes, and each runs two Raft groups.
+const SHORT_FORM_WITH_DATA_GROUPS: Range<u64> = 1..2;
 /// Each planted bug is found within so many seeds.
 const SEEDS_PER_BUG: u64 = 300;
 
 #[test]
 fn random_faults_lose_nothing_and_the_cluster_recovers() {
-    let seeds = seeds();
+    run_all(seeds().unwrap_or(SHORT_FORM), 0);
+}
+
+#[test]
+fn random_faults_fork_no_data_group_and_lose_no_record() {
+    run_all(seeds().unwrap_or(SHORT_FORM_WITH_DATA_GROUPS), 2);
+}
+
+fn run_all(seeds: Range<u64>, groups: u16) {
     let (next, failures) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || {
         loop {
@@ -35,7 +45,7 @@ fn random_faults_lose_nothing_and_the_cluster_recovers() {
             if seed >= seeds.end {
                 return;
             }
-            if let Err(violation) = run(seed, None) {
+            if let Err(violation) = run(seed, groups, None) {
                 eprintln!("MAINSTAY_RAFT_SEEDS={seed}..{}: {violation}", seed + 1);
                 failures.lock().unwrap().push(seed);
             }
@@ -53,13 +63,22 @@ fn random_faults_lose_nothing_and_the_cluster_recovers() {
 
 #[test]
 fn a_seed_repeats_exactly() {
-    let seeds = seeds();
+    assert_repeats(seeds().unwrap_or(SHORT_FORM), 0);
+}
+
+#[test]
+#[ignore = "takes minutes without optimization"]
+fn a_seed_with_data_groups_repeats_exactly() {
+    assert_repeats(seeds().unwrap_or(SHORT_FORM), 2);
+}
+
+fn assert_repeats(seeds: Range<u64>, groups: u16) {
     let count = ((seeds.end - seeds.start) / 100).max(3);
     let mut traces = Vec::new();
     for seed in seeds.start..seeds.start + count {
         // On another thread, with other addresses and hash keys.
-        let again = std::thread::spawn(move || run(seed, None));
-        traces.push(run(seed, None));
+        let again = std::thread::spawn(move || run(seed, groups, None));
+        traces.push(run(seed, groups, None));
         assert_eq!(
             traces.last(),
             Some(&again.join().unwrap()),
@@ -72,9 +91,19 @@ fn a_seed_repeats_exactly() {
 
 #[test]
 fn every_planted_bug_is_found() {
-    for (bug, words) in Bug::ALL {
+    assert_found(&Bug::ALL, 0);
+}
+
+#[test]
+#[ignore = "takes minutes without optimization"]
+fn every_planted_bug_of_data_groups_is_found() {
+    assert_found(&Bug::OF_DATA_GROUPS, 2);
+}
+
+fn assert_found(bugs: &[(Bug, &str)], groups: u16) {
+    for &(bug, words) in bugs {
         let shows = |seed| {
-            run(seed, Some(bug))
+            run(seed, groups, Some(bug))
                 .err()
                 .filter(|violation| violation.contains(words))
         };
@@ -86,26 +115,24 @@ fn every_planted_bug_is_found() {
             violation.lines().next().unwrap()
         );
         assert!(
-            run(seed, None).is_ok(),
+            run(seed, groups, None).is_ok(),
             "seed {seed} fails without {bug:?} too"
         );
     }
 }
 
-fn run(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
+fn run(seed: u64, data_groups: u16, bug: Option<Bug>) -> Result<u64, String> {
     bugs::plant(bug);
-    let run = std::panic::catch_unwind(|| simulate(seed, faults::run()));
+    let run = std::panic::catch_unwind(|| simulate(seed, faults::run(data_groups)));
     run.unwrap_or_else(|_| Err("a panic".to_owned()))
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("MAINSTAY_RAFT_SEEDS") else {
-        return SHORT_FORM;
-    };
+fn seeds() -> Option<Range<u64>> {
+    let text = std::env::var("MAINSTAY_RAFT_SEEDS").ok()?;
     let (from, to) = text.split_once("..").unwrap_or(("0", &text));
     let number = |text: &str| {
         text.parse()
             .expect("MAINSTAY_RAFT_SEEDS is a number, or a range such as 17..18")
     };
-    number(from)..number(to)
+    Some(number(from)..number(to))
 }

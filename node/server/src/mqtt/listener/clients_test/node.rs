@@ -405,6 +405,7 @@ impl Control {
             ControlRequest::Release { id: None, .. } | ControlRequest::UpdateSession { .. } => {}
             ControlRequest::LeaveGroup { .. }
             | ControlRequest::Append { .. }
+            | ControlRequest::DropWill { .. }
             | ControlRequest::Progress { .. } => panic!("these tests have no groups"),
         }
     }
