@@ -1,4 +1,4 @@
-"""A hundred devices that publish through faults, and an integration for each target."""
+"""Devices that publish through faults, and an integration for each target."""
 
 import contextlib
 import threading
@@ -16,10 +16,10 @@ PAYLOAD_BYTES = 100
 
 
 class Fleet:
-    def __init__(self, registry: Registry, servers: Mapping[str, Server], batch: int, *flags: str) -> None:
+    def __init__(self, registry: Registry, servers: Mapping[str, Server], batch: int, *flags: str, size: int = DEVICES) -> None:
         """Each device has `batch` messages in flight. The flags are for every integration."""
-        self.servers = servers
-        devices = [registry.device() for _ in range(DEVICES)]
+        self.servers, self.size = servers, size
+        devices = [registry.device() for _ in range(size)]
         self.publishers = [
             Publisher(registry.cluster, index, device.login, device.topic, batch, PAYLOAD_BYTES)
             for index, device in enumerate(devices)
@@ -34,15 +34,15 @@ class Fleet:
         return sum(publisher.acknowledged for publisher in self.publishers)
 
     def publish(self, count: int) -> None:
-        with ThreadPoolExecutor(DEVICES) as pool:
-            list(pool.map(lambda publisher: publisher.publish(count // DEVICES), self.publishers))
+        with ThreadPoolExecutor(self.size) as pool:
+            list(pool.map(lambda publisher: publisher.publish(count // self.size), self.publishers))
 
     @contextlib.contextmanager
     def publishing(self, count: int) -> Iterator[None]:
         """Publishes `count` messages. The block runs after a third of them, and before the last ones."""
         third, may_finish = self.acknowledged() + count // 3, threading.Event()
-        with ThreadPoolExecutor(DEVICES) as pool:
-            futures = [pool.submit(publisher.publish, count // DEVICES, may_finish) for publisher in self.publishers]
+        with ThreadPoolExecutor(self.size) as pool:
+            futures = [pool.submit(publisher.publish, count // self.size, may_finish) for publisher in self.publishers]
             try:
                 until("a third of the messages is acknowledged", lambda: self.acknowledged() >= third, WAIT, 0.005)
                 yield
@@ -55,8 +55,8 @@ class Fleet:
     def publishing_at(self, rate: int) -> Iterator[None]:
         """Publishes at most `rate` messages per second until the block ends."""
         done = threading.Event()
-        with ThreadPoolExecutor(DEVICES) as pool:
-            futures = [pool.submit(one.publish_until, done, DEVICES * one.batch / rate, one.index / DEVICES)
+        with ThreadPoolExecutor(self.size) as pool:
+            futures = [pool.submit(one.publish_until, done, self.size * one.batch / rate, one.index / self.size)
                        for one in self.publishers]
             try:
                 yield

@@ -64,14 +64,14 @@ class Source:
 
 
 class Broker(Source):
-    def __init__(self, cluster: Cluster) -> None:
-        created = new_api(cluster).broker(cluster.folder_id, unique("broker"), password=PASSWORD)
+    def __init__(self, cluster: Cluster, **fields: object) -> None:
+        created = new_api(cluster).broker(cluster.folder_id, unique("broker"), password=PASSWORD, **fields)
         super().__init__(cluster, "broker", created["id"])
 
 
 class Registry(Source):
-    def __init__(self, cluster: Cluster) -> None:
-        created = new_api(cluster).registry(cluster.folder_id, unique("registry"), password=PASSWORD)
+    def __init__(self, cluster: Cluster, **fields: object) -> None:
+        created = new_api(cluster).registry(cluster.folder_id, unique("registry"), password=PASSWORD, **fields)
         super().__init__(cluster, "registry", created["id"])
 
     def device(self) -> "Device":

@@ -22,7 +22,10 @@ SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
-INTEGRATION_LOADS = {"faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY}
+INTEGRATION_LOADS = {
+    "data_group_changes": BUSY, "data_groups": BUSY,
+    "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
+}
 
 # jemalloc takes minutes to compile, so the debug build links this copy too.
 BUILD_JEMALLOC = """

@@ -1,0 +1,252 @@
+"""What users and operators see of partitioned spools: the guarantees of MQTT and of integrations, backlogs and the status."""
+
+import contextlib
+import signal
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from integration import WAIT
+from servers.webhook import Webhook
+from source import Broker, new_api
+from support import admin, packets
+from support.client import Mqtt
+from support.cluster import Cluster, binary
+from support.packets import Will
+from support.polling import until
+
+PARTITIONED = {"mainstay-spools": "partitioned"}
+# They are all but certain to reach both groups.
+KEYS = 20
+FILTER = "$share/workers/t/#"
+
+
+@pytest.fixture(scope="module")
+def six_nodes() -> Iterator[Cluster]:
+    """A test that stops nodes must start them again."""
+    with Cluster(6, data_groups=2) as cluster:
+        wait_for_groups(cluster, ["available"] * 2)
+        yield cluster
+        assert not cluster.panics()
+
+
+@pytest.fixture
+def labelled(six_nodes: Cluster) -> Iterator[Broker]:
+    with Broker(six_nodes, labels=PARTITIONED) as broker:
+        yield broker
+    new_api(six_nodes).call("DELETE", f"/iot-broker/v1/brokers/{broker.id}")
+
+
+@pytest.fixture
+def hook() -> Iterator[Webhook]:
+    with contextlib.closing(Webhook()) as hook:
+        hook.start()
+        yield hook
+
+
+def groups(cluster: Cluster, field: str) -> list[Any]:
+    return [group[field] for group in cluster.status()["data_groups"]]
+
+
+def wait_for_groups(cluster: Cluster, states: list[str]) -> None:
+    until(lambda: f"the groups are {states}: {cluster.status()}", lambda: groups(cluster, "state") == states, WAIT, 0.2)
+
+
+def wait_for_metric(nodes: list[dict[str, Any]], series: str, value: int) -> None:
+    def is_shown() -> bool:
+        return any(line.startswith(series) and line.endswith(f" {value}") for node in nodes for line in admin.metrics(node))
+
+    until(f"{series} is {value}", is_shown, WAIT, 0.2)
+
+
+def leave_worker(broker: Broker) -> None:
+    worker = broker.client("worker", clean=False)
+    assert worker.subscribe(FILTER) == [1]
+    worker.disconnect()
+
+
+def publish_by_all_keys(broker: Broker) -> list[Mqtt]:
+    clients = [broker.client(f"key-{key}", node=key % min(3, broker.cluster.count)) for key in range(KEYS)]
+    for key, client in enumerate(clients):
+        client.publish(f"t/{key}", b"%d" % key)
+    return clients
+
+
+def shared_backlog(broker: Broker) -> int:
+    (group,) = broker.cluster.iot("group", "list", "--broker", broker.id)
+    return int(group.get("backlog_messages", 0))
+
+
+def test_without_the_setting_there_is_no_group_and_the_label_is_explained(cluster: Cluster, broker: Broker) -> None:
+    code, _, error = cluster.run("broker", "add-labels", broker.id, "--labels", "mainstay-spools=partitioned")
+    assert code == 0 and f"of broker {broker.id} has no effect while the cluster has no data groups" in error
+    leave_worker(broker)
+    publish_by_all_keys(broker)
+    assert shared_backlog(broker) == KEYS
+    status = cluster.status()
+    assert (status["data_groups"], status["health"]) == ([], "healthy")
+    assert "note: the label mainstay-spools=partitioned" in cluster.local("cluster", "status")
+    assert not list(cluster.data.glob("n*/groups"))
+    code, _, error = cluster.run("broker", "add-labels", broker.id, "--labels", "mainstay-spools=sharded")
+    assert code != 0 and "partitioned or replicated" in error
+
+
+@pytest.mark.parametrize("flags", ["--data-groups 2", "--nodes 9 --data-groups 1", "--nodes 8 --data-groups 3"])
+def test_dev_refuses_groups_that_do_not_fit(flags: str) -> None:
+    done = subprocess.run([binary(), "dev", *flags.split()], check=False, capture_output=True, text=True, timeout=WAIT)
+    assert done.returncode != 0 and "expected 0, or 2 with at least 6 nodes, or 3 with 9" in done.stderr
+
+
+def test_dev_labels_its_resources_and_the_status_shows_the_groups(six_nodes: Cluster) -> None:
+    for kind in ("registry", "broker"):
+        assert six_nodes.iot(kind, "get", six_nodes.dev[kind]["id"])["labels"] == PARTITIONED
+
+    def settled() -> Any:
+        found = six_nodes.status()["data_groups"]
+        return all(group["leader"] and group["consumer"] for group in found) and found
+
+    for group, nodes in zip(until("all have leaders", settled, WAIT, 0.2), (["n0", "n1", "n2"], ["n3", "n4", "n5"]), strict=True):
+        assert [(one["node"], one["state"]) for one in group["replicas"]] == [(node, "up") for node in nodes]
+        assert group["leader"] in nodes and group["consumer"] in nodes
+    assert "available  n3, n4, n5" in six_nodes.local("cluster", "status")
+    wait_for_metric(six_nodes.nodes, "mainstay_data_groups", 2)
+
+
+def test_every_backlog_is_the_sum_of_its_partitions(six_nodes: Cluster, labelled: Broker, hook: Webhook) -> None:
+    integration = labelled.integration(*hook.flags())
+    integration.cli("pause")
+    leave_worker(labelled)
+    clients = publish_by_all_keys(labelled)
+    # Each read follows a PUBACK at once, long before the periodic report.
+    status = integration.get("/status")
+    assert int(status["backlogMessages"]) == KEYS and status["nodes"] == groups(six_nodes, "consumer")
+    assert all(groups(six_nodes, "backlog_messages")) and sum(groups(six_nodes, "backlog_messages")) == 2 * KEYS
+    clients[0].publish("t/0")
+    assert shared_backlog(labelled) == KEYS + 1
+    clients[1].publish("t/1")
+    attention = new_api(six_nodes).get("/mainstay/v1/attention")
+    assert int(attention["groupBacklogMessages"]) == int(attention["integrationBacklogMessages"]) == KEYS + 2
+    wait_for_metric(six_nodes.nodes, "mainstay_group_backlog_messages", KEYS + 2)
+    series = f'mainstay_integration_backlog_messages{{integration="{integration.id}"'
+    wait_for_metric(six_nodes.nodes, series, KEYS + 2)
+
+    bridge = {"updateMask": "target", "target": {"mqtt": {"url": f"mqtt://127.0.0.1:{hook.port}"}}}
+    code, body = new_api(six_nodes).call("PATCH", integration.path, bridge)
+    assert code == 400 and "cannot become an MQTT bridge" in body["message"], body
+
+    clients[2].publish("t/2")
+    code, _, error = six_nodes.run("broker", "delete", labelled.id)
+    assert code == 0 and f"{KEYS + 3} messages of shared subscriptions" in error and f"{KEYS + 3} undelivered messages" in error
+
+
+def test_wills_retained_messages_and_qos_2(labelled: Broker) -> None:
+    leave_worker(labelled)
+    for key in range(6):
+        topic = f"t/{key}"
+        client = labelled.client(f"key-{key}", node=key, clean=False, will=Will(topic, b"will", 1))
+        client.publish(topic, b"retained", retain=True)
+        client.publish(topic, b"once", qos=2)
+        client.publish(topic, b"last", wait=False)
+        client.drop()
+    received = labelled.client("worker", clean=False).collect(6 * 4, seconds=WAIT)
+    for key in range(6):
+        assert [one.payload for one in received if one.topic == f"t/{key}"] == [b"retained", b"once", b"last", b"will"]
+    reader = labelled.client(node=5)
+    reader.subscribe("t/#")
+    assert [(one.payload, one.retain) for one in reader.receive(6)] == [(b"retained", True)] * 6
+
+
+def test_one_full_partition_holds_publishers_and_nothing_is_dropped(labelled: Broker, hook: Webhook) -> None:
+    integration = labelled.integration(*hook.flags(), "--backlog-limit", "4MiB", "--full-backlog", "hold")
+    integration.cli("pause")
+    client, sent = labelled.client("fills"), []
+
+    def is_acknowledged_or_held() -> bool:
+        client.step(0.1)
+        return len(client.seen[packets.PUBACK]) == len(sent) or integration.status().holds_publishers
+
+    while not integration.status().holds_publishers:
+        assert len(sent) < 40, "twice the limit was accepted"
+        sent.append((b"%d" % len(sent)).ljust(200_000))
+        client.publish("t", sent[-1], wait=False)
+        until("it is acknowledged or held", is_acknowledged_or_held, WAIT)
+    assert len(sent) >= 20
+
+    def held() -> tuple[Mqtt, int] | None:
+        """Nodes learn of the hold one after another."""
+        other = labelled.client()
+        packet_id = other.publish("other", wait=False)
+        return None if other.read_until(lambda: other.seen[packets.PUBACK], 1) else (other, packet_id)
+
+    other, packet_id = until("another client is held", held, WAIT)
+    integration.cli("resume")
+    other.expect_id(packets.PUBACK, packet_id)
+    until("all arrive in order", lambda: [one.payload for one in hook.received() if one.topic == "t"] == sent, WAIT, 0.2)
+    assert integration.wait_drained().dropped == 0
+
+
+def test_dead_letters_of_all_partitions_are_replayed_with_their_ids(labelled: Broker, hook: Webhook) -> None:
+    hook.behave(reject=[b"%d" % key for key in range(KEYS)])
+    integration = labelled.integration(*hook.flags())
+    publish_by_all_keys(labelled)
+    integration.wait("all are dead letters", lambda status: (status.dead_letters, status.backlog_messages) == (KEYS, 0))
+    ids = {one["eventId"]: one["mqttTopic"] for one in integration.dead_letters()}
+    assert len(ids) == KEYS
+    hook.behave()
+    integration.cli("dead-letters replay")
+    status = integration.wait("all are delivered", lambda status: status.delivered == KEYS)
+    assert {one.id: one.topic for one in hook.received()} == ids and (status.dead_letters, status.dropped) == (0, 0)
+
+
+def test_removing_the_label_shows_what_the_spool_waits_for(six_nodes: Cluster, labelled: Broker) -> None:
+    leave_worker(labelled)
+    clients = publish_by_all_keys(labelled)
+    assert six_nodes.run("broker", "remove-labels", labelled.id, "--labels", "mainstay-spools")[0] == 0
+    reason = f"is being repartitioned: its former partitions are consumed first, and have {KEYS} messages left"
+    until(lambda: six_nodes.local("cluster", "status"), lambda: reason in six_nodes.local("cluster", "status"), WAIT, 0.2)
+    wait_for_metric(six_nodes.nodes, "mainstay_spools_repartitioning", 1)
+    clients[0].publish("t/0", b"later")
+    assert shared_backlog(labelled) == KEYS + 1
+    received = labelled.client("worker", clean=False).receive(KEYS + 1)
+    assert len(received) == KEYS + 1 and received[-1].payload == b"later"
+    until("the partitions are gone", lambda: groups(six_nodes, "partitions") == [0, 0], WAIT, 0.2)
+    assert six_nodes.status()["repartitioning_spools"] == 0
+
+
+def test_a_group_without_a_quorum_delays_only_the_publishes_that_need_it(six_nodes: Cluster, labelled: Broker) -> None:
+    cluster = six_nodes
+    leave_worker(labelled)
+    clients = publish_by_all_keys(labelled)
+    assert shared_backlog(labelled) == KEYS
+    in_first, in_second = groups(cluster, "backlog_messages")
+    learners = [member["name"] for member in cluster.status()["members"] if member["role"] == "learner"]
+    assert {"n4", "n5"} <= set(learners), "the metadata log keeps its quorum"
+    for node in (4, 5):
+        cluster.end_node(node, signal.SIGKILL)
+    try:
+        wait_for_groups(cluster, ["available", "unavailable"])
+        wait_for_metric(cluster.nodes[:4], 'mainstay_data_group_unavailable{group="2"}', 1)
+        assert "n3, n4 (down), n5 (down)" in cluster.local("cluster", "status")
+        sent = [(client, client.publish(f"t/{key}", b"second", wait=False)) for key, client in enumerate(clients)]
+
+        def acknowledged() -> int:
+            for client in clients:
+                client.step(0.005)
+            return sum(packet_id in client.seen[packets.PUBACK] for client, packet_id in sent)
+
+        until("the first group acknowledges", lambda: acknowledged() == in_first, WAIT)
+        labelled.publish("unshared", [b"1"])
+        with Broker(cluster) as other:
+            leave_worker(other)
+            publish_by_all_keys(other)
+        assert shared_backlog(labelled) == 2 * in_first + in_second and acknowledged() == in_first
+    finally:
+        for node in (4, 5):
+            cluster.start_node(node)
+    until("the second group acknowledges", lambda: acknowledged() == KEYS, WAIT)
+    received = labelled.client("worker", clean=False).receive(2 * KEYS)
+    for key in range(KEYS):
+        assert [one.payload for one in received if one.topic == f"t/{key}"] == [b"%d" % key, b"second"]
+    wait_for_groups(cluster, ["available"] * 2)
