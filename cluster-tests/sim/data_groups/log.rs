@@ -88,10 +88,13 @@ impl GroupLog {
 
     /// The state of the replica that lags most.
     pub(crate) fn oldest_state(&self) -> &Replica {
-        let states = self.replicas.values().map(|replica| &replica.state);
-        states
-            .min_by_key(|state| state.applied())
-            .unwrap_or(self.truth())
+        let applied = self
+            .replicas
+            .values()
+            .map(|replica| replica.state.applied());
+        applied
+            .min()
+            .map_or(self.truth(), |index| &self.states[index.0 as usize])
     }
 
     pub(crate) fn is_quiet(&self) -> bool {

@@ -12,7 +12,6 @@ use crate::{
     },
     ids::{SessionKey, ShardId},
     state::{
-        data_groups::DataGroup,
         injected_bug::InjectedBug,
         replica::{Command, FeatureLevel, Lane, LoggedPublish, Outcome, Refusal, Replica},
     },
@@ -58,14 +57,6 @@ impl Context<'_> {
     pub(super) fn has_integration(&self, key: &SessionKey) -> bool {
         let integrations = self.state.integrations();
         !integrations.of_space(&key.principal.space).is_empty()
-    }
-
-    /// Whether this node's replica of a group is being replaced, or is gone.
-    pub(super) fn is_retiring_from(&self, group: &DataGroup) -> bool {
-        group
-            .replicas
-            .on(self.config.node)
-            .is_none_or(|replica| replica.is_retiring)
     }
 
     /// Proposes a command that cannot be refused to anybody, such as the end of a session.

@@ -65,7 +65,7 @@ impl DataGroupDuties {
                     DataGroupEdit::Report(report),
                 )?;
             }
-            if group.consumer == Some(own) && context.is_retiring_from(group) {
+            if group.consumer == Some(own) && group.is_resigning() {
                 self.propose(
                     context,
                     GroupDuty::Resign(group.id),
@@ -125,7 +125,6 @@ impl DataGroupDuties {
             .min()
     }
 
-    /// In the lane of the leader's duties: a hold must not wait behind the commands of clients.
     fn propose(
         &mut self,
         context: &mut Context<'_>,
@@ -135,8 +134,13 @@ impl DataGroupDuties {
         if !self.proposed.insert(duty) {
             return Ok(());
         }
+        // A hold must not wait behind the commands of clients, and a resignation follows the last reports of forwarders.
+        let lane = match duty {
+            GroupDuty::Resign(_) => Lane::Work,
+            _ => Lane::Liveness,
+        };
         context.propose_required(
-            Lane::Liveness,
+            lane,
             Command::DataGroups(Box::new(edit)),
             ReplyTarget::GroupDuty(duty),
         )

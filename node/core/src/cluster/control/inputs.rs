@@ -111,8 +111,8 @@ impl Control {
     /// incarnation ends before the answer, none comes, and the command may be applied or not.
     pub fn handle_command(&mut self, now: Moment, reply: u64, mut command: Command) -> bool {
         self.check_lease(now);
-        if self.disks_full && command.grows() {
-            let outcome = Outcome::Refused(Refusal::DiskFull);
+        if let Some(refusal) = self.refusal_of(&command) {
+            let outcome = Outcome::Refused(refusal);
             self.outputs
                 .push_back(Output::AnswerCommand { reply, outcome });
             return true;
@@ -352,6 +352,20 @@ impl Control {
         self.grantor.handle_applied(now, self.state.applied());
         self.run_leader_duties(now);
         self.run_due_work(now);
+    }
+
+    fn refusal_of(&self, command: &Command) -> Option<Refusal> {
+        // It would follow the resignation, after which this node may get the group again.
+        if let Command::ForwardedFrom(partition, _) = command
+            && self
+                .state
+                .data_groups()
+                .group_of(*partition)
+                .is_some_and(|group| group.is_resigning())
+        {
+            return Some(Refusal::StaleEpoch);
+        }
+        (self.disks_full && command.grows()).then_some(Refusal::DiskFull)
     }
 
     /// Acts on an effect of an applied entry. Without a running incarnation only nodes that come and go matter.

@@ -223,7 +223,7 @@ fn own_records(context: &Context<'_>, own: Incarnation, id: PartitionId) -> Opti
     }
     let log = match groups.group_of(id) {
         None => context.state,
-        Some(group) if context.is_retiring_from(group) => return None,
+        Some(group) if group.is_resigning() => return None,
         Some(group) => context.stores.state(group.id).filter(|store| {
             store.store().relayed >= group.consumer_since
                 || context.bug.has(ControlBug::ConsumerStartsEarly)

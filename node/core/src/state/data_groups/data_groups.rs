@@ -53,6 +53,7 @@ pub struct DataGroup {
     /// The running incarnation that consumes all its partitions. It changes only when that ends or resigns, so there are never two.
     pub consumer: Option<Incarnation>,
     /// The consumer starts once its store has applied the relay below this offset, and with it the progress of its predecessors.
+    /// See also [`Self::is_resigning`].
     pub consumer_since: u64,
     /// The next three are of the last report.
     pub reported: Index,
@@ -84,6 +85,13 @@ pub enum Record {
     Layout(SpoolId, Layout),
     Partition(PartitionId, RemotePartition),
     Switch(Arc<Switch>),
+}
+
+impl DataGroup {
+    /// The consumer's replica has been retired, so it has to stop and resign, even if the replica is kept after all.
+    pub fn is_resigning(&self) -> bool {
+        self.consumer_since == u64::MAX
+    }
 }
 
 impl DataGroups {

@@ -198,10 +198,18 @@ impl Replica {
     /// first is likely to lead.
     fn assign_consumers(&mut self, effects: &mut Vec<Effect>) {
         for (number, group) in self.data_groups.groups.clone() {
-            if group
-                .consumer
-                .is_some_and(|consumer| self.nodes.running_slot(consumer).is_some())
-            {
+            let present = self
+                .nodes()
+                .find(|node| node.incarnation.is_some() && node.incarnation == group.consumer)
+                .map(|node| node.id);
+            if let Some(node) = present {
+                let is_staying = group
+                    .replicas
+                    .on(node)
+                    .is_some_and(|replica| !replica.is_retiring);
+                if !is_staying && let Some(group) = self.data_groups.group_mut(number) {
+                    group.consumer_since = u64::MAX;
+                }
                 continue;
             }
             let staying = group
