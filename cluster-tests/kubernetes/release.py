@@ -51,7 +51,7 @@ class Release:
 
     def __init__(self, scenario: str, helm: int, log: Path) -> None:
         self.helm, self.title = helm, f"{scenario}, Helm {helm}"
-        self.namespace = f"mainstay-test-{scenario}-{helm}-{secrets.token_hex(2)}"
+        self.namespace = f"mainstay-test-{scenario.replace('_', '-')}-{helm}-{secrets.token_hex(2)}"
         self.directory = Path(tempfile.mkdtemp(prefix="mainstay-kubernetes-"))
         self.steps: list[Step] = []
         self._ledger: Ledger | None = None
@@ -154,15 +154,15 @@ class Release:
         addresses = self.get("nodes")["items"][0]["status"]["addresses"]
         return next(str(one["address"]) for one in addresses if one["type"] == "InternalIP")
 
-    def start_ledger_as(self, login: Login, ca: str) -> None:
-        self._ledger = Ledger(self.expose(), login, ca)
+    def start_ledger_as(self, login: Login, ca: str, *, shared: bool = False) -> None:
+        self._ledger = Ledger(self.expose(), login, ca, shared=shared)
 
-    def start_ledger(self, ca: str) -> None:
+    def start_ledger(self, ca: str, *, shared: bool = False) -> None:
         broker = self.run(f"""
             kubectl exec mainstay-0 -- /mainstay iot broker create --name ledger --password {PASSWORD} --folder-id test \\
               --endpoint localhost --ca /etc/mainstay/tls/tls.crt --token-file /var/lib/mainstay/first-admin-token --jq .id
         """)
-        self.start_ledger_as(Login(broker.strip(), PASSWORD), ca)
+        self.start_ledger_as(Login(broker.strip(), PASSWORD), ca, shared=shared)
 
     @property
     def ledger(self) -> Ledger:

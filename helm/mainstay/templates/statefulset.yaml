@@ -164,6 +164,11 @@ spec:
               value: /etc/mainstay/{{ index . 1 }}
             {{- end }}
             {{- end }}
+            {{- $dataGroups := include "mainstay.dataGroups" . }}
+            {{- if and (int $dataGroups) (not (hasKey (include "mainstay.overrides" . | fromJson) "MAINSTAY_CLUSTER_DATA_GROUPS")) }}
+            - name: MAINSTAY_CLUSTER_DATA_GROUPS
+              value: {{ $dataGroups | quote }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- tpl (include "mainstay.extraEnv" .) $ | nindent 12 }}
             {{- end }}

@@ -3,6 +3,7 @@
 //! Unlike the other services it needs the node itself, not only the replicated state.
 
 mod attention;
+mod data_groups;
 mod finalize;
 mod health;
 mod members;
@@ -129,7 +130,7 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<VerifyClusterRequest>,
     ) -> Result<Response<VerifyClusterResponse>, Status> {
-        let work = verify::verify(&self.node.control, &self.node.raft);
+        let work = verify::verify(&self.node.raft);
         self.as_admin(&request, "", work).await
     }
 

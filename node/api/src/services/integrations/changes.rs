@@ -2,7 +2,8 @@
 
 use mainstay_core::state::{
     catalog::{Edit, Operation as Kept},
-    integrations::{Integration, IntegrationEdit},
+    data_groups::Layout,
+    integrations::{Integration, IntegrationEdit, IntegrationSettings},
     replica::Replica,
 };
 use mainstay_proto::{
@@ -102,6 +103,7 @@ pub(super) async fn update(
         } else {
             settings.target = stored.settings.target.clone();
         }
+        check_not_partitioned(state, stored, &settings)?;
         let updated = Integration {
             settings,
             ..stored.clone()
@@ -224,4 +226,21 @@ fn check_not_export(stored: &Integration, instead: &str) -> Result<(), Status> {
         "integration_id: {} runs the data stream export with the same ID; {instead}",
         stored.id
     )))
+}
+
+/// Each partition has a forwarder, and bridges with one client ID would disconnect each other.
+pub(in crate::services) fn check_not_partitioned(
+    state: &Replica,
+    stored: &Integration,
+    settings: &IntegrationSettings,
+) -> Result<(), Status> {
+    let groups = state.data_groups();
+    let is_wanted = groups.count() > 0 && state.catalog().partitions_spools(&stored.space);
+    let becomes_bridge = settings.target.is_bridge() && !stored.settings.target.is_bridge();
+    if becomes_bridge && (is_wanted || groups.layout(stored.spool) != Layout::default()) {
+        return Err(Status::failed_precondition(
+            "target: an integration that is partitioned over data groups cannot become an MQTT bridge; create a new integration",
+        ));
+    }
+    Ok(())
 }

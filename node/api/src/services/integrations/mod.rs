@@ -4,7 +4,7 @@
 //! responses from a stored target, and it removes the secrets.
 
 mod blocking;
-mod changes;
+pub(super) mod changes;
 mod connections;
 mod dead_letters;
 mod field_mask;
@@ -78,11 +78,13 @@ impl IntegrationHandler {
     ) -> Result<IntegrationStatus, Status> {
         let (integration, _) = lookup::find(caller, state, Action::Read, id)?;
         let may_read_payloads = lookup::find(caller, state, Action::ReadPayloads, id).is_ok();
-        let (stalls, now) = (
-            self.context.cluster().stalls(),
-            self.context.cluster().now(),
-        );
-        status::read(state, &stalls, integration, now, may_read_payloads).await
+        status::read(
+            self.context.cluster(),
+            state,
+            integration,
+            may_read_payloads,
+        )
+        .await
     }
 
     async fn send_sample(
@@ -121,7 +123,10 @@ impl IntegrationService for IntegrationHandler {
         request: Request<ListIntegrationsRequest>,
     ) -> Answer<ListIntegrationsResponse> {
         let caller = self.context.authenticate(&request).await?;
-        let state = self.context.cluster().read().await?;
+        let state = match request.get_ref().with_status {
+            true => self.context.cluster().read_with_backlogs().await?,
+            false => self.context.cluster().read().await?,
+        };
         let mut page = lookup::list(&caller, &state, request.get_ref())?;
         for listed in page
             .integrations
@@ -168,7 +173,7 @@ impl IntegrationService for IntegrationHandler {
     ) -> Answer<IntegrationStatus> {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
-        let state = self.context.cluster().read().await?;
+        let state = self.context.cluster().read_with_backlogs().await?;
         self.status(&caller, &state, id).await.map(Response::new)
     }
 
@@ -190,7 +195,7 @@ impl IntegrationService for IntegrationHandler {
         let listed = async {
             let found = self.find(&caller, Action::Change, &asked.integration_id);
             let (state, integration) = found.await?;
-            blocking::list(state, integration, asked).await
+            blocking::list(&self.context, state, integration, asked).await
         };
         // Audited, since it shows payloads.
         caller.answer(listed.await)

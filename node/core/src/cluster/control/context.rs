@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use crate::{
     cluster::{
-        control::{Config, ControlBug, Output, reply_target::ReplyTarget},
+        control::{Config, ControlBug, Output, reply_target::ReplyTarget, stores::Stores},
         proposer::{Proposer, ProposerFull},
         shard_messages::{RequestId, ShardEvent},
     },
@@ -30,6 +30,7 @@ pub(super) struct Context<'a> {
     pub(super) disks_full: bool,
     /// The state after the last applied entry.
     pub(super) state: &'a Replica,
+    pub(super) stores: &'a mut Stores,
     pub(super) proposer: &'a mut Proposer<ReplyTarget>,
     pub(super) outputs: &'a mut VecDeque<Output>,
     pub(super) bug: InjectedBug<ControlBug>,

@@ -52,6 +52,7 @@ impl Control {
         if let Some((running, mut context, _)) = self.running_with_context(now) {
             running.changed_queues.send(&mut context);
             running.dropped_messages.send(&mut context);
+            running.data_lanes.handle_state(&mut context);
             running
                 .spools
                 .send_changes(&mut context, running.incarnation);
@@ -110,8 +111,8 @@ impl Control {
     /// incarnation ends before the answer, none comes, and the command may be applied or not.
     pub fn handle_command(&mut self, now: Moment, reply: u64, mut command: Command) -> bool {
         self.check_lease(now);
-        if self.disks_full && command.grows() {
-            let outcome = Outcome::Refused(Refusal::DiskFull);
+        if let Some(refusal) = self.refusal_of(&command) {
+            let outcome = Outcome::Refused(refusal);
             self.outputs
                 .push_back(Output::AnswerCommand { reply, outcome });
             return true;
@@ -353,6 +354,20 @@ impl Control {
         self.run_due_work(now);
     }
 
+    fn refusal_of(&self, command: &Command) -> Option<Refusal> {
+        // It would follow the resignation, after which this node may get the group again.
+        if let Command::ForwardedFrom(partition, _) = command
+            && self
+                .state
+                .data_groups()
+                .group_of(*partition)
+                .is_some_and(|group| group.is_resigning())
+        {
+            return Some(Refusal::StaleEpoch);
+        }
+        (self.disks_full && command.grows()).then_some(Refusal::DiskFull)
+    }
+
     /// Acts on an effect of an applied entry. Without a running incarnation only nodes that come and go matter.
     fn handle_effect(&mut self, now: Moment, index: Index, effect: &Effect) {
         match *effect {
@@ -497,6 +512,7 @@ impl Control {
             }
             Effect::SpoolChanged(spool) => running.spools.handle_changed(*spool),
             Effect::HeldSpoolsChanged => running.routing.mark_log_changes(),
+            Effect::DataGroupChanged => running.spools.handle_data_group_changed(),
             Effect::DeadlineStored => running.duties.handle_deadline_stored(context.state),
             Effect::Catalog { revoked } => {
                 if let Some(revoked) = revoked {
@@ -569,6 +585,14 @@ impl Control {
                 .duties
                 .propose_due(&mut context, due, former, level)
                 .is_err();
+            if !context.state.data_groups().is_unused()
+                && let Some(clock) = running.duties.estimate()
+            {
+                running.is_broken |= running
+                    .group_duties
+                    .propose_switch(&mut context, clock.read(now))
+                    .is_err();
+            }
         }
     }
 }

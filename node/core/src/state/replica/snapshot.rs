@@ -20,6 +20,7 @@ use crate::{
         catalog::{
             AccessRecord, CertificateText, FileVersions, Operation, Resource, ServiceAccount, Token,
         },
+        data_groups::{self, StoreRecord},
         groups, integrations,
         persistent_sessions::{self, SessionNumber},
         replica::{
@@ -112,6 +113,9 @@ enum Record {
     /// Absent before [`FeatureLevel::RELEASE_0_4`].
     FormerOwner(FormerOwner),
     FileVersions(Arc<FileVersions>),
+    /// These two are absent without data groups.
+    DataGroup(data_groups::Record),
+    Store(StoreRecord),
 }
 
 impl Replica {
@@ -357,6 +361,8 @@ impl Replica {
             )
             .chain(self.groups.records().map(Record::Group).map(Ok))
             .chain(self.integrations.records().map(Record::Integration).map(Ok))
+            .chain(self.data_groups.records().map(Record::DataGroup).map(Ok))
+            .chain(self.store.records().map(Record::Store).map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
 }

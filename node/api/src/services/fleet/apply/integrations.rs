@@ -21,6 +21,8 @@ use crate::{
     services::integrations::{SettingsRules, check_level},
 };
 
+use crate::services::integrations::changes::check_not_partitioned;
+
 impl Planner<'_> {
     pub(super) fn integrations(&mut self, space: Space<'_>) -> Result<(), Status> {
         let mut names = BTreeSet::new();
@@ -46,6 +48,9 @@ impl Planner<'_> {
             let settings = rules.integration(id, space.id, &request)?;
             if !self.begin_table("integration", &request.name, Some(id), present.is_some()) {
                 continue;
+            }
+            if let Some(present) = &present {
+                check_not_partitioned(&self.trial, present, &settings)?;
             }
             self.edit_integration(match present {
                 Some(present) if present.settings == settings => continue,

@@ -69,6 +69,9 @@ impl Replica {
         // A join may follow the edit that revokes its connection.
         let ends_keeping = self.groups.is_kept(spool) && !self.is_revoked(&key);
         self.groups.set_member(spool, key, member);
+        if existing.is_none() {
+            self.partition_new_spool(spool);
+        }
         if ends_keeping {
             self.stop_keeping(step, spool);
         }
@@ -162,9 +165,13 @@ impl Replica {
         step.effects.push(Effect::GroupChanged(spool));
     }
 
-    /// Its group has ended.
+    /// Its group or integration has ended. Data groups count their own partitions.
     pub(super) fn discard_backlog(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
-        let pending = self.spools.remove(spool.partition());
+        let pending = self
+            .partitions_of(spool)
+            .map(|id| self.spools.remove(id))
+            .sum();
+        self.spools.remove(spool.partition());
         step.count_dropped(DropReason::SessionEnded, pending);
     }
 }
