@@ -12,6 +12,7 @@ use crate::{
     forwarding::{self, Assignment},
     ids::{Incarnation, ShardId},
     state::{
+        data_groups::Relayed,
         groups::Group,
         replica::{Command, Lane},
         spools::{Generation, HeldPartitions, Partition, PartitionId, SpoolId},
@@ -126,6 +127,11 @@ impl SpoolWork {
                 integrations.status(spool),
                 backlog,
             ) {
+                (Some(integration), Some(_), Some(_))
+                    if !integration.is_paused && awaits_removal(context, partition) =>
+                {
+                    continue;
+                }
                 (Some(integration), Some(status), Some(backlog)) => {
                     self.forwarded.insert(partition);
                     self.held = state.spools().held().clone();
@@ -230,6 +236,19 @@ fn own_records(context: &Context<'_>, own: Incarnation, id: PartitionId) -> Opti
         })?,
     };
     log.spools().partition(id).cloned()
+}
+
+/// Whether records have become dead letters, and this node's store still has them. A skip ends the forwarder's backoff, so it must
+/// learn of both at once, or it would retry the skipped message and wait again.
+fn awaits_removal(context: &Context<'_>, id: PartitionId) -> bool {
+    let Some(group) = context.state.data_groups().group_of(id) else {
+        return false;
+    };
+    let applied = context.stores.state(group.id);
+    let mut rest = group
+        .relay
+        .iter_from(applied.map_or(0, |store| store.store().relayed));
+    rest.any(|command| matches!(command, Relayed::Complete { partition, dead: 1.., .. } if *partition == id))
 }
 
 fn consume(
