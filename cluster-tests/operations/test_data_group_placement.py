@@ -89,6 +89,15 @@ def data_directory(cluster: Cluster, node: int) -> Path:
     return folder / str(tomllib.loads((folder / "mainstay.toml").read_text())["node"]["data"])
 
 
+def lose_volume(cluster: Cluster, node: int) -> None:
+    """Deletes all but the configuration and the certificates, which `dev` keeps in the data directory."""
+    for path in data_directory(cluster, node).iterdir():
+        if path.is_dir():
+            shutil.rmtree(path)
+        elif path.name != "mainstay.toml" and path.suffix not in (".crt", ".key"):
+            path.unlink()
+
+
 def test_a_number_of_groups_that_the_cluster_cannot_have_changes_nothing() -> None:
     with Cluster(1, environment=os.environ | {SETTING: "2"}) as cluster:
         wait_for_warning(cluster, "keeps 0 data groups", "need 6 nodes, and there are 1; add nodes")
@@ -124,7 +133,7 @@ def test_a_group_outlasts_an_outage_a_lost_volume_and_a_node_that_leaves(six_nod
     assert "of 3 voters of data group 2 would be available" in restart_risks(cluster, "n3")
     assert "data group" not in restart_risks(cluster, "n5")
 
-    shutil.rmtree(data_directory(cluster, 5))
+    lose_volume(cluster, 5)
     cluster.serve_node(5)
     cluster.wait_ready(5)
     # What a disruption budget relies on: once n5 is ready, the group can do without another node.
