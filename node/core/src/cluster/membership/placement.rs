@@ -93,8 +93,10 @@ impl<'a> Placement<'a> {
         let mut hosted = hosted.filter(|group| group.replicas.on(node).is_some());
         hosted.find_map(|group| {
             if !self.has_quorum(group) {
-                let problem = self.no_quorum(group);
-                return Some(format!("its replica cannot be replaced, since {problem}"));
+                // Only the removal of its dead members lets an empty group be deleted.
+let is_needed = is_alive || self.groups.partitions().any(|(id, _)| id.number == group.number);
+let problem = self.no_quorum(group);
+return is_needed.then(|| format!("its replica cannot be replaced, since {problem}"));
             }
             let goes = |replica: &&GroupReplica| replica.node == node || self.is_lost(replica.node);
             let is_short = self.candidates(group).count() < staying(group).filter(goes).count();

@@ -161,6 +161,11 @@ impl DataGroups {
             .is_some_and(|switch| switch.spools.contains(&spool))
     }
 
+    /// The share of [`Relay::MAX_BYTES`] that each group has.
+    pub fn relay_limit(&self) -> usize {
+        Relay::MAX_BYTES / self.groups.len().max(1)
+    }
+
     /// The memory that all relays take.
     pub fn relay_bytes(&self) -> usize {
         self.iter().map(|group| group.relay.bytes()).sum()

@@ -73,7 +73,8 @@ impl Relayed {
 }
 
 impl Relay {
-    /// Records that a group has not taken stay in the memory of every node. Above this, further ones are dropped and counted.
+    /// Records that a group has not taken stay in the memory of every node. Above this, for all groups together,
+    /// further ones are dropped and counted.
     pub const MAX_BYTES: usize = 256 * 1024 * 1024;
 
     pub(super) fn starting_at(first: u64) -> Self {

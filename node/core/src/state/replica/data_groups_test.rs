@@ -200,6 +200,16 @@ fn no_two_partitions_of_a_spool_share_an_offset() {
 }
 
 #[test]
+fn no_group_is_created_without_nodes() {
+    let mut cluster = Cluster::new();
+    let edit = DataGroupEdit::SetGroups(vec![Vec::new(); 3]);
+    assert_eq!(
+        cluster.run(Command::DataGroups(Box::new(edit))),
+        Outcome::Unchanged
+    );
+}
+
+#[test]
 fn a_bridge_is_not_partitioned() {
     let mut cluster = Cluster::new();
     let target = EncodedTarget(vec![0x22, 0].into());
@@ -255,7 +265,7 @@ fn a_full_relay_drops_and_counts_records_but_takes_commands() {
         ..integration_settings("hook", "t/#")
     });
     // Its clones share the memory.
-    let (partition, block) = (spool.partition(), record("a", Relay::MAX_BYTES / 64));
+    let (partition, block) = (spool.partition(), record("a", Relay::MAX_BYTES / 2 / 64));
     cluster
         .log
         .run(cluster.node, vec![Command::Append { partition, block }; 64]);

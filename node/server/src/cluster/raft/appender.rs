@@ -32,8 +32,8 @@ pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const LEASE_PAUSE: Duration = Duration::from_millis(5);
 const LEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an entry waits for the relay. The leader is usually a commit of the metadata log behind its proposer, at most.
-const RELAY_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long an entry waits for the relay; below [`PROPOSE_TIMEOUT`]. Its repetition would name a later end, and wait as long again.
+const RELAY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Why a proposal has no index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

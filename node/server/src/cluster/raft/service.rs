@@ -284,7 +284,16 @@ impl RaftService {
         acknowledged: Option<u64>,
         leader: &CallingNode,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
-        if !append.entries.is_empty() && group.disks.refuses_entries() {
+        // Without a lease, no replica of a full data group could consume its backlog.
+        let is_needed = || {
+            group.is_metadata()
+                && group
+                    .node
+                    .replicas()
+                    .iter()
+                    .any(|one| one.shared.disks.is_cluster_full())
+        };
+        if !append.entries.is_empty() && group.disks.refuses_entries() && !is_needed() {
             return Err(Status::unavailable("the disk of this node is full"));
         }
         if let Some(vote) = group.guard.higher_vote(&append.vote).await {

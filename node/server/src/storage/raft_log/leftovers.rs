@@ -34,6 +34,14 @@ pub fn wait_for_room(log: &Path, snapshots: &Path, others: &[&Path]) -> io::Resu
             is_cleared = true;
             remove(log, is_spare);
             remove(snapshots, is_part);
+            for group in fs::read_dir(log.with_file_name("groups"))
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
+                remove(&group.path().join("log"), is_spare);
+                remove(&group.path().join("snapshots"), is_part);
+            }
             for folder in others {
                 // It may never have been there; else it is removed later, or the start says why not.
                 let _gone = fs::remove_dir_all(folder);

@@ -18,10 +18,8 @@ use super::{
 };
 use crate::{
     context::api_context::new_id,
-    services::integrations::{SettingsRules, check_level},
+    services::integrations::{SettingsRules, changes::check_not_partitioned, check_level},
 };
-
-use crate::services::integrations::changes::check_not_partitioned;
 
 impl Planner<'_> {
     pub(super) fn integrations(&mut self, space: Space<'_>) -> Result<(), Status> {

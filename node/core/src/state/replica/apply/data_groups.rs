@@ -135,7 +135,11 @@ impl Replica {
 
     fn set_data_groups(&mut self, step: &mut CommandContext<'_>, groups: &[Vec<NodeId>]) -> bool {
         let count = u16::try_from(groups.len()).unwrap_or(u16::MAX);
-        if count == self.data_groups.count() || count > Generation::MAX_PARTITIONS {
+        // A surplus group that the leader meant to keep may have been deleted since.
+        let lacks_nodes = (0..count).zip(groups).any(|(number, nodes)| {
+            nodes.is_empty() && !self.data_groups.groups.contains_key(&number)
+        });
+        if count == self.data_groups.count() || count > Generation::MAX_PARTITIONS || lacks_nodes {
             return false;
         }
         self.data_groups.totals.count = count;

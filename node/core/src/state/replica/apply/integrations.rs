@@ -10,7 +10,7 @@ use crate::{
     protocol::topic::TopicFilter,
     state::{
         catalog::{Conflict, ResourceParent, Status},
-        data_groups::{DataGroup, Relay, Relayed},
+        data_groups::{DataGroup, Relayed},
         integrations::{Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
         spools::{AtLimit, Block, BlockPart, PartitionId, SpoolId},
@@ -94,7 +94,8 @@ impl Replica {
                 .iter_from(0)
                 .any(|command| matches!(command, Relayed::Append(to, _) if *to == id))
         };
-        group.relay.bytes() < Relay::MAX_BYTES / 2 && (fits || is_exempt && is_reported())
+        group.relay.bytes() < self.data_groups.relay_limit() / 2
+            && (fits || is_exempt && is_reported())
     }
 
     /// Whether the integration with this backlog forwards nothing, because it may drop no dead letter.

@@ -7,9 +7,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 use crate::{
     ids::{Incarnation, LogPosition},
     state::{
-        data_groups::{
-            Layout, PartitionPolicy, PartitionStatus, Relay, Relayed, RemotePartition, Switch,
-        },
+        data_groups::{Layout, PartitionPolicy, PartitionStatus, Relayed, RemotePartition, Switch},
         integrations::Health,
         replica::{
             ApplyBug, Effect, Replica,
@@ -38,7 +36,7 @@ impl Replica {
             }
             match self.data_groups.group_of(part.partition) {
                 None => _ = self.append(step, part.partition, &part.block),
-                Some(group) if group.relay.bytes() > Relay::MAX_BYTES => {
+                Some(group) if group.relay.bytes() > self.data_groups.relay_limit() => {
                     self.count_spool_drops(step, spool, part.block.records.into())
                 }
                 Some(_) => self.data_groups.relay(
