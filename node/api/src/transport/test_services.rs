@@ -6,8 +6,9 @@ use http_body_util::{BodyExt, Collected, Full};
 use mainstay_proto::{
     google::rpc,
     mainstay::v1::{
-        ImportRequest, ImportResponse, ItemResult, ListFoldersRequest, ListFoldersResponse,
-        ListLogRequest, ListLogResponse, ListUsageRequest, ListUsageResponse, LogLine,
+        ApplyRequest, ApplyResponse, ImportRequest, ImportResponse, ItemResult, ListFoldersRequest,
+        ListFoldersResponse, ListLogRequest, ListLogResponse, ListUsageRequest, ListUsageResponse,
+        LogLine,
         fleet_service_server::{FleetService, FleetServiceServer},
         item_result::Outcome,
     },
@@ -219,6 +220,10 @@ impl DeviceDataService for TestService {
 
 #[tonic::async_trait]
 impl FleetService for TestService {
+    async fn apply(&self, _: Asked<ApplyRequest>) -> Result<Response<ApplyResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn import(
         &self,
         request: Asked<ImportRequest>,

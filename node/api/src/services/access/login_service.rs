@@ -215,8 +215,8 @@ fn keep_only_certificates(settings: &mut ServiceSettings) -> Result<(), Status> 
         ("ca_certificate", &mut tls.ca_certificate),
         ("client_certificate", &mut tls.client_certificate),
     ] {
-        if !text.is_empty() && !(field == "client_certificate" && text.starts_with(secret::PREFIX))
-        {
+        let is_reference = field == "client_certificate" && text.starts_with(secret::PREFIX);
+        if !text.is_empty() && !is_reference {
             let certificates = pem::certificates(text.as_bytes());
             *text = pem::write_certificates(
                 &certificates

@@ -163,6 +163,7 @@ impl Survivor {
     ///
     /// # Errors
     /// If the folder has no data of a cluster, or cannot be read to its end, or an earlier recovery was interrupted.
+    #[expect(clippy::needless_pass_by_value, reason = "the signature was released")]
     pub fn read(folder: &Path, contents: ContentCache) -> Result<Self, RecoveryError> {
         // Between two steps the folder may have no node file.
         NodeFile::check_finished(folder)?;
