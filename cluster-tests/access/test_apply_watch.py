@@ -51,6 +51,8 @@ def wait_for_failing(cluster: Cluster, node: int, expected: int, logged: str = "
         return admin.number_of(cluster.nodes[node], "mainstay_apply_failing") == expected and logged in cluster.output()
 
     until(lambda: f"the metric is {expected}, and the log has {logged!r}\n{cluster.tail()}", matches, SECONDS, 0.2)
+    warning = f"n{node} cannot apply its apply.file"
+    until(f"the status agrees: {expected}", lambda: (warning in str(cluster.status())) == bool(expected), SECONDS, 0.2)
 
 
 def test_a_node_follows_its_file_and_a_bad_one_deletes_nothing() -> None:

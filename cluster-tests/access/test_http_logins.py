@@ -354,6 +354,7 @@ def test_test_and_explain_name_the_cause(cluster, broker, service):
         shown = json.dumps(first_finding())
         assert f"responded {service.reply.status}" in shown and "issuer test backend --username ann" in shown
     assert password_of("ann") not in cluster.output()
+    assert "login service or old broker" in cluster.run("status")[1]
 
 
 def test_invalid_settings_are_named(cluster, broker, service):

@@ -91,7 +91,7 @@ impl Simulation {
             let log = self
                 .group_logs
                 .entry(group.id)
-                .or_insert_with(GroupLog::new);
+                .or_insert_with(GroupLog::empty);
             log.relay
                 .extend(group.relay.iter_from(log.relay.len() as u64).cloned());
             let (first, applied) = (group.relay.first(), log.truth().store().relayed);

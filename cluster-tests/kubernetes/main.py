@@ -29,13 +29,17 @@ def main() -> int:
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
     parser.add_argument("--helm", type=int, choices=[3, 4], action="append", help="major version of Helm (default: both)")
     parser.add_argument("--jobs", type=int, default=4, help="scenarios that run at once (default: 4)")
+    parser.add_argument("--list-releases", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--check-arguments", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if unknown := set(options.scenarios) - SCENARIOS.keys():
         parser.error(f"no scenario {', '.join(sorted(unknown))}; expected {', '.join(SCENARIOS)}")
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if options.check_arguments:
+    if options.list_releases:
+        # Building a release takes minutes.
+        print("0.3.0 0.2.0" if "upgrade_0_2" in (options.scenarios or SCENARIOS) else "0.3.0")
+    if options.check_arguments or options.list_releases:
         return 0
 
     logs = Path(os.environ["TARGET"], "test-logs")

@@ -368,7 +368,7 @@ def data_groups(release: Release) -> None:
         release.run(enable)
         wait_for_data_groups(release, 2)
         in_pod = replaced(label, "mainstay broker", "kubectl exec mainstay-0 -- /mainstay broker")
-        release.run(replaced(in_pod, "default", str(release.ledger.login.user)))
+        release.run(replaced(in_pod, "NAME", str(release.ledger.login.user)))
         wait_for_repartitioning(release, 2)
     with release.step("lose a volume with a backlog"):
         wait_for_backlogs(release)

@@ -68,7 +68,7 @@ pub(crate) enum GroupEvent {
 }
 
 impl GroupLog {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn empty() -> Self {
         Self {
             states: vec![Replica::default()],
             ..Self::default()
@@ -190,7 +190,7 @@ impl Simulation {
             first: log.truth().store().relayed,
             commands: log.unapplied().to_vec(),
         };
-        self.commit_to_group(id, Arc::new(entry));
+        self.commit_to_group(id, &Arc::new(entry));
     }
 
     fn log_of(&mut self, id: DataGroupId) -> &mut GroupLog {
@@ -242,7 +242,7 @@ impl Simulation {
         let log = &self.group_logs[&id];
         if log.leader.is_some() && (log.stalled_until <= self.now || self.is_healing) {
             while let Some((entry, proposer)) = self.log_of(id).pending.pop_front() {
-                self.commit_to_group(id, Arc::clone(&entry));
+                self.commit_to_group(id, &entry);
                 if let Some(proposer) = proposer {
                     let progress = self.group_logs[&id].truth().progress_of(&entry);
                     self.answer_from_group(proposer, Some(progress));
@@ -385,15 +385,15 @@ impl Simulation {
         }
     }
 
-    fn commit_to_group(&mut self, id: DataGroupId, entry: Arc<Entry>) {
+    fn commit_to_group(&mut self, id: DataGroupId, entry: &Arc<Entry>) {
         let log = self.log_of(id);
         let (index, before) = (Index(log.states.len() as u64), log.truth().clone());
         let mut state = before.clone();
-        state.apply(index, &entry);
+        state.apply(index, entry);
         log.states.push(state);
-        log.entries.push(Arc::clone(&entry));
+        log.entries.push(Arc::clone(entry));
         note!(self, "group {id} index {}: {entry:?}", index.0);
         self.counts.add("entry committed by a data group");
-        self.on_group_commit(id, &before, &entry);
+        self.on_group_commit(id, &before, entry);
     }
 }

@@ -34,7 +34,6 @@ const OTHER_KINDS: [&str; 10] = [
 ];
 
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "HTTP service or old broker")]
 pub(super) struct ServiceFlags {
     /// Check passwords with the service at http://… or https://….
     #[arg(long, value_name = "URL", group = "trust", conflicts_with_all = OTHER_KINDS)]

@@ -79,7 +79,7 @@ pub(super) async fn find(
         let user = name.map_or("anonymous user".to_owned(), |name| format!("user {name:?}"));
         Error::refused(
             format!("NOT_FOUND: {space} has no {user}"),
-            format!("see `mainstay user list {}`", space.flag()),
+            format!("see `mainstay user list {}`, and `mainstay client refusals` for a refused first login", space.flag()),
         )
     })
 }

@@ -6,12 +6,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     cluster::{
-        control::{Context, ControlBug, reply_target::ReplyTarget},
+        control::{
+            Context, ControlBug,
+            reply_target::{GroupDuty, ReplyTarget},
+        },
         proposer::ProposerFull,
     },
     ids::{Incarnation, LogPosition},
     state::{
-        data_groups::{DataGroupEdit, DataGroupId},
+        data_groups::DataGroupEdit,
         replica::{Command, Lane, SwitchDelay},
     },
     time::{ClusterTime, Moment},
@@ -22,14 +25,6 @@ const CHECK_PAUSE: Duration = Duration::from_millis(200);
 /// After a cancelled switch, which has paused publishers in vain.
 const CANCELLED_PAUSE: Duration = Duration::from_secs(30);
 const MAX_SWITCHED: usize = 1024;
-
-/// A command that is proposed only once at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum GroupDuty {
-    Report(DataGroupId),
-    Resign(DataGroupId),
-    Switch,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct DataGroupDuties {

@@ -3,8 +3,9 @@
 //! The proposer keeps a target for each unanswered command, and gives it back when this node has applied the command.
 
 use crate::{
-    cluster::{control::data_group_duties::GroupDuty, shard_messages::RequestId},
+    cluster::shard_messages::RequestId,
     ids::{Incarnation, NodeId, ResourceId, ShardId},
+    state::data_groups::DataGroupId,
 };
 
 /// Numbers the commands that a SUBSCRIBE waits for: each time that this node becomes interested in a filter, and each
@@ -59,4 +60,12 @@ pub(super) enum Duty {
     RaiseLevel,
     AdvanceClock,
     LimitSpaces,
+}
+
+/// A command for data groups that is proposed once at a time; see [`super::data_group_duties`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GroupDuty {
+    Report(DataGroupId),
+    Resign(DataGroupId),
+    Switch,
 }

@@ -10,8 +10,7 @@ use crate::{
     shard::{
         Shard,
         cluster_view::GroupMatch,
-        connection::{Flag, ReadPause},
-        groups::tracked_appends::TrackedRecord,
+        connection::{ConnectionRef, Flag, ReadPause},
         input::PacketOutcome,
         slab::Slab,
     },
@@ -83,6 +82,13 @@ struct Waiters {
     /// In place of both, if the block is tracked: each record by its index, until it is answered.
     tracked: Vec<Option<TrackedRecord>>,
     answered: usize,
+}
+
+/// Who waits for one record of a tracked block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TrackedRecord {
+    pub(super) waiter: Option<AppendWaiter>,
+    pub(super) publisher: Option<ConnectionRef>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -11,20 +11,17 @@ use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
     protocol::reason::DropReason,
     session::SessionBug,
-    shard::{Shard, connection::ConnectionRef, groups::AppendWaiter},
+    shard::{
+        Shard,
+        connection::ConnectionRef,
+        groups::appends::{AppendWaiter, TrackedRecord},
+    },
     state::replica::Outcome,
     time::Moment,
 };
 
 /// The longest wait of a release, for a data group without a quorum. Unacknowledged messages may then follow the will.
 pub(in crate::shard) const RELEASE_WAIT: Duration = Duration::from_secs(5);
-
-/// Who waits for one record.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TrackedRecord {
-    pub(super) waiter: Option<AppendWaiter>,
-    pub(super) publisher: Option<ConnectionRef>,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedAppends {

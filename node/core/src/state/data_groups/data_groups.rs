@@ -1,6 +1,6 @@
 //! All data groups and partitioned spools, as the metadata log knows them.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -9,16 +9,13 @@ use crate::{
     ids::{Incarnation, Index},
     state::{
         data_groups::{
-            Layout, PartitionPolicy, PartitionStatus, Relay, Relayed, Replicas, StoreDrops, Switch,
+            DataGroupId, Layout, PartitionPolicy, PartitionStatus, Relay, Relayed, Replicas,
+            StoreDrops, Switch,
         },
         integrations::Health,
         spools::{PartitionId, SpoolId, SpoolLimits},
     },
 };
-
-/// Names a group between nodes and on disk. Never reused; 0 is the metadata log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct DataGroupId(pub u32);
 
 /// A clone is O(1). `held` is an index of `partitions`.
 #[derive(Clone, Debug, Default)]
@@ -271,11 +268,5 @@ impl DataGroups {
             Record::Switch(switch) => self.switch = Some(switch),
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for DataGroupId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

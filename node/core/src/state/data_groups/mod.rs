@@ -17,11 +17,11 @@ mod replicas;
 mod report;
 mod store;
 
-pub use data_groups::{DataGroup, DataGroupId, DataGroups, Record, RemotePartition};
+pub use data_groups::{DataGroup, DataGroups, Record, RemotePartition};
 pub use edit::DataGroupEdit;
 pub use layout::{Layout, Switch};
 pub use loss::{Loss, LossCause};
 pub use relay::{PartitionPolicy, Relay, Relayed};
-pub use replicas::{GroupMembers, GroupReplica, ReplicaEdit, ReplicaId, Replicas};
+pub use replicas::{DataGroupId, GroupMembers, GroupReplica, ReplicaEdit, ReplicaId, Replicas};
 pub use report::{PartitionStatus, StoreDrops, StoreReport};
 pub use store::{Store, StoreRecord, StoredPartition};

@@ -1,8 +1,14 @@
 //! The nodes that host a data group. All structs are stored by the position of their fields.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, NodeId};
+
+/// Names a group between nodes and on disk. Never reused; 0 is the metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DataGroupId(pub u32);
 
 /// The Raft ID of a replica. It is created with the replica's directory, so an emptied replica cannot vote or found its group again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -46,6 +52,12 @@ pub enum ReplicaEdit {
     Retire,
     /// A retiring replica is no member any more, and its node deletes it.
     Forget,
+}
+
+impl fmt::Display for DataGroupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 impl Replicas {

@@ -364,6 +364,9 @@ fn the_stored_form_of_groups_and_stores_stays() {
             sums,
             [relay, direct].map(|entry| crc32c::crc32c(&entry.encode()))
         ),
-        ([0; 3], [0; 2])
+        (
+            [1_635_203_706, 208_291_964, 2_015_986_703],
+            [1_318_564_195, 1_903_333_229]
+        )
     );
 }

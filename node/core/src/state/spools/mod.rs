@@ -23,8 +23,8 @@ pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolI
 pub use eviction::{SpoolLogin, SpoolOwners};
 pub use generation::{BlockPart, Generation};
 pub use limits::SpoolLimits;
-pub use partition::{Partition, Segment};
+pub use partition::{Partition, Segment, SpoolBacklog};
 pub use reader::SpoolReader;
 pub use record::{Block, SpoolRecord};
 pub use restore::{ChunkData, Record};
-pub use spools::{AtLimit, HeldPartitions, SpoolBacklog, SpoolChanges, Spools};
+pub use spools::{AtLimit, HeldPartitions, SpoolChanges, Spools};

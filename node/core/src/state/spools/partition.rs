@@ -4,11 +4,12 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     state::spools::{
-        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolBacklog, SpoolLimits,
-        SpoolRecord, offset_set::OffsetSet,
+        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolLimits, SpoolRecord,
+        offset_set::OffsetSet,
     },
     time::ClusterTime,
 };
@@ -35,6 +36,14 @@ pub struct Partition {
     pub(super) acknowledged: u64,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpoolBacklog {
+    pub messages: u64,
+    pub bytes: u64,
+    /// When the oldest chunk or block that has a pending record began.
+    pub oldest: Option<ClusterTime>,
+}
+
 /// Where a record is.
 #[derive(Clone, Copy, Debug)]
 pub enum Segment<'a> {
@@ -56,6 +65,23 @@ impl Segment<'_> {
             Self::Chunk(chunk) => chunk.info().bytes.into(),
             Self::Block(_, block) => block.data.len() as u64 + BLOCK_OVERHEAD,
         }
+    }
+}
+
+impl SpoolBacklog {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            messages: self.messages + other.messages,
+            bytes: self.bytes + other.bytes,
+            oldest: self.oldest.into_iter().chain(other.oldest).min(),
+        }
+    }
+
+    pub(super) fn of<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) -> Self {
+        partitions.fold(Self::default(), |sum, partition| {
+            sum.plus(partition.backlog())
+        })
     }
 }
 

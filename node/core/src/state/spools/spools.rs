@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{NodeId, SpaceId},
     limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
-    state::spools::{Block, Chunk, Partition, PartitionId, SpoolId, SpoolLimits},
-    time::ClusterTime,
+    state::spools::{Block, Chunk, Partition, PartitionId, SpoolBacklog, SpoolId, SpoolLimits},
 };
 
 /// The full partitions of spaces that hold publishers.
@@ -44,14 +43,6 @@ pub struct SpoolChanges {
     pub dropped: u64,
     /// How many records other partitions have lost.
     pub evicted: Vec<(PartitionId, u64)>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SpoolBacklog {
-    pub messages: u64,
-    pub bytes: u64,
-    /// When the oldest chunk or block that has a pending record began.
-    pub oldest: Option<ClusterTime>,
 }
 
 impl AtLimit {
@@ -353,23 +344,6 @@ impl Spools {
             bytes => self.spaces.insert(*space, bytes),
         };
         Some(result)
-    }
-}
-
-impl SpoolBacklog {
-    #[must_use]
-    pub fn plus(self, other: Self) -> Self {
-        Self {
-            messages: self.messages + other.messages,
-            bytes: self.bytes + other.bytes,
-            oldest: self.oldest.into_iter().chain(other.oldest).min(),
-        }
-    }
-
-    fn of<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) -> Self {
-        partitions.fold(Self::default(), |sum, partition| {
-            sum.plus(partition.backlog())
-        })
     }
 }
 

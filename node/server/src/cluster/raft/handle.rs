@@ -367,6 +367,11 @@ impl RaftHandle {
         *self.shared.snapshot_progress.borrow()
     }
 
+    /// Sets whether this node cannot apply its `apply.file`, for the warnings.
+    pub fn set_apply_failing(&self, is_failing: bool) {
+        self.membership.set_apply_failing(is_failing);
+    }
+
     /// Sets the peers that this node needs a link to before it serves again, for the warnings.
     pub fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
         self.membership.set_separated_from(peers);

@@ -73,6 +73,10 @@ fn item(commands: CommandLine<'_>, latest: &VisibleRefusal, count: i64) -> Atten
             &*refusal.cause,
             "check that the client uses TLS on this port, and trusts the listener's certificate",
         ),
+        "login_service" => (
+            &*refusal.cause,
+            "repair the issuer's login service or old broker, and check it with `mainstay issuer test`",
+        ),
         _ => (&*refusal.cause, "correct the client or its login"),
     };
     let (what, client) = match latest.is_login {

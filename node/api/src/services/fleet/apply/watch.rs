@@ -99,7 +99,7 @@ impl FileWatcher {
             }
             let Err(error) = self.attempt(contents.text, term).await else {
                 (due, last_error) = (None, String::new());
-                gauge!(FAILING).set(0);
+                self.set_failing(false);
                 continue;
             };
             failures += 1;
@@ -109,12 +109,17 @@ impl FileWatcher {
                 continue;
             }
             due = Some(Instant::now() + RETRY);
-            gauge!(FAILING).set(1);
+            self.set_failing(true);
             if error.message() != last_error {
                 error.message().clone_into(&mut last_error);
                 tracing::error!(file = %self.path.display(), error = last_error, "cannot apply the file");
             }
         }
+    }
+
+    fn set_failing(&self, is_failing: bool) {
+        gauge!(FAILING).set(u8::from(is_failing));
+        self.raft.set_apply_failing(is_failing);
     }
 
     /// `None` unless this node is the leader.

@@ -59,6 +59,8 @@ pub(super) struct Findings {
     pub(super) relayed: Vec<String>,
     /// On the leader: the warnings about data groups.
     pub(super) placement: Vec<String>,
+    /// This node cannot read or apply its `apply.file`.
+    pub(super) is_apply_failing: bool,
 }
 
 impl MembershipState {

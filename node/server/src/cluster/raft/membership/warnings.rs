@@ -43,6 +43,10 @@ impl MembershipState {
                 self.shared.channels.name()
             ));
         }
+        if self.findings().is_apply_failing {
+            // The error can quote the file, which a monitoring token may not read.
+            all.push(format!("{} cannot apply its apply.file: correct the error that its log names after \"cannot apply the file\"", self.shared.channels.name()));
+        }
         all.extend(self.findings().placement.clone());
         all.extend(self.findings().relayed.clone());
         all
@@ -104,6 +108,10 @@ impl MembershipState {
 
     pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_apply_failing(&self, is_failing: bool) {
+        self.findings().is_apply_failing = is_failing;
     }
 
     pub(crate) fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
