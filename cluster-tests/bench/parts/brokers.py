@@ -176,8 +176,9 @@ class Mainstay(Broker):
 
     name = "Mainstay"
 
-    def __init__(self, programs, nodes=1, variables=None):
-        self.cluster = Cluster(nodes, program=programs["mainstay"], environment={**os.environ, **(variables or {})})
+    def __init__(self, programs, nodes=1, variables=None, data_groups=0):
+        environment = {**os.environ, **(variables or {})}
+        self.cluster = Cluster(nodes, program=programs["mainstay"], environment=environment, data_groups=data_groups)
         self.program, self.data = self.cluster.program, self.cluster.data
         self.folder, self.group = self.cluster.folder, self.cluster.processes
         try:

@@ -8,10 +8,6 @@ from .brokers import Mainstay
 READY_SECONDS = 120
 
 
-def variables(groups: int) -> dict[str, str]:
-    return {"MAINSTAY_CLUSTER_DATA_GROUPS": str(groups)} if groups else {}
-
-
 def opt_in(broker: Mainstay, kind: str, space: str) -> None:
     """`kind` is `broker` or `registry`."""
     broker.cluster.iot(kind, "add-labels", "--id", space, "--labels", "mainstay-spools=partitioned")

@@ -130,7 +130,7 @@ def measure(bench: Bench, count: int, groups: int) -> Cell:
         progress(f"making {count:,} certificates")
         run(bench.programs["fleet"], "make", folder / "export", "--registries", 1, "--brokers", 0, "--aliases", 0,
             "--devices", count, "--keys", count, "--secrets", folder)
-        broker = stack.enter_context(Mainstay(bench.programs, NODES, data_groups.variables(groups)))
+        broker = stack.enter_context(Mainstay(bench.programs, NODES, data_groups=groups))
         clients = Clients(bench.programs["mqload"], broker, stack)
         stack.callback(broker.kill)
         figures, violations = FleetRun(broker, clients, folder, groups).measure()

@@ -109,7 +109,7 @@ def partitioned(bench: Bench, row: str) -> list[Result]:
 
 def measure(bench: Bench, layout: Layout, kafka: Kafka | None, rounds: range, cell: Cell) -> None:
     mqload = bench.programs["mqload"]
-    with Mainstay(bench.programs, layout.nodes, data_groups.variables(layout.groups)) as broker:
+    with Mainstay(bench.programs, layout.nodes, data_groups=layout.groups) as broker:
         consumer = prepare(bench, broker, layout, kafka)
         metrics = ",".join(node["admin"] for node in broker.cluster.nodes)
         # Lingering lets the bytes and counters include the last burst's deliveries and progress.
