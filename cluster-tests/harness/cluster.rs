@@ -48,6 +48,13 @@ pub struct Status {
     /// Clients of the asked node, while it drains.
     #[serde(default)]
     pub draining_connections: Option<u64>,
+    /// Absent before 0.4.0, as the next two.
+    #[serde(default)]
+    pub data_groups: Vec<serde_json::Value>,
+    #[serde(default)]
+    pub repartitioning_spools: u64,
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 /// How the voters stand while no majority of them follows a leader.
