@@ -396,7 +396,7 @@ def test_the_same_logins_work_after_export_and_import(tmp_path):
         before, folder = settings(old), old.folder_id
 
         code, out, err = old.run("export", export, "--folder-id", folder, "--json")
-        assert code == 0 and "HMAC secrets" in err and "password hashes" not in err, err
+        assert code == 0 and "secrets of issuers are not exported" in err and "password hashes" not in err, err
         counts = {"roles": 1, "users": 3, "device_logins": 2, "issuers": 2, "revoked_certificates": 1500, "routes": 2}
         assert json.loads(out).items() >= counts.items()
         assert base64.b64encode(secret.read_bytes()[:30]).decode() not in (export / "access.json").read_text()

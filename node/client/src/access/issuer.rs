@@ -34,6 +34,8 @@ const STRONG_SECRET_BYTES: usize = 32;
 #[derive(Debug, clap::Subcommand)]
 pub enum IssuerCommand {
     /// Trust a CA, a signer of JWTs, an HTTP service or an old broker, or replace all settings of an issuer.
+    // The generated usage would list all six sources of trust, of which one is enough.
+    #[command(override_usage = "mainstay issuer set [OPTIONS] <NAME>")]
     #[command(after_help = "Examples:
   mainstay issuer set factory --registry sensors --ca-cert factory-ca.pem --devices --create
   mainstay issuer set sso --jwks-url https://sso.example.org/jwks --iss https://sso.example.org --aud mqtt --create --role readonly

@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    RaftGroup,
     appender::Appender,
     chunk_upkeep::ChunkUpkeep,
     clones::CloneCheck,
@@ -37,7 +38,7 @@ use super::{
     settings::{ELECTION, Settings},
     shared::SharedRaft,
     shared_node::SharedNode,
-    start::StartError,
+    start_error::StartError,
     startup_check::StartupCheck,
     tick_pause::TickPause,
     upkeep::Upkeep,
@@ -51,17 +52,6 @@ use crate::{
         spools::ChunkStore,
     },
 };
-
-/// A running group, as the service and the handle need it.
-pub(super) struct RaftGroup {
-    pub(super) shared: Arc<SharedRaft>,
-    pub(super) consistency: Arc<Consistency>,
-    /// Only of a data group.
-    pub(super) health: ReplicaHealth,
-    pub(super) snapshots: Snapshots,
-    /// One snapshot is received at a time: a second would write the same file, and be of no use.
-    pub(super) installing: tokio::sync::Mutex<()>,
-}
 
 pub(super) struct GroupParts {
     pub(super) group: u32,

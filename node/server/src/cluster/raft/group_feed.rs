@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use mainstay_core::{
     cluster::control::GroupLeadership,
     ids::Index,
-    state::data_groups::{DataGroupEdit, DataGroupId, GroupMembers, ReplicaId},
+    state::data_groups::{DataGroupId, GroupMembers, ReplicaId},
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     machine::{AppliedRun, PrepareInstall},
     shared::SharedRaft,
+    shared_node::GroupEvent,
 };
 use crate::runtime::tasks::sleep_aligned;
 
@@ -23,17 +24,6 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 /// The same until the first leader of a group has applied its members.
 const FOUNDING_PERIOD: Duration = Duration::from_millis(20);
-
-/// What the data groups send to control.
-#[derive(Debug)]
-pub enum GroupEvent {
-    Applied(DataGroupId, AppliedRun),
-    /// `None` if this node's replica does not lead.
-    Leadership(DataGroupId, Option<GroupLeadership>),
-    Stopped(DataGroupId),
-    /// To be proposed to the metadata log. Its sender repeats it as needed.
-    Propose(DataGroupEdit),
-}
 
 pub(super) struct GroupFeed {
     pub(super) shared: Arc<SharedRaft>,

@@ -3,10 +3,7 @@
 //! Each group has a stream of its own, so one without a quorum blocks no other. A node without a replica does not know the leader:
 //! it tries the replicas in turn, and one that does not lead names the leader. Control repeats a proposal that has failed.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
@@ -18,24 +15,11 @@ use tonic::Status;
 use super::{
     RaftHandle,
     appender::{PROPOSE_TIMEOUT, ProposeError, RelayOrder},
+    group_routes::Route,
     proposals::status_of,
     shared::SharedRaft,
 };
 use crate::cluster::transport::{CallStream, Endpoint};
-
-#[derive(Debug, Default)]
-pub(super) struct GroupRoutes(Mutex<BTreeMap<DataGroupId, Route>>);
-
-#[derive(Debug)]
-struct Route {
-    calls: CallStream<ProposeRequest>,
-    /// The presumed leader.
-    target: Option<Arc<Endpoint>>,
-    /// The newest term whose leader this node's own replica has named.
-    term: u64,
-    /// The last target that has failed. The next one in turn follows it.
-    failed: Option<Arc<Endpoint>>,
-}
 
 impl RaftHandle {
     /// Proposes an entry through the leader of a data group, in the order of the calls and first polls. Gives
@@ -156,12 +140,6 @@ pub(super) fn status_with_hint(replica: &SharedRaft, error: ProposeError) -> Sta
     {
         Some(leader) => Status::with_details(status.code(), status.message(), leader.name.into()),
         None => status,
-    }
-}
-
-impl GroupRoutes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<DataGroupId, Route>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -25,6 +25,7 @@ mod group;
 mod group_directories;
 mod group_feed;
 mod group_proposals;
+mod group_routes;
 mod group_states;
 mod group_view;
 mod guard;
@@ -54,6 +55,7 @@ mod shared;
 mod shared_node;
 mod snapshot;
 mod start;
+mod start_error;
 mod startup_check;
 mod status;
 mod supervisor;
@@ -77,13 +79,16 @@ mod spools_test;
 #[cfg(test)]
 pub(crate) mod testing;
 
+use std::sync::Arc;
+
+use crate::storage::raft_log::Snapshots;
+
 pub use appender::ProposeError;
 pub use chunk_check::ChunkCheck;
 pub use consistency::{
     CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
 };
 pub use disk::MinFree;
-pub use group_feed::GroupEvent;
 pub use group_view::GroupView;
 pub use handle::RaftHandle;
 pub use log_reader::LogReader;
@@ -101,10 +106,22 @@ pub use recovery::{
 };
 pub use service::RaftService;
 pub use settings::Settings;
-pub use shared::IncomingRenewal;
-pub use start::{ControlFeeds, StartError, Starter, feeds};
+pub use shared_node::{GroupEvent, IncomingRenewal};
+pub use start::{ControlFeeds, Starter, feeds};
+pub use start_error::StartError;
 pub use status::{Member, Status, VotingRole};
 pub use types::{
     CommittedLeaderId, LogEntry, LogId, MemberAddress, Membership, NodeId, Payload, Raft,
     SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+
+/// A running group, as the service and the handle need it. The node lists its groups, and each refers to the node.
+struct RaftGroup {
+    shared: Arc<shared::SharedRaft>,
+    consistency: Arc<consistency::Consistency>,
+    /// Only of a data group.
+    health: replica_health::ReplicaHealth,
+    snapshots: Snapshots,
+    /// One snapshot is received at a time: a second would write the same file, and be of no use.
+    installing: tokio::sync::Mutex<()>,
+}

@@ -18,8 +18,8 @@ use openraft::{ChangeMembers, async_runtime::WatchReceiver};
 use tokio::time::{Instant, timeout};
 
 use super::{
+    RaftGroup,
     disk::Level,
-    group::RaftGroup,
     replica_health::{GroupMember, committed_as_leader, members_as_leader},
     shared::SharedRaft,
     types::MemberAddress,

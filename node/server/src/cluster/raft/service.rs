@@ -36,9 +36,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    RaftGroup,
     appender::{ProposeError, RelayOrder},
     consistency::Consistency,
-    group::RaftGroup,
     group_proposals::{self, status_with_hint},
     membership::MembershipState,
     metrics::{self, Direction},

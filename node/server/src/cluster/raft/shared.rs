@@ -55,9 +55,6 @@ pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A voter that lacks more entries takes the leadership only if no other can.
 pub(super) const HANDOVER_LAG: u64 = 1_000;
 
-/// A renewal that reached this node, with the way back.
-pub type IncomingRenewal = (Renewal, oneshot::Sender<bool>);
-
 pub(super) struct SharedRaft {
     /// [`GROUP`], or the ID of a data group.
     pub(super) group: u32,

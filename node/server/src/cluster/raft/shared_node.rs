@@ -11,20 +11,36 @@ use std::{
 };
 
 use mainstay_core::{
+    cluster::control::{GroupLeadership, Renewal},
     ids::NodeId,
     state::data_groups::{DataGroup, DataGroupEdit, DataGroupId},
 };
 use mainstay_proto::internal::v1::{RenewRequest, ReplicaDetails};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    clocks::Clocks, disk::OwnDisk, group::RaftGroup, group_feed::GroupEvent,
-    group_proposals::GroupRoutes, latency::Latency, member_places::MemberPlaces, memory::Memories,
-    proposals::Proposal, shared::IncomingRenewal,
+    RaftGroup, clocks::Clocks, disk::OwnDisk, group_routes::GroupRoutes, latency::Latency,
+    machine::AppliedRun, member_places::MemberPlaces, memory::Memories, proposals::Proposal,
 };
 use crate::cluster::transport::{CallStream, Channels, Endpoint};
 
+/// Runs of applied entries that control may be behind; with 64 entries each, a few thousand.
+pub(super) const RUNS: usize = 64;
+
+/// A renewal that reached this node, with the way back.
+pub type IncomingRenewal = (Renewal, oneshot::Sender<bool>);
 type RunningReplicas = BTreeMap<DataGroupId, Arc<RaftGroup>>;
+
+/// What the data groups send to control.
+#[derive(Debug)]
+pub enum GroupEvent {
+    Applied(DataGroupId, AppliedRun),
+    /// `None` if this node's replica does not lead.
+    Leadership(DataGroupId, Option<GroupLeadership>),
+    Stopped(DataGroupId),
+    /// To be proposed to the metadata log. Its sender repeats it as needed.
+    Propose(DataGroupEdit),
+}
 
 pub(super) struct SharedNode {
     pub(super) id: NodeId,

@@ -9,7 +9,6 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use openraft::ConfigError;
 use tokio::{
     runtime::Handle as Runtime,
     sync::{mpsc, watch},
@@ -19,86 +18,32 @@ use tokio_util::sync::CancellationToken;
 use super::{
     clocks::Clocks,
     consistency::{Consistency, ControlSenders},
-    data_directory::{DataDirectory, OpenError, REMEDY},
+    data_directory::DataDirectory,
     group::{GroupParts, OpenGroup},
     group_directories::{GROUPS, GroupDirectories, OnDisk},
-    group_feed::GroupEvent,
-    group_proposals::GroupRoutes,
+    group_routes::GroupRoutes,
     handle::RaftHandle,
     latency::Latency,
     machine::{AppliedRun, PrepareInstall},
-    membership::{Members, MembershipState, ReleaseFile, Releases, TooOld},
+    membership::{Members, MembershipState, ReleaseFile, Releases},
     memory::Memories,
-    node_file::{NodeFile, NodeFileError},
+    node_file::NodeFile,
     proposals::{self, Proposal, Submitter},
     service::RaftService,
     settings::Settings,
-    shared::IncomingRenewal,
-    shared_node::SharedNode,
+    shared_node::{GroupEvent, IncomingRenewal, RUNS, SharedNode},
+    start_error::StartError,
     supervisor::Supervisor,
     wire::GROUP,
 };
 use crate::{
     cluster::transport::{CallStream, Channels},
     runtime::{random, tasks::blocking},
-    storage::{queued_messages::ContentCache, raft_log},
+    storage::queued_messages::ContentCache,
 };
 
-/// Runs of applied entries that control may be behind; with 64 entries each, a few thousand.
-pub(super) const RUNS: usize = 64;
 /// Renewals that wait for control: one a node and renewal period.
 const RENEWALS: usize = 128;
-/// Why the consensus did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The settings contradict each other.
-    #[error("cannot configure raft")]
-    Config(#[source] ConfigError),
-    /// The log or the snapshots cannot be used.
-    #[error("cannot open {what}")]
-    Store {
-        what: &'static str,
-        #[source]
-        source: raft_log::Error,
-    },
-    /// The data directory is damaged, or lacks something that was durable.
-    #[error("this node has lost data: {0}. {REMEDY}")]
-    DataLost(String),
-    /// The newest snapshot cannot be read.
-    #[error("cannot load the newest snapshot")]
-    Snapshot(#[source] io::Error),
-    /// The node file cannot be used.
-    #[error("cannot read the node file")]
-    NodeFile(#[source] NodeFileError),
-    /// A newer release has written the data folder.
-    #[error(transparent)]
-    TooOld(TooOld),
-    #[error("cannot list the replicas of data groups in the data directory")]
-    Groups(#[source] io::Error),
-    /// The path of a replica whose cluster ID is not that of the node.
-    #[error(
-        "{0} is a replica of a data group of another cluster; move it out of the data directory"
-    )]
-    ForeignReplica(String),
-    /// openraft did not start.
-    #[error("cannot start raft")]
-    Raft(#[source] io::Error),
-}
-
-impl StartError {
-    pub(super) fn raft(error: impl std::error::Error + Send + Sync + 'static) -> Self {
-        Self::Raft(io::Error::other(error))
-    }
-}
-
-impl From<OpenError> for StartError {
-    fn from(error: OpenError) -> Self {
-        match error {
-            OpenError::Lost(how) => Self::DataLost(how),
-            OpenError::Store(what, source) => Self::Store { what, source },
-        }
-    }
-}
 
 /// What the consensus sends to control.
 #[derive(Debug)]

@@ -21,7 +21,8 @@ use super::{
     node_file::NodeFile,
     replica_duties::ReplicaDuties,
     settings::Settings,
-    start::{RUNS, StartError},
+    shared_node::RUNS,
+    start_error::StartError,
 };
 use crate::{
     cluster::transport::ClusterId,
