@@ -176,5 +176,6 @@ test("the page of nodes lists data groups only if there are any", async (t) => {
   const dataGroups = [{ id: 2, state: "unavailable", surplus: true, replicas, consumer: "n3", backlogMessages: "1200" }];
   const json = { ...(await api("GET", "/mainstay/v1/cluster?askMembers=true")), dataGroups };
   await tab.page.route("**/mainstay/v1/cluster?*", (route) => route.fulfill({ json }));
+  t.after(() => tab.page.unrouteAll());
   assert.match(await groups.innerText(), /2\s+Being emptied\s+Unavailable\s+n3\s+n4 \(down\).*1,200/s);
 });

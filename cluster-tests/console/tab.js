@@ -86,8 +86,12 @@ class Tab {
   }
 
   /** Waits until the text is visible. */
-  see(text, scope = this.main) {
-    return scope.getByText(text).filter({ visible: true }).first().waitFor();
+  async see(text, scope = this.main) {
+    try {
+      await scope.getByText(text).filter({ visible: true }).first().waitFor();
+    } catch (cause) {
+      throw new Error(`the page does not show ${text}, but:\n${await this.page.locator("body").innerText()}`, { cause });
+    }
   }
 
   seeHeading(name) {
