@@ -111,7 +111,7 @@ impl Simulation {
                     Command::Forwarded(report) => {
                         self.follow_report(*incarnation, report.spool.partition(), report)
                     }
-                    Command::ForwardedFrom(partition, report) => {
+                    Command::ForwardedFrom(partition, report, _) => {
                         self.follow_report(*incarnation, *partition, report)
                     }
                     _ => {}

@@ -5,6 +5,9 @@ use std::process::ExitCode;
 use mainstay_allocator as _;
 
 fn main() -> ExitCode {
+    if let Some(code) = mainstay_targets::transform::run_if_worker() {
+        return code;
+    }
     #[cfg(debug_assertions)]
     mainstay::runtime::tasks::clock_offset::enable();
     mainstay::commands::cli::main()

@@ -253,7 +253,7 @@ impl Simulation {
             self.tell_forwarders_at(at, process, ForwarderIn::ChunkRead(number, chunk));
         }
         if let Some(report) = driver.core.poll_report(now) {
-            let report = Command::forwarded(partition, report);
+            let report = Command::forwarded(partition, report, 0);
             let number = self.nodes[n].forwarders.next_number();
             driver.report = Some((number, report.clone()));
             self.propose_report(n, number, report);

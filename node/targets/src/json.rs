@@ -1,6 +1,6 @@
 //! Writes JSON values straight into a buffer, since the targets do so for every message.
 
-use std::io::Write;
+use std::{borrow::Cow, io::Write};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mainstay_core::{
@@ -9,6 +9,7 @@ use mainstay_core::{
     time::WallTime,
 };
 use prost_types::Timestamp;
+use serde_json::value::RawValue;
 
 const INFALLIBLE: &str = "a Vec takes all bytes";
 
@@ -33,6 +34,34 @@ pub(crate) fn write_time(out: &mut Vec<u8>, time: WallTime) {
         nanos: time.0.rem_euclid(SECOND) as i32,
     };
     write!(out, "\"{time}\"").expect(INFALLIBLE);
+}
+
+/// Of a connect or disconnect event, an object with its fields.
+pub(crate) fn payload<'a>(record: &IntegrationRecord<'a>) -> Cow<'a, [u8]> {
+    if record.event.is_none() {
+        return record.body.payload.into();
+    }
+    let mut object = vec![b'{'];
+    write_event(&mut object, record);
+    object.push(b'}');
+    object.into()
+}
+
+/// `message`, `connected` or `disconnected`.
+pub(crate) fn event_name(record: &IntegrationRecord<'_>) -> &'static str {
+    match record.event.map(|event| event.change) {
+        None => "message",
+        Some(ConnectionChange::Connected(_)) => "connected",
+        Some(ConnectionChange::Disconnected(_)) => "disconnected",
+    }
+}
+
+/// JSON as it is, other text as a string.
+pub(crate) fn write_value(out: &mut Vec<u8>, text: &str) {
+    match serde_json::from_str::<&RawValue>(text) {
+        Ok(value) => out.extend_from_slice(value.get().as_bytes()),
+        Err(_) => write_string(out, text),
+    }
 }
 
 /// The fields of a connect or disconnect event, without braces; nothing for a message. What is not known is empty.

@@ -12,7 +12,7 @@ use mainstay_proto::mainstay::v1::{
 use prost::Message;
 
 use crate::{
-    bridge, kafka, postgres, secrets,
+    bridge, kafka, postgres, republish, secrets,
     sink::{InvalidTarget, Sink, SinkContext},
     url::TargetUrl,
     webhook,
@@ -58,6 +58,7 @@ pub fn limits(target: &Target) -> TargetLimits {
         Some(Kind::Kafka(_)) => kafka::LIMITS,
         Some(Kind::Postgres(_)) => postgres::LIMITS,
         Some(Kind::Mqtt(_)) => bridge::LIMITS,
+        Some(Kind::Republish(_)) => republish::LIMITS,
     }
 }
 
@@ -71,10 +72,13 @@ pub fn open(target: &Target, context: SinkContext) -> Result<Arc<dyn Sink>, Inva
         Some(Kind::Kafka(target)) => Arc::new(kafka::Kafka::new(target, context)?),
         Some(Kind::Postgres(target)) => Arc::new(postgres::Postgres::new(target, context)?),
         Some(Kind::Mqtt(target)) => Arc::new(bridge::Bridge::new(target, context)?),
+        Some(Kind::Republish(_)) => {
+            Arc::new(republish::Republisher::new(context.integration.space))
+        }
         None => {
             return Err(InvalidTarget::new(
                 "kind",
-                "expected webhook, kafka, postgres or mqtt",
+                "expected webhook, kafka, postgres, mqtt or republish",
             ));
         }
     })
@@ -89,13 +93,15 @@ pub fn check(target: &Target, context: SinkContext) -> Result<(), InvalidTarget>
 /// The first field that is set and that a node of release 0.3 would ignore.
 pub fn setting_of_0_4(target: &Target) -> Option<&'static str> {
     match &target.kind {
-        Some(Kind::Webhook(webhook)) if webhook.format() == webhook_target::Format::Plain => {
+        Some(Kind::Webhook(webhook)) if webhook.format() > webhook_target::Format::Trigger => {
             Some("webhook.format")
         }
         Some(Kind::Kafka(kafka)) if kafka.max_request_bytes != 0 => Some("kafka.max_request_bytes"),
         Some(Kind::Mqtt(mqtt)) if mqtt.max_messages_per_second != 0 => {
             Some("mqtt.max_messages_per_second")
         }
+        Some(Kind::Postgres(postgres)) if !postgres.columns.is_empty() => Some("postgres.columns"),
+        Some(Kind::Republish(_)) => Some("republish"),
         _ => None,
     }
 }
@@ -111,7 +117,7 @@ pub fn destination(target: &Target) -> String {
         Some(Kind::Postgres(PostgresTarget { url, .. }) | Kind::Mqtt(MqttTarget { url, .. })) => {
             TargetUrl::parse(url).map(|url| url.origin())
         }
-        None => Ok(String::new()),
+        Some(Kind::Republish(_)) | None => Ok(String::new()),
     };
     destination.unwrap_or_default()
 }

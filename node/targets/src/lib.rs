@@ -1,4 +1,4 @@
-//! The targets of integrations: webhooks, Kafka, PostgreSQL and MQTT brokers.
+//! The targets of integrations: webhooks, Kafka, PostgreSQL, MQTT brokers and the integration's own space.
 //!
 //! Each is a [`Sink`] that carries out the requests of a [`mainstay_core::forwarding::Forwarder`]. A module imports only
 //! modules that are listed above it.
@@ -10,10 +10,12 @@ mod tls;
 mod url;
 
 pub mod secrets;
+pub mod transform;
 
 mod bridge;
 mod kafka;
 mod postgres;
+mod republish;
 mod webhook;
 
 mod kinds;
@@ -22,5 +24,7 @@ pub use bridge::MqttServer;
 pub use kinds::{
     DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
 };
-pub use sink::{InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext};
+pub use sink::{
+    InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublished,
+};
 pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload};

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use mainstay_core::{
     forwarding::{Message, Response},
     protocol::codec::QoS,
+    shard::ApiPublishError,
     state::integrations::Integration,
 };
 use mainstay_outbound::AddressPolicy;
@@ -53,6 +54,21 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
         message: &'a mut InboundMessage,
     ) -> BoxFuture<'a, Result<(), Postponed>>;
 
+    /// As [`Self::publish`], but it drops nothing.
+    ///
+    /// # Errors
+    /// The message was not published.
+    fn try_publish<'a>(
+        &'a self,
+        _message: &'a mut InboundMessage,
+    ) -> BoxFuture<'a, Result<(), Unpublished>> {
+        Box::pin(async {
+            Err(Unpublished::Postponed(Postponed(
+                "this node cannot republish",
+            )))
+        })
+    }
+
     /// Counts and logs an inbound message that the sink itself drops.
     fn count_dropped(&self, topic: Option<&str>, why: &dyn fmt::Display);
 }
@@ -74,6 +90,44 @@ pub struct InboundMessage {
 /// The cause, and the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Postponed(pub &'static str);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unpublished {
+    /// Another attempt would fail too.
+    Refused(ApiPublishError),
+    Postponed(Postponed),
+}
+
+/// The messages of a request that cannot be encoded, by index.
+#[derive(Debug)]
+pub(crate) struct Unsendable(Vec<(usize, String)>);
+
+impl Unsendable {
+    pub(crate) fn find(
+        messages: &[Message],
+        mut encode: impl FnMut(&Message) -> Result<(), &'static str>,
+    ) -> Result<(), Self> {
+        let all = messages.iter().enumerate();
+        let failed = all.filter_map(|(at, message)| Some((at, encode(message).err()?.to_owned())));
+        let failed: Vec<_> = failed.collect();
+        if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(Self(failed))
+        }
+    }
+}
+
+/// They become dead letters, and the others are sent again at once.
+impl From<Unsendable> for Response {
+    fn from(Unsendable(rejected): Unsendable) -> Self {
+        Self::Partial {
+            delivered: Vec::new(),
+            rejected,
+            fault: None,
+        }
+    }
+}
 
 /// A setting of a target that is not valid. It never quotes a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

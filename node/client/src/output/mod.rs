@@ -7,7 +7,6 @@ mod error;
 pub mod escape;
 mod format;
 mod jq;
-mod jq_program;
 mod message;
 mod note;
 mod printer;

@@ -111,6 +111,8 @@ pub struct Forwarder {
     are_dead_letters_full: bool,
     wall: WallTime,
     reports: Reports,
+    /// Since the last report.
+    filtered: u32,
     bug: InjectedBug<ForwarderBug>,
 }
 
@@ -155,6 +157,7 @@ impl Forwarder {
             are_dead_letters_full: assignment.are_dead_letters_full,
             wall: WallTime::default(),
             reports: Reports::new(assignment.health),
+            filtered: 0,
             bug: InjectedBug::default(),
         }
     }
@@ -285,6 +288,16 @@ impl Forwarder {
                 self.continue_batch(index, messages);
             }
         }
+    }
+
+    /// So many messages that the next [`Self::handle_response`] calls delivered had no result.
+    pub fn count_filtered(&mut self, messages: u32) {
+        self.filtered += messages;
+    }
+
+    /// How many messages of the report that [`Self::poll_report`] has just returned had no result.
+    pub fn take_filtered(&mut self) -> u32 {
+        std::mem::take(&mut self.filtered)
     }
 
     /// The driver has given up a request for a reason of its own. It is repeated at once, and counts as no attempt.

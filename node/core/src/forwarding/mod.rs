@@ -11,7 +11,11 @@ mod pending;
 mod readers;
 mod report;
 mod request;
+mod results;
+#[cfg(test)]
+mod results_test;
 mod window;
 
 pub use forwarder::{Assignment, Forwarder, ForwarderBug, TargetLimits, share};
 pub use request::{Message, Request, Response, TargetFault};
+pub use results::{ResultBatch, Transformed};

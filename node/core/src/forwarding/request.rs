@@ -19,6 +19,8 @@ pub struct Message {
     pub(super) bytes: Box<[u8]>,
     /// It was read while its key caught up.
     pub(super) is_late: bool,
+    /// Its place among the results of a transform. The first has the ID of the original.
+    result: u8,
 }
 
 /// Error texts are shown to users, so they must not contain secrets.
@@ -58,7 +60,22 @@ impl Message {
             offset,
             bytes,
             is_late: false,
+            result: 0,
         }
+    }
+
+    /// A result of this message. It keeps the key, whatever its topic is, so that it stays in order with the others.
+    #[must_use]
+    pub fn result(&self, number: u8, mut bytes: Box<[u8]>) -> Self {
+        IntegrationRecord::set_key_hash(&mut bytes, self.key());
+        Self {
+            result: number,
+            ..Self::new(self.offset, bytes)
+        }
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     pub fn offset(&self) -> u64 {
@@ -72,10 +89,12 @@ impl Message {
 
     pub fn decode(&self, integration: &Integration) -> (MessageId, IntegrationRecord<'_>) {
         let record = self.record();
-        (record.id(integration, self.offset), record)
+        let id = record.id(integration, self.offset);
+        (id.of_result(self.result), record)
     }
 
-    pub(super) fn key(&self) -> u64 {
+    /// Messages with the same key stay in order.
+    pub fn key(&self) -> u64 {
         IntegrationRecord::key_hash(&self.bytes)
     }
 

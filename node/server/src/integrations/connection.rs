@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
-    forwarding::{Request, Response, TargetFault},
+    forwarding::{Message, Request, Response, TargetFault},
     ids::ResourceId,
     state::{
         catalog::{Change, Edit},
@@ -13,7 +13,11 @@ use mainstay_core::{
     },
 };
 use mainstay_outbound::AddressPolicy;
-use mainstay_targets::{Sink, SinkContext, secrets::Scrubber};
+use mainstay_targets::{
+    Sink, SinkContext,
+    secrets::Scrubber,
+    transform::{self, Transformer, Workers},
+};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -29,7 +33,6 @@ const PROTOCOL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping it cancels its requests.
 pub(super) struct TargetConnection {
-    integration: Arc<Integration>,
     shared: Arc<Shared>,
     /// [`Sink::run`].
     background: BoxFuture<'static, ()>,
@@ -37,7 +40,17 @@ pub(super) struct TargetConnection {
     _cancel: DropGuard,
 }
 
+/// The response to a request.
+pub(super) struct Sent {
+    pub(super) response: Response,
+    /// Of the messages that it calls delivered, how many had no result.
+    pub(super) filtered: u32,
+}
+
 struct Shared {
+    integration: Arc<Integration>,
+    transformer: Option<Transformer>,
+    request_bytes: usize,
     /// An error if the target is no longer valid, as after the allow list has changed, or lacks a secret.
     sink: Result<Arc<dyn Sink>, String>,
     scrubber: Scrubber,
@@ -52,7 +65,9 @@ impl TargetConnection {
         policy: AddressPolicy,
         control: control::Handle,
         publisher: Publisher,
+        workers: &Workers,
     ) -> Self {
+        let transformer = transformer(&integration, &control, workers);
         let context = SinkContext {
             integration: Arc::clone(&integration),
             policy,
@@ -81,14 +96,17 @@ impl TargetConnection {
             std::future::pending().await
         });
         let cancelled = CancellationToken::new();
+        let stored = mainstay_targets::decode(&integration);
         let shared = Shared {
+            integration,
+            transformer,
+            request_bytes: mainstay_targets::limits(&stored).request_bytes,
             sink,
             scrubber: target.as_ref().map(Scrubber::new).unwrap_or_default(),
-            counters: RequestCounters::of(&mainstay_targets::decode(&integration)),
+            counters: RequestCounters::of(&stored),
             cancelled: cancelled.clone(),
         };
         Self {
-            integration,
             shared: Arc::new(shared),
             background,
             errors,
@@ -97,33 +115,27 @@ impl TargetConnection {
     }
 
     pub(super) fn is_for(&self, integration: &Integration) -> bool {
-        let (own, other) = (&self.integration.settings, &integration.settings);
-        self.integration.version == integration.version
-            || (&own.target, own.is_trusted, &own.filters)
-                == (&other.target, other.is_trusted, &other.filters)
+        let (own, other) = (&self.shared.integration.settings, &integration.settings);
+        self.shared.integration.version == integration.version
+            || (&own.target, own.is_trusted, &own.filters, own.batch_size)
+                == (
+                    &other.target,
+                    other.is_trusted,
+                    &other.filters,
+                    other.batch_size,
+                )
     }
 
     /// The response is `None` if the connection was dropped first.
     pub(super) fn send(
         &self,
         request: Request,
-    ) -> impl Future<Output = (Request, Option<Response>)> + use<> {
+    ) -> impl Future<Output = (Request, Option<Sent>)> + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
-            let mut response = match &shared.sink {
-                Ok(sink) => {
-                    shared
-                        .cancelled
-                        .run_until_cancelled(sink.send(&request.messages))
-                        .await
-                }
-                Err(error) => Some(TargetFault::new(error).into()),
-            };
-            if let Some(response) = &mut response {
-                shared.counters.count(response);
-                shared.scrub(response);
-            }
-            (request, response)
+            let sending = shared.send(&request.messages);
+            let sent = shared.cancelled.run_until_cancelled(sending).await;
+            (request, sent)
         }
     }
 
@@ -141,6 +153,20 @@ impl TargetConnection {
 }
 
 impl Shared {
+    async fn send(&self, messages: &[Message]) -> Sent {
+        let (mut response, filtered) = match (&self.sink, &self.transformer) {
+            (Ok(sink), None) => (sink.send(messages).await, 0),
+            (Ok(sink), Some(transformer)) => {
+                let limits = (&*self.integration, self.request_bytes);
+                Box::pin(transformer.send(&**sink, limits, messages)).await
+            }
+            (Err(error), _) => (TargetFault::new(error).into(), 0),
+        };
+        self.counters.count(&response);
+        self.scrub(&mut response);
+        Sent { response, filtered }
+    }
+
     fn scrub(&self, response: &mut Response) {
         let scrub = |error: &mut String| *error = self.scrubber.scrub(error);
         match response {
@@ -158,6 +184,21 @@ impl Shared {
             }
         }
     }
+}
+
+fn transformer(
+    integration: &Integration,
+    control: &control::Handle,
+    workers: &Workers,
+) -> Option<Transformer> {
+    let program =
+        Some(transform::program(&integration.settings.target)).filter(|text| !text.is_empty())?;
+    let state = control.state();
+    let catalog = state.catalog();
+    let folder = catalog
+        .get(&integration.space.id())
+        .and_then(|resource| catalog.folder(resource));
+    Some(Transformer::new(workers, folder, program))
 }
 
 /// Puts the protocol of each login into the replicated state, from which every node reports the status.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::{
-    forwarding::{Assignment, Forwarder, Request, Response, TargetLimits},
+    forwarding::{Assignment, Forwarder, Request, TargetLimits},
     state::{
         integrations::{ForwardingReport, Integration},
         replica::Command,
@@ -15,12 +15,13 @@ use mainstay_core::{
 };
 use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
+use mainstay_targets::transform::Workers;
 use tokio::sync::watch;
 
 use crate::{
     cluster::control,
     integrations::{
-        connection::TargetConnection,
+        connection::{Sent, TargetConnection},
         secret_watch::{ResolvedTarget, SecretWatch},
     },
     mqtt::shards::Publisher,
@@ -40,6 +41,7 @@ pub(super) struct NodeAccess {
     /// For the targets of tenants, and for those of admins.
     pub(super) policies: [AddressPolicy; 2],
     pub(super) secrets: SecretDirectory,
+    pub(super) workers: Workers,
     pub(super) hash_key: [u64; 2],
 }
 
@@ -59,7 +61,7 @@ struct Driver {
 
 enum Done {
     /// Without a response if it was cancelled.
-    Request(Request, Option<Response>),
+    Request(Request, Option<Sent>),
     Report,
     Chunk(ChunkInfo, Option<Bytes>),
 }
@@ -124,7 +126,8 @@ impl Driver {
         }
         if let Some(report) = self.forwarder.poll_report(now) {
             self.log(now, &report);
-            let command = Command::forwarded(self.forwarder.partition(), report);
+            let filtered = self.forwarder.take_filtered();
+            let command = Command::forwarded(self.forwarder.partition(), report, filtered);
             self.running
                 .push(Box::pin(propose(self.node.control.clone(), command)));
         }
@@ -164,6 +167,7 @@ impl Driver {
             self.node.policies[usize::from(integration.settings.is_trusted)].clone(),
             self.node.control.clone(),
             self.node.publisher.clone(),
+            &self.node.workers,
         ));
     }
 
@@ -184,12 +188,15 @@ impl Driver {
             Done::Request(request, response) => {
                 self.requests -= 1;
                 match response {
-                    Some(response) => self.forwarder.handle_response(
-                        clock::now(),
-                        clock::wall(),
-                        request,
-                        response,
-                    ),
+                    Some(Sent { response, filtered }) => {
+                        self.forwarder.count_filtered(filtered);
+                        self.forwarder.handle_response(
+                            clock::now(),
+                            clock::wall(),
+                            request,
+                            response,
+                        );
+                    }
                     None => self.forwarder.handle_cancelled(request),
                 }
             }

@@ -20,7 +20,7 @@ use mainstay_core::{
 };
 use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
-use mainstay_targets::{SinkContext, secrets::Scrubber};
+use mainstay_targets::{SinkContext, secrets::Scrubber, transform::Workers};
 use tokio::{
     runtime,
     sync::{mpsc, oneshot, watch},
@@ -33,7 +33,10 @@ use crate::{
         secret_watch,
     },
     mqtt::shards::Publisher,
-    runtime::tasks::{Kind, Tasks, clock},
+    runtime::{
+        cgroup::MemoryCgroup,
+        tasks::{Kind, Tasks, clock},
+    },
 };
 
 /// Before a driver that has panicked starts again.
@@ -59,6 +62,7 @@ pub struct Forwarding {
     next_runtime: Arc<AtomicUsize>,
     allowed_networks: Arc<[IpNet]>,
     secrets: SecretDirectory,
+    workers: Workers,
 }
 
 impl Forwarding {
@@ -68,7 +72,9 @@ impl Forwarding {
         runtimes: Arc<[runtime::Handle]>,
         allowed_networks: Arc<[IpNet]>,
     ) -> Self {
+        let memory = MemoryCgroup::of_process().and_then(|cgroup| cgroup.memory());
         Self {
+            workers: Workers::new(memory.map(|memory| memory.limit)),
             tasks,
             runtimes,
             next_runtime: Arc::default(),
@@ -86,6 +92,10 @@ impl Forwarding {
         &self.secrets
     }
 
+    pub fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
     pub fn start(&self, parts: Parts) {
         let Parts {
             control,
@@ -99,6 +109,7 @@ impl Forwarding {
             publisher,
             policies,
             secrets: self.secrets.clone(),
+            workers: self.workers.clone(),
             hash_key,
         };
         let this = self.clone();
@@ -119,7 +130,7 @@ impl Forwarding {
         }
     }
 
-    /// Sends one sample to the target. Both texts describe its response.
+    /// Sends one sample to the target, without the transform. Both texts describe its response.
     ///
     /// # Errors
     /// The target did not take the sample.

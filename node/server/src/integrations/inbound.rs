@@ -1,4 +1,4 @@
-//! Publishes the messages that a bridge fetches from another broker.
+//! Publishes the messages that a bridge fetches from another broker, and the results that an integration republishes.
 
 use std::{fmt, sync::Arc};
 
@@ -8,7 +8,7 @@ use mainstay_core::{
     shard::{Bridged, InboundAction, Submission},
     state::integrations::Integration,
 };
-use mainstay_targets::{InboundMessage, LocalNode, Postponed};
+use mainstay_targets::{InboundMessage, LocalNode, Postponed, Unpublished};
 use tokio::sync::watch;
 
 use crate::{cluster::control, integrations::metrics, mqtt::shards::Publisher, runtime::logging};
@@ -37,24 +37,36 @@ impl LocalNode for Inbound {
         message: &'a mut InboundMessage,
     ) -> BoxFuture<'a, Result<(), Postponed>> {
         Box::pin(async move {
+            match self.try_publish(message).await {
+                Ok(()) => metrics::count_inbound(true),
+                Err(Unpublished::Refused(error)) => {
+                    self.count_dropped(Some(&message.topic), &error)
+                }
+                Err(Unpublished::Postponed(postponed)) => return Err(postponed),
+            }
+            Ok(())
+        })
+    }
+
+    fn try_publish<'a>(
+        &'a self,
+        message: &'a mut InboundMessage,
+    ) -> BoxFuture<'a, Result<(), Unpublished>> {
+        Box::pin(async move {
             let mut submission = self.submission(message);
             while let Err(error) = self.publisher.submit(submission.clone()).await {
                 let action = submission.handle_refusal(error, self.control.state().catalog());
                 match action {
-                    InboundAction::Drop => {
-                        self.count_dropped(Some(&message.topic), &error);
-                        return Ok(());
-                    }
+                    InboundAction::Drop => return Err(Unpublished::Refused(error)),
                     InboundAction::Resubmit => {
                         if let Some(bridged) = &submission.bridged {
                             (message.retain, message.is_spooled) =
                                 (bridged.retain, bridged.is_spooled);
                         }
                     }
-                    InboundAction::Wait(why) => return Err(Postponed(why)),
+                    InboundAction::Wait(why) => return Err(Unpublished::Postponed(Postponed(why))),
                 }
             }
-            metrics::count_inbound(true);
             Ok(())
         })
     }

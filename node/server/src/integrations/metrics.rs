@@ -37,10 +37,11 @@ struct Observed<'a> {
     backlog: SpoolBacklog,
     dead_letters: &'a Partition,
     limit_bytes: u64,
+    filtered: u64,
     now: ClusterTime,
 }
 
-pub const PER_INTEGRATION: [IntegrationMetric; 10] = [
+pub const PER_INTEGRATION: [IntegrationMetric; 11] = [
     IntegrationMetric {
         name: "mainstay_integration_backlog_messages",
         help: "Messages that the target of an integration has not confirmed yet",
@@ -86,6 +87,11 @@ pub const PER_INTEGRATION: [IntegrationMetric; 10] = [
         value: |one| one.status.delivered,
     },
     IntegrationMetric {
+        name: "mainstay_integration_filtered_total",
+        help: "Messages for which the transform of an integration yielded no result",
+        value: |one| one.filtered,
+    },
+    IntegrationMetric {
         name: "mainstay_integration_dead_lettered_total",
         help: "Messages of an integration that became dead letters",
         value: |one| one.status.dead_lettered,
@@ -127,6 +133,7 @@ pub fn write_owned(state: &Replica, node: NodeId, now: ClusterTime, text: &mut S
             backlog: state.backlog(spool),
             dead_letters: spools.partition(spool.dead_letters().partition())?,
             limit_bytes: limits.spool_bytes.saturating_mul(partitions.into()),
+            filtered: state.integrations().filtered(spool),
             now,
         })
     });
@@ -171,6 +178,7 @@ impl RequestCounters {
             Some(Kind::Kafka(_)) => "kafka",
             Some(Kind::Postgres(_)) => "postgres",
             Some(Kind::Mqtt(_)) => "mqtt",
+            Some(Kind::Republish(_)) => "republish",
         })
     }
 
@@ -216,7 +224,7 @@ pub fn describe() {
         Unit::Count,
         "Messages that the bridges of this node fetched from other brokers"
     );
-    for target in ["webhook", "kafka", "postgres", "mqtt"] {
+    for target in ["webhook", "kafka", "postgres", "mqtt", "republish"] {
         RequestCounters::new(target);
     }
     for is_published in [true, false] {

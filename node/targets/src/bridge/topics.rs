@@ -14,7 +14,7 @@ use mainstay_core::{
 use mainstay_outbound::mqtt::{Connection, OutgoingMessage};
 use mainstay_proto::mainstay::v1::MqttTarget;
 
-use crate::{json, sink::InvalidTarget};
+use crate::{json, sink::InvalidTarget, transform::NO_TOPIC};
 
 /// Behind the remote prefix.
 const EVENT_TOPIC: &str = "mainstay/connections";
@@ -87,7 +87,7 @@ impl Topics {
         let (mut topic, mut body) = (self.remote_topic(record.topic), record.body);
         let mut event = Vec::new();
         if record.event.is_some() {
-            let id = record.id(&self.integration, message.offset());
+            let (id, _) = message.decode(&self.integration);
             event.extend_from_slice(b"{\"id\":\"");
             event.extend_from_slice(&id.hyphenated());
             event.extend_from_slice(b"\",\"time\":");
@@ -96,6 +96,9 @@ impl Topics {
             json::write_event(&mut event, &record);
             event.push(b'}');
             (topic, body) = ([&self.remote_prefix, EVENT_TOPIC], event.as_slice().into());
+        }
+        if record.topic.is_empty() && record.event.is_none() {
+            return Err(NO_TOPIC.to_owned());
         }
         if topic == ["", ""] {
             return Err("the topic is empty without the local prefix".to_owned());

@@ -4,6 +4,7 @@
 
 mod connection;
 mod limited_stream;
+mod own_columns;
 mod rows;
 mod server;
 mod table;
@@ -19,14 +20,18 @@ use std::{
 use futures_util::future::BoxFuture;
 use mainstay_core::forwarding::{Message, Response, TargetFault, TargetLimits};
 use mainstay_proto::mainstay::v1::PostgresTarget;
-use tokio_postgres::error::{DbError, SqlState};
+use tokio_postgres::{
+    error::{DbError, SqlState},
+    types::Type,
+};
 
 use self::{
     connection::{Connection, Error},
+    own_columns::OwnColumns,
     server::Server,
     table::Table,
 };
-use crate::sink::{InvalidTarget, Sink, SinkContext};
+use crate::sink::{InvalidTarget, Sink, SinkContext, Unsendable};
 
 /// One statement at a time, so that the column `seq` follows the order of the backlog.
 pub(crate) const LIMITS: TargetLimits = TargetLimits {
@@ -41,9 +46,16 @@ const AWAIT_STANDBY: &str = "SELECT pg_logical_emit_message(true, 'mainstay', ''
 pub(crate) struct Postgres {
     server: Server,
     table: Table,
+    own_columns: Option<OwnColumns>,
     context: SinkContext,
     /// A request takes the connection out, so dropping the request closes it.
     idle: Mutex<Option<Connection>>,
+}
+
+/// The rows of one insert.
+enum Rows<'a> {
+    Messages(&'a [Message]),
+    Own { insert: &'a str, json: String },
 }
 
 impl Postgres {
@@ -51,34 +63,48 @@ impl Postgres {
         target: &PostgresTarget,
         context: SinkContext,
     ) -> Result<Self, InvalidTarget> {
+        let server = Server::new(target, context.policy.clone())?;
+        let table = Table::parse(&target.table)
+            .map_err(|problem| InvalidTarget::new("postgres.table", problem))?;
         Ok(Self {
-            server: Server::new(target, context.policy.clone())?,
-            table: Table::parse(&target.table)
-                .map_err(|problem| InvalidTarget::new("postgres.table", problem))?,
+            server,
+            own_columns: OwnColumns::parse(&table, &target.columns)
+                .map_err(|problem| InvalidTarget::new("postgres.columns", problem))?,
+            table,
             context,
             idle: Mutex::new(None),
         })
     }
 
-    async fn deliver(&self, messages: &[Message]) -> Result<u64, Error> {
+    fn rows<'a>(&'a self, messages: &'a [Message]) -> Result<Rows<'a>, Unsendable> {
+        Ok(match &self.own_columns {
+            None => Rows::Messages(messages),
+            Some(columns) => Rows::Own {
+                insert: &columns.insert,
+                json: columns.rows(&self.context.integration, messages)?,
+            },
+        })
+    }
+
+    async fn deliver(&self, rows: &Rows<'_>) -> Result<u64, Error> {
         let idle = self.idle().take();
         if let Some(connection) = idle {
-            match self.insert_and_keep(connection, messages).await {
+            match self.insert_and_keep(connection, rows).await {
                 // The server may have closed it while it was idle, which is not a fault.
                 Err(Error::Lost(_)) => {}
                 result => return result,
             }
         }
         let connection = Connection::open(&self.server).await?;
-        self.insert_and_keep(connection, messages).await
+        self.insert_and_keep(connection, rows).await
     }
 
     async fn insert_and_keep(
         &self,
         mut connection: Connection,
-        messages: &[Message],
+        rows: &Rows<'_>,
     ) -> Result<u64, Error> {
-        let mut result = self.insert(&mut connection, messages).await;
+        let mut result = self.insert(&mut connection, rows).await;
         if matches!(result, Ok(0)) {
             result = self.await_standby(&mut connection).await.map(|()| 0);
         }
@@ -91,11 +117,15 @@ impl Postgres {
 
     /// Returns the number of new rows. The table is created only after an insert has missed it, because even
     /// `IF NOT EXISTS` needs the permission to create it.
-    async fn insert(
-        &self,
-        connection: &mut Connection,
-        messages: &[Message],
-    ) -> Result<u64, Error> {
+    async fn insert(&self, connection: &mut Connection, rows: &Rows<'_>) -> Result<u64, Error> {
+        let messages = match rows {
+            Rows::Messages(messages) => messages,
+            Rows::Own { insert, json } => {
+                return connection
+                    .execute(&self.server, insert, &[(json, Type::TEXT)])
+                    .await;
+            }
+        };
         let records = rows::decode(&self.context.integration, messages);
         let columns = rows::Columns::new(&self.context.integration, &records);
         let (server, parameters) = (&self.server, columns.parameters());
@@ -140,7 +170,11 @@ impl Postgres {
 impl Sink for Postgres {
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
         Box::pin(async move {
-            match self.deliver(messages).await {
+            let rows = match self.rows(messages) {
+                Ok(rows) => rows,
+                Err(unsendable) => return unsendable.into(),
+            };
+            match self.deliver(&rows).await {
                 Ok(_) => Response::Delivered,
                 Err(error) if is_rejection(&error) => Response::Rejected(error.to_string()),
                 Err(error) if may_be_of_row(&error) => Response::Deferred(error.to_string()),
@@ -151,12 +185,22 @@ impl Sink for Postgres {
 
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
+            // The sample has no values for the user's columns. An insert of no rows checks them and the permission.
+            let rows = match &self.own_columns {
+                None => Rows::Messages(std::slice::from_ref(sample)),
+                Some(columns) => Rows::Own {
+                    insert: &columns.insert,
+                    json: "[]".to_owned(),
+                },
+            };
             let inserted = async {
                 let mut connection = Connection::open(&self.server).await?;
-                self.insert(&mut connection, std::slice::from_ref(sample))
-                    .await
+                self.insert(&mut connection, &rows).await
             };
             match inserted.await {
+                Ok(_) if self.own_columns.is_some() => {
+                    Ok(format!("can insert these columns into {}", self.table))
+                }
                 Ok(1) => Ok(format!("inserted 1 row into {}", self.table)),
                 Ok(rows) => Ok(format!("inserted {rows} rows into {}", self.table)),
                 Err(error) => Err(error.to_string()),

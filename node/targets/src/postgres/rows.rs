@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use mainstay_core::{
     forwarding::Message,
     ids::{ResourceId, SpaceId},
-    state::integrations::{ConnectionChange, Integration, IntegrationRecord, MessageId},
+    state::integrations::{Integration, IntegrationRecord, MessageId},
 };
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
@@ -58,7 +58,7 @@ impl<'a> Columns<'a> {
             created_at: all()
                 .map(|record| Binary((record.at.0 / 1_000 - EPOCH_MICROS).to_be_bytes()))
                 .collect(),
-            event: all().map(event).collect(),
+            event: all().map(json::event_name).collect(),
             device_id: all()
                 .map(|record| record.device.as_ref().map(ResourceId::as_str))
                 .collect(),
@@ -107,17 +107,6 @@ impl<const N: usize> ToSql for Binary<N> {
     to_sql_checked!();
 }
 
-fn event(record: &IntegrationRecord<'_>) -> &'static str {
-    match record.event.map(|event| event.change) {
-        None => "message",
-        Some(ConnectionChange::Connected(_)) => "connected",
-        Some(ConnectionChange::Disconnected(_)) => "disconnected",
-    }
-}
-
 fn details(record: &IntegrationRecord<'_>) -> String {
-    let mut object = vec![b'{'];
-    json::write_event(&mut object, record);
-    object.push(b'}');
-    String::from_utf8_lossy(&object).into_owned()
+    String::from_utf8_lossy(&json::payload(record)).into_owned()
 }

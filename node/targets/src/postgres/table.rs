@@ -43,17 +43,7 @@ impl Table {
                 "{name:?} is not a table name; expected TABLE or SCHEMA.TABLE"
             ));
         }
-        if name.contains(|c: char| c == '"' || c.is_control()) {
-            return Err(format!(
-                "{name:?} contains a double quote or a control character; expected the name without quoting"
-            ));
-        }
-        if let Some(part) = parts.iter().find(|part| part.len() > NAME_BYTES) {
-            return Err(format!(
-                "{part:?} has {} bytes; expected at most {NAME_BYTES}",
-                part.len()
-            ));
-        }
+        parts.iter().copied().try_for_each(check_name)?;
         let quoted = format!("\"{}\"", parts.join("\".\""));
         let insert = format!("INSERT INTO {quoted} {INSERT}");
         Ok(Self { quoted, insert })
@@ -72,4 +62,20 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.quoted)
     }
+}
+
+/// Whether it can stand between double quotes as it is.
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    if name.contains(|c: char| c == '"' || c.is_control()) {
+        return Err(format!(
+            "{name:?} contains a double quote or a control character; expected the name without quoting"
+        ));
+    }
+    if name.len() > NAME_BYTES {
+        return Err(format!(
+            "{name:?} has {} bytes; expected at most {NAME_BYTES}",
+            name.len()
+        ));
+    }
+    Ok(())
 }

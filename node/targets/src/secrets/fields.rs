@@ -83,7 +83,7 @@ pub(super) fn fields(target: &mut Target) -> Vec<(&'static str, Secrecy, &mut St
             fields.push(("mqtt.password", Whole, &mut target.password));
             fields.extend(key("mqtt.tls.client_key", &mut target.tls));
         }
-        None => {}
+        Some(Kind::Republish(_)) | None => {}
     }
     fields.retain(|(_, _, value)| !value.is_empty());
     fields

@@ -120,7 +120,7 @@ fn visit(target: &mut Target, mut visitor: impl FnMut(&'static str, bool, &mut S
         Some(Kind::Webhook(target)) => visitor("webhook.username", false, &mut target.username),
         Some(Kind::Kafka(target)) => visitor("kafka.username", false, &mut target.username),
         Some(Kind::Mqtt(target)) => visitor("mqtt.username", false, &mut target.username),
-        Some(Kind::Postgres(_)) | None => {}
+        Some(Kind::Postgres(_) | Kind::Republish(_)) | None => {}
     }
 }
 
@@ -131,6 +131,7 @@ fn client_certificate(target: &mut Target) -> Option<(&'static str, &mut TargetT
         Kind::Kafka(target) => ("kafka.tls.client_certificate", &mut target.tls),
         Kind::Postgres(target) => ("postgres.tls.client_certificate", &mut target.tls),
         Kind::Mqtt(target) => ("mqtt.tls.client_certificate", &mut target.tls),
+        Kind::Republish(_) => return None,
     };
     Some((path, tls.as_mut()?))
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header, uri::PathAndQuery};
 use http_body_util::Full;
 use mainstay_outbound::{AddressPolicy, ConnectError, Stream};
-use mainstay_proto::mainstay::v1::{TargetTls, WebhookTarget};
+use mainstay_proto::mainstay::v1::{TargetTls, WebhookTarget, webhook_target::Format};
 use ring::hmac;
 use rustls::ClientConfig;
 
@@ -179,8 +179,12 @@ fn headers(target: &WebhookTarget, url: &TargetUrl) -> Result<HeaderMap, Invalid
             "authorization cannot be combined with a user, password or bearer token".to_owned(),
         ));
     }
+    let content_type = match target.format() {
+        Format::Lines => "text/plain; charset=utf-8",
+        _ => "application/json",
+    };
     for (name, default) in [
-        (header::CONTENT_TYPE, "application/json"),
+        (header::CONTENT_TYPE, content_type),
         (header::USER_AGENT, USER_AGENT),
     ] {
         headers

@@ -5,6 +5,7 @@ mod caller;
 mod connection;
 mod download;
 mod endpoint;
+mod payload_body;
 mod plain_body;
 mod reply;
 mod sink;

@@ -8,7 +8,6 @@ use mainstay_core::{
     ids::ResourceId,
     state::integrations::{Integration, IntegrationRecord},
 };
-use serde_json::value::RawValue;
 
 use crate::json;
 
@@ -50,8 +49,5 @@ fn write_message(out: &mut Vec<u8>, record: &IntegrationRecord<'_>) {
         out.extend_from_slice(br#"null,"payload_base64":"#);
         return json::write_base64(out, record.body.payload);
     };
-    match serde_json::from_str::<&RawValue>(text) {
-        Ok(value) => out.extend_from_slice(value.get().as_bytes()),
-        Err(_) => json::write_string(out, text),
-    }
+    json::write_value(out, text);
 }

@@ -20,12 +20,12 @@ use super::{
     body,
     connection::{Connection, describe},
     endpoint::Endpoint,
-    plain_body,
+    payload_body, plain_body,
     reply::Reply,
 };
 use crate::{
     secrets::Scrubber,
-    sink::{InvalidTarget, LocalNode, Sink, SinkContext},
+    sink::{InvalidTarget, LocalNode, Sink, SinkContext, Unsendable},
 };
 
 /// With base64 and the metadata of 1,000 messages, a body stays below the 3.5 MB that a cloud function accepts.
@@ -58,8 +58,9 @@ impl Webhook {
         Ok(Self {
             integration: context.integration,
             endpoint: Endpoint::new(target, context.policy)?,
-            format: Format::try_from(target.format)
-                .map_err(|_| InvalidTarget::new("webhook.format", "expected TRIGGER or PLAIN"))?,
+            format: Format::try_from(target.format).map_err(|_| {
+                InvalidTarget::new("webhook.format", "expected TRIGGER, PLAIN, LINES or ARRAY")
+            })?,
             scrubber: Scrubber::new(&Target {
                 kind: Some(Kind::Webhook(target.clone())),
             }),
@@ -67,11 +68,16 @@ impl Webhook {
         })
     }
 
-    async fn post(&self, messages: &[Message]) -> Result<Reply, PostError> {
-        let body = match self.format {
-            Format::Unspecified | Format::Trigger => body::encode(&self.integration, messages),
-            Format::Plain => plain_body::encode(&self.integration, messages),
-        };
+    fn encode(&self, messages: &[Message]) -> Result<Bytes, Unsendable> {
+        match self.format {
+            Format::Unspecified | Format::Trigger => Ok(body::encode(&self.integration, messages)),
+            Format::Plain => Ok(plain_body::encode(&self.integration, messages)),
+            Format::Lines => payload_body::lines(messages),
+            Format::Array => payload_body::array(messages),
+        }
+    }
+
+    async fn post(&self, body: Bytes) -> Result<Reply, PostError> {
         let Ok(exchanged) = timeout(REQUEST_TIMEOUT, self.exchange(body)).await else {
             // The others are unlikely to do better, and each would cost a timeout.
             self.idle().clear();
@@ -140,7 +146,11 @@ impl Webhook {
 impl Sink for Webhook {
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
         Box::pin(async move {
-            match self.post(messages).await {
+            let body = match self.encode(messages) {
+                Ok(body) => body,
+                Err(unsendable) => return unsendable.into(),
+            };
+            match self.post(body).await {
                 Ok(reply) => reply.outcome(&self.scrubber, unix_time()),
                 Err(PostError::Connect(error)) => TargetFault::new(error).into(),
                 Err(PostError::NoResponse(error)) => Response::Deferred(error),
@@ -150,7 +160,14 @@ impl Sink for Webhook {
 
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
-            let reply = self.post(std::slice::from_ref(sample)).await;
+            // A store has its own schema, and would refuse the sample.
+            let is_store = matches!(self.format, Format::Lines | Format::Array);
+            let messages = if is_store {
+                &[]
+            } else {
+                std::slice::from_ref(sample)
+            };
+            let reply = self.post(self.encode(messages).unwrap_or_default()).await;
             let reply =
                 reply.map_err(|(PostError::Connect(text) | PostError::NoResponse(text))| text)?;
             let text = reply.describe(&self.scrubber);

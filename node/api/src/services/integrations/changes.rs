@@ -10,7 +10,7 @@ use mainstay_proto::{
     mainstay::v1::{CreateIntegrationRequest, Target, UpdateIntegrationRequest, target::Kind},
     yandex::cloud::operation::Operation,
 };
-use mainstay_targets::secrets;
+use mainstay_targets::{secrets, transform};
 use prost_types::Any;
 use tonic::Status;
 
@@ -26,6 +26,7 @@ use crate::{
     services::integrations::{
         lookup, messages, repeated,
         settings::{self, SettingsRules},
+        transforms,
         update::Update,
     },
 };
@@ -36,9 +37,14 @@ pub(super) async fn create(
     asked: &CreateIntegrationRequest,
 ) -> Result<Operation, Status> {
     let id = new_id()?;
+    let ids = (&*asked.registry_id, &*asked.broker_id);
+    if !asked.transform.is_empty() {
+        let state = context.cluster().read().await?;
+        let (_, folder) = lookup::find_space(caller, &state, Action::Change, ids)?;
+        transforms::check(context, Some(folder), &asked.transform).await?;
+    }
     let compare = |state: &_, kept: &_| repeated::integration(state, kept, |_| Ok(asked.clone()));
     let plan = |state: &Replica| {
-        let ids = (&*asked.registry_id, &*asked.broker_id);
         let (space, folder) = lookup::find_space(caller, state, Action::Change, ids)?;
         settings::check_level(state)?;
         check_kafka(caller, asked.target.as_ref())?;
@@ -65,6 +71,11 @@ pub(super) async fn update(
     caller: &AuthenticatedRequest,
     asked: &UpdateIntegrationRequest,
 ) -> Result<Operation, Status> {
+    if !asked.transform.is_empty() {
+        let state = context.cluster().read().await?;
+        let (_, folder) = lookup::find(caller, &state, Action::Change, &asked.integration_id)?;
+        transforms::check(context, Some(folder), &asked.transform).await?;
+    }
     let compare = |state: &_, kept: &_| {
         repeated::integration(state, kept, |made| Update::new(asked, made)?.apply(made))
     };
@@ -101,7 +112,7 @@ pub(super) async fn update(
         if update.names_target() {
             update.check_kept_secrets(&before, &after)?;
         } else {
-            settings.target = stored.settings.target.clone();
+            settings.target = transform::with_program(&stored.settings.target, &after.transform);
         }
         check_not_partitioned(state, stored, &settings)?;
         let updated = Integration {

@@ -14,7 +14,7 @@ use mainstay_proto::mainstay::v1::{
     self as proto, CreateIntegrationRequest, DeliveryPolicy, KafkaTarget, Target,
     delivery_policy::FullBacklog, target::Kind,
 };
-use mainstay_targets::secrets;
+use mainstay_targets::{secrets, transform};
 use prost::Message;
 
 use crate::context::to_proto::{self, signed};
@@ -37,6 +37,7 @@ pub(super) fn integration(state: &Replica, stored: &Integration) -> proto::Integ
         delivery: Some(effective_delivery(state, &stored.settings)),
         paused: stored.is_paused,
         export: stored.stream.is_some(),
+        transform: request.transform,
     }
 }
 
@@ -84,6 +85,7 @@ pub(super) fn as_request(stored: &Integration) -> CreateIntegrationRequest {
         connection_events: settings.takes_events,
         target: Some(target),
         delivery: Some(delivery),
+        transform: transform::program(&settings.target),
     }
 }
 

@@ -13,6 +13,7 @@ mod messages;
 mod repeated;
 pub(super) mod settings;
 mod status;
+pub(super) mod transforms;
 mod update;
 
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use mainstay_proto::{
         ListStreamConnectionsRequest, ListStreamConnectionsResponse, PauseIntegrationRequest,
         PurgeDeadLettersRequest, ReplayDeadLettersRequest, ResumeIntegrationRequest,
         SetStreamConnectionRequest, SkipMessagesRequest, TestIntegrationRequest,
-        TestIntegrationResponse, UpdateIntegrationRequest,
-        integration_service_server::IntegrationService,
+        TestIntegrationResponse, TryTransformRequest, TryTransformResponse,
+        UpdateIntegrationRequest, integration_service_server::IntegrationService,
     },
     yandex::cloud::operation::Operation,
 };
@@ -184,6 +185,15 @@ impl IntegrationService for IntegrationHandler {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
         caller.answer(self.send_sample(&caller, id).await)
+    }
+
+    async fn try_transform(
+        &self,
+        request: Request<TryTransformRequest>,
+    ) -> Answer<TryTransformResponse> {
+        let caller = self.context.authenticate(&request).await?;
+        let tried = transforms::try_on_message(&self.context, &caller, request.get_ref());
+        tried.await.map(Response::new)
     }
 
     async fn list_blocking_messages(

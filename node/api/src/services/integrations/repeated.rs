@@ -39,6 +39,7 @@ pub(super) fn integration<'a>(
             .map(|one| mainstay_targets::decode(one))
             .or(made.target),
         delivery: made.delivery,
+        transform: made.transform,
     };
     let wanted = wanted(&made)?;
     let mut target = wanted.target.unwrap_or_default();
@@ -55,6 +56,7 @@ pub(super) fn integration<'a>(
             "connection_events",
             wanted.connection_events == made.connection_events,
         ),
+        ("transform", wanted.transform == made.transform),
         ("target", Some(&target) == made.target.as_ref()),
         (
             "delivery",

@@ -19,7 +19,7 @@ use mainstay_proto::mainstay::v1::{
     CreateIntegrationRequest, DeliveryPolicy, KafkaTarget, SetStreamConnectionRequest, Target,
     delivery_policy::FullBacklog, target::Kind,
 };
-use mainstay_targets::{InvalidTarget, SinkContext, secrets};
+use mainstay_targets::{InvalidTarget, SinkContext, secrets, transform};
 use tonic::Status;
 
 use crate::{context::to_proto::quoted, services::integrations::messages};
@@ -52,12 +52,21 @@ impl SettingsRules {
         }
         let no_target = Target::default();
         let target = asked.target.as_ref().unwrap_or(&no_target);
+        let delivery = self.delivery(target, asked.delivery)?;
+        if !asked.transform.is_empty() {
+            require_level(self.level, FeatureLevel::RELEASE_0_4, "transform needs")?;
+        } else if delivery.target.republishes() {
+            return Err(Status::invalid_argument(
+                "transform: required for target.republish, which would otherwise repeat each message on its own topic",
+            ));
+        }
         let settings = IntegrationSettings {
+            target: transform::with_program(&delivery.target, &asked.transform),
             name: asked.name.as_str().into(),
             description: asked.description.as_str().into(),
             filters: filters(&asked.mqtt_topics, space)?,
             takes_events: asked.connection_events,
-            ..self.delivery(target, asked.delivery)?
+            ..delivery
         };
         let has_inbound =
             matches!(&target.kind, Some(Kind::Mqtt(mqtt)) if !mqtt.inbound_topics.is_empty());
@@ -226,7 +235,7 @@ fn check_certificates(target: &Target) -> Result<(), InvalidTarget> {
         Some(Kind::Kafka(target)) => ("kafka.tls", &target.tls),
         Some(Kind::Postgres(target)) => ("postgres.tls", &target.tls),
         Some(Kind::Mqtt(target)) => ("mqtt.tls", &target.tls),
-        None => return Ok(()),
+        Some(Kind::Republish(_)) | None => return Ok(()),
     };
     let mut shown = tls
         .iter()

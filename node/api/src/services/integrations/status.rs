@@ -84,6 +84,7 @@ pub(super) async fn read(
             && state.is_held(spool),
         dead_letters: signed(dead_letters.pending()),
         delivered: signed(status.delivered),
+        filtered: signed(state.integrations().filtered(spool)),
         dropped: signed(status.dropped),
         blocking_message: signed(blocking.map_or(0, |offset| offset + 1)),
         dead_letters_full: state.are_dead_letters_full(spool),

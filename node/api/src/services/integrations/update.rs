@@ -43,6 +43,7 @@ impl Update {
             connection_events: asked.connection_events,
             target: asked.target.clone(),
             delivery: asked.delivery,
+            transform: asked.transform.clone(),
         };
         let paths = match &asked.update_mask {
             Some(mask) if !mask.paths.is_empty() => mask.paths.clone(),

@@ -15,7 +15,7 @@ pub(super) fn of(command: &Command) -> usize {
             Command::Claim(claim) => of_claim(claim),
             Command::ClaimAt { claim, .. } => of_claim(claim) + 32,
             Command::EndSession(end) => end.key.client_id.0.len(),
-            Command::Forwarded(report) | Command::ForwardedFrom(_, report) => report.bytes(),
+            Command::Forwarded(report) | Command::ForwardedFrom(_, report, _) => report.bytes(),
             Command::DataGroups(edit) => edit.bytes(),
             Command::Release { key, .. }
             | Command::ReleaseAt { key, .. }

@@ -27,11 +27,12 @@ pub enum Relayed {
     Remove(PartitionId),
     /// Wills, presence changes, events and replayed dead letters.
     Append(PartitionId, Block),
-    /// Progress of an integration. `dead` of these records are dead letters now.
+    /// Progress of an integration. `dead` of these records are dead letters now, and `filtered` had no result.
     Complete {
         partition: PartitionId,
         done: Vec<Range<u64>>,
         dead: u64,
+        filtered: u64,
     },
     /// Drops the records of a chunk that no replica can read.
     SkipChunk(ChunkInfo),

@@ -52,7 +52,7 @@ pub struct IntegrationSettings {
     pub at_limit: AtLimit,
 }
 
-/// A `mainstay.v1.Target` with its secrets. Protobuf, so that targets can gain fields.
+/// A `mainstay.v1.Target` with its secrets, and the transform. Protobuf, so that targets can gain fields.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncodedTarget(pub Bytes);
 
@@ -113,6 +113,11 @@ impl EncodedTarget {
     /// Whether it is an MQTT bridge: field 4 of the `oneof` that is all of a `Target`.
     pub fn is_bridge(&self) -> bool {
         self.0.first() == Some(&(4 << 3 | 2))
+    }
+
+    /// Whether it publishes in the integration's own space: field 5.
+    pub fn republishes(&self) -> bool {
+        self.0.first() == Some(&(5 << 3 | 2))
     }
 }
 

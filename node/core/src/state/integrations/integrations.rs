@@ -23,6 +23,8 @@ pub struct Integrations {
     connections: OrdMap<(FolderId, Arc<str>), Arc<StreamConnection>>,
     /// Of the last login of each bridge.
     protocols: OrdMap<SpoolId, Arc<str>>,
+    /// Messages for which the transform had no result, if there were any.
+    filtered: OrdMap<SpoolId, u64>,
     /// The wall clock that a node told last. It dates the events, wills and presence changes of apply, and decides nothing.
     wall_clock: WallTime,
     /// How many were ever created.
@@ -42,8 +44,9 @@ pub enum Record {
     },
     Connection(Arc<StreamConnection>),
     Integration(Arc<Integration>, IntegrationStatus),
-    /// From feature level 8.
+    /// From feature level 8, as the next one.
     Protocol(SpoolId, Arc<str>),
+    Filtered(SpoolId, u64),
 }
 
 impl IntegrationRoutes {
@@ -56,7 +59,8 @@ impl IntegrationRoutes {
         self.0.get(space).map_or(&[], Vec::as_slice)
     }
 
-    /// Those that take a canonical topic. A message that came in by a `bridge` does not go out by it.
+    /// Those that take a canonical topic. A message that came in by a `bridge` does not go out by it. If that is a
+    /// republishing integration, no such integration takes the message, so there are no loops.
     pub fn find(
         &self,
         space: &SpaceId,
@@ -64,7 +68,13 @@ impl IntegrationRoutes {
         bridge: Option<SpoolId>,
     ) -> impl Iterator<Item = &Integration> {
         let all = self.of(space).iter().map(|integration| &**integration);
-        all.filter(move |integration| Some(integration.spool) != bridge && integration.takes(topic))
+        let source = bridge.and_then(|spool| all.clone().find(|one| one.spool == spool));
+        let is_republished = source.is_some_and(|one| one.settings.target.republishes());
+        all.filter(move |one| {
+            let would_loop =
+                Some(one.spool) == bridge || is_republished && one.settings.target.republishes();
+            !would_loop && one.takes(topic)
+        })
     }
 
     /// Whether nothing has changed from the other to this one. Cheap; false at times where nothing has.
@@ -96,6 +106,10 @@ impl Integrations {
 
     pub fn protocol(&self, spool: SpoolId) -> Option<&str> {
         self.protocols.get(&spool).map(|protocol| &**protocol)
+    }
+
+    pub fn filtered(&self, spool: SpoolId) -> u64 {
+        self.filtered.get(&spool).copied().unwrap_or(0)
     }
 
     /// Oldest first.
@@ -163,6 +177,12 @@ impl Integrations {
         self.protocols.insert(spool, protocol);
     }
 
+    pub fn count_filtered(&mut self, spool: SpoolId, messages: u64) {
+        if messages > 0 && self.spools.contains_key(&spool) {
+            *self.filtered.entry(spool).or_default() += messages;
+        }
+    }
+
     pub fn update_status(&mut self, spool: SpoolId, change: impl FnOnce(&mut IntegrationStatus)) {
         if let Some((_, status)) = self.spools.get_mut(&spool) {
             change(status);
@@ -175,6 +195,7 @@ impl Integrations {
         };
         self.ids.remove(&integration.id);
         self.protocols.remove(&spool);
+        self.filtered.remove(&spool);
         let own = self.routes.0.entry(integration.space).or_default();
         own.retain(|one| one.spool != spool);
         if own.is_empty() {
@@ -206,11 +227,14 @@ impl Integrations {
             integrations.map(|(integration, status)| Record::Integration(integration, status));
         let protocols = self.protocols.iter();
         let protocols = protocols.map(|(spool, text)| Record::Protocol(*spool, Arc::clone(text)));
+        let filtered = self.filtered.iter();
+        let filtered = filtered.map(|(spool, messages)| Record::Filtered(*spool, *messages));
         totals
             .into_iter()
             .chain(connections)
             .chain(integrations)
             .chain(protocols)
+            .chain(filtered)
     }
 
     /// # Errors
@@ -234,6 +258,11 @@ impl Integrations {
                 self.of_spool(spool)
                     .ok_or("a protocol follows its integration")?;
                 self.set_protocol(spool, protocol);
+            }
+            Record::Filtered(spool, messages) => {
+                self.of_spool(spool)
+                    .ok_or("a count of filtered messages follows its integration")?;
+                self.count_filtered(spool, messages);
             }
         }
         Ok(())

@@ -157,6 +157,12 @@ impl<'a> IntegrationRecord<'a> {
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
     }
 
+    pub(crate) fn set_key_hash(record: &mut [u8], hash: u64) {
+        if let Some(bytes) = record.get_mut(4..12) {
+            bytes.copy_from_slice(&hash.to_le_bytes());
+        }
+    }
+
     /// A block of this record alone.
     pub fn to_block(&self, time: ClusterTime) -> Block {
         let mut data = Vec::new();
@@ -170,6 +176,13 @@ impl<'a> IntegrationRecord<'a> {
 }
 
 impl MessageId {
+    /// The ID of a transform's result, counted from 0. The other bits are a hash, so it differs from all other IDs.
+    #[must_use]
+    pub fn of_result(mut self, number: u8) -> Self {
+        self.0[15] ^= number;
+        self
+    }
+
     /// The usual text of a UUID, in ASCII.
     pub fn hyphenated(self) -> [u8; 36] {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";

@@ -204,8 +204,8 @@ pub enum Command {
     SkipChunk(ChunkInfo),
     /// A command of level 8, as the next two.
     DataGroups(Box<DataGroupEdit>),
-    /// `Forwarded` for a partition of a partitioned backlog.
-    ForwardedFrom(PartitionId, Box<ForwardingReport>),
+    /// `Forwarded` for any partition, with the number of its messages for which a transform had no result.
+    ForwardedFrom(PartitionId, Box<ForwardingReport>, u32),
     /// A client has sent DISCONNECT, and its `Release` waits for a data group.
     DropWill {
         key: SessionKey,
@@ -282,11 +282,11 @@ impl Entry {
 }
 
 impl Command {
-    /// `Forwarded`, which level 7 knows, unless the backlog is partitioned.
-    pub fn forwarded(partition: PartitionId, report: ForwardingReport) -> Self {
-        match partition == report.spool.partition() {
+    /// `Forwarded`, which level 7 knows, unless the backlog is partitioned or messages were filtered.
+    pub fn forwarded(partition: PartitionId, report: ForwardingReport, filtered: u32) -> Self {
+        match partition == report.spool.partition() && filtered == 0 {
             true => Self::Forwarded(Box::new(report)),
-            false => Self::ForwardedFrom(partition, Box::new(report)),
+            false => Self::ForwardedFrom(partition, Box::new(report), filtered),
         }
     }
 

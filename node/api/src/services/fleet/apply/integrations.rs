@@ -10,6 +10,7 @@ use mainstay_core::{
     },
 };
 use mainstay_proto::mainstay::v1::{CreateIntegrationRequest, SetStreamConnectionRequest};
+use mainstay_targets::transform;
 use tonic::Status;
 
 use super::{
@@ -18,7 +19,9 @@ use super::{
 };
 use crate::{
     context::api_context::new_id,
-    services::integrations::{SettingsRules, changes::check_not_partitioned, check_level},
+    services::integrations::{
+        SettingsRules, changes::check_not_partitioned, check_level, transforms,
+    },
 };
 
 impl Planner<'_> {
@@ -50,6 +53,17 @@ impl Planner<'_> {
             if let Some(present) = &present {
                 check_not_partitioned(&self.trial, present, &settings)?;
             }
+            let stored = present
+                .as_ref()
+                .map(|one| transform::program(&one.settings.target));
+            let is_checked = stored.as_ref() == Some(&request.transform)
+                || self
+                    .transforms
+                    .iter()
+                    .any(|(_, text)| *text == request.transform);
+            if !request.transform.is_empty() && !is_checked {
+                self.transforms.push((self.place, request.transform));
+            }
             self.edit_integration(match present {
                 Some(present) if present.settings == settings => continue,
                 Some(present) => IntegrationEdit::Update {
@@ -63,6 +77,14 @@ impl Planner<'_> {
                     settings,
                 },
             })?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn check_transforms(&mut self) -> Result<(), Status> {
+        for (place, program) in std::mem::take(&mut self.transforms) {
+            self.place = place;
+            transforms::check(self.context, None, &program).await?;
         }
         Ok(())
     }

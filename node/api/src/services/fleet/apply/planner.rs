@@ -53,6 +53,8 @@ pub(super) struct Planner<'a> {
     pub(super) resources: BTreeSet<ResourceId>,
     /// Those of the whole file, since a route can move to another space.
     pub(super) routes: BTreeSet<RouteKey>,
+    /// The new transforms, and the first table that has each.
+    pub(super) transforms: Vec<(Place, String)>,
 }
 
 /// A registry or broker, and its tables.
@@ -83,8 +85,13 @@ pub(super) async fn plan(
         space_name: "".into(),
         resources: BTreeSet::new(),
         routes: BTreeSet::new(),
+        transforms: Vec::new(),
     };
-    match planner.file().await {
+    let planned = async {
+        planner.file().await?;
+        planner.check_transforms().await
+    };
+    match planned.await {
         Ok(()) => Ok(planner.plan),
         Err(status) => Err(planner.place.error(&document.text, &status)),
     }

@@ -132,6 +132,7 @@ fn progress_on_a_lost_record_does_not_complete_a_relayed_one() {
         partition: ids[0],
         done: std::iter::once(first..first + 1).collect(),
         dead: 0,
+        filtered: 0,
     };
     log.replica.data_groups.relay(0, complete);
     log.replica.data_groups.group_mut(0).unwrap().reported = Index(2);

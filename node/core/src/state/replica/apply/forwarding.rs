@@ -25,6 +25,7 @@ impl Replica {
         step: &mut CommandContext<'_>,
         partition: PartitionId,
         report: &ForwardingReport,
+        filtered: u64,
     ) -> Outcome {
         let spool = report.spool;
         let owner = self.consumer_of(partition);
@@ -36,7 +37,8 @@ impl Replica {
             .dead_letters
             .as_ref()
             .map_or(0, |block| u64::from(block.records));
-        let delivered = self.complete_forwarded(step, partition, &report.done, dead);
+        let delivered = self.complete_forwarded(step, partition, &report.done, dead, filtered);
+        self.integrations.count_filtered(spool, filtered);
         if let Some(block) = &report.dead_letters {
             let block = Block {
                 time: self.clock.time,

@@ -416,7 +416,7 @@ impl Replica {
         {
             return Err(Conflict::Stale);
         }
-        self.complete_forwarded(step, from, offsets, count);
+        self.complete_forwarded(step, from, offsets, count, 0);
         let block = Block {
             time: self.clock.time,
             ..records.clone()

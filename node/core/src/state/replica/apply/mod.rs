@@ -215,10 +215,10 @@ impl Replica {
                 Outcome::Done(step.position)
             }
             Command::Forwarded(report) => {
-                self.report_forwarding(step, report.spool.partition(), report)
+                self.report_forwarding(step, report.spool.partition(), report, 0)
             }
-            Command::ForwardedFrom(partition, report) => {
-                self.report_forwarding(step, *partition, report)
+            Command::ForwardedFrom(partition, report, filtered) => {
+                self.report_forwarding(step, *partition, report, u64::from(*filtered))
             }
             Command::DataGroups(edit) => self.edit_data_groups(step, edit),
             Command::DropWill { key, epoch } => self.drop_will(step, key, *epoch),

@@ -47,19 +47,20 @@ impl Replica {
         }
     }
 
-    /// Completes records of an integration, `dead` of which have become dead letters. Returns how many were delivered, unless a
-    /// data group will report that.
+    /// Completes records of an integration, `dead` of which have become dead letters and `filtered` had no result. Returns how
+    /// many were delivered, unless a data group will report that.
     pub(super) fn complete_forwarded(
         &mut self,
         step: &mut CommandContext<'_>,
         partition: PartitionId,
         done: &[Range<u64>],
         dead: u64,
+        filtered: u64,
     ) -> u64 {
         if let Some(records) = self.spools.partition(partition) {
             let pending = records.pending_in(done);
             self.progress(step, partition, done);
-            return pending.saturating_sub(dead);
+            return pending.saturating_sub(dead + filtered);
         }
         if !done.is_empty() && self.data_groups.partition(partition).is_some() {
             let done = done.to_vec();
@@ -69,6 +70,7 @@ impl Replica {
                     partition,
                     done,
                     dead,
+                    filtered,
                 },
             );
         }

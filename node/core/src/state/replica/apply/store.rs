@@ -88,7 +88,8 @@ impl Replica {
                 partition,
                 done,
                 dead,
-            } => self.complete_stored(*partition, done, *dead, effects),
+                filtered,
+            } => self.complete_stored(*partition, done, dead + filtered, effects),
             Relayed::SkipChunk(chunk) => {
                 let dropped = self.remove_stored(chunk.partition, &[chunk.offsets()], effects);
                 self.store.dropped.damaged += dropped;
@@ -147,7 +148,7 @@ impl Replica {
         &mut self,
         id: PartitionId,
         done: &[Range<u64>],
-        dead: u64,
+        undelivered: u64,
         effects: &mut Vec<Effect>,
     ) {
         let completed = self.remove_stored(id, done, effects);
@@ -155,7 +156,7 @@ impl Replica {
             return;
         };
         stored.completed += completed;
-        stored.delivered += completed.saturating_sub(dead);
+        stored.delivered += completed.saturating_sub(undelivered);
         // The consumers of the next generation wait for this report.
         if stored.is_closed
             && self

@@ -94,7 +94,7 @@ def pick(f): . as $all | reduce path(f) as $path (null; setpath($path; $all | ge
 def leaf_paths: paths(scalars);
 
 
-# Operators, see jq_program.rs
+# Operators, see rewrite.rs
 def _assign(f; $value): reduce path(f) as $path (.; setpath($path; $value));
 def _update(f; new):
   reduce path(f) as $path ({all: ., gone: []};

@@ -1,0 +1,122 @@
+//! Compiles transforms and tries them on a message, in the node's worker processes.
+
+use mainstay_core::{
+    forwarding::{Message, Transformed},
+    ids::FolderId,
+    protocol::{
+        body::BodyRef,
+        codec::{PropertyId, QoS, Value, encode_properties},
+        topic::TopicName,
+    },
+    state::integrations::{EncodedTarget, IntegrationRecord, IntegrationSettings, MessageId},
+};
+use mainstay_proto::mainstay::v1::{TransformResult, TryTransformRequest, TryTransformResponse};
+use mainstay_targets::transform::{Transformer, TrialError};
+use tonic::Status;
+
+use crate::{
+    context::{
+        api_context::ApiContext, authenticated_request::AuthenticatedRequest, to_proto::quoted,
+    },
+    identity::rights::Action,
+    services::integrations::{lookup, settings},
+};
+
+/// Refuses a program that does not compile. `folder` is the tenant whose turn it takes.
+pub(in crate::services) async fn check(
+    context: &ApiContext,
+    folder: Option<FolderId>,
+    program: &str,
+) -> Result<(), Status> {
+    run(context, folder, program, None).await.map(drop)
+}
+
+pub(super) async fn try_on_message(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    asked: &TryTransformRequest,
+) -> Result<TryTransformResponse, Status> {
+    let state = context.cluster().read().await?;
+    let ids = (&*asked.registry_id, &*asked.broker_id);
+    let (space, folder) = lookup::find_space(caller, &state, Action::Change, ids)?;
+    let message = message(context, asked)?;
+    let settings = IntegrationSettings::new("", Vec::new(), EncodedTarget::default());
+    let (id, _) = message.decode(&settings::unsaved(
+        space.id(),
+        space,
+        context.cluster().now(),
+        settings,
+    ));
+    let transformed = run(context, Some(folder), &asked.transform, Some((id, message))).await?;
+    let results = transformed.iter().flatten().map(|result| {
+        let record = result.record();
+        TransformResult {
+            topic: record.topic.to_owned(),
+            payload: record.body.payload.to_vec().into(),
+            retain: record.is_retained,
+        }
+    });
+    Ok(TryTransformResponse {
+        results: results.collect(),
+        error: transformed.err().unwrap_or_default(),
+    })
+}
+
+async fn run(
+    context: &ApiContext,
+    folder: Option<FolderId>,
+    program: &str,
+    sample: Option<(MessageId, Message)>,
+) -> Result<Transformed, Status> {
+    let transformer = Transformer::new(
+        context.options().targets.workers(),
+        folder,
+        program.to_owned(),
+    );
+    Box::pin(transformer.try_on(sample))
+        .await
+        .map_err(|error| match error {
+            TrialError::Invalid(_) => Status::invalid_argument(format!("transform: {error}")),
+            TrialError::Lost(_) => Status::unavailable(error.to_string()),
+        })
+}
+
+fn message(context: &ApiContext, asked: &TryTransformRequest) -> Result<Message, Status> {
+    TopicName::new(&asked.topic).map_err(|error| {
+        Status::invalid_argument(format!("topic: {}: {error}", quoted(&asked.topic)))
+    })?;
+    let device = Some(&asked.device_id)
+        .filter(|id| !id.is_empty())
+        .map(|id| {
+            id.parse().map_err(|_| {
+                Status::invalid_argument(format!("device_id: expected an ID, found {}", quoted(id)))
+            })
+        });
+    let pairs = asked.user_properties.iter();
+    let properties = encode_properties(
+        pairs.map(|(name, value)| (PropertyId::UserProperty, Value::Pair(name, value))),
+    )
+    .map_err(|error| Status::invalid_argument(format!("user_properties: {error}")))?;
+    let record = IntegrationRecord {
+        at: context.cluster().now(),
+        device: device.transpose()?,
+        username: &asked.username,
+        client_id: &asked.client_id,
+        topic: &asked.topic,
+        qos: match asked.qos {
+            0 => QoS::AtMostOnce,
+            1 => QoS::AtLeastOnce,
+            _ => QoS::ExactlyOnce,
+        },
+        is_retained: asked.retain,
+        body: BodyRef {
+            payload: &asked.payload,
+            properties: &properties,
+            expiry: None,
+        },
+        ..IntegrationRecord::default()
+    };
+    let mut bytes = Vec::new();
+    record.encode(&mut bytes);
+    Ok(Message::new(0, bytes.into()))
+}

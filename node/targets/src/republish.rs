@@ -1,0 +1,132 @@
+//! Publishes the results of a transform in the integration's own registry or broker, with the permissions of a bridge.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, future::BoxFuture, stream};
+use mainstay_core::{
+    forwarding::{Message, Response, TargetFault, TargetLimits},
+    ids::SpaceId,
+    protocol::codec::QoS,
+    shard::ApiPublishError,
+};
+use tokio::sync::SetOnce;
+
+use crate::{
+    sink::{InboundMessage, LocalNode, Postponed, Sink, Unpublished},
+    transform::NO_TOPIC,
+};
+
+pub(crate) const LIMITS: TargetLimits = TargetLimits {
+    requests: 4,
+    request_bytes: 512 * 1024,
+};
+/// Keys of one request that publish at a time. Each waits for the acknowledgement of its previous message.
+const CONCURRENT_KEYS: usize = 64;
+
+#[derive(Debug)]
+pub(crate) struct Republisher {
+    space: SpaceId,
+    /// Set by `run`.
+    node: SetOnce<Arc<dyn LocalNode>>,
+}
+
+/// What became of the messages of one key, by index.
+#[derive(Default)]
+struct Progress {
+    delivered: Vec<usize>,
+    rejected: Vec<(usize, String)>,
+    postponed: Option<Postponed>,
+}
+
+impl Republisher {
+    pub(crate) fn new(space: SpaceId) -> Self {
+        Self {
+            space,
+            node: SetOnce::new(),
+        }
+    }
+
+    async fn publish(&self, messages: &[Message], indexes: Vec<usize>) -> Progress {
+        let (node, mut progress) = (self.node.wait().await, Progress::default());
+        for index in indexes {
+            let record = messages[index].record();
+            let mut message = InboundMessage {
+                topic: record.topic.to_owned(),
+                // The lowest that is confirmed.
+                qos: QoS::AtLeastOnce,
+                retain: record.is_retained,
+                payload: Bytes::copy_from_slice(record.body.payload),
+                properties: Bytes::copy_from_slice(record.body.properties),
+                expiry: record.body.expiry,
+                is_spooled: false,
+            };
+            match node.try_publish(&mut message).await {
+                Ok(()) => progress.delivered.push(index),
+                Err(Unpublished::Refused(error)) => {
+                    progress
+                        .rejected
+                        .push((index, self.describe(record.topic, error)));
+                }
+                Err(Unpublished::Postponed(postponed)) => {
+                    progress.postponed = Some(postponed);
+                    break;
+                }
+            }
+        }
+        progress
+    }
+
+    fn describe(&self, topic: &str, error: ApiPublishError) -> String {
+        let problem = match (error, self.space) {
+            _ if topic.is_empty() => return NO_TOPIC.to_owned(),
+            (ApiPublishError::Denied, SpaceId::Broker(_)) => {
+                "expected a topic that does not begin with $".to_owned()
+            }
+            (ApiPublishError::Denied, SpaceId::Registry(_)) => {
+                "expected a topic of this registry or of one of its enabled devices".to_owned()
+            }
+            _ => error.to_string(),
+        };
+        format!("cannot republish a result: {topic:?}: {problem}")
+    }
+}
+
+impl Sink for Republisher {
+    fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            let mut keys: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+            for (index, message) in messages.iter().enumerate() {
+                keys.entry(message.key()).or_default().push(index);
+            }
+            let publishes: Vec<_> = keys
+                .into_values()
+                .map(|indexes| self.publish(messages, indexes))
+                .collect();
+            let mut publishes = stream::iter(publishes).buffer_unordered(CONCURRENT_KEYS);
+            let mut all = Progress::default();
+            while let Some(progress) = publishes.next().await {
+                all.delivered.extend(progress.delivered);
+                all.rejected.extend(progress.rejected);
+                all.postponed = all.postponed.or(progress.postponed);
+            }
+            Response::Partial {
+                delivered: all.delivered,
+                rejected: all.rejected,
+                fault: all.postponed.map(|Postponed(why)| {
+                    TargetFault::new(format_args!("cannot republish, since {why}"))
+                }),
+            }
+        })
+    }
+
+    fn test<'a>(&'a self, _: &'a Message) -> BoxFuture<'a, Result<String, String>> {
+        let text = "it republishes, so there is no server to test; check its transform with `mainstay integration try`";
+        Box::pin(async { Ok(text.to_owned()) })
+    }
+
+    fn run(&self, node: Arc<dyn LocalNode>) -> BoxFuture<'_, ()> {
+        let _ = self.node.set(node);
+        Box::pin(std::future::pending())
+    }
+}
