@@ -41,6 +41,9 @@ pub enum Error {
     /// The target's response was printed.
     #[error("the sample message was not delivered")]
     NotDelivered,
+    /// Why the message would become a dead letter.
+    #[error("{}", output::escape::text(.0))]
+    Transform(String),
     /// The terminal, standard input or the system's randomness failed.
     #[error("reading a password")]
     Secret(#[source] std::io::Error),

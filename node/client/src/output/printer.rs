@@ -64,11 +64,7 @@ impl Printer {
     /// [`Error`].
     pub fn one(&self, value: &Value) -> Result<(), Error> {
         if let Some(program) = &self.jq {
-            let mut lines = Vec::new();
-            let ended = jq::run(program, &serde_json::to_vec(value)?, &mut lines);
-            let lines: String = lines.into_iter().map(|line| line + "\n").collect();
-            self.raw(lines.as_bytes())?;
-            return ended;
+            return self.run_jq(program, &serde_json::to_vec(value)?);
         }
         match self.format {
             Format::Text | Format::Yaml if value.is_empty() && !matches!(value, Value::List(_)) => {
@@ -119,6 +115,22 @@ impl Printer {
             }
             _ => self.one(value),
         }
+    }
+
+    /// Prints a line of JSON in every format, with its numbers as they are written.
+    pub(crate) fn json_line(&self, json: &str) -> Result<(), Error> {
+        match &self.jq {
+            Some(program) => self.run_jq(program, json.as_bytes()),
+            None => self.json(json),
+        }
+    }
+
+    fn run_jq(&self, program: &str, json: &[u8]) -> Result<(), Error> {
+        let mut lines = Vec::new();
+        let ended = jq::run(program, json, &mut lines);
+        let lines: String = lines.into_iter().map(|line| line + "\n").collect();
+        self.raw(lines.as_bytes())?;
+        ended
     }
 
     fn json(&self, json: &str) -> Result<(), Error> {

@@ -77,6 +77,9 @@ impl Changes {
             if !kinds.contains(&kind) {
                 return Err(wrong_kind(field.flag, kinds, kind));
             }
+            if *field == field::REPUBLISH {
+                continue;
+            }
             if let (Some(value), Some(target)) = (value, target.as_message_mut()) {
                 set_path(target, field.path, value.clone()).ok_or_else(|| api::Error::Unknown {
                     name: format!("{}.{}", kind.message(), field.path),

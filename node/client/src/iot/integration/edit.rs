@@ -13,10 +13,9 @@ use super::{
     selector::{Parent, WhichIntegration},
     target_flags::TargetFlags,
     target_kind::TargetKind,
+    transform::TransformFlags,
 };
-use crate::iot::{
-    Error, args::AsyncFlag, fields, kind::Kind, reference, session::Session, space::SpaceFlags,
-};
+use crate::iot::{Error, args::AsyncFlag, fields, kind::Kind, session::Session};
 
 /// The other name of `--mqtt-topic`.
 const TOPIC: &str = "topic";
@@ -62,6 +61,8 @@ struct SettingFlags {
     #[command(flatten)]
     source: SourceFlags,
     #[command(flatten)]
+    transform: TransformFlags,
+    #[command(flatten)]
     target: TargetFlags,
     #[command(flatten)]
     delivery: DeliveryFlags,
@@ -74,9 +75,12 @@ impl Create {
         let name = name.ok_or_else(|| usage("name the integration by NAME or --name"))?;
         let kind = changes.target_kind().ok_or_else(|| {
             usage(
-                "give the target by --webhook URL, --kafka HOST:PORT, --postgres URL or --mqtt URL",
+                "give the target by --webhook URL, --kafka HOST:PORT, --postgres URL, --mqtt URL or --republish",
             )
         })?;
+        if kind == TargetKind::Republish && changes.given(field::TRANSFORM).is_none() {
+            return Err(usage("--republish needs --transform or --transform-file"));
+        }
         let sources = [field::TOPICS, field::EVENTS, field::INBOUND_TOPICS];
         if sources.iter().all(|field| changes.given(*field).is_none()) {
             changes.set(field::TOPICS, Some(fields::texts(&["#"])));
@@ -84,11 +88,7 @@ impl Create {
         let mut request = changes.request()?;
         request.push(("name", fields::text(name)));
         request.push(("target", new_target(&changes, kind)?));
-        let parent = match self.parent.given() {
-            Some(given) => given,
-            None => SpaceFlags::default().resolve(session).await?.reference(),
-        };
-        request.push(reference::parent(session, Some(&parent)).await?);
+        request.push(self.parent.id_field(session).await?);
         let service = Kind::Integration.service();
         session
             .change(service, "Create", request, self.waiting.no_wait)
@@ -118,7 +118,7 @@ impl Update {
             paths.extend(more);
         }
         if paths.is_empty() {
-            // Only --kafka-tls, which is on already. An empty mask would mean all fields that are set.
+            // Only --kafka-tls or --republish, which is on already. An empty mask would mean all fields that are set.
             return session.print(&fetched);
         }
         request.push(("integration_id", fields::text(present.id)));
@@ -186,6 +186,7 @@ impl Update {
             {
                 paths.retain(|path| path != field::KAFKA_TLS.path);
             }
+            target::Kind::Republish(_) => paths.clear(),
             _ => {}
         }
         let paths = paths
@@ -217,6 +218,7 @@ impl SettingFlags {
     fn changes(&self) -> Result<Changes, Error> {
         let mut changes = Changes::default();
         self.source.add_to(&mut changes);
+        self.transform.add_to(&mut changes)?;
         self.target.add_to(&mut changes)?;
         self.delivery.add_to(&mut changes)?;
         Ok(changes)
@@ -229,7 +231,7 @@ fn new_target(changes: &Changes, kind: TargetKind) -> Result<Value, Error> {
     let required = match kind {
         TargetKind::Kafka => Some(field::KAFKA_TOPIC),
         TargetKind::Postgres => Some(field::TABLE),
-        TargetKind::Webhook | TargetKind::Mqtt => None,
+        TargetKind::Webhook | TargetKind::Mqtt | TargetKind::Republish => None,
     };
     match required.filter(|field| changes.given(*field).is_none()) {
         Some(missing) => Err(Error::Usage(format!(

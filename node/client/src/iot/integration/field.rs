@@ -1,6 +1,6 @@
 //! Which field of the API each flag sets.
 
-use super::target_kind::TargetKind::{self, Kafka, Mqtt, Postgres, Webhook};
+use super::target_kind::TargetKind::{self, Kafka, Mqtt, Postgres, Republish, Webhook};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Field {
@@ -19,12 +19,13 @@ pub(super) enum Place {
     Target(&'static [TargetKind]),
 }
 
-const ALL: &[TargetKind] = &[Webhook, Kafka, Postgres, Mqtt];
+const SERVERS: &[TargetKind] = &[Webhook, Kafka, Postgres, Mqtt];
 
 pub(super) const NEW_NAME: Field = own("new-name", "name");
 pub(super) const DESCRIPTION: Field = own("description", "description");
 pub(super) const TOPICS: Field = own("mqtt-topic", "mqtt_topics");
 pub(super) const EVENTS: Field = own("connection-events", "connection_events");
+pub(super) const TRANSFORM: Field = own("transform", "transform");
 
 pub(super) const BATCH_SIZE: Field = delivery("batch-size", "batch_size");
 pub(super) const BATCH_CUTOFF: Field = delivery("batch-cutoff", "batch_cutoff");
@@ -34,7 +35,7 @@ pub(super) const BACKLOG_LIMIT: Field = delivery("backlog-limit", "backlog_bytes
 pub(super) const FULL_BACKLOG: Field = delivery("full-backlog", "full_backlog");
 
 pub(super) const WEBHOOK: Field = target("webhook", &[Webhook], "url");
-pub(super) const WEBHOOK_FORMAT: Field = target("webhook-format", &[Webhook], "format");
+pub(super) const WEBHOOK_BODY: Field = target("webhook-body", &[Webhook], "format");
 pub(super) const HEADERS: Field = target("header", &[Webhook], "headers");
 pub(super) const BEARER_TOKEN: Field = target("bearer-token", &[Webhook], "bearer_token");
 pub(super) const SIGNING_SECRET: Field = target("signing-secret", &[Webhook], "signing_secret");
@@ -49,6 +50,7 @@ pub(super) const MAX_REQUEST: Field = target("max-request-bytes", &[Kafka], "max
 
 pub(super) const POSTGRES: Field = target("postgres", &[Postgres], "url");
 pub(super) const TABLE: Field = target("table", &[Postgres], "table");
+pub(super) const COLUMNS: Field = target("columns", &[Postgres], "columns");
 
 pub(super) const MQTT: Field = target("mqtt", &[Mqtt], "url");
 pub(super) const INBOUND_TOPICS: Field = target("inbound-topic", &[Mqtt], "inbound_topics");
@@ -57,18 +59,22 @@ pub(super) const REMOTE_PREFIX: Field = target("remote-prefix", &[Mqtt], "remote
 pub(super) const CLIENT_ID: Field = target("client-id", &[Mqtt], "client_id");
 pub(super) const MAX_RATE: Field = target("max-rate", &[Mqtt], "max_messages_per_second");
 
+/// Its target has no fields, so this has no path.
+pub(super) const REPUBLISH: Field = target("republish", &[Republish], "");
+
 pub(super) const USERNAME: Field = target("username", &[Webhook, Kafka, Mqtt], "username");
-pub(super) const PASSWORD: Field = target("password", ALL, "password");
-pub(super) const CA: Field = target("target-ca-file", ALL, "tls.ca_certificate");
-pub(super) const CERTIFICATE: Field = target("target-cert-file", ALL, "tls.client_certificate");
-pub(super) const KEY: Field = target("target-key-file", ALL, "tls.client_key");
+pub(super) const PASSWORD: Field = target("password", SERVERS, "password");
+pub(super) const CA: Field = target("target-ca-file", SERVERS, "tls.ca_certificate");
+pub(super) const CERTIFICATE: Field = target("target-cert-file", SERVERS, "tls.client_certificate");
+pub(super) const KEY: Field = target("target-key-file", SERVERS, "tls.client_key");
 
 /// The field that selects each kind of target.
-pub(super) const ADDRESSES: [(TargetKind, Field); 4] = [
+pub(super) const ADDRESSES: [(TargetKind, Field); 5] = [
     (Webhook, WEBHOOK),
     (Kafka, KAFKA),
     (Postgres, POSTGRES),
     (Mqtt, MQTT),
+    (Republish, REPUBLISH),
 ];
 
 /// What `update --clear` takes.
@@ -76,15 +82,17 @@ pub(super) const OPTIONAL: &[Field] = &[
     DESCRIPTION,
     TOPICS,
     EVENTS,
+    TRANSFORM,
     HEADERS,
     BEARER_TOKEN,
     SIGNING_SECRET,
-    WEBHOOK_FORMAT,
+    WEBHOOK_BODY,
     KAFKA_FORMAT,
     SASL_MECHANISM,
     KAFKA_TLS,
     NO_IDEMPOTENCE,
     MAX_REQUEST,
+    COLUMNS,
     INBOUND_TOPICS,
     LOCAL_PREFIX,
     REMOTE_PREFIX,

@@ -13,6 +13,7 @@ mod selector;
 mod show;
 mod target_flags;
 mod target_kind;
+mod transform;
 mod tree;
 
 pub use tree::IntegrationCommand;

@@ -1,12 +1,15 @@
 //! The flags that name an integration, and its registry or broker.
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
+use prost_reflect::Value;
 
 use crate::iot::{
     Error,
     args::{InRegistry, OfBroker, ResourceSelector},
     kind::Kind,
-    reference::{Reference, ResourceArgument},
+    reference::{self, Reference, ResourceArgument},
+    session::Session,
+    space::SpaceFlags,
 };
 
 #[derive(Debug, Args)]
@@ -36,6 +39,18 @@ impl Parent {
         registry
             .or_else(|| self.in_registry.given())
             .or_else(|| self.broker.given())
+    }
+
+    /// The request's `registry_id` or `broker_id`; without a flag, that of the default space.
+    pub(super) async fn id_field(
+        &self,
+        session: &Session<'_>,
+    ) -> Result<(&'static str, Value), Error> {
+        let parent = match self.given() {
+            Some(given) => given,
+            None => SpaceFlags::default().resolve(session).await?.reference(),
+        };
+        reference::parent(session, Some(&parent)).await
     }
 }
 

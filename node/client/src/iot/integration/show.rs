@@ -81,11 +81,12 @@ pub(super) async fn status(session: &Session<'_>, reference: &Reference) -> Resu
         return session.print(&status);
     }
     let status: IntegrationStatus = fields::typed(&status)?;
+    let integration: Integration = fields::typed(&reference.fetch(session).await?)?;
     let name = match session.omits_ids() {
-        true => fields::text_of(&reference.fetch(session).await?, "name"),
-        false => status.integration_id.clone(),
+        true => &integration.name,
+        false => &integration.id,
     };
-    let text = describe_status(&status, &name);
+    let text = describe_status(&status, &integration, name);
     Ok(session.printer().raw(text.as_bytes())?)
 }
 
@@ -127,11 +128,12 @@ fn describe_target(target: &target::Kind) -> String {
         ),
         target::Kind::Postgres(postgres) => format!("{} {}", postgres.url, postgres.table),
         target::Kind::Mqtt(mqtt) => mqtt.url.clone(),
+        target::Kind::Republish(_) => "republish".to_owned(),
     }
 }
 
 /// `name` selects the integration in commands.
-fn describe_status(status: &IntegrationStatus, name: &str) -> String {
+fn describe_status(status: &IntegrationStatus, integration: &Integration, name: &str) -> String {
     let mut state = status.state().as_str_name().to_owned();
     if !status.nodes.is_empty() {
         state += &format!(" on nodes {}", status.nodes.join(", "));
@@ -155,6 +157,10 @@ fn describe_status(status: &IntegrationStatus, name: &str) -> String {
     if status.holds_publishers {
         backlog += "; it is full, and publishers are held";
     }
+    let filtered = match status.filtered {
+        0 if integration.transform.is_empty() => String::new(),
+        count => count.to_string(),
+    };
     let lines = [
         ("state:", state),
         ("warning:", status.stall.clone()),
@@ -164,6 +170,7 @@ fn describe_status(status: &IntegrationStatus, name: &str) -> String {
         ("backlog:", backlog),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
+        ("filtered:", filtered),
         ("dropped:", status.dropped.to_string()),
     ];
     let lines = lines.into_iter().filter(|(_, text)| !text.is_empty());

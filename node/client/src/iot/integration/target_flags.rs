@@ -25,14 +25,14 @@ use crate::{
 };
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("address").args(["webhook", "kafka", "postgres", "mqtt"])))]
+#[command(group(ArgGroup::new("address").args(["webhook", "kafka", "postgres", "mqtt", "republish"])))]
 pub(super) struct TargetFlags {
     /// Send to a webhook: http://… or https://….
     #[arg(long, value_name = "URL")]
     webhook: Option<Secret>,
-    /// Webhook: the JSON of a request [default: trigger].
-    #[arg(long, value_name = "FORMAT", value_enum)]
-    webhook_format: Option<WebhookFormat>,
+    /// Webhook: the body of a request [default: trigger].
+    #[arg(long, alias = "webhook-format", value_name = "FORMAT", value_enum)]
+    webhook_body: Option<WebhookBody>,
     /// Webhook: a request header; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
     header: Vec<Secret>,
@@ -56,9 +56,12 @@ pub(super) struct TargetFlags {
     /// Insert into PostgreSQL: postgres://USER@HOST:PORT/DATABASE?sslmode=MODE.
     #[arg(long, value_name = "URL")]
     postgres: Option<Secret>,
-    /// PostgreSQL: TABLE or SCHEMA.TABLE; it is created if it is missing.
+    /// PostgreSQL: TABLE or SCHEMA.TABLE; without --columns, it is created if it is missing.
     #[arg(long)]
     table: Option<String>,
+    /// PostgreSQL: columns of an existing table, filled from the payload's fields; event_id gets the message's ID.
+    #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
+    columns: Vec<String>,
     /// Bridge to another broker: mqtt://HOST:PORT or mqtts://HOST:PORT.
     #[arg(long, value_name = "URL")]
     mqtt: Option<Secret>,
@@ -77,6 +80,9 @@ pub(super) struct TargetFlags {
     /// MQTT: maximum outbound messages per second (default: no limit).
     #[arg(long, value_name = "N")]
     max_rate: Option<u32>,
+    /// Publish the results of the transform in the integration's own broker or registry.
+    #[arg(long)]
+    republish: bool,
     #[command(flatten)]
     credentials: CredentialFlags,
 }
@@ -132,11 +138,15 @@ pub(super) struct CredentialFlags {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum WebhookFormat {
+enum WebhookBody {
     /// As a Yandex Cloud trigger sends it, with the payload in base64.
     Trigger,
     /// Topic, payload as JSON or text, user, client ID, QoS and retain flag.
     Plain,
+    /// Each payload followed by a newline, such as InfluxDB's line protocol.
+    Lines,
+    /// A JSON array of the payloads.
+    Array,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -170,11 +180,13 @@ impl TargetFlags {
                  a handler written for a trigger finds no messages in it, and they are lost if it returns normally",
             );
         }
-        let format = self.webhook_format.map(|format| match format {
-            WebhookFormat::Trigger => webhook_target::Format::Trigger as i32,
-            WebhookFormat::Plain => webhook_target::Format::Plain as i32,
+        let format = self.webhook_body.map(|format| match format {
+            WebhookBody::Trigger => webhook_target::Format::Trigger as i32,
+            WebhookBody::Plain => webhook_target::Format::Plain as i32,
+            WebhookBody::Lines => webhook_target::Format::Lines as i32,
+            WebhookBody::Array => webhook_target::Format::Array as i32,
         });
-        changes.set(field::WEBHOOK_FORMAT, format.map(Value::EnumNumber));
+        changes.set(field::WEBHOOK_BODY, format.map(Value::EnumNumber));
         let headers = self.headers()?;
         changes.set(
             field::HEADERS,
@@ -202,6 +214,8 @@ impl TargetFlags {
             secret(field::POSTGRES, self.postgres.as_ref())?,
         );
         changes.set_text(field::TABLE, self.table.as_deref());
+        let columns = self.columns.iter().map(|column| column.trim().to_owned());
+        changes.set_list(field::COLUMNS, &columns.collect::<Vec<_>>());
 
         changes.set(field::MQTT, secret(field::MQTT, self.mqtt.as_ref())?);
         changes.set_list(field::INBOUND_TOPICS, &self.inbound_topic);
@@ -209,6 +223,8 @@ impl TargetFlags {
         changes.set_text(field::REMOTE_PREFIX, self.remote_prefix.as_deref());
         changes.set_text(field::CLIENT_ID, self.client_id.as_deref());
         changes.set(field::MAX_RATE, self.max_rate.map(number));
+
+        changes.set_switch(field::REPUBLISH, self.republish);
 
         self.credentials.add_to(changes)
     }

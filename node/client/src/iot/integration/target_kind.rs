@@ -8,6 +8,7 @@ pub(super) enum TargetKind {
     Kafka,
     Postgres,
     Mqtt,
+    Republish,
 }
 
 impl TargetKind {
@@ -17,6 +18,7 @@ impl TargetKind {
             Kind::Kafka(_) => Self::Kafka,
             Kind::Postgres(_) => Self::Postgres,
             Kind::Mqtt(_) => Self::Mqtt,
+            Kind::Republish(_) => Self::Republish,
         }
     }
 
@@ -27,6 +29,7 @@ impl TargetKind {
             Self::Kafka => "kafka",
             Self::Postgres => "postgres",
             Self::Mqtt => "mqtt",
+            Self::Republish => "republish",
         }
     }
 
@@ -36,6 +39,7 @@ impl TargetKind {
             Self::Kafka => "mainstay.v1.KafkaTarget",
             Self::Postgres => "mainstay.v1.PostgresTarget",
             Self::Mqtt => "mainstay.v1.MqttTarget",
+            Self::Republish => "mainstay.v1.RepublishTarget",
         }
     }
 }

@@ -9,17 +9,20 @@ use super::{
     edit::{Create, Update},
     selector::{Parent, WhichIntegration},
     show,
+    transform::Try,
 };
 use crate::iot::{Error, args::AsyncFlag, limit::Limit, resources, session::Session};
 
-const ADD: &str = "Create an integration; give one of --webhook, --kafka, --postgres and --mqtt";
+const ADD: &str =
+    "Create an integration; give one of --webhook, --kafka, --postgres, --mqtt and --republish";
 const ADD_HELP: &str = "Without --broker and --registry, it is created in the only broker, or in the target of the default route.
 
 Examples:
   mainstay integration add hook --topic 'demo/#' --webhook https://example.org/iot --bearer-token-file token
   mainstay integration add db --topic 'meters/#' --postgres postgres://iot@db.example.org/iot --table readings --read-password
   mainstay integration add old --broker home --mqtt mqtts://old.example.org --topic 'commands/#' --inbound-topic 'meters/#'
-  mainstay integration add stream --registry sensors --kafka kafka.example.org:9092 --kafka-topic telemetry";
+  mainstay integration add stream --registry sensors --kafka kafka.example.org:9092 --kafka-topic telemetry
+  mainstay integration add hot --topic 'sensors/#' --republish --transform 'select(.payload.temp > 30) | .topic = \"alerts/hot\"'";
 
 #[derive(Debug, Subcommand)]
 pub enum IntegrationCommand {
@@ -55,8 +58,17 @@ Examples:
     Resume(SelectedIntegration),
     /// Show the state, the last error and the backlog.
     Status(WhichIntegration),
-    /// Send one sample message and show the target's response; the exit code is 1 if it was not delivered.
+    /// Send one sample message, without the transform, and show the target's response; the exit code is 1 if it was not delivered.
     Test(WhichIntegration),
+    /// Run a transform on one message, and print each result as a line of JSON.
+    #[command(
+        after_help = "Nothing is published. A filtered message prints nothing. The exit code is 1 if the program fails.
+
+Examples:
+  mainstay integration try --transform '.payload |= {celsius: .temp}' --topic sensors/kitchen --payload '{\"temp\": 31}'
+  mainstay integration try --transform-file alert.jq --topic sensors/kitchen --payload-file reading.json"
+    )]
+    Try(Box<Try>),
     /// List the first waiting message of each device or client; its later messages wait for it.
     Blocking(Box<Blocking>),
     /// Move messages from the backlog to the dead letters, so that later ones are sent.
@@ -102,6 +114,7 @@ pub(in crate::iot) async fn run(
         IntegrationCommand::Resume(one) => one.run(session, "Resume").await,
         IntegrationCommand::Status(which) => show::status(session, &which.reference()?).await,
         IntegrationCommand::Test(which) => show::test(session, &which.reference()?).await,
+        IntegrationCommand::Try(trial) => trial.run(session).await,
         IntegrationCommand::Blocking(blocking) => blocking.run(session).await,
         IntegrationCommand::Skip(skip) => skip.run(session).await,
         IntegrationCommand::DeadLetters(letters) => letters.run(session).await,

@@ -7,7 +7,7 @@ mod check;
 mod client;
 mod connect;
 mod mosquitto_flags;
-mod properties;
+pub(super) mod properties;
 mod publish;
 mod publisher;
 mod stream;
