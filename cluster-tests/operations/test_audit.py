@@ -20,7 +20,7 @@ from support.spaces import PASSWORD, Space
 PROTO = Path(__file__).parents[2] / "proto"
 V1 = "/mainstay/v1"
 # Besides Get* and List*. Publishing is traffic, as over MQTT, and every operation is complete before it can be canceled.
-UNCHANGING = {"CheckAccess", "Explain", "Usage", "CancelOperation"}
+UNCHANGING = {"CheckAccess", "Explain", "TryTransform", "Usage", "CancelOperation"}
 UNCHANGING |= {"Publish", "PublishBrokerData", "PublishDeviceData", "PublishRegistryData"}
 
 

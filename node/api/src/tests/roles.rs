@@ -21,8 +21,8 @@ use mainstay_core::{
 use mainstay_proto::{
     mainstay::v1::{
         CreateIntegrationRequest, CreateUserRequest, ImportItem, ImportRequest,
-        ListIntegrationsRequest, SetIssuerRequest, Target, WebhookTarget, import_item::Item,
-        target,
+        ListIntegrationsRequest, SetIssuerRequest, Target, TryTransformRequest, WebhookTarget,
+        import_item::Item, target,
     },
     yandex::cloud::{iot::devices::v1::Device, operation::Operation},
 };
@@ -177,6 +177,15 @@ impl Customer {
                 name: "new".to_owned(),
                 connection_events: true,
                 target: Some(webhook()),
+                ..Default::default()
+            };
+            return request.encode_to_vec();
+        }
+        if method.name == "TryTransform" {
+            let request = TryTransformRequest {
+                broker_id: self.broker.clone(),
+                transform: ".".to_owned(),
+                topic: "t".to_owned(),
                 ..Default::default()
             };
             return request.encode_to_vec();
