@@ -211,6 +211,8 @@ def integrations() -> Dashboard:
         "Delivery": [[
             graph("Delivered", "mps", "Messages that the target confirmed",
                   per_integration(rate("mainstay_integration_delivered_total"))),
+            graph("Filtered", "mps", "Messages for which the transform yielded no result",
+                  per_integration(rate("mainstay_integration_filtered_total"))),
             graph("Requests", "reqps", "By kind of target and result; one request carries a batch",
                   occurring("mainstay_integration_requests_total", "target", "result")).no_value("None"),
             graph("Inbound messages", "mps", "Messages that bridges fetched from other brokers",
@@ -226,7 +228,7 @@ def integrations() -> Dashboard:
         "Failures": [[
             graph("Failing targets", "none", "1 while the target is unreachable or returns errors",
                   per_integration("mainstay_integration_failing")).max(1),
-            graph("New dead letters", "mps", "Messages that the target rejected, or that ran out of retries",
+            graph("New dead letters", "mps", "Messages that were rejected, failed in a transform, or ran out of retries",
                   per_integration(rate("mainstay_integration_dead_lettered_total"))),
             graph("Dropped", "mps", "Messages lost at the limit of the backlog or of the dead letters",
                   per_integration(rate("mainstay_integration_dropped_total"))),
