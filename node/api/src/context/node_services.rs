@@ -22,6 +22,7 @@ use mainstay_proto::{
     yandex::cloud::iot::devices::v1::DeviceMonitoringData,
 };
 use mainstay_server::integrations::Forwarding;
+use mainstay_targets::transform::Workers;
 use tonic::Status;
 
 use crate::cluster::monitoring::{
@@ -97,6 +98,11 @@ pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
         SecretDirectory::default()
     }
 
+    /// The processes that run transforms.
+    fn workers(&self) -> Workers {
+        Workers::new(None)
+    }
+
     /// Sends one sample. Both texts describe the response, without secrets.
     async fn test(&self, integration: Arc<Integration>) -> Result<String, String>;
 }
@@ -109,6 +115,10 @@ impl IntegrationTargets for Forwarding {
 
     fn secrets(&self) -> SecretDirectory {
         Forwarding::secrets(self).clone()
+    }
+
+    fn workers(&self) -> Workers {
+        Forwarding::workers(self).clone()
     }
 
     async fn test(&self, integration: Arc<Integration>) -> Result<String, String> {

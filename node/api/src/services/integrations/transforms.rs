@@ -69,7 +69,7 @@ async fn run(
     sample: Option<(MessageId, Message)>,
 ) -> Result<Transformed, Status> {
     let transformer = Transformer::new(
-        context.options().targets.workers(),
+        &context.options().targets.workers(),
         folder,
         program.to_owned(),
     );
