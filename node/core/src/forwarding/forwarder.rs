@@ -75,6 +75,8 @@ pub enum ForwarderBug {
     ProgressBeforeConfirmation,
     /// A deferred batch is retried whole, and keeps its request slot and the window.
     FailureBlocksOtherKeys,
+    /// An original counts as delivered once the target has its first result.
+    DeliveredAfterFirstResult,
 }
 
 /// Bytes that each of a node's forwarders reads ahead, and keeps of a chunk, if there are this many.
@@ -113,6 +115,8 @@ pub struct Forwarder {
     reports: Reports,
     /// Since the last report.
     filtered: u32,
+    /// Of the integration, since the start.
+    edits: u32,
     bug: InjectedBug<ForwarderBug>,
 }
 
@@ -158,6 +162,7 @@ impl Forwarder {
             wall: WallTime::default(),
             reports: Reports::new(assignment.health),
             filtered: 0,
+            edits: 0,
             bug: InjectedBug::default(),
         }
     }
@@ -185,6 +190,7 @@ impl Forwarder {
         self.are_dead_letters_full = assignment.are_dead_letters_full;
         self.delayed.forget_rejected(&assignment.backlog);
         if is_edited {
+            self.edits = self.edits.wrapping_add(1);
             self.retry_now();
         } else if is_resumed {
             self.update_health();
@@ -224,6 +230,10 @@ impl Forwarder {
                 self.finish_part(index);
                 self.update_health();
                 continue;
+            }
+            // An edited transform has other results.
+            for message in messages.iter_mut().filter(|one| one.edits != self.edits) {
+                (message.edits, message.confirmed_results) = (self.edits, 0);
             }
             if self.bug.has(ForwarderBug::ProgressBeforeConfirmation) {
                 messages

@@ -211,6 +211,34 @@ fn deferred() -> Response {
 }
 
 #[test]
+fn a_retry_continues_after_the_confirmed_results_unless_the_integration_was_edited() {
+    let mut rig = Rig::new(1, |settings| settings.batch_cutoff_ms = 0);
+    rig.publish("a");
+    // The target takes one of three results, and then throttles. Returns the number of that result.
+    let attempt = |rig: &mut Rig| {
+        rig.now = rig.now + Duration::from_secs(60);
+        let mut request = rig.expect(&[0]);
+        let original = &request.messages[0];
+        let results = (0..3).map(|number| original.result(number, original.as_bytes().into()));
+        let mut batch = ResultBatch::new(&request.messages, vec![Ok(results.collect())]);
+        let number = batch.poll_request(1, usize::MAX).unwrap()[0].result;
+        batch.handle_response(Response::Delivered);
+        if batch.poll_request(1, usize::MAX).is_some() {
+            batch.handle_response(TargetFault::new("429").into());
+        }
+        let (response, _) = batch.finish(&mut request.messages);
+        rig.forwarder
+            .handle_response(rig.now, WallTime(0), request, response);
+        number
+    };
+    assert_eq!([(); 2].map(|()| attempt(&mut rig)), [0, 1]);
+    rig.edit(|_| {});
+    assert_eq!([(); 3].map(|()| attempt(&mut rig)), [0, 1, 2]);
+    let report = rig.forwarder.poll_report(rig.now).unwrap();
+    assert_eq!(Vec::from_iter(report.done.into_iter().flatten()), [0]);
+}
+
+#[test]
 fn a_batch_leaves_when_it_is_full_or_at_its_cutoff() {
     let mut rig = Rig::new(4, |settings| {
         (settings.batch_size, settings.batch_cutoff_ms) = (3, 500)

@@ -20,7 +20,11 @@ pub struct Message {
     /// It was read while its key caught up.
     pub(super) is_late: bool,
     /// Its place among the results of a transform. The first has the ID of the original.
-    result: u8,
+    pub(super) result: u8,
+    /// How many of its own results the target has confirmed in earlier attempts.
+    pub(super) confirmed_results: u8,
+    /// The forwarder's count of edits when it was last sent.
+    pub(super) edits: u32,
 }
 
 /// Error texts are shown to users, so they must not contain secrets.
@@ -61,6 +65,8 @@ impl Message {
             bytes,
             is_late: false,
             result: 0,
+            confirmed_results: 0,
+            edits: 0,
         }
     }
 

@@ -2,10 +2,16 @@
 //!
 //! An original is delivered when all its results are. If the program fails on it or the target rejects one of its results, it
 //! becomes a dead letter itself, so that it can be replayed after a fix.
+//!
+//! A retry continues after the confirmed results. Otherwise a target that takes only a few at a time, such as one with a rate
+//! limit, would get the same ones forever.
 
 use std::collections::BTreeSet;
 
-use crate::forwarding::{Message, Response, TargetFault};
+use crate::{
+    forwarding::{ForwarderBug, Message, Response, TargetFault},
+    state::injected_bug::InjectedBug,
+};
 
 /// The results of one message, or why the program failed on it.
 pub type Transformed = Result<Vec<Message>, String>;
@@ -22,6 +28,7 @@ pub struct ResultBatch {
     sent: usize,
     /// The response that stopped the sending.
     failure: Option<Response>,
+    bug: InjectedBug<ForwarderBug>,
 }
 
 #[derive(Debug)]
@@ -32,29 +39,35 @@ struct Original {
 }
 
 impl ResultBatch {
-    /// `transformed` has the outcomes of the first messages of a request, and at least one.
-    pub fn new(transformed: Vec<Transformed>) -> Self {
-        let (mut results, mut origins) = (Vec::new(), Vec::new());
-        let originals = transformed.into_iter().enumerate().map(|(index, outcome)| {
-            let (before, mut error) = (results.len(), None);
-            match outcome {
-                Ok(own) => results.extend(own),
-                Err(text) => error = Some(text),
-            }
-            origins.resize(results.len(), index);
-            Original {
+    /// `transformed` has the outcomes of the first `messages` of a request, and at least one.
+    pub fn new(messages: &[Message], transformed: Vec<Transformed>) -> Self {
+        let (mut originals, mut results, mut origins) = (Vec::new(), Vec::new(), Vec::new());
+        for (message, outcome) in messages.iter().zip(transformed) {
+            let (before, is_filtered) = (results.len(), outcome.as_ref().is_ok_and(Vec::is_empty));
+            let confirmed = message.confirmed_results.into();
+            let error = outcome
+                .map(|own| results.extend(own.into_iter().skip(confirmed)))
+                .err();
+            origins.resize(results.len(), originals.len());
+            originals.push(Original {
                 open_results: results.len() - before,
-                is_filtered: results.len() == before && error.is_none(),
+                is_filtered,
                 error,
-            }
-        });
+            });
+        }
         Self {
-            originals: originals.collect(),
+            originals,
             results,
             origins,
             sent: 0,
             failure: None,
+            bug: InjectedBug::default(),
         }
+    }
+
+    #[cfg(any(test, feature = "plant"))]
+    pub fn plant(&mut self, bug: ForwarderBug) {
+        self.bug = InjectedBug::new(bug);
     }
 
     /// At most `size` results, of at most `bytes` unless it is a single one.
@@ -86,11 +99,10 @@ impl ResultBatch {
             } => {
                 let before = self.results.len();
                 self.settle(delivered, rejected);
-                // After progress the rest is sent at once: the next response tells whether its first message is at fault.
-                if self.results.len() == before {
-                    let stuck = || TargetFault::new("the target confirmed no message");
-                    self.failure = Some(fault.unwrap_or_else(stuck).into());
-                }
+                let is_stuck = self.results.len() == before;
+                let stuck =
+                    || is_stuck.then(|| TargetFault::new("the target confirmed no message"));
+                self.failure = fault.or_else(stuck).map(Response::Failed);
             }
             // The forwarder splits or retries the originals.
             failure => self.failure = Some(failure),
@@ -98,12 +110,23 @@ impl ResultBatch {
     }
 
     /// The response about the `messages` of the request, and how many of those that it calls delivered had no result.
-    pub fn finish(self, messages: &[Message]) -> (Response, u32) {
+    /// The others remember their confirmed results for the next attempt.
+    pub fn finish(self, messages: &mut [Message]) -> (Response, u32) {
+        // Backwards, so that the first open result of each original decides.
+        for (result, &origin) in self.results.iter().zip(&self.origins).rev() {
+            if self.originals[origin].error.is_none() {
+                messages[origin].confirmed_results = result.result;
+            }
+        }
         let (mut delivered, mut rejected, mut filtered) = (Vec::new(), Vec::new(), 0);
         // A message must not be done before an earlier one of its key.
         let mut open_keys = BTreeSet::new();
-        for (index, (original, message)) in self.originals.into_iter().zip(messages).enumerate() {
-            if original.open_results > 0 || open_keys.contains(&message.key()) {
+        for (index, (original, message)) in self.originals.into_iter().zip(&*messages).enumerate() {
+            // A replay sends all results, so a dead letter need not wait for the others.
+            let is_open = original.open_results > 0 && original.error.is_none();
+            let is_skipped = self.bug.has(ForwarderBug::DeliveredAfterFirstResult)
+                && message.confirmed_results > 0;
+            if is_open && !is_skipped || open_keys.contains(&message.key()) {
                 open_keys.insert(message.key());
                 continue;
             }

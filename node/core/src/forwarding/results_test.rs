@@ -25,7 +25,7 @@ fn send(
     responses: Vec<Response>,
 ) -> (Response, u32, Vec<Vec<u64>>) {
     let originals = (0..).zip(messages);
-    let originals: Vec<_> = originals
+    let mut originals: Vec<_> = originals
         .map(|(offset, (key, _))| Message::new(offset, bytes(key)))
         .collect();
     let transformed = originals
@@ -37,7 +37,7 @@ fn send(
                 .map(|number| original.result(number, bytes("other")))
                 .collect()),
         });
-    let mut batch = ResultBatch::new(transformed.collect());
+    let mut batch = ResultBatch::new(&originals, transformed.collect());
     let (mut responses, mut requests) = (responses.into_iter(), Vec::new());
     while let Some(request) = batch.poll_request(size, usize::MAX) {
         for result in request {
@@ -47,7 +47,7 @@ fn send(
         batch.handle_response(responses.next().unwrap());
     }
     assert_eq!(responses.next(), None);
-    let (response, filtered) = batch.finish(&originals);
+    let (response, filtered) = batch.finish(&mut originals);
     (response, filtered, requests)
 }
 
@@ -94,10 +94,28 @@ fn nothing_is_done_before_an_earlier_message_of_its_key() {
 #[test]
 fn an_original_is_not_delivered_before_its_last_result() {
     let down = Response::from(TargetFault::new("down"));
-    let responses = vec![partial(&[0], &[], Some("down")), down.clone()];
+    let responses = vec![partial(&[0], &[], None), down.clone()];
     assert_eq!(
         send(&[("a", 2)], 9, responses),
         (down, 0, vec![vec![0, 0], vec![0]])
+    );
+}
+
+#[test]
+fn a_fault_stops_the_sending_even_after_progress() {
+    let response = partial(&[0], &[], Some("down"));
+    assert_eq!(
+        send(&[("a", 1), ("a", 1)], 9, vec![response.clone()]),
+        (response, 0, vec![vec![0, 1]])
+    );
+}
+
+#[test]
+fn a_dead_letter_does_not_wait_for_its_other_results() {
+    let responses = vec![partial(&[], &[(0, "bad")], Some("down"))];
+    assert_eq!(
+        send(&[("a", 2)], 9, responses).0,
+        partial(&[], &[(0, "bad")], Some("down"))
     );
 }
 

@@ -99,6 +99,14 @@ impl Shard {
         if principal.is_user() || !table.catalog.serves(&principal) {
             return Err(ApiPublishError::Denied);
         }
+        // Only the table tells whether the message is republished, and it may be older than the integration.
+        let integrations = table.integrations.of(&principal.space);
+        if submission
+            .bridge()
+            .is_some_and(|spool| integrations.iter().all(|one| one.spool != spool))
+        {
+            return Err(ApiPublishError::Unavailable);
+        }
         let mut last = std::mem::take(&mut self.last_publish);
         let result = match last.permit(&principal, name.as_str(), &table.catalog) {
             None => {

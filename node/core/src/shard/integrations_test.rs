@@ -107,7 +107,7 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         expiry: None,
         is_spooled: false,
     };
-    let submission = Submission {
+    let mut submission = Submission {
         principal: device(),
         topic: "$me/device/events".to_owned(),
         payload: "x".into(),
@@ -118,4 +118,12 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
     rig.shard.handle_submission(rig.now, 5, &submission);
     assert_eq!(rig.shard.outbox().published, [(5, Ok(()))]);
     assert!(appends(&mut rig).is_empty());
+
+    // An integration that the shard does not know yet may be one that republishes.
+    submission.bridged.as_mut().unwrap().spool = Some(SpoolId::of_integration(9));
+    rig.shard.handle_submission(rig.now, 6, &submission);
+    assert_eq!(
+        rig.shard.outbox().published.last(),
+        Some(&(6, Err(ApiPublishError::Unavailable)))
+    );
 }

@@ -129,11 +129,11 @@ impl TargetConnection {
     /// The response is `None` if the connection was dropped first.
     pub(super) fn send(
         &self,
-        request: Request,
+        mut request: Request,
     ) -> impl Future<Output = (Request, Option<Sent>)> + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
-            let sending = shared.send(&request.messages);
+            let sending = shared.send(&mut request.messages);
             let sent = shared.cancelled.run_until_cancelled(sending).await;
             (request, sent)
         }
@@ -153,7 +153,7 @@ impl TargetConnection {
 }
 
 impl Shared {
-    async fn send(&self, messages: &[Message]) -> Sent {
+    async fn send(&self, messages: &mut [Message]) -> Sent {
         let (mut response, filtered) = match (&self.sink, &self.transformer) {
             (Ok(sink), None) => (sink.send(messages).await, 0),
             (Ok(sink), Some(transformer)) => {

@@ -84,7 +84,7 @@ impl Transformer {
         &self,
         sink: &dyn Sink,
         (integration, request_bytes): (&Integration, usize),
-        messages: &[Message],
+        messages: &mut [Message],
     ) -> (Response, u32) {
         let size = integration.settings.batch_size.max(1);
         let records = messages
@@ -105,7 +105,7 @@ impl Transformer {
             Ok(finished) => finished,
             Err(response) => return (response, 0),
         };
-        let mut batch = ResultBatch::new(replies.transformed);
+        let mut batch = ResultBatch::new(messages, replies.transformed);
         while let Some(results) = batch.poll_request(size as usize, request_bytes) {
             let response = sink.send(results).await;
             batch.handle_response(response);
