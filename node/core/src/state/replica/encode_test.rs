@@ -82,6 +82,11 @@ fn filled() -> Log {
     log.one(one, integration_edit(connection));
     log.one(one, create_integration(integration_settings("hook", "#")));
     assert_eq!(log.replica.integrations().len(), 1);
+    let (hook, status) = log.replica.integrations().iter().next().unwrap();
+    let (spool, owner) = (hook.spool, status.owner.unwrap());
+    let filtered = Command::forwarded(spool.partition(), report(spool, owner, 0..2), 2);
+    log.one(owner, filtered);
+    assert_eq!(log.replica.integrations().filtered(spool), 2);
     log.one(
         one,
         Command::EndNode {
@@ -221,6 +226,7 @@ fn integration_commands() -> Vec<Command> {
         end_session("client", SessionEndKind::Delete, Index(4)),
         Command::release(key("client"), Epoch(LogPosition(3)), true, 0, None, cause),
         Command::SetWallClock(WallTime(-1)),
+        Command::forwarded(report.spool.partition(), report.clone(), 300),
         Command::Forwarded(Box::new(report)),
     ];
     edits

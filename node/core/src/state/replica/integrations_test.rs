@@ -587,6 +587,53 @@ fn a_protocol_is_in_snapshots_until_the_target_changes() {
 }
 
 #[test]
+fn filtered_messages_are_not_delivered_and_their_count_is_in_snapshots() {
+    let mut scenario = Scenario::new();
+    let level = FeatureLevel::RELEASE_0_4;
+    scenario.run(Command::RaiseLevel { level });
+    let (spool, node) = (scenario.plain("hook"), scenario.node);
+    scenario.append(spool, 6);
+    let forwarded = |owner, done, filtered| {
+        Command::forwarded(spool.partition(), report(spool, owner, done), filtered)
+    };
+    scenario.run(forwarded(node, 0..3, 2));
+    scenario.run(forwarded(node, 3..5, 1));
+    let stale = scenario.outcome(forwarded(Incarnation::default(), 5..6, 1));
+    assert_eq!(stale, Outcome::Refused(Refusal::StaleEpoch));
+    assert_eq!(scenario.counts(spool), [2, 0, 0]);
+    let read = Replica::read_snapshot(&scenario.log.replica.write_snapshot()).unwrap();
+    assert_eq!(read.integrations().filtered(spool), 3);
+
+    scenario.edit(IntegrationEdit::Delete { id: id("hook") });
+    assert_eq!(scenario.log.replica.integrations().filtered(spool), 0);
+}
+
+#[test]
+fn no_republishing_integration_takes_a_republished_message() {
+    let mut scenario = Scenario::new();
+    let mut create = |name, field: u8| {
+        scenario.create(IntegrationSettings {
+            target: EncodedTarget(vec![field << 3 | 2, 0].into()),
+            ..integration_settings(name, "t/#")
+        })
+    };
+    let (hook, bridge) = (create("hook", 1), create("bridge", 4));
+    let (one, two) = (create("one", 5), create("two", 5));
+    let routes = scenario.log.replica.integrations().routes();
+    let find = |topic, source| {
+        Vec::from_iter(
+            routes
+                .find(&space(), topic, source)
+                .map(|found| found.spool),
+        )
+    };
+    assert_eq!(find("t/a", None), [hook, bridge, one, two]);
+    assert_eq!(find("t/a", Some(bridge)), [hook, one, two]);
+    assert_eq!(find("t/a", Some(one)), [hook, bridge]);
+    assert_eq!(find("other", Some(one)), []);
+}
+
+#[test]
 fn events_have_their_client_time_peer_and_reason() {
     let mut scenario = Scenario::new();
     let (spool, without) = (

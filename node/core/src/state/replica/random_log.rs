@@ -355,13 +355,20 @@ impl PlanResult {
             }
             IntegrationUpdate::Pause(is_paused) => IntegrationEdit::SetPaused { id, is_paused },
             IntegrationUpdate::Delete => IntegrationEdit::Delete { id },
-            IntegrationUpdate::Report { done, dead } => {
+            IntegrationUpdate::Report {
+                done,
+                dead,
+                filtered,
+            } => {
                 let spool = present.map_or(SpoolId::of_integration(1), |present| present.spool);
                 let owner = integrations.status(spool).and_then(|status| status.owner);
-                return Command::Forwarded(Box::new(ForwardingReport {
+                let report = ForwardingReport {
                     dead_letters: (dead > 0).then(|| block(dead, 100)),
                     ..report(spool, owner.unwrap_or_default(), done)
-                }));
+                };
+                let has_transforms = self.log.replica.level() >= FeatureLevel::RELEASE_0_4;
+                let filtered = if has_transforms { filtered } else { 0 };
+                return Command::forwarded(spool.partition(), report, filtered);
             }
             IntegrationUpdate::Replay(offsets) => IntegrationEdit::ReplayDeadLetters {
                 id,

@@ -114,10 +114,11 @@ pub(super) enum IntegrationUpdate {
     },
     Pause(bool),
     Delete,
-    /// Names its owner, regardless of the proposer. Some of the records that are done are dead letters.
+    /// Names its owner, regardless of the proposer. Some of the records that are done are dead letters or filtered.
     Report {
         done: Range<u64>,
         dead: u32,
+        filtered: u32,
     },
     Replay(Range<u64>),
     Purge(Range<u64>),
@@ -262,7 +263,8 @@ fn integration_update() -> impl Strategy<Value = PlannedUpdate> {
         4 => set_integration(),
         1 => any::<bool>().prop_map(IntegrationUpdate::Pause),
         1 => Just(IntegrationUpdate::Delete),
-        5 => (range(), 0..3_u32).prop_map(|(done, dead)| IntegrationUpdate::Report { done, dead }),
+        5 => (range(), 0..3_u32, 0..3_u32)
+            .prop_map(|(done, dead, filtered)| IntegrationUpdate::Report { done, dead, filtered }),
         2 => range().prop_map(IntegrationUpdate::Replay),
         1 => range().prop_map(IntegrationUpdate::Purge),
         2 => prop::bool::weighted(0.7).prop_map(IntegrationUpdate::Export),
