@@ -1,7 +1,8 @@
 //! An integration loses no acknowledged message, keeps the order of each key, and is advanced by one node at a time.
 //!
-//! Follows each record from the agreed backlog to the target, a dead letter or a counted drop. A record that one entry
-//! both appends and drops is never seen, and neither is one that apply leaves out; only their number is known.
+//! Follows each record from the agreed backlog until the target has all its results, or it is filtered, a dead letter or a
+//! counted drop. A record that one entry both appends and drops is never seen, and neither is one that apply leaves out; only
+//! their number is known.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +23,7 @@ use mainstay_core::{
 
 use crate::{
     conn::{ConnNo, Pub, PubNo, pub_of},
-    integrations::{PERMANENT, Target},
+    integrations::{PERMANENT, Target, transform},
     invariant::{Promise, connection_events::LastEvents, data_groups::records},
     plant::Plant,
     simulation::Simulation,
@@ -34,8 +35,8 @@ pub(crate) struct History {
     /// As it was created. Its filters and its events never change.
     pub(super) integration: Arc<Integration>,
     has_always_held: bool,
-    /// Stands for the publisher of the messages that come in by it, and that it does not get.
-    inbound: Option<ConnNo>,
+    /// Stands for the publisher of the messages that come in by it or that it republishes, and that it does not get.
+    pub(crate) inbound: Option<ConnNo>,
     pub(crate) target: Target,
     pub(crate) created: Index,
     /// The order from which all nodes route to it.
@@ -52,7 +53,10 @@ pub(crate) struct History {
     ids: BTreeSet<MessageId>,
     dead_letters: BTreeMap<MessageId, Content>,
     dead_lettered: u64,
-    /// Stored by the target, a dead letter, or seen to be dropped.
+    /// Both by the reports that the log has accepted.
+    delivered: u64,
+    filtered: u64,
+    /// Stored by the target, filtered, a dead letter, or seen to be dropped.
     settled: BTreeSet<Content>,
     /// As the log counts them, and those among them that were seen.
     drops: u64,
@@ -79,10 +83,19 @@ struct Record {
     generation: usize,
     key: String,
     content: Content,
-    is_stored: bool,
-    /// The target rejected it, or it failed while retries were limited.
+    /// `None` if the transform fails on it. Without a transform it is its own result.
+    results: Option<u8>,
+    /// How many of them the target has.
+    stored: u8,
+    /// The transform fails on it, the target rejected it, or it failed while retries were limited.
     may_be_dead: bool,
     is_reported: bool,
+}
+
+impl Record {
+    fn is_stored(&self) -> bool {
+        self.results == Some(self.stored)
+    }
 }
 
 impl History {
@@ -104,6 +117,8 @@ impl History {
             ids: BTreeSet::new(),
             dead_letters: BTreeMap::new(),
             dead_lettered: 0,
+            delivered: 0,
+            filtered: 0,
             settled: BTreeSet::new(),
             drops: 0,
             seen_drops: 0,
@@ -139,6 +154,7 @@ impl History {
             |filter: &TopicFilter| filter.as_str() == "#" || filter.matches(&message.topic);
         message.space == self.integration.space
             && Some(message.conn) != self.inbound
+            && !(message.is_republished && self.integration.settings.target.republishes())
             && self.integration.settings.filters.iter().any(matches)
     }
 
@@ -149,7 +165,7 @@ impl History {
         let failing = pending().filter(|(_, record)| fails(record.content));
         let blocked: BTreeSet<&str> = failing.map(|(_, record)| &*record.key).collect();
         let (offset, _) =
-            pending().find(|(_, one)| !one.is_stored && !blocked.contains(&*one.key))?;
+            pending().find(|(_, one)| !one.is_stored() && !blocked.contains(&*one.key))?;
         (!blocked.is_empty()).then_some((offset, blocked))
     }
 
@@ -201,6 +217,8 @@ impl Simulation {
                 let mut history = History::new(Arc::clone(integration), target, index);
                 if self.p.tenants.is_some() && *integration.settings.name == *PERMANENT {
                     history.inbound = Some(self.add_bridge(integration));
+                } else if integration.settings.target.republishes() {
+                    history.inbound = Some(self.add_publisher(integration));
                 }
                 self.integrations.push(history);
             }
@@ -335,6 +353,10 @@ impl Simulation {
         } else {
             0
         };
+        let results = match self.p.has_transforms() {
+            true => transform::count_results(record),
+            false => Some(1),
+        };
         let history = self.history_of(spool);
         let (id, key) = (
             record.id(&history.integration, offset - omitted),
@@ -342,14 +364,17 @@ impl Simulation {
         );
         history.pending.insert(offset);
         let unsent = history.unsent.entry(key.to_owned()).or_default();
-        unsent.insert((generation, offset));
+        if results > Some(0) {
+            unsent.insert((generation, offset));
+        }
         let followed = Record {
             id,
             generation,
             key: key.to_owned(),
             content,
-            is_stored: false,
-            may_be_dead: false,
+            results,
+            stored: 0,
+            may_be_dead: results.is_none(),
             is_reported: false,
         };
         history.records.insert(offset, followed);
@@ -398,8 +423,14 @@ impl Simulation {
             let text = format!("{spool:?} gets p{no} as {record:?}");
             return self.violate(Promise::Integrations, &text);
         }
+        self.counts.add_many(
+            "republished result for another integration",
+            message.is_republished.into(),
+        );
         if !message.is_will
             && !message.is_resent
+            // The results of different keys overtake each other.
+            && !message.is_republished
             && let Some(newest) = history.newest.insert((message.conn, partition), no)
             && newest >= no
         {
@@ -409,22 +440,42 @@ impl Simulation {
     }
 
     pub(crate) fn target_stores(&mut self, spool: SpoolId, message: &Message) {
+        let is_deleted = self.truth().integrations().of_spool(spool).is_none();
         let (history, offset) = (self.history_of(spool), message.offset());
+        // A data group takes records until it applies the deletion, and those are not followed.
+        if is_deleted && !history.records.contains_key(&offset) {
+            return;
+        }
         let (id, sent) = message.decode(&history.integration);
-        let record = history.records.get_mut(&offset);
-        let Some(record) =
-            record.filter(|record| record.id == id && Some(record.content) == Content::of(&sent))
-        else {
+        let (number, count) = transform::place_of(&sent);
+        let is_expected = |record: &&mut Record| {
+            (
+                record.id.of_result(number),
+                Some(record.content),
+                record.results,
+            ) == (id, Content::of(&sent), Some(count))
+        };
+        let Some(record) = history.records.get_mut(&offset).filter(is_expected) else {
             let text = format!("the target of {spool:?} gets {sent:?} as {id} at {offset}");
             return self.violate(Promise::Integrations, &text);
         };
-        let is_repeat = std::mem::replace(&mut record.is_stored, true);
-        history.settled.insert(record.content);
+        if number > record.stored {
+            let text = format!(
+                "the target of {spool:?} gets result {number} of {offset} before result {}",
+                record.stored
+            );
+            return self.violate(Promise::Order, &text);
+        }
+        let is_repeat = number < record.stored;
+        record.stored += u8::from(!is_repeat);
         let (first, place) = (
             history.unsent[&record.key].first().copied(),
             (record.generation, offset),
         );
-        history.let_pass(offset);
+        if record.is_stored() {
+            history.settled.insert(record.content);
+            history.let_pass(offset);
+        }
         if let Some(first) = first.filter(|first| *first < place) {
             let text =
                 format!("the target of {spool:?} gets {place:?} before {first:?} of its key");
@@ -442,6 +493,7 @@ impl Simulation {
         reporter: Incarnation,
         partition: PartitionId,
         report: &ForwardingReport,
+        filtered: u32,
     ) {
         let spool = report.spool;
         let before = self.history_of(spool).reporters.insert(partition, reporter);
@@ -469,17 +521,22 @@ impl Simulation {
         }
         let dead_count = dead.len() as u64;
         history.dead_lettered += dead_count;
+        let mut without_result = 0;
         for offset in report.done.iter().flat_map(Clone::clone) {
             let record = history.records.get_mut(&offset);
             let is_justified = record.is_some_and(|record| {
                 if std::mem::replace(&mut record.is_reported, true) {
                     return false;
                 }
+                history.settled.insert(record.content);
                 if dead.remove(&record.id) != Some(Some(record.content)) {
-                    return record.is_stored;
+                    match record.results {
+                        Some(0) => without_result += 1,
+                        _ => history.delivered += 1,
+                    }
+                    return record.is_stored();
                 }
                 history.dead_letters.insert(record.id, record.content);
-                history.settled.insert(record.content);
                 record.may_be_dead
             });
             if !is_justified {
@@ -489,6 +546,13 @@ impl Simulation {
                 return self.violate(Promise::Integrations, &text);
             }
         }
+        history.filtered += without_result;
+        if without_result != u64::from(filtered) {
+            let text =
+                format!("{spool:?} reports {filtered} of {without_result} messages as filtered");
+            self.violate(Promise::Integrations, &text);
+        }
+        self.counts.add_many("message filtered", without_result);
         if !dead.is_empty() {
             let text = format!("the dead letters {dead:?} stay in the backlog of {spool:?}");
             self.violate(Promise::Integrations, &text);
@@ -522,7 +586,10 @@ impl Simulation {
         }
         for no in 0..self.integrations.len() {
             match spools.contains(&self.integrations[no].integration.spool) {
-                true => self.check_nothing_lost(no),
+                true => {
+                    self.check_nothing_lost(no);
+                    self.check_status(no);
+                }
                 false => self.counts.add("integration deleted"),
             }
         }
@@ -555,6 +622,23 @@ impl Simulation {
         }
         self.counts
             .add_many("owed to an integration", owed.len() as u64);
+    }
+
+    /// The replicated counts are exact, but a message that a limit drops before its report is applied takes one from `delivered`.
+    fn check_status(&mut self, no: usize) {
+        let (history, all) = (&self.integrations[no], self.truth().integrations());
+        let spool = history.integration.spool;
+        let status = all.status(spool).expect("it was not deleted");
+        let (delivered, filtered) = (history.delivered, history.filtered);
+        if !(status.delivered..=status.delivered + status.dropped).contains(&delivered)
+            || (all.filtered(spool), status.dead_lettered) != (filtered, history.dead_lettered)
+        {
+            let text = format!(
+                "{spool:?} has delivered {delivered} and filtered {filtered}, and counts {} filtered in {status:?}",
+                all.filtered(spool)
+            );
+            self.violate(Promise::Integrations, &text);
+        }
     }
 
     /// The acknowledged messages since all nodes route to it, and the wills since it was created.

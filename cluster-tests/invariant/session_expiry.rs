@@ -109,10 +109,10 @@ impl Simulation {
                         self.follow_join(join.epoch)
                     }
                     Command::Forwarded(report) => {
-                        self.follow_report(*incarnation, report.spool.partition(), report)
+                        self.follow_report(*incarnation, report.spool.partition(), report, 0)
                     }
-                    Command::ForwardedFrom(partition, report, _) => {
-                        self.follow_report(*incarnation, *partition, report)
+                    Command::ForwardedFrom(partition, report, filtered) => {
+                        self.follow_report(*incarnation, *partition, report, *filtered)
                     }
                     _ => {}
                 }

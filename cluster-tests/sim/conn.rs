@@ -41,6 +41,8 @@ pub(crate) struct Pub {
     pub(crate) qos: QoS,
     pub(crate) stores: bool,
     pub(crate) is_will: bool,
+    /// It is the result of a transform.
+    pub(crate) is_republished: bool,
     /// The order of its sending among all that happened.
     pub(crate) sent: u64,
     /// Its place in the log.

@@ -87,6 +87,8 @@ pub(crate) struct TenantParams {
 pub(crate) struct IntegrationParams {
     /// The most bytes that a forwarder reads ahead. A node's own share is never reached here.
     pub(crate) share: usize,
+    /// Whether each has a transform. Some of those of tenants then republish.
+    pub(crate) transforms: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -165,7 +167,10 @@ impl Params {
         }
         if has_integrations || params.tenants.is_some() {
             let share = *own.pick(&[1_024, 16 * 1_024, usize::MAX]);
-            params.integrations = Some(IntegrationParams { share });
+            params.integrations = Some(IntegrationParams {
+                share,
+                transforms: false,
+            });
         }
         if (params.groups.is_some() || params.integrations.is_some()) && (calm || own.chance(1, 2))
         {
@@ -174,7 +179,14 @@ impl Params {
                 fault_one_in: *own.pick(&[30, 100, 400]),
             });
         }
+        if let Some(integrations) = &mut params.integrations {
+            integrations.transforms = own.chance(1, 3);
+        }
         params
+    }
+
+    pub(crate) fn has_transforms(&self) -> bool {
+        self.integrations.is_some_and(|params| params.transforms)
     }
 
     /// `life`: some starts of a node are with changed settings.

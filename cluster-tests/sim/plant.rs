@@ -101,10 +101,19 @@ pub(crate) enum Plant {
     CloneBeforeMarker,
     /// An event ID leaves out the partition.
     PartitionOmitted,
+    /// An original counts as delivered once the target has its first result.
+    DeliveredAfterFirstResult,
+    /// Republishing integrations take republished messages.
+    RepublishedAgain,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 48] = [
+    pub(crate) const ALL: [(&'static str, Self); 50] = [
+        (
+            "delivered-after-first-result",
+            Self::DeliveredAfterFirstResult,
+        ),
+        ("republished-again", Self::RepublishedAgain),
         ("relay-rule-ignored", Self::RelayRuleIgnored),
         ("trim-before-commit", Self::TrimBeforeCommit),
         ("switch-without-pause", Self::SwitchWithoutPause),
@@ -218,6 +227,7 @@ impl Plant {
         match self {
             Self::ProgressBeforeConfirmation => Some(Core::ProgressBeforeConfirmation),
             Self::FailureBlocksOtherKeys => Some(Core::FailureBlocksOtherKeys),
+            Self::DeliveredAfterFirstResult => Some(Core::DeliveredAfterFirstResult),
             _ => None,
         }
     }

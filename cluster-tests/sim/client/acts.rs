@@ -52,6 +52,7 @@ impl Simulation {
             qos,
             stores,
             is_will,
+            is_republished: false,
             sent,
             version: None,
             fired: 0,

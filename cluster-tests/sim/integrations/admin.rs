@@ -92,16 +92,14 @@ impl Simulation {
         };
         let filters = self.rng.pick(&choices).iter();
         let filters = filters.map(|text| TopicFilter::new(text).expect("they are valid"));
-        // That one of the tenants is a bridge, which is never partitioned.
-        let is_bridge = self.p.tenants.is_some() && name == PERMANENT;
-        let target = EncodedTarget(
-            if is_bridge {
-                vec![4 << 3 | 2, 0]
-            } else {
-                Vec::new()
-            }
-            .into(),
-        );
+        let target = match self.p.tenants {
+            // A bridge, which is never partitioned.
+            Some(_) if name == PERMANENT => vec![4 << 3 | 2, 0],
+            // It republishes.
+            Some(_) if self.p.has_transforms() && self.rng.chance(3, 4) => vec![5 << 3 | 2, 0],
+            _ => Vec::new(),
+        };
+        let target = EncodedTarget(target.into());
         let mut settings = IntegrationSettings::new(name, filters.collect(), target);
         settings.takes_events = self.rng.chance(2, 3);
         // Half of them never fill, so that every loss is found.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use mainstay_core::{
-    forwarding::{Assignment, Forwarder, Request, Response},
+    forwarding::{Assignment, Forwarder, Request, Response, ResultBatch},
     ids::Incarnation,
     state::{
         replica::Command,
@@ -17,6 +17,7 @@ use mainstay_core::{
 
 use crate::{
     agenda::Ev,
+    integrations::{republish::Attempt, transform::transform},
     node::{ControlIn, NodeNo, Part},
     simulation::Simulation,
     trace::note,
@@ -32,6 +33,8 @@ const RETRY: u64 = 50;
 pub(crate) struct Forwarders {
     inputs: VecDeque<ForwarderIn>,
     running: BTreeMap<PartitionId, Driver>,
+    /// By the number of the submission.
+    pub(crate) republishing: BTreeMap<u64, Attempt>,
     /// How many numbers were used.
     numbers: u64,
 }
@@ -41,6 +44,8 @@ pub(crate) struct Forwarders {
 pub(crate) enum ForwarderIn {
     Assigned(PartitionId, Option<Assignment>),
     Response(u64, Response),
+    /// The transform has run on the messages of a request.
+    Transformed(u64),
     ChunkRead(u64, Arc<Chunk>),
     ReportApplied(u64),
     /// Control did not take the report.
@@ -53,7 +58,8 @@ struct Driver {
     owner: Incarnation,
     /// When it is polled next. Polling it on other occasions would hide a deadline that it fails to name.
     due: Option<u64>,
-    requests: BTreeMap<u64, Request>,
+    /// With the results of the transform, if there is one.
+    requests: BTreeMap<u64, (Request, Option<ResultBatch>)>,
     chunk_read: Option<u64>,
     report: Option<(u64, Command)>,
 }
@@ -151,7 +157,10 @@ impl Simulation {
                 forwarders.running.remove(&partition);
                 note!(self, "n{n} stops forwarding {partition:?}");
             }
-            ForwarderIn::Response(number, response) => self.handle_response(n, number, &response),
+            ForwarderIn::Response(number, response) => {
+                self.continue_request(n, number, Some(response))
+            }
+            ForwarderIn::Transformed(number) => self.continue_request(n, number, None),
             ForwarderIn::ChunkRead(number, chunk) => {
                 let data = self.read_chunk(n, &chunk);
                 let forwarders = &mut self.nodes[n].forwarders;
@@ -212,13 +221,86 @@ impl Simulation {
         forwarder
     }
 
-    fn handle_response(&mut self, n: NodeNo, number: u64, response: &Response) {
-        let (now, wall) = (Moment(self.now), self.time_of_day(n));
-        let forwarders = &mut self.nodes[n].forwarders;
-        let Some(driver) = forwarders.receiver(|one| one.requests.contains_key(&number)) else {
+    fn transform(&mut self, request: &Request, size: u32) -> ResultBatch {
+        let batch = ResultBatch::new(
+            &request.messages,
+            transform(&request.messages, size as usize),
+        );
+        #[cfg(feature = "plant")]
+        if let Some(plant) = self.plant.and_then(crate::plant::Plant::of_forwarder) {
+            let mut batch = batch;
+            batch.plant(plant);
+            return batch;
+        }
+        self.counts.add("request transformed");
+        batch
+    }
+
+    /// Sends the next results of a request, or gives the forwarder its response. `None`: nothing was sent yet.
+    fn continue_request(&mut self, n: NodeNo, number: u64, response: Option<Response>) {
+        let running = &mut self.nodes[n].forwarders.running;
+        let Some((partition, mut driver)) = running
+            .extract_if(.., |_, one| one.requests.contains_key(&number))
+            .next()
+        else {
             return;
         };
-        let request = driver.requests.remove(&number).expect("it was just found");
+        let (mut request, batch) = driver.requests.remove(&number).expect("it was just found");
+        if let Some(mut batch) = batch {
+            if let Some(response) = response {
+                batch.handle_response(response);
+            }
+            if let Some(number) = self.send_results(n, &driver.core, &mut batch) {
+                driver.requests.insert(number, (request, Some(batch)));
+            } else {
+                let (response, filtered) = batch.finish(&mut request.messages);
+                driver.core.count_filtered(filtered);
+                self.handle_response(n, &mut driver, request, &response);
+            }
+        } else if let Some(response) = response {
+            self.handle_response(n, &mut driver, request, &response);
+        }
+        self.nodes[n].forwarders.running.insert(partition, driver);
+    }
+
+    /// Returns the number of the request, unless the batch has nothing more to send.
+    fn send_results(
+        &mut self,
+        n: NodeNo,
+        forwarder: &Forwarder,
+        batch: &mut ResultBatch,
+    ) -> Option<u64> {
+        let (spool, settings) = (
+            forwarder.integration().spool,
+            &forwarder.integration().settings,
+        );
+        let (process, number) = (
+            (n, self.nodes[n].life),
+            self.nodes[n].forwarders.next_number(),
+        );
+        if settings.target.republishes() {
+            self.republish(
+                (n, number),
+                spool,
+                batch.poll_request(1, usize::MAX)?.first()?,
+            );
+        } else {
+            let bytes = self.history_of(spool).target.limits.request_bytes;
+            let results = batch.poll_request(settings.batch_size as usize, bytes)?;
+            self.send_to_target(process, number, spool, results);
+        }
+        Some(number)
+    }
+
+    fn handle_response(
+        &mut self,
+        n: NodeNo,
+        driver: &mut Driver,
+        request: Request,
+        response: &Response,
+    ) {
+        let (now, wall) = (Moment(self.now), self.time_of_day(n));
+        driver.due = Some(0);
         let integration = Arc::clone(driver.core.integration());
         let offsets: Vec<u64> = request.messages.iter().map(|one| one.offset()).collect();
         driver
@@ -243,8 +325,18 @@ impl Simulation {
         while has_lease && let Some(request) = driver.core.poll_request(now) {
             self.check_lease(n, "a request to a target");
             let number = self.nodes[n].forwarders.next_number();
-            self.send_to_target(process, number, partition.spool, &request);
-            driver.requests.insert(number, request);
+            let size = driver.core.integration().settings.batch_size;
+            let batch = self
+                .p
+                .has_transforms()
+                .then(|| self.transform(&request, size));
+            match batch {
+                Some(_) => {
+                    self.tell_forwarders_at(self.now + 1, process, ForwarderIn::Transformed(number))
+                }
+                None => self.send_to_target(process, number, partition.spool, &request.messages),
+            }
+            driver.requests.insert(number, (request, batch));
         }
         if let Some(chunk) = driver.core.poll_chunk() {
             let number = self.nodes[n].forwarders.next_number();
@@ -253,7 +345,7 @@ impl Simulation {
             self.tell_forwarders_at(at, process, ForwarderIn::ChunkRead(number, chunk));
         }
         if let Some(report) = driver.core.poll_report(now) {
-            let report = Command::forwarded(partition, report, 0);
+            let report = Command::forwarded(partition, report, driver.core.take_filtered());
             let number = self.nodes[n].forwarders.next_number();
             driver.report = Some((number, report.clone()));
             self.propose_report(n, number, report);

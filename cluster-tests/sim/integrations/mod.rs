@@ -4,7 +4,9 @@
 
 mod admin;
 mod forwarders;
+mod republish;
 mod target;
+pub(crate) mod transform;
 
 pub(crate) use admin::PERMANENT;
 pub(crate) use forwarders::{ForwarderIn, Forwarders};

@@ -7,14 +7,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mainstay_core::{
-    forwarding::{Message, Request, Response, TargetFault, TargetLimits},
+    forwarding::{Message, Response, TargetFault, TargetLimits},
     state::spools::SpoolId,
 };
 
 use crate::{
     agenda::Ev,
     conn::{PubNo, pub_of},
-    integrations::ForwarderIn,
+    integrations::{ForwarderIn, transform},
     node::NodeNo,
     rng::Rng,
     simulation::Simulation,
@@ -86,9 +86,13 @@ impl Target {
         self.failing.clear();
     }
 
+    /// Of several results only the last, so that it stores the others.
     fn rejects(&self, message: &Message, now: u64) -> bool {
         let no = pub_of(message.record().body.payload);
-        now < self.rejects_until && no.is_some_and(|no| no.is_multiple_of(17))
+        let (number, count) = transform::place_of(&message.record());
+        number + 1 == count
+            && now < self.rejects_until
+            && no.is_some_and(|no| no.is_multiple_of(17))
     }
 }
 
@@ -98,9 +102,9 @@ impl Simulation {
         sender: (NodeNo, u64),
         number: u64,
         spool: SpoolId,
-        request: &Request,
+        messages: &[Message],
     ) {
-        let offsets = || request.messages.iter().map(Message::offset);
+        let offsets = || messages.iter().map(Message::offset);
         note!(
             self,
             "n{} sends {:?} of {spool:?}",
@@ -114,7 +118,7 @@ impl Simulation {
             sender,
             number,
             spool,
-            messages: request.messages.clone(),
+            messages: messages.to_vec(),
         };
         let at = self.now + self.target_delay(spool);
         self.agenda.put(at, Ev::ToTarget(Box::new(request)));

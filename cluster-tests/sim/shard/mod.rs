@@ -39,7 +39,7 @@ pub(crate) const MAILBOX: usize = 16 * 1024;
 #[derive(Debug)]
 pub(crate) enum Item {
     Login(ConnNo),
-    /// A message of the bridge, with the number of the attempt.
+    /// A message of the bridge or a republished result, with the number of the attempt.
     Submission(u64, Box<Submission>),
     Event(ShardEvent),
     Batch(Origin, Batch),

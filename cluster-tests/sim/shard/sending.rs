@@ -50,7 +50,10 @@ impl Simulation {
                 Ok(()) if !self.may_leave(n, shard) => Err(ApiPublishError::Unavailable),
                 result => result,
             };
-            self.bridge_answered(number, result);
+            match self.nodes[n].forwarders.republishing.remove(&number) {
+                Some(attempt) => self.republish_answered((n, number), attempt, result),
+                None => self.bridge_answered(number, result),
+            }
         }
     }
 

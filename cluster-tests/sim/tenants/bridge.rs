@@ -50,6 +50,20 @@ struct Attempt {
 impl Simulation {
     /// Makes an integration the bridge of the run, and returns the connection that stands for it.
     pub(crate) fn add_bridge(&mut self, integration: &Integration) -> ConnNo {
+        let conn = self.add_publisher(integration);
+        self.bridge = Some(Bridge {
+            spool: integration.spool,
+            conn,
+            remote: VecDeque::new(),
+            attempt: None,
+            attempts: 0,
+        });
+        self.agenda.put(self.now, Ev::Bridge);
+        conn
+    }
+
+    /// A connection that stands for an integration as a publisher.
+    pub(crate) fn add_publisher(&mut self, integration: &Integration) -> ConnNo {
         let key = SessionKey {
             principal: Principal {
                 space: integration.space,
@@ -61,16 +75,8 @@ impl Simulation {
         client.is_away = true;
         let mut conn = Conn::new(self.clients.len(), 0, 0, 0, Terms::default(), 0);
         (conn.closed_by_client, conn.closed_by_node) = (Some(0), Some(0));
-        self.bridge = Some(Bridge {
-            spool: integration.spool,
-            conn: self.conns.len(),
-            remote: VecDeque::new(),
-            attempt: None,
-            attempts: 0,
-        });
         self.clients.push(client);
         self.conns.push(conn);
-        self.agenda.put(self.now, Ev::Bridge);
         self.conns.len() - 1
     }
 
@@ -106,20 +112,7 @@ impl Simulation {
         let (Some(n), Some(&no)) = ((0..self.nodes.len()).find(owns), bridge.remote.front()) else {
             return;
         };
-        let submission = Submission {
-            principal: self.clients[self.conns[bridge.conn].client].key.principal,
-            topic: self.pubs[no].topic.to_string(),
-            payload: payload(no, 0).into(),
-            confirmed: true,
-            quota: None,
-            bridged: Some(Box::new(Bridged {
-                spool: Some(bridge.spool),
-                retain: self.pubs[no].stores,
-                properties: Bytes::new(),
-                expiry: None,
-                is_spooled: false,
-            })),
-        };
+        let submission = self.submission_of(no, Some(bridge.spool));
         bridge.attempts += 1;
         bridge.attempt = Some(Attempt {
             node: n,
@@ -133,6 +126,25 @@ impl Simulation {
             shard,
             Item::Submission(bridge.attempts, Box::new(submission)),
         );
+    }
+
+    /// `spool`: that of the integration that publishes it.
+    pub(crate) fn submission_of(&self, no: PubNo, spool: Option<SpoolId>) -> Submission {
+        let message = &self.pubs[no];
+        Submission {
+            principal: self.clients[self.conns[message.conn].client].key.principal,
+            topic: message.topic.to_string(),
+            payload: payload(no, 0).into(),
+            confirmed: true,
+            quota: None,
+            bridged: Some(Box::new(Bridged {
+                spool,
+                retain: message.stores,
+                properties: Bytes::new(),
+                expiry: None,
+                is_spooled: false,
+            })),
+        }
     }
 
     pub(crate) fn bridge_answered(&mut self, number: u64, result: Result<(), ApiPublishError>) {

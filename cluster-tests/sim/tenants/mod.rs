@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Most match several receivers.
-const TOPICS: [&str; 5] = [
+pub(crate) const TOPICS: [&str; 5] = [
     "jobs/a",
     "jobs/audit",
     "jobs/news",
