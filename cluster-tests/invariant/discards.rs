@@ -254,7 +254,8 @@ impl Simulation {
                 Command::Append { block, .. } if appended > 0 => block.data.len() as u64 + OVERHEAD,
                 _ => appended * (self.p.max_padding() as u64 + OVERHEAD),
             };
-            let taken = taken.filter(|(of, _)| *of == spool);
+            // The last report of a restored generation ends it.
+            let taken = taken.filter(|(of, _)| *of == spool && !has_ended);
             let taken = taken.map_or(0, |(_, offsets)| before.pending_in(offsets));
             Some(SpoolChange {
                 payer: is_of_user.then_some(spool),
