@@ -75,10 +75,13 @@ impl Program {
         let code = match program {
             Some(_) => PROGRAM,
             None if text.trim().is_empty() => ".",
-            None if uses_modules(text) => {
-                return Err("import, include and module cannot be used here".to_owned());
-            }
-            None => text,
+            None => match module_keyword(text) {
+                Some(word) => {
+                    let problem = format_args!("import, include and module cannot be used here");
+                    return Err(at(text, word, problem));
+                }
+                None => text,
+            },
         };
         let arena = Arena::default();
         let definitions: Vec<parse::Def<&'static str>> = definitions.collect();
@@ -158,11 +161,11 @@ impl fmt::Debug for Program {
 }
 
 /// The library panics at some of these.
-fn uses_modules(text: &str) -> bool {
+fn module_keyword(text: &str) -> Option<&str> {
     let mut code = text.lines().map(str::trim_start);
     let first = code.find(|line| !line.is_empty() && !line.starts_with('#'));
     let word = first.and_then(|line| line.split(|c: char| !c.is_alphanumeric()).next());
-    word.is_some_and(|word| ["import", "include", "module"].contains(&word))
+    word.filter(|word| ["import", "include", "module"].contains(word))
 }
 
 /// The first one: the others usually follow from it.
