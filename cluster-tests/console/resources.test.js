@@ -220,18 +220,67 @@ test("a webhook, its secret and its dead letters", async (t) => {
   assert.deepEqual(await api("GET", `/mainstay/v1/integrations?brokerId=${broker.id}`), {});
 });
 
+test("a transform is tried on typed and live messages, and republishes", async (t) => {
+  const broker = await createTenant(t);
+  const client = await connect(t, broker.id, { clientId: "stove" });
+  const program = 'select(.payload.temp > 30) | .topic = "alerts/\\(.levels[1])" | .payload.by = .client_id';
+  const tab = await openTab(t, consoleLink());
+  tab.expectStatus(400);
+  await tab.go(`#/brokers/${broker.id}?tab=integrations`);
+  await tab.click("Create integration");
+  const output = tab.dialog.getByRole("status");
+  const source = { Name: "hot", "Topic filters": "sensors/+\nmeters/#", Target: "Republish" };
+  await tab.fill({ ...source, "jq program": ".\n| nope", "Sample topic": `sensors/${MARKUP}`, "Sample payload": "text" }, "Try");
+  await tab.see("line 2, column 3: nope", output);
+  await tab.dialog.getByLabel("jq program").fill(program);
+  for (const [payload, expected] of [
+    ["text", "dead letter"],
+    ['{"temp":20}', "filtered"],
+    ['{"temp":31}', `alerts/${MARKUP}`],
+  ]) {
+    await tab.dialog.getByLabel("Sample payload").fill(payload);
+    await tab.dialog.getByLabel("Sample topic").press("Enter");
+    await tab.see(expected, output);
+  }
+  await tab.audit();
+
+  for (const [payload, expected] of [
+    ["x".repeat(5000), "cut at 4 KiB"],
+    ['{"temp":35}', '"by": "stove"'],
+  ]) {
+    await tab.click("Use a live message", tab.dialog);
+    await tab.see("Waiting for a message", output);
+    await client.publishAsync("sensors/not/matched", "{}", { qos: 1 });
+    await client.publishAsync("sensors/hall", payload, { qos: 1 });
+    await tab.see(expected, output);
+  }
+  assert.equal(await tab.dialog.getByLabel("Sample topic").inputValue(), "sensors/hall");
+  await tab.click("Create", tab.dialog);
+  await tab.see("Target: Republish");
+  await tab.see(program);
+
+  await client.subscribeAsync("alerts/#");
+  const alert = once(client, "message", { signal: AbortSignal.timeout(20_000) });
+  for (const temp of [20, 21, 40]) await client.publishAsync("sensors/hall", JSON.stringify({ temp }), { qos: 1 });
+  assert.deepEqual((await alert).slice(0, 2).map(String), ["alerts/hall", '{"temp":40,"by":"stove"}']);
+  await tab.see(/^2$/, tab.main.locator(".figures > *").filter({ hasText: "Filtered" }));
+  await tab.submit("Edit", { "jq program": '{topic: "copy"}' }, "Save");
+  await tab.see('{topic: "copy"}');
+});
+
 test("the forms of the other targets", async (t) => {
   // Nothing is published, and the address is that of the test's own server.
   const [broker, hook] = [await createBroker(), await webhook(t, 200)];
   const { host } = new URL(hook.url);
   const cases = {
+    Webhook: [{ URL: hook.url, Format: "Lines" }, { webhook: { url: hook.url, format: "LINES" } }],
     Kafka: [
       { "Bootstrap servers": host, "Kafka topic": "events", Format: "Raw payload", "Use TLS": true },
       { kafka: { bootstrapServers: [host], topic: "events", format: "RAW", tls: {} } },
     ],
     PostgreSQL: [
-      { URL: `postgres://iot@${host}/iot`, Table: "events", Password: "secret" },
-      { postgres: { url: `postgres://iot@${host}/iot`, table: "events", password: "***" } },
+      { URL: `postgres://iot@${host}/iot`, Table: "events", Columns: "event_id\ntemp", Password: "secret" },
+      { postgres: { url: `postgres://iot@${host}/iot`, table: "events", columns: ["event_id", "temp"], password: "***" } },
     ],
     "MQTT broker": [{ URL: `mqtt://${host}`, "Remote prefix": "edge/" }, { mqtt: { url: `mqtt://${host}`, remotePrefix: "edge/" } }],
   };

@@ -46,6 +46,14 @@ export function encodePayload(text) {
   return btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 }
 
+/**
+ * Null unless it is text.
+ * @param {string} base64
+ */
+export function decodePayload(base64) {
+  return asText(decodeBase64(base64), false);
+}
+
 /** @param {string} base64 */
 function decodeBase64(base64) {
   return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));

@@ -11,7 +11,7 @@ import { codeLines, pairLines, parseLines, parsePairs } from "./lines.js";
  * @typedef {object} Setting
  * @property {string} path
  * @property {string} label
- * @property {"secret" | "number" | "lines" | "pairs" | "pem" | "flag" | "switch"} [type] Default: one line of text.
+ * @property {"secret" | "number" | "lines" | "pairs" | "pem" | "program" | "flag" | "switch"} [type] Default: one line of text.
  * @property {[string, string][]} [options]
  * @property {string} [hint]
  * @property {string} [example]
@@ -56,6 +56,7 @@ export function fieldOf(setting, resource) {
   if (type === "flag" || type === "switch") return checkbox({ name, label, checked: field.value !== "" });
   if (type === "lines" || type === "pairs" || type === "pem")
     return textArea({ ...field, attributes: { rows: 2, class: "mono", required } });
+  if (type === "program") return textArea({ ...field, attributes: { class: "mono", placeholder } });
   if (type === "secret") return secretField(field);
   return textField({ ...field, attributes: { type: type ?? "text", placeholder, required } });
 }
@@ -123,5 +124,5 @@ function parse({ type, label }, text) {
   if (type === "switch") return {};
   if (type === "lines") return parseLines(text);
   if (type === "pairs") return parsePairs(text, label);
-  return type === "secret" || type === "pem" ? text : text.trim();
+  return type === "secret" || type === "pem" || type === "program" ? text : text.trim();
 }

@@ -11,7 +11,8 @@ import { toast } from "../../ui/toast.js";
 import { descriptionField, nameField, sendChanges } from "../resources/editing.js";
 import { requiredChoice } from "../spaces.js";
 import { integrationHref, integrationPath, TARGET_NAMES, targetOf } from "./model.js";
-import { DELIVERY, SOURCE, targetSettings } from "./settings.js";
+import { DELIVERY, SOURCE, targetSettings, TRANSFORM } from "./settings.js";
+import { transformEditor } from "./transform.js";
 
 /** @typedef {import("./model.js").Integration} Integration */
 /** @typedef {import("./model.js").TargetKind} TargetKind */
@@ -30,12 +31,18 @@ export async function createIntegration(spaces) {
       selectField({ name: "space", label: "Source", options: requiredChoice(spaces), attributes: { required: true } }),
       ...SOURCE.map((setting) => fieldOf(setting, { mqttTopics: ["#"] })),
       selectWithFields({ name: "kind", label: "Target", options: kinds }, (kind) => targetFields(/** @type {TargetKind} */ (kind), {})),
+      transformEditor({}, (id) => ({ [`${spaces.find((space) => space.id === id)?.kind}Id`]: id })),
       settingsSection("Batches, retries and backlog", DELIVERY, {}),
     ],
     submit: async (values) => {
       const space = spaces.find((candidate) => candidate.id === values("space"));
       const kind = /** @type {TargetKind} */ (values("kind"));
-      const body = { [`${space?.kind}Id`]: space?.id, name: values("name"), ...requestOf(allSettings(kind), values) };
+      const body = {
+        [`${space?.kind}Id`]: space?.id,
+        name: values("name"),
+        target: { [kind]: {} },
+        ...requestOf(allSettings(kind), values),
+      };
       /** @type {{response: Integration}} */
       const operation = await send("POST", "/mainstay/v1/integrations", body);
       id = operation.response.id;
@@ -57,9 +64,11 @@ export async function editIntegration(integration) {
       nameField(integration.name),
       descriptionField(integration.description),
       ...SOURCE.map((setting) => fieldOf(setting, integration)),
-      ...targetFields(kind, integration),
+      targetFields(kind, integration),
+      transformEditor(integration, () => ({ registryId: integration.registryId, brokerId: integration.brokerId })),
       settingsSection("Batches, retries and backlog", DELIVERY, integration),
-      h("p", { class: "hint" }, "*** stands for a stored secret. If you change the address or the CA, enter the secrets again."),
+      kind !== "republish" &&
+        h("p", { class: "hint" }, "*** stands for a stored secret. If you change the address or the CA, enter the secrets again."),
     ],
     submit: (values) => {
       // The API refuses the placeholder of a secret, so only changed settings are sent.
@@ -85,7 +94,7 @@ export async function deleteIntegration({ id, name }, parentHref) {
 /** @param {TargetKind} kind */
 function allSettings(kind) {
   const { address, security } = targetSettings(kind);
-  return [...SOURCE, ...address, ...security, ...DELIVERY];
+  return [...SOURCE, ...address, ...security, TRANSFORM, ...DELIVERY];
 }
 
 /**
@@ -93,6 +102,7 @@ function allSettings(kind) {
  * @param {object} integration
  */
 function targetFields(kind, integration) {
+  if (kind === "republish") return h("p", { class: "hint" }, "Publishes the results of the transform in the same registry or broker.");
   const { address, security } = targetSettings(kind);
   return [
     ...address.map((setting) => fieldOf(setting, integration)),

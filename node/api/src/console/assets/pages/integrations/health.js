@@ -8,11 +8,15 @@ import { targetOf } from "./model.js";
 
 /** @typedef {import("./model.js").Status} Status */
 
-/** @param {Status} status */
-export function healthFigures(status) {
+/**
+ * @param {import("./model.js").Integration} integration
+ * @param {Status} status
+ */
+export function healthFigures({ transform }, status) {
   const size = `${bytes(status.backlogBytes)} of ${bytes(status.backlogLimitBytes)}`;
   return figures([
     { label: "Delivered", value: count(status.delivered), detail: "since it was created" },
+    ...(transform || status.filtered ? [{ label: "Filtered", value: count(status.filtered), detail: "without a result" }] : []),
     { label: "Backlog", value: count(status.backlogMessages), detail: size },
     { label: "Oldest message", value: duration(status.backlogAge), detail: "in the backlog" },
     { label: "Dead letters", value: count(status.deadLetters), detail: `${count(status.dropped)} dropped` },
@@ -28,7 +32,7 @@ export function healthFigures(status) {
 export function findings(integration, space, status) {
   const isRetrying = status.state === "RETRYING";
   const hasSource = Boolean(integration.mqttTopics ?? integration.connectionEvents);
-  const isUnused = !(status.delivered ?? status.backlogMessages ?? status.deadLetters ?? status.dropped);
+  const isUnused = !(status.delivered ?? status.filtered ?? status.backlogMessages ?? status.deadLetters ?? status.dropped);
   const lastError = [code(status.lastError), " (", ago(status.lastErrorAt), ")"];
   const liveView = link(withQuery("#/topics", { space: space.id }), "live messages");
   const problems = [
@@ -45,7 +49,7 @@ export function findings(integration, space, status) {
       finding(
         status.delivered ? "warning" : "error",
         `It has ${plural(status.deadLetters, "dead letter")}${status.delivered ? "" : ", and has delivered nothing"}.`,
-        "The target rejected them, or their retries ran out.",
+        `${integration.transform ? "The transform failed on them, the" : "The"} target rejected them, or their retries ran out.`,
       ),
     status.dropped && finding("warning", `It has dropped ${plural(status.dropped, "message")}.`, "They exceeded the backlog limit."),
     hasSource &&
@@ -53,7 +57,7 @@ export function findings(integration, space, status) {
       finding("info", "Nothing has matched its filters since it was created.", [
         "Compare them with the topics of the ",
         liveView,
-        ". The target may still be unreachable: a test message shows that.",
+        integration.target?.republish ? "." : ". The target may still be unreachable: a test message shows that.",
       ]),
   ].filter(Boolean);
   const protocol = status.protocol ? `, using ${status.protocol}` : "";

@@ -3,7 +3,7 @@
 import { send, withQuery } from "../../app/api.js";
 import { reload } from "../../app/router.js";
 import { can } from "../../app/session.js";
-import { button, copyable } from "../../ui/button.js";
+import { button, copyable, copyableBlock } from "../../ui/button.js";
 import { dialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { bytes, capitalize, dateTime } from "../../ui/format.js";
@@ -60,7 +60,7 @@ function actions(page, integration, parent) {
   const address = integrationPath(integration.id);
   const isEditable = !integration.export;
   return [
-    button("Send a test", () => testDialog(page, address), { icon: "send" }),
+    !integration.target?.republish && button("Send a test", () => testDialog(page, integration), { icon: "send" }),
     integration.paused
       ? button("Resume", () => send("POST", `${address}:resume`, {}).then(reload), { icon: "play" })
       : button("Pause", () => send("POST", `${address}:pause`, {}).then(reload), { icon: "pause" }),
@@ -71,15 +71,26 @@ function actions(page, integration, parent) {
 
 /**
  * @param {Page} page
- * @param {string} address
+ * @param {Integration} integration
  */
-function testDialog(page, address) {
+function testDialog(page, integration) {
+  const address = integrationPath(integration.id);
   const result = live(page, {
     load: () => /** @type {Promise<{delivered?: boolean, response?: string}>} */ (send("POST", `${address}:test`, {})),
     render: ({ delivered, response }) =>
       notice(delivered ? "ok" : "error", h("strong", {}, delivered ? "Delivered" : "Not delivered"), h("div", {}, code(response))),
   });
-  const text = h("p", {}, "The target receives ", code('{"mainstay":"test"}'), " like any other message.");
+  const { settings } = targetOf(integration);
+  const text =
+    settings.columns || settings.format === "LINES" || settings.format === "ARRAY"
+      ? h("p", {}, "The target receives an empty batch.")
+      : h(
+          "p",
+          {},
+          "The target receives ",
+          code('{"mainstay":"test"}'),
+          integration.transform ? " without the transform." : " like any other message.",
+        );
   dialog("Test message", text, h("div", { "aria-live": "polite" }, result.element));
 }
 
@@ -92,7 +103,7 @@ function overview(page, integration, space) {
   const health = live(page, {
     every: POLL_MS,
     load: () => loadStatus(page, integration.id),
-    render: (status) => h("div", { class: "stack" }, findings(integration, space, status), healthFigures(status)),
+    render: (status) => h("div", { class: "stack" }, findings(integration, space, status), healthFigures(integration, status)),
   });
   const source = facts([
     [capitalize(space.kind.noun), link(href(space.kind, space.id), spaceTitle(space))],
@@ -110,5 +121,9 @@ function overview(page, integration, space) {
       limit && setting.path === "delivery.backlogBytes" ? ["Backlog limit", bytes(limit)] : settingFact(setting, integration),
     ),
   );
-  return [health.element, columns(card({ title: "Source" }, source), card({ title: `Target: ${TARGET_NAMES[kind]}` }, target))];
+  return [
+    health.element,
+    integration.transform && card({ title: "Transform" }, copyableBlock(integration.transform, "Copy the program")),
+    columns(card({ title: "Source" }, source), card({ title: `Target: ${TARGET_NAMES[kind]}` }, target)),
+  ];
 }

@@ -29,7 +29,7 @@ export async function integrationsPage(page) {
   const list = integrationsTable(page, spaces, () => ({ folderId: page.param("folder") }));
   const header = pageHeader({
     title: "Integrations",
-    description: "Forward messages to a webhook, Kafka, PostgreSQL or another broker.",
+    description: "Forward messages to a webhook, Kafka, PostgreSQL or another broker, or transform and republish them.",
     actions: can("change") && createButton("integration", () => createIntegration(spaces)),
   });
   return [header, filterBar(page, list.reset, search(page), folderField(page, folderIds)), card({}, list.element)];

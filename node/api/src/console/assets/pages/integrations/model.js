@@ -4,7 +4,7 @@ import { path } from "../../app/api.js";
 import { badge } from "../../ui/layout.js";
 
 /** @typedef {Record<string, unknown>} Settings */
-/** @typedef {"webhook" | "kafka" | "postgres" | "mqtt"} TargetKind */
+/** @typedef {"webhook" | "kafka" | "postgres" | "mqtt" | "republish"} TargetKind */
 /**
  * @typedef {object} Integration
  * @property {string} id
@@ -15,6 +15,7 @@ import { badge } from "../../ui/layout.js";
  * @property {string} [createdAt]
  * @property {string[]} [mqttTopics]
  * @property {boolean} [connectionEvents]
+ * @property {string} [transform]
  * @property {Partial<Record<TargetKind, Settings>>} [target]
  * @property {Settings} [delivery]
  * @property {boolean} [paused]
@@ -34,6 +35,7 @@ import { badge } from "../../ui/layout.js";
  * @property {boolean} [holdsPublishers]
  * @property {string} [deadLetters]
  * @property {string} [delivered]
+ * @property {string} [filtered]
  * @property {string} [dropped]
  * @property {boolean} [deadLettersFull]
  * @property {string} [protocol]
@@ -41,7 +43,7 @@ import { badge } from "../../ui/layout.js";
  */
 
 /** @type {Record<TargetKind, string>} */
-export const TARGET_NAMES = { webhook: "Webhook", kafka: "Kafka", postgres: "PostgreSQL", mqtt: "MQTT broker" };
+export const TARGET_NAMES = { webhook: "Webhook", kafka: "Kafka", postgres: "PostgreSQL", mqtt: "MQTT broker", republish: "Republish" };
 
 /** @param {string} id */
 export function integrationPath(id) {

@@ -18,10 +18,12 @@ const TARGETS = {
       {
         path: "format",
         label: "Format",
-        hint: "Plain has the topic, the payload as JSON or text, and the publisher.",
+        hint: "Plain has the topic, the payload as JSON or text, and the publisher. Lines and array have only the payloads.",
         options: [
           ["", "Default (Yandex Cloud trigger)"],
           ["PLAIN", "Plain JSON"],
+          ["LINES", "Lines"],
+          ["ARRAY", "JSON array"],
           ["TRIGGER", "Yandex Cloud trigger"],
         ],
       },
@@ -71,7 +73,13 @@ const TARGETS = {
   postgres: {
     address: [
       { path: "url", label: "URL", example: "postgres://USER@HOST:5432/DATABASE", required: true },
-      { path: "table", label: "Table", hint: "It is created if it is missing.", required: true },
+      { path: "table", label: "Table", hint: "Without columns, it is created if it is missing.", required: true },
+      {
+        path: "columns",
+        label: "Columns",
+        type: "lines",
+        hint: "Of an existing table, one on each line. Each gets the payload’s field of that name.",
+      },
     ],
     security: [PASSWORD, ...TLS],
   },
@@ -85,6 +93,16 @@ const TARGETS = {
     ],
     security: [{ path: "clientId", label: "Client ID" }, USERNAME, PASSWORD, ...TLS],
   },
+  republish: { address: [], security: [] },
+};
+
+/** @type {Setting} */
+export const TRANSFORM = {
+  path: "transform",
+  label: "jq program",
+  type: "program",
+  example: 'select(.payload.temp > 30) | .topic = "alerts/\\(.levels[1])"',
+  hint: "Each result becomes a message. The input has topic, levels, payload, time, client_id and username.",
 };
 
 /** @type {Setting[]} */
