@@ -239,6 +239,8 @@ def test_the_flags_of_each_target_reach_its_fields(cluster, broker, unused):
     assert integration.cli("update", "--postgres", url, "--table", "a")["target"] == {"postgres": {"url": url, "table": "a"}}
     integration.cli("update", "--password", SECRET)
     assert integration.cli("update", "--table", "b")["target"] == {"postgres": {"url": url, "table": "b", "password": "***"}}
+    assert integration.cli("update", "--columns", "event_id, temp")["target"]["postgres"]["columns"] == ["event_id", "temp"]
+    assert "columns" not in integration.cli("update", "--clear", "columns")["target"]["postgres"]
 
     url = f"mqtt://{unused}"
     flags = ["--inbound-topic", "in/#", "--local-prefix", "in/", "--remote-prefix", "r/", "--client-id", "c"]
@@ -266,6 +268,72 @@ def test_a_connection_runs_the_exports_of_its_database(cluster, registry, unused
     assert rows(text(cluster, "list", *registry.flags)) == []
 
 
+# --- Transforms
+
+
+def trial(broker, program, *flags):
+    return ["try", *broker.flags, "--transform", program, "--topic", "a/b", *flags]
+
+
+def test_a_transform_and_its_target_are_set_changed_and_cleared(cluster, broker, hook):
+    program = 'select(.payload > 1) | .topic = "out"'
+    integration = broker.integration("--republish", "--topic", "in", "--transform", program)
+    created = integration.cli("get")
+    assert (created["transform"], created["target"]) == (program, {"republish": {}})
+    assert [row["TARGET"] for row in rows(text(cluster, "list", *broker.flags))] == ["republish"]
+    assert status(integration)["filtered"] == "0"
+    assert integration.cli("update", "--republish") == created
+    assert "required for target.republish" in refusal(cluster, "update", integration.id, "--clear", "transform", code=1)
+    assert "line 1, column" in refusal(cluster, "update", integration.id, "--transform", "select(", code=1)
+
+    assert integration.cli("update", *hook.flags(), "--webhook-body", "array")["target"]["webhook"]["format"] == "ARRAY"
+    assert integration.cli("update", "--webhook-body", "lines")["target"]["webhook"]["format"] == "LINES"
+    assert integration.cli("update", "--clear", "webhook-body")["transform"] == program
+    broker.publish("in", [b"1", b"2"])
+    integration.wait_drained()
+    assert "transform" not in integration.cli("update", "--clear", "transform")
+    broker.publish("in", [b"0"])
+    integration.wait_drained()
+    assert [(one.topic, one.payload) for one in hook.received()] == [("out", b"2"), ("in", b"0")]
+    assert (status(integration)["delivered"], status(integration)["filtered"]) == ("2", "1")
+    assert integration.cli("update", "--republish", "--transform", program) == created
+
+
+def test_try_prints_each_result_as_a_line(cluster, broker, tmp_path):
+    program = '., {payload: "x\\u001b y", retain: true}, {topic: "c", payload_base64: "/wA="}'
+    assert text(cluster, *trial(broker, program, "--payload", '{"z": 12345678901234567890123,\n"a": 1}')).splitlines() == [
+        '{"topic":"a/b","payload":{"z":12345678901234567890123,"a":1},"retain":false}',
+        '{"topic":"a/b","payload":"x\\u001b y","retain":true}',
+        '{"topic":"c","payload":null,"payload_base64":"/wA=","retain":false}',
+    ]
+    assert text(cluster, *trial(broker, "select(.payload > 0)", "--payload", "-5")) == ""
+
+    file, device = tmp_path / "payload", "are" + "d" * 17
+    file.write_bytes(b"\xff\r\n")
+    program = "{payload: [.payload_base64, .client_id, .username, .device_id, .qos, .retain, .user_properties]}"
+    flags = ["--client-id", "c", "--username", "u", "--device-id", device, "--qos", "2", "--retain", "--user-property", "k=v=w"]
+    shown = text(cluster, *trial(broker, program, "--payload-file", file, *flags, "--jq", ".payload"))
+    assert json.loads(shown) == ["/w0K", "c", "u", device, 2, True, {"k": "v=w"}]
+
+
+def test_try_fails_with_the_error_and_prints_no_result(cluster, broker):
+    done = run(cluster, *trial(broker, '., error("too\\u001bhot")'))
+    assert (done.returncode, done.stdout) == (1, "") and r"too\u{1b}hot" in done.stderr
+    assert "line 2, column 3" in refusal(cluster, *trial(broker, ".\n| nope"), code=1)
+    assert "topic: " in refusal(cluster, "try", *broker.flags, "--transform", ".", "--topic", "a/#", code=1)
+    assert "--transform" in refusal(cluster, "try", *broker.flags, "--topic", "t")
+    assert "--broker or --registry" in refusal(cluster, "try", "--transform", ".", "--topic", "t")
+
+
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+def test_a_transform_file_is_read_as_people_save_it(cluster, broker, tmp_path, encoding, newline):
+    file, program = tmp_path / "unit.jq", '# Adds the unit.\n.payload = "\\(.payload) °C"\n'
+    file.write_bytes(program.replace("\n", newline).encode(encoding))
+    shown = text(cluster, "try", *broker.flags, "--transform-file", file, "--topic", "t", "--payload", "21")
+    assert json.loads(shown)["payload"] == "21 °C"
+    assert broker.integration("--republish", "--transform-file", file).cli("get")["transform"] == program
+
+
 # --- Bad input and secrets
 
 HOOK = "--webhook http://ADDRESS/"
@@ -280,6 +348,14 @@ HOOK = "--webhook http://ADDRESS/"
     (f"{HOOK} --inbound-topic t", 2, "--inbound-topic does not apply"),
     (f"--mqtt mqtt://ADDRESS --bearer-token {SECRET}", 2, "--bearer-token does not apply to a --mqtt target"),
     ("--postgres postgres://u@ADDRESS/d --table t --username u", 2, "--username does not apply to a --postgres target"),
+    (f"{HOOK} --columns a", 2, "--columns does not apply to a --webhook target; it is for --postgres"),
+    ("--postgres postgres://u@ADDRESS/d --table t --columns a,,b", 1, "postgres.columns"),
+    ("--republish", 2, "--republish needs --transform"),
+    (f"--republish --transform . --password {SECRET}", 2, "--password does not apply to a --republish target"),
+    (f"{HOOK} --transform=", 2, "--transform is empty"),
+    (f"{HOOK} --transform .|nope", 1, "line 1, column 3: nope is not a known"),
+    (f"{HOOK} --transform-file /dev/null", 1, "--transform-file: it is empty"),
+    (f"{HOOK} --transform-file missing.jq", 1, "cannot read missing.jq"),
     (f"{HOOK} --batch-cutoff 5", 2, "expected a duration such as"),
     (f"{HOOK} --backlog-limit 5M", 2, "expected a size such as"),
     (f"{HOOK} --retry-attempts 0", 2, "expected a number from 1"),
@@ -546,7 +622,7 @@ def test_metrics_follow_an_integration_until_it_is_deleted(cluster, broker, hook
     integration.wait_drained()
     expected = {
         "backlog_messages": 0, "backlog_bytes": 0, "backlog_limit_bytes": 2 * MIB, "backlog_age_seconds": 0, "dead_letters": 1,
-        "failing": 0, "paused": 0, "delivered_total": 2, "dead_lettered_total": 1, "dropped_total": 0,
+        "failing": 0, "paused": 0, "delivered_total": 2, "filtered_total": 0, "dead_lettered_total": 1, "dropped_total": 0,
     }
     assert metrics(integration) == expected
     labels = f'integration="{integration.id}",name="{name}",resource="{broker.id}"'
