@@ -25,6 +25,7 @@ class Status(NamedTuple):
     dead_letters: int
     delivered: int
     dropped: int
+    filtered: int
 
     @classmethod
     def read(cls, body: dict[str, Any]) -> "Status":
@@ -39,6 +40,7 @@ class Status(NamedTuple):
             dead_letters=int(body.get("deadLetters", 0)),
             delivered=int(body.get("delivered", 0)),
             dropped=int(body.get("dropped", 0)),
+            filtered=int(body.get("filtered", 0)),
         )
 
 

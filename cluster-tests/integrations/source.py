@@ -24,7 +24,7 @@ class Source:
 
     def __init__(self, cluster: Cluster, kind: str, source_id: str) -> None:
         self.cluster, self.id, self.login = cluster, source_id, Login(source_id, PASSWORD)
-        self.flags = [f"--{kind}-id", source_id]
+        self.flags, self.field = [f"--{kind}-id", source_id], f"{kind}Id"
         self.clients: list[Client] = []
         self.integrations: list[Integration] = []
 

@@ -661,3 +661,10 @@ def test_changed_filters_take_effect_in_the_old_session(broker, mosquitto):
         remote.publish("removed", payload)
     remote.publish("kept", "last")
     assert payloads(subscriber.receive_until("last")) == [b"last"]
+
+
+def test_the_remote_gets_the_results_of_a_transform(broker: Broker, mosquitto: Mosquitto) -> None:
+    remote = subscribed(remote_client(mosquitto), "split/#")
+    broker.integration(*mosquitto.flags(), "--transform", r'{topic: "split/\(.topic)", payload: .payload[]}')
+    broker.publish("t", [b'["a","b"]', b"[]", b'["c"]'])
+    assert [(one.topic, one.payload) for one in remote.receive(3)] == [("split/t", b"a"), ("split/t", b"b"), ("split/t", b"c")]

@@ -250,3 +250,17 @@ def test_a_group_without_a_quorum_delays_only_the_publishes_that_need_it(six_nod
     for key in range(KEYS):
         assert [one.payload for one in received if one.topic == f"t/{key}"] == [b"%d" % key, b"second"]
     wait_for_groups(cluster, ["available"] * 2)
+
+
+def test_transforms_filter_split_and_republish_in_every_partition(labelled: Broker, hook: Webhook) -> None:
+    program = r'select(.payload % 2 == 0) | {topic: "out/\(.levels[1])", payload: ("a", "b")}'
+    republisher = labelled.integration("--republish", "--transform", program)
+    forwarder = labelled.integration(*hook.flags(), "--mqtt-topic", "out/#", "--transform", ".payload |= ascii_upcase")
+    publish_by_all_keys(labelled)
+    status = republisher.wait("all are transformed", lambda now: now.delivered + now.filtered >= KEYS)
+    forwarder.wait("all results are delivered", lambda now: now.delivered >= KEYS)
+    # More would be results that the republisher took again.
+    assert (status.filtered, republisher.wait_drained().delivered, republisher.status().dead_letters) == (KEYS // 2, KEYS // 2, 0)
+    arrived = dict.fromkeys((one.topic, one.payload) for one in hook.received())
+    for key in range(0, KEYS, 2):
+        assert [payload for topic, payload in arrived if topic == f"out/{key}"] == [b"A", b"B"]

@@ -7,7 +7,7 @@ import uuid
 import pytest
 from integration import Integration
 from servers.kafka import MAX_REQUEST_BYTES, PASSWORD, USERNAME, Kafka
-from source import new_api, unique
+from source import Registry, new_api, unique
 from support.client5 import Client5
 from support.polling import until
 
@@ -313,3 +313,13 @@ def test_an_export_queues_nothing_until_its_database_has_a_connection(kafka, clu
 def test_an_invalid_target_is_refused(cluster, broker, flags, problem):
     code, _, error = cluster.run("iot", "integration", "create", "--name", "invalid", *broker.flags, *flags)
     assert code != 0 and problem in error, error
+
+
+def test_each_result_of_a_transform_is_a_record_with_the_key_of_its_device(kafka: Kafka, registry: Registry) -> None:
+    topic, device = new_topic(kafka), registry.device()
+    integration = registry.integration(*kafka.flags(topic), "--transform", '{topic: "split", payload: .payload[]}')
+    device.publish([b'["a","b"]', b"[]"])
+    assert integration.wait_drained().filtered == 1
+    records = kafka.records(topic)
+    assert payloads(kafka, topic) == ["a", "b"] and {record.key for record in records} == {device.id.encode()}
+    assert records[0].headers != records[1].headers

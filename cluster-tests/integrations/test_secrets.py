@@ -296,6 +296,15 @@ def test_a_literal_of_the_previous_release_never_becomes_a_reference(secrets, we
         assert code == 400 and "needs feature level 8" in message
         code, _, error = space.run("issuer", "set", "new", "--jwt-secret-file", text)
         assert code != 0 and "needs feature level 8" in error
+        # It would also ignore a transform, or the new fields of a target.
+        columns = {"url": f"postgres://user@127.0.0.1:{webhook.port}/db", "table": "t", "columns": ["a"]}
+        for code, message in map(refusal, [
+            api.call("PATCH", integration.path, {"transform": "."}),
+            api.call("POST", INTEGRATIONS, request(broker, republish={}) | {"transform": "."}),
+            api.call("POST", INTEGRATIONS, request(broker, webhook={"url": webhook.url, "format": "LINES"})),
+            api.call("POST", INTEGRATIONS, request(broker, postgres=columns)),
+        ]):
+            assert code == 400 and "feature level 8" in message
         cluster.local("cluster", "finalize")
 
         integration.cli("update", "--description", "unchanged target")

@@ -25,6 +25,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
+    "transforms": BUSY, "transform_faults": BUSY,
 }
 
 # jemalloc takes minutes to compile, so the debug build links this copy too.

@@ -146,4 +146,4 @@ class Webhook:
 
 def _parse(line: bytes) -> Request:
     head, _, body = line[:-1].partition(b"\t")
-    return Request._make([*json.loads(head), body])
+    return Request._make([*json.loads(head), body.replace(b"\x1e", b"\n")])

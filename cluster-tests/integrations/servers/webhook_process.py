@@ -70,11 +70,11 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection |= mode == "close-idle"
 
     def record(self, status: int, body: bytes) -> None:
-        """One line: compact JSON has no line break."""
+        """One line, with the record separator for each newline of the body."""
         headers = {name.lower(): value for name, value in self.headers.items()}
         head = json.dumps([status, time.time(), self.client_address[1], self.path, headers, len(body)])
         # The body of a failure is not kept: a benchmark would fill the disk with repeats.
-        os.write(self.server.log, b"%s\t%s\n" % (head.encode(), body if 200 <= status < 300 else b""))
+        os.write(self.server.log, b"%s\t%s\n" % (head.encode(), body.replace(b"\n", b"\x1e") if 200 <= status < 300 else b""))
 
     def send_without_end(self, mode: str) -> None:
         self.send_header("Transfer-Encoding", "chunked")

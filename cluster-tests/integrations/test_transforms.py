@@ -1,0 +1,451 @@
+"""Transforms on a real node: their input and results, their workers, republishing, and the formats for stores."""
+
+import base64
+import contextlib
+import datetime
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from integration import WAIT, Integration
+from servers.postgres import USER, Postgres
+from servers.received import unavailable
+from servers.webhook import Webhook
+from source import PASSWORD, Broker, Registry, Source, new_api, unique
+from transforms import INTEGRATIONS, REPUBLISH, create, request, workers
+
+from support.client import Mqtt
+from support.client5 import Client5
+from support.cluster import Cluster
+from support.packets import PUBACK, Login
+from support.polling import until
+from support.processes import ProcessGroup, has_ended
+from support.spaces import cli
+
+SECRET = "never-shown-7f3a"
+LOOP, RECURSION = "def f: f; f", "def f: 1 + f; f"
+
+
+@pytest.fixture
+def hook() -> Iterator[Webhook]:
+    with contextlib.closing(Webhook()) as hook:
+        hook.start()
+        yield hook
+
+
+@pytest.fixture(scope="module")
+def postgres() -> Iterator[Postgres]:
+    with contextlib.closing(Postgres()) as server:
+        server.start()
+        yield server
+
+
+def to(hook: Webhook, **fields: str) -> dict[str, Any]:
+    return {"webhook": {"url": hook.url, **fields}}
+
+
+def payloads(hook: Webhook) -> list[bytes]:
+    return [message.payload for message in hook.received()]
+
+
+def errors(integration: Integration) -> dict[bytes, str]:
+    """Those of the dead letters by payload, once the backlog is empty."""
+    integration.wait_drained()
+    return {base64.b64decode(letter.get("payload", "")): letter["error"] for letter in integration.dead_letters()}
+
+
+def assert_errors(integration: Integration, expected: dict[bytes, str]) -> None:
+    found = errors(integration)
+    assert found.keys() == expected.keys(), found
+    assert all(expected[payload] in error for payload, error in found.items()), found
+
+
+def edit(integration: Integration, program: str) -> None:
+    new_api(integration.cluster).good("PATCH", integration.path, {"updateMask": "transform", "transform": program})
+
+
+def replay(integration: Integration) -> None:
+    new_api(integration.cluster).good("POST", f"{integration.path}/deadLetters:replay", {})
+
+
+def subscriber(source: Source, topic: str) -> Mqtt:
+    client = source.client()
+    assert client.subscribe(topic) == [1]
+    return client
+
+
+# --- Input and results
+
+
+def test_the_input_describes_the_message_and_its_publisher(cluster: Cluster, broker: Broker, hook: Webhook) -> None:
+    integration = create(broker, "{payload: .}", to(hook))
+    cli(cluster, "user", "add", "anna", "--password", PASSWORD, "--broker", broker.id)
+    client, before = Client5(cluster.nodes[0]["mqtt"], Login(f"{broker.id}/anna", PASSWORD)), time.time()
+    client.connect("pump")
+    client.publish("a//ü", b'{"t": 1}', qos=2, retain=True, user=[("site", "north"), ("line", "7")])
+    client.publish("t", b"not json")
+    client.publish("t", b"\xff")
+    client.disconnect()
+    integration.wait_drained()
+
+    first, text, binary = map(json.loads, payloads(hook))
+    milliseconds = first.pop("timestamp")
+    assert before - WAIT < milliseconds / 1000 < time.time() + WAIT
+    assert datetime.datetime.fromisoformat(first.pop("time")).timestamp() == pytest.approx(milliseconds / 1000, abs=0.002)
+    assert first == {
+        "id": hook.received()[0].id, "event": "message", "topic": "a//ü", "levels": ["a", "", "ü"], "client_id": "pump",
+        "device_id": "", "username": "anna", "qos": 2, "retain": True, "user_properties": {"site": "north", "line": "7"},
+        "payload": {"t": 1}, "payload_base64": base64.b64encode(b'{"t": 1}').decode(),
+    }
+    assert (text["payload"], binary["payload"], binary["payload_base64"]) == ("not json", None, "/w==")
+
+
+def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook) -> None:
+    integration = create(broker, '.topic = "new"', to(hook), batchSize=100)
+    sent = [b'{ "b": 1.10, "a": 1e2 }\n', b"123456789012345678901234567890", b'"quoted"', b"text", b"\xff\0", b"", b"null",
+            b"NaN", b"[NaN]", b'{"a":1,"a":2}', b"1 2", b"1e999", b'"\\ud800"', b"[" * 50_000 + b"]" * 50_000]
+    broker.publish("old", sent)
+    assert errors(integration) == {}
+    assert [(one.topic, one.payload) for one in hook.received()] == [("new", payload) for payload in sent]
+
+
+def test_a_failure_or_an_invalid_result_makes_the_original_a_dead_letter(broker: Broker, hook: Webhook) -> None:
+    program = """
+        if .payload == "error" then ., error("no such sensor") elif .payload == "many" then {payload: range(101)}
+        elif .payload == "large" then {payload: ("x" * 2000000)} else .payload end
+    """
+    integration = create(broker, program, to(hook), batchSize=100)
+    bad = {
+        b"error": "no such sensor", b"many": "more than 100 results", b"large": "exceed 1 MiB", b"7": "a result is a number",
+        b'{"temp":1}': "no topic, retain, payload", b'{"topic":"a/#"}': "without wildcards", b'{"topic":1}': "expected a string",
+        b'{"retain":1}': "expected true or false", b'{"payload_base64":"!"}': "not base64",
+    }
+    broker.publish("t", [b'{"payload":"text"}', *bad, b'{"payload":{"a": [1]}}', b'{"payload_base64":"/w=="}'])
+    assert_errors(integration, bad)
+    assert payloads(hook) == [b"text", b'{"a":[1]}', b"\xff"]
+
+
+def test_several_results_keep_their_ids_in_a_replay(broker: Broker, hook: Webhook) -> None:
+    hook.behave(reject=[b"c"])
+    integration = create(broker, "{payload: .payload[]}", to(hook))
+    broker.publish("t", [b'["a","b","c"]'])
+    assert_errors(integration, {b'["a","b","c"]': "422"})
+    (letter,) = integration.dead_letters()
+    hook.behave()
+    replay(integration)
+    assert errors(integration) == {}
+    received = hook.received()
+    assert [one.payload for one in received] == [b"a", b"b", b"a", b"b", b"c"]
+    assert received[:2] == received[2:4] and len({one.id for one in received}) == 3 and received[0].id == letter["eventId"]
+
+
+# --- Programs that are refused, or that end their worker
+
+
+@pytest.mark.parametrize("call", ["env", "$ENV", "now", "input", "inputs", "debug", "stderr", "halt", "halt_error", "localtime",
+                                  'strflocaltime("%H")', "no_such_function"])
+def test_a_program_cannot_reach_beyond_its_message(cluster: Cluster, broker: Broker, call: str) -> None:
+    code, body = cluster.apis[0].call("POST", INTEGRATIONS, request(broker, f".\n| .payload = {call}", REPUBLISH))
+    assert code == 400 and f"transform: line 2, column 14: {call.partition('(')[0]} is not" in body["message"], body
+
+
+def test_a_program_that_does_not_compile_is_refused_everywhere(cluster: Cluster, broker: Broker) -> None:
+    integration, api = create(broker, ".", REPUBLISH), cluster.apis[0]
+    refused = {
+        "select(.a >)": "line 1, column 12: expected", '# a comment\n import "a" as a; .': "line 2, column 2: import",
+        'include "a"; .': "line 1, column 1: import, include", "." + " " * 16_384: "16384", "": "required for target.republish",
+    }
+    for program, problem in refused.items():
+        update = {"updateMask": "transform", "transform": program}
+        creation = request(broker, program, REPUBLISH)
+        for code, body in api.call("POST", INTEGRATIONS, creation), api.call("PATCH", integration.path, update):
+            assert code == 400 and problem in body["message"], body
+    assert [one["transform"] for one in api.get(INTEGRATIONS, brokerId=broker.id)["integrations"]] == ["."]
+
+    name, file = unique("applied"), cluster.folder / "transform.toml"
+    table = "[[broker.integration]]\nname = 'hot'\nmqtt_topics = ['#']\ntarget.republish = {}\ntransform = '.payload = now'\n"
+    file.write_text(f"[[broker]]\nname = '{name}'\n\n{table}")
+    code, _, error = cluster.run("apply", file)
+    assert code != 0 and re.search(r"line [48]\b.*transform: line 1, column 12: now is not available", error), error
+    assert name not in json.dumps(cluster.iot("broker", "list", "--folder-id", cluster.folder_id))
+
+
+def test_harmful_programs_disturb_nobody_and_lose_nothing(cluster: Cluster, broker: Broker, hook: Webhook) -> None:
+    # Whether the huge array first exceeds the time or the memory depends on the machine.
+    harmful = {LOOP: "1 s of CPU time", RECURSION: "recursed too deeply", "{payload: [range(1e9)]}": "exceeded its limit",
+               '{payload: ("x" * 1000000000)}': "MiB of memory"}
+    integrations = {program: create(broker, program, to(hook), f"t/{at}", batchSize=100) for at, program in enumerate(harmful)}
+    sent = [b"%d" % number for number in range(12)]
+    with Source(cluster, "broker", cluster.apis[0].broker("other-tenant", unique("broker"), password=PASSWORD)["id"]) as other:
+        create(other, '{topic: "out", payload: (.payload + 1)}', REPUBLISH, "in")
+        results, looping = subscriber(other, "out"), integrations[LOOP]
+        for at in range(len(harmful)):
+            broker.publish(f"t/{at}", sent)
+        other.publish("in", [b"1"])
+        assert [message.payload for message in results.receive()] == [b"2"]
+        assert looping.status().dead_letters < 10, "the other tenant waited until the loop had stalled"
+
+    for program, integration in integrations.items():
+        integration.wait(f"{program} makes a dead letter", lambda status: status.dead_letters)
+        assert harmful[program] in integration.dead_letters()[0]["error"]
+    stalled = integrations[RECURSION].wait_error("crashed on 10 messages in a row")
+    assert (stalled.dead_letters, stalled.backlog_messages) == (10, 2)
+
+    for integration in integrations.values():
+        edit(integration, ".")
+    for at, integration in enumerate(integrations.values()):
+        integration.wait_drained()
+        replay(integration)
+        assert errors(integration) == {}
+        assert sorted(one.payload for one in hook.received() if one.topic == f"t/{at}") == sorted(sent)
+
+
+def test_a_crash_costs_only_its_own_message(broker: Broker, hook: Webhook) -> None:
+    integration = create(broker, f"if .payload == 2 then {RECURSION} else . end", to(hook), batchSize=100)
+    broker.publish("t", [b"0", b"1", b"2", b"3", b"4"])
+    assert_errors(integration, {b"2": "recursed too deeply"})
+    assert payloads(hook) == [b"0", b"1", b"3", b"4"]
+
+
+def test_a_worker_is_confined_and_ends_with_the_last_transform(cluster: Cluster, broker: Broker, hook: Webhook) -> None:
+    node = cluster.nodes[0]
+    until("the workers of other tests end", lambda: not workers(node), WAIT)
+    integration = create(broker, ".", to(hook))
+    broker.publish("t", [b"x"])
+    integration.wait_drained()
+    (pid,) = workers(node)
+    process = Path(f"/proc/{pid}")
+    assert ((process / "comm").read_text(), (process / "environ").read_bytes()) == ("mainstay-jq\n", b"")
+    limits = (process / "limits").read_text()
+    assert re.search(r"Max open files +0 +0 ", limits) and re.search(r"Max core file size +0 +0 ", limits), limits
+    assert (memory := re.search(r"Max data size +(\d+) +\1 ", limits)) and int(memory[1]) <= 256 << 20, limits
+    descriptors = [os.readlink(one) for one in (process / "fd").iterdir()]
+    assert all(one.startswith("pipe:") for one in descriptors), descriptors
+
+    edit(integration, "")
+    until("the worker is gone, and no zombie", lambda: not process.exists(), WAIT)
+
+
+def system_calls(name: str) -> set[str]:
+    """Those of one of systemd's sets, such as `@system-service`."""
+    if not name.startswith("@"):
+        return {name}
+    done = subprocess.run(["systemd-analyze", "syscall-filter", name], capture_output=True, text=True, check=True)
+    return {call for member in re.findall(r"^ +([@\w-]+)$", done.stdout, re.MULTILINE) for call in system_calls(member)}
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+def test_the_systemd_unit_allows_the_system_calls_of_transforms(cluster: Cluster, broker: Broker, tmp_path: Path) -> None:
+    unit = (Path(__file__).parents[2] / "deploy/mainstay.service").read_text()
+    allowed, denied = re.findall(r"^SystemCallFilter=~?(.*)$", unit, re.MULTILINE)
+    node, trace = cluster.nodes[0], tmp_path / "trace"
+    until("the workers of other tests end", lambda: not workers(node), WAIT)
+    with ProcessGroup(tmp_path / "output") as processes:
+        processes.spawn([shutil.which("strace") or unavailable("strace is not installed"), "-fo", trace, "-p", str(node["pid"])])
+        until(lambda: f"strace attaches: {processes.output()}", lambda: "attached" in processes.output(), WAIT)
+        integration = create(broker, f'if .payload == 1 then {RECURSION} else .topic = "out" end', REPUBLISH)
+        broker.publish("t", [b"1", b"2"])
+        assert_errors(integration, {b"1": "recursed too deeply"})
+        cluster.apis[0].good("DELETE", integration.path)
+        until("the workers end", lambda: not workers(node), WAIT)
+    used = set(re.findall(r"^\d+ +(\w+)\(", trace.read_text(errors="replace"), re.MULTILINE))
+    assert "execve" in used and used - (system_calls(allowed) - system_calls(denied)) == set()
+
+
+# --- Edits, restarts and restores
+
+
+def test_an_edit_and_its_undo_keep_the_secrets(broker: Broker, hook: Webhook) -> None:
+    integration = create(broker, '.payload = "first"', to(hook, bearerToken=SECRET))
+    before = integration.get("")
+
+    def becomes(payload: bytes) -> None:
+        broker.publish("t", [b"original"])
+        integration.wait_drained()
+        assert (payloads(hook)[-1], hook.requests()[-1].headers["authorization"]) == (payload, f"Bearer {SECRET}")
+
+    for program, payload in ('.payload = "second"', b"second"), ("", b"original"), (before["transform"], b"first"):
+        edit(integration, program)
+        becomes(payload)
+    after = integration.get("")
+    assert (after["transform"], after["target"]) == (before["transform"], before["target"]) and SECRET not in json.dumps(after)
+    for flags in ("--header", "X-Plant=7"), ("--description", "other"):
+        integration.cli("update", *flags)
+        becomes(b"first")
+
+
+def test_the_batch_size_of_a_plain_webhook_applies_at_once(broker: Broker, hook: Webhook) -> None:
+    integration = create(broker, "", to(hook, format="PLAIN"))
+    for size in 1, 10, 1:
+        integration.cli("update", "--batch-size", str(size))
+        broker.publish("t", [b"x"])
+        integration.wait_drained()
+    assert [type(json.loads(one.body)) for one in hook.requests()] == [dict, list, dict]
+
+
+def test_the_transform_and_its_count_survive_a_kill_and_a_restore(hook: Webhook) -> None:
+    with Cluster(1) as cluster, Broker(cluster) as broker:
+        integration = create(broker, "select(.payload > 2)", to(hook))
+        broker.publish("t", [b"0", b"1", b"2", b"3"])
+        status, settings = integration.wait_drained(), integration.get("")
+        assert (status.filtered, status.delivered) == (3, 1)
+        cluster.local("backup", "create", backup := cluster.folder / "backup")
+
+        (worker,) = workers(cluster.nodes[0])
+        cluster.end_node(0, signal.SIGKILL)
+        until("the worker ends with its node", lambda: has_ended(worker), WAIT)
+        cluster.kill_and_start()
+        assert integration.status().filtered == 3
+
+        cluster.kill()
+        shutil.rmtree(cluster.data / "n0")
+        restore = [cluster.program, "backup", "restore", str(backup), "--data", str(cluster.data / "n0")]
+        subprocess.run(restore, check=True, capture_output=True, timeout=WAIT)
+        cluster.start()
+        assert integration.get("") == settings
+        broker.publish("t", [b"1", b"4"])
+        status = integration.wait_drained()
+        assert (status.filtered, status.delivered, payloads(hook)) == (4, 2, [b"3", b"4"])
+
+
+# --- Republishing
+
+
+def test_results_reach_subscribers_and_integrations_but_no_republisher(broker: Broker, hook: Webhook) -> None:
+    republishers = [create(broker, f'.topic += "/{level}"', REPUBLISH) for level in "ab"]
+    plain, client = create(broker, "", to(hook)), subscriber(broker, "#")
+    broker.client().publish("t", b"x", qos=0)
+    assert sorted((one.topic, one.qos) for one in client.receive(3)) == [("t", 0), ("t/a", 1), ("t/b", 1)]
+    assert [one.wait_drained().delivered for one in [*republishers, plain]] == [1, 1, 3]
+    assert sorted(one.topic for one in hook.received()) == ["t", "t/a", "t/b"]
+    client.expect_quiet()
+
+
+def test_a_result_is_retained_on_request_and_keeps_its_properties(cluster: Cluster, broker: Broker) -> None:
+    integration = create(broker, '{topic: "state", retain: true, payload: .payload.on}', REPUBLISH, "in")
+    client = Client5(cluster.nodes[0]["mqtt"], broker.login)
+    client.connect("five")
+    client.publish("in", b'{"on":"yes"}', content_type="application/json", user=[("a", "1")])
+    integration.wait_drained()
+    client.subscribe("#")
+    message = client.message()
+    assert (message.topic, message.payload, message.retain, message.properties) == ("state", b"yes", True, {"user": [("a", "1")]})
+    client.disconnect()
+
+
+def test_an_unpublishable_result_is_a_dead_letter(broker: Broker) -> None:
+    integration, client = create(broker, ".topic = .payload", REPUBLISH, "in"), subscriber(broker, "out")
+    broker.publish("in", [b"$SYS/x", b"out"])
+    assert_errors(integration, {b"$SYS/x": "expected a topic that does not begin with $"})
+    assert [message.payload for message in client.receive()] == [b"out"]
+
+
+def test_a_registry_republishes_only_to_its_own_topics(cluster: Cluster, registry: Registry) -> None:
+    device, foreign = registry.device(), Registry(cluster).device()
+    integration = create(registry, ".topic = .payload", REPUBLISH, "$devices/+/events")
+    commands, client = f"$devices/{device.id}/commands", device.client()
+    assert client.subscribe(commands) == [1]
+    refused = [b"alerts", f"$devices/{foreign.id}/commands".encode(), f"$registries/{foreign.registry.id}/commands".encode()]
+    device.publish([*refused, commands])
+    assert_errors(integration, dict.fromkeys(refused, "expected a topic of this registry"))
+    assert [message.topic for message in client.receive()] == [commands]
+
+
+def test_connection_events_are_republished_once_they_have_a_topic(cluster: Cluster, broker: Broker) -> None:
+    client, select = subscriber(broker, "status/#"), 'select(.client_id == "pump")'
+    integration = create(broker, select, REPUBLISH, "unused")
+    cluster.apis[0].good("PATCH", integration.path, {"connectionEvents": True})
+    broker.client("pump").disconnect()
+    integration.wait("both events are dead letters", lambda status: status.dead_letters == 2)
+    assert all("set .topic" in letter["error"] for letter in integration.dead_letters())
+    edit(integration, select + r' | {topic: "status/\(.client_id)", payload: .payload.event}')
+    replay(integration)
+    events = [(one.topic, one.payload) for one in client.receive(2)]
+    assert events == [("status/pump", b"connected"), ("status/pump", b"disconnected")]
+
+
+def test_a_republisher_waits_for_a_full_backlog_that_holds_publishers(broker: Broker, hook: Webhook) -> None:
+    hook.behave("error")
+    full = create(broker, "", to(hook), "out", backlogBytes=1 << 20, fullBacklog="HOLD_PUBLISHERS", retryInterval="0.25s")
+    republisher = create(broker, '{topic: "out", payload: (.payload_base64 * 20000)}', REPUBLISH, "in", retryInterval="0.25s")
+    sent = [b"%03d" % number for number in range(20)]
+    broker.publish("in", sent)
+    assert republisher.wait_error("cannot republish").backlog_messages > 0
+    hook.behave()
+    assert errors(republisher) == errors(full) == {} and full.status().dropped == 0
+    assert list(dict.fromkeys(base64.b64decode(payload[:4]) for payload in payloads(hook))) == sent
+
+
+def test_a_republisher_under_hold_does_not_wait_for_its_own_backlog(broker: Broker) -> None:
+    integration = create(broker, '{topic: "out", payload: "x"}', REPUBLISH, backlogBytes=1 << 20, fullBacklog="HOLD_PUBLISHERS")
+    integration.cli("pause")
+    client = broker.client()
+    last = [client.publish("in", bytes(100_000), wait=False) for _ in range(12)][-1]
+    integration.wait("it holds publishers", lambda status: status.holds_publishers)
+    integration.cli("resume")
+    client.expect_id(PUBACK, last)
+    assert integration.wait_drained().delivered == 12
+
+
+# --- Stores
+
+
+@pytest.mark.parametrize(("body_format", "bad", "problem", "content_type", "body"), [
+    ("LINES", b"a\nb", "contains a newline", "text/plain", b'{"a":1}\nt "x"\n'),
+    ("ARRAY", b"\xff", "not UTF-8", "application/json", b'[{"a":1},"t \\"x\\""]'),
+])
+@pytest.mark.parametrize("program", ["", "."])
+def test_a_body_has_only_the_payloads(
+    broker: Broker, hook: Webhook, program: str, body_format: str, bad: bytes, problem: str, content_type: str, body: bytes
+) -> None:
+    integration = create(broker, program, to(hook, format=body_format), batchSize=3, batchCutoff="60s")
+    broker.publish("t", [bad, b'{"a":1}', b't "x"'])
+    assert_errors(integration, {bad: problem})
+    (post,) = hook.requests()
+    assert (post.headers["content-type"].split(";")[0], post.body) == (content_type, body)
+
+
+def test_columns_need_only_the_permission_to_insert(broker: Broker, postgres: Postgres) -> None:
+    postgres.sql(f"""
+        CREATE TABLE typed (seq bigint GENERATED ALWAYS AS IDENTITY, event_id uuid UNIQUE, "Temp" float8 NOT NULL, at timestamptz,
+                            tags text[], site text DEFAULT 'north');
+        GRANT INSERT ON typed TO {USER}
+    """)
+    target = {"postgres": {"url": postgres.url(), "table": "typed", "columns": ["event_id", "Temp", "at", "tags"]}}
+    integration = create(broker, "", target)
+    assert new_api(broker.cluster).good("POST", f"{integration.path}:test", {})["delivered"]
+    bad = {b'{"Temp":"warm"}': "invalid input syntax", b"{}": "not-null", b"[1]": "not a JSON object",
+           b'{"Temp":1,"tags":["\\u0000"]}': "Unicode"}
+    good = b'{"Temp":21.5,"at":"2026-01-02T03:04:05Z","tags":["a\'); --"],"site":"south","seq":"x","event_id":"x"}'
+    broker.publish("t", [good, *bad, b'{"Temp":"3"}'])
+    assert_errors(integration, bad)
+    assert postgres.sql("""SELECT event_id IS NULL, "Temp", at AT TIME ZONE 'UTC', tags[1], site FROM typed ORDER BY seq""") == [
+        ["f", "21.5", "2026-01-02 03:04:05", "a'); --", "north"], ["f", "3", "NULL", "NULL", "north"],
+    ]
+
+
+def test_messages_wait_for_a_missing_table_or_column(broker: Broker, postgres: Postgres) -> None:
+    target = {"postgres": {"url": postgres.url(), "table": "later", "columns": ["a", "b"]}}
+    integration = create(broker, "{payload: {a: .payload, b: .topic}}", target, retryInterval="0.25s")
+    broker.publish("t", [b"1"])
+    integration.wait_error('"later" does not exist')
+    postgres.sql(f"CREATE TABLE later (a int); GRANT INSERT ON later TO {USER}")
+    integration.wait_error('column "b"')
+    assert 'column "b"' in new_api(broker.cluster).good("POST", f"{integration.path}:test", {})["response"]
+    postgres.sql("ALTER TABLE later ADD b text")
+    assert errors(integration) == {} and postgres.sql("SELECT * FROM later") == [["1", "t"]]
+
+
+def test_the_default_table_gets_a_row_for_each_result(broker: Broker, postgres: Postgres) -> None:
+    integration = create(broker, '{topic: "new", payload: .payload[]}', {"postgres": {"url": postgres.url(), "table": "split"}})
+    broker.publish("t", [b"[1,1]", b"[]"])
+    assert integration.wait_drained().filtered == 1
+    assert [(row.topic, row.payload) for row in postgres.received("split")] == [("new", b"1")] * 2
