@@ -76,6 +76,11 @@ def first_user(server, start):
     name = re.search(r"user add (\w+)", "\n".join(start))[1]
     exchange = [line.replace("homeassistant", name) for line in shell_blocks("2. Start and add a user")[1]]
     assert server.follow(exchange, PASSWORD=password) == "world\n"
+    # The node starts a worker from its own binary, as the same user.
+    program = '{topic: "loud", payload: (.payload | ascii_upcase)}'
+    add = f"integration add loud --topic 'demo/#' --republish --transform '{program}'"
+    server.follow([start[-1].replace(f"user add {name}", add)])
+    assert server.follow([line.replace("'demo/#'", "loud") for line in exchange], PASSWORD=password) == "WORLD\n"
 
 
 def prepare_tls(server):

@@ -489,6 +489,10 @@ def apply(release: Release) -> None:
             release.wait("the new password logs in", lambda: logs_in("guest", "Guest-2"), 300)
             assert not logs_in("guest", "Guest-1")
             expect_all_at_webhook()
+        with release.step("add a transform, whose worker runs in the pod"):
+            change_values('name = "backend"', 'name = "backend"\n    transform = \'., {payload: "transformed"}\'')
+            release.wait("the webhook has a result", lambda: b"transformed" in webhook.payloads, 300)
+            expect_all_at_webhook()
     found = release.get("pods")["items"]
     assert pods(release) == started and [pod["status"]["containerStatuses"][0]["restartCount"] for pod in found] == [0] * 3
 
