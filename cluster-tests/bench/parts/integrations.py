@@ -1,8 +1,11 @@
-"""The rows of integrations: CPU per message beside one persistent session, and what a bad target costs publishers."""
+"""The rows of integrations: CPU per message beside one persistent session, and the costs of a transform and of a bad target."""
 
 import contextlib
+import math
 import os
+import statistics
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +13,8 @@ from integrations.servers.kafka import Kafka
 from integrations.servers.postgres import Postgres
 from integrations.servers.received import Server
 from integrations.servers.webhook import Webhook
+from support import packets
+from support.client import Client
 from support.polling import until
 
 from .bench import Bench, Result, faults, noise_of, raw
@@ -35,31 +40,70 @@ BAD_MODES = {"hang": "hangs", "error": "responds with 500", "endless": "sends an
 RATE, LATENCY_LIMIT = 5_000, 1.2
 P99 = "lat_p99_us"
 
+ALERT = r'select(.payload.temp > 30) | .topic = "alerts/\(.levels[1])"'
+# 64 bytes, as in the other rows. It passes the filter.
+READING = b'{"temp":31.5,"humidity":48,"battery":97,"sensor":"hall-sensor1"}'
+TRANSFORM_LIMIT = 4.0
+
 
 class WholeRun(Target):
-    """Counts the node's CPU from the first login until the integration, if there is one, has an empty backlog."""
+    """Counts the CPU of the node and its workers from the first login until any integration has an empty backlog."""
 
     def __init__(self, name: str, broker: Mainstay, scenario: list[str], integration: str | None = None) -> None:
         super().__init__(name, broker, broker.options())
         self.scenario, self.integration = scenario, integration
 
     def run(self, mqload: Path, scenario: list[str]) -> tuple[dict[str, Any] | None, str | None]:
-        begun, before, foreign = time.monotonic(), cpu_seconds(self.broker.pids), foreign_seconds()
+        begun, before, foreign = time.monotonic(), self.cpu_seconds(), foreign_seconds()
         earlier = self.count("delivered") if self.integration else 0
-        result, error = super().run(mqload, [*self.scenario, *scenario])
+        result, error = self.publish(mqload, [*self.scenario, *scenario])
         if error:
             return None, error
         if self.integration:
             until(f"the backlog for {self.name} is empty", lambda: not self.count("backlogMessages"), DRAIN_SECONDS, 0.25)
             result["lost"] = result["sent"] - (self.count("delivered") - earlier)
         seconds = time.monotonic() - begun
-        result[COST] = (cpu_seconds(self.broker.pids) - before) * 1e6 / result["sent"]
+        result[COST] = (self.cpu_seconds() - before) * 1e6 / result["sent"]
         result["dlv_per_s"] = result["sent"] / seconds
         result["other_cores"] = max(0.0, (foreign_seconds() - foreign) / seconds)
         return result, None
 
+    def publish(self, mqload: Path, scenario: list[str]) -> tuple[dict[str, Any] | None, str | None]:
+        return super().run(mqload, scenario)
+
+    def cpu_seconds(self) -> float:
+        return cpu_seconds([pid for node in self.broker.pids for pid in (node, *descendants(node))])
+
     def count(self, field: str) -> int:
         return int(self.broker.cluster.apis[0].get(f"/mainstay/v1/integrations/{self.integration}/status").get(field, 0))
+
+
+class JsonRun(WholeRun):
+    """Publishes `READING` itself, since the payloads of mqload are binary. Each publisher sends a window at a time."""
+
+    def __init__(self, name: str, broker: Mainstay, integration: str, windows: int) -> None:
+        super().__init__(name, broker, [], integration)
+        self.windows = windows
+
+    def publish(self, mqload: Path, scenario: list[str]) -> tuple[dict[str, Any] | None, str | None]:
+        with ThreadPoolExecutor(PUBLISHERS) as pool:
+            seconds = [one for own in pool.map(self.publish_as, range(PUBLISHERS)) for one in own]
+        return {"sent": len(seconds) * WINDOW, "lat_p50_us": statistics.median(seconds) * 1e6}, None
+
+    def publish_as(self, index: int) -> list[float]:
+        """Returns how long each window waited for its last PUBACK."""
+        ids, seconds, own = range(1, WINDOW + 1), [], self.broker.manifest["broker"]
+        window = b"".join(packets.publish(f"sensors/{index}", READING, 1, packet_id) for packet_id in ids)
+        client = Client(self.broker.addresses[0], packets.Login(own["id"], own["password"]))
+        client.connect(f"sensor-{index}")
+        for _ in range(self.windows):
+            begun = time.monotonic()
+            client.send(window)
+            for packet_id in ids:
+                client.expect_id(packets.PUBACK, packet_id)
+            seconds.append(time.monotonic() - begun)
+        client.disconnect()
+        return seconds
 
 
 def beside_session(bench: Bench, row: str) -> Result:
@@ -79,6 +123,22 @@ def beside_session(bench: Bench, row: str) -> Result:
             target.run(bench.programs["mqload"], load)
         cells = rounds(bench, load, targets)
     return compare(row, f"one node, {LOAD}", cells, kind.__name__, SESSION, limit)
+
+
+def transform(bench: Bench, row: str) -> Result:
+    """Each integration has a node and a webhook of its own, so that both get the same topics."""
+    bench.drop_all_but()
+    windows, batches = math.ceil(MESSAGES_PER_SEC * bench.secs / PUBLISHERS / WINDOW), TARGETS["integration-webhook"][1]
+    with contextlib.ExitStack() as stack:
+        targets = []
+        for name, flags in {"Transform": ["--transform", ALERT], "Webhook": []}.items():
+            server, node = stack.enter_context(contextlib.closing(Webhook())), stack.enter_context(Mainstay(bench.programs))
+            server.start()
+            targets.append(JsonRun(name, node, integrate(node, server, *batches, *flags), windows))
+            # Opens the connections, and starts the worker.
+            targets[-1].run(bench.programs["mqload"], [])
+        cells = rounds(bench, [], targets)
+    return compare(row, f"one node, {LOAD}, JSON", cells, "Transform", "Webhook", TRANSFORM_LIMIT)
 
 
 def bad_targets(bench: Bench, row: str) -> list[Result]:
