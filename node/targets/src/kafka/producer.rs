@@ -208,7 +208,7 @@ impl Producer {
         let max_request = self.settings.max_request_bytes().unwrap_or(usize::MAX);
         let mut request_bytes = REQUEST_HEADER_BYTES;
         for (index, message) in messages.iter().enumerate() {
-            let source = message.record();
+            let (id, source) = message.decode(integration);
             // Java's default partitioner.
             let partition =
                 ((murmur2(source.key().as_bytes()) & 0x7fff_ffff) as usize % partitions) as i32;
@@ -218,9 +218,7 @@ impl Producer {
             if batch.is_closed() {
                 continue;
             }
-            let record = encoder
-                .encode(source.id(integration, message.offset()), &source)
-                .partition(partition);
+            let record = encoder.encode(id, &source).partition(partition);
             let size =
                 record.estimated_size() - topic.len() - ESTIMATED_BATCH_BYTES - MAX_DELTA_BYTES;
             let added = size
