@@ -18,7 +18,7 @@ use crate::{
         persistent_sessions::{Backlog, PersistentSubscription},
         replica::{Claim, Command, Delivery, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate},
         retained::RetainedMatches,
-        spools::{Block, Partition, PartitionId},
+        spools::{Block, Partition, PartitionId, SpoolId},
     },
     time::{ClockEstimate, WallClock},
 };
@@ -97,6 +97,8 @@ pub enum ControlRequest {
         id: RequestId,
         message: LoggedPublish,
         has_spools: bool,
+        /// The integration that publishes it, which decides what other integrations take it.
+        bridge: Option<SpoolId>,
         /// A bridge delivers a message even if it cannot be retained.
         must_retain: bool,
     },

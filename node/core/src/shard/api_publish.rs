@@ -255,6 +255,7 @@ impl Shard {
         self.request(ControlRequest::Admit {
             id,
             has_spools: groups != GroupMatch::None,
+            bridge: submission.bridge(),
             must_retain: message.path == DeliveryPath::Retain && !submission.is_retain_optional(),
             message,
         });

@@ -127,3 +127,34 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         Some(&(6, Err(ApiPublishError::Unavailable)))
     );
 }
+
+/// Otherwise a full data group of the integration itself would refuse the results that drain it.
+#[test]
+fn an_admission_names_the_integration_that_publishes() {
+    let topic = format!("$devices/{}/events", id("dev").as_str());
+    let mut routes = Routes::default();
+    routes.set_queued(device().space, &filter(&topic), true);
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), routes));
+    let spool = add_integration(&mut table, device().space, false);
+    let mut rig = Rig::new(1, Limits::default(), Arc::new(table));
+    let bridged = Bridged {
+        spool: Some(spool),
+        retain: false,
+        properties: Default::default(),
+        expiry: None,
+        is_spooled: false,
+    };
+    let submission = Submission {
+        principal: device(),
+        topic,
+        payload: "x".into(),
+        confirmed: true,
+        quota: None,
+        bridged: Some(Box::new(bridged)),
+    };
+    rig.shard.handle_submission(rig.now, 5, &submission);
+    let [ControlRequest::Admit { bridge, .. }] = rig.requests()[..] else {
+        panic!("expected only an admission");
+    };
+    assert_eq!(bridge, Some(spool));
+}

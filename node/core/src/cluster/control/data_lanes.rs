@@ -124,6 +124,7 @@ impl DataLanes {
         &self,
         context: &Context<'_>,
         message: &LoggedPublish,
+        bridge: Option<SpoolId>,
     ) -> Option<Refusal> {
         let (state, topic, groups) = (
             context.state,
@@ -153,7 +154,7 @@ impl DataLanes {
             state
                 .integrations()
                 .routes()
-                .find(&message.space, topic, None)
+                .find(&message.space, topic, bridge)
                 .map(|one| (one.spool, key)),
         );
         keys.into_iter().find_map(|(spool, key)| {

@@ -532,6 +532,7 @@ fn a_full_queue_refuses_an_admission_but_takes_what_was_admitted() {
             id,
             message: message.clone(),
             has_spools: false,
+            bridge: None,
             must_retain: false,
         };
         scenario.world.request(0, 1, request);

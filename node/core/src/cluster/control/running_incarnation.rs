@@ -279,9 +279,10 @@ impl RunningIncarnation {
                 id,
                 message,
                 has_spools,
+                bridge,
                 must_retain,
             } => {
-                let outcome = match self.data_lanes.objection(context, &message) {
+                let outcome = match self.data_lanes.objection(context, &message, bridge) {
                     Some(refusal) if has_spools => Outcome::Refused(refusal),
                     _ => publish_proposals::admit(context, &message, has_spools, must_retain),
                 };
