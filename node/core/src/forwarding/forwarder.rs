@@ -115,6 +115,8 @@ pub struct Forwarder {
     reports: Reports,
     /// Since the last report.
     filtered: u32,
+    /// Of those, the ones of the next response.
+    filtered_in_response: u32,
     /// Of the integration, since the start.
     edits: u32,
     bug: InjectedBug<ForwarderBug>,
@@ -162,6 +164,7 @@ impl Forwarder {
             wall: WallTime::default(),
             reports: Reports::new(assignment.health),
             filtered: 0,
+            filtered_in_response: 0,
             edits: 0,
             bug: InjectedBug::default(),
         }
@@ -262,6 +265,12 @@ impl Forwarder {
             batch: index,
             mut messages,
         } = request;
+        let filtered = std::mem::take(&mut self.filtered_in_response) as usize;
+        let is_only_filtered = match &response {
+            _ if filtered == 0 => false,
+            Response::Partial { delivered, .. } => delivered.len() == filtered,
+            _ => messages.len() == filtered,
+        };
         let mut fault = None;
         match response {
             Response::Delivered => messages
@@ -294,7 +303,13 @@ impl Forwarder {
         match fault.filter(|_| !messages.is_empty()) {
             Some(fault) => self.retry(now, wall, index, messages, &fault),
             None => {
-                (self.has_failed, self.deferrals) = (false, 0);
+                self.has_failed = false;
+                // Filtered messages say nothing about the target, so they neither end the probing nor use up a probe.
+                if is_only_filtered {
+                    self.last_request_at = Moment(0);
+                } else {
+                    self.deferrals = 0;
+                }
                 self.continue_batch(index, messages);
             }
         }
@@ -303,6 +318,7 @@ impl Forwarder {
     /// So many messages that the next [`Self::handle_response`] calls delivered had no result.
     pub fn count_filtered(&mut self, messages: u32) {
         self.filtered += messages;
+        self.filtered_in_response = messages;
     }
 
     /// How many messages of the report that [`Self::poll_report`] has just returned had no result.

@@ -239,6 +239,28 @@ fn a_retry_continues_after_the_confirmed_results_unless_the_integration_was_edit
 }
 
 #[test]
+fn filtered_messages_neither_end_the_probing_nor_wait_for_it() {
+    let mut rig = Rig::new(1, |settings| settings.batch_size = 1);
+    for key in 0..40 {
+        rig.publish_bytes(&key.to_string(), b"x");
+    }
+    for offset in 0..32 {
+        let request = rig.expect(&[offset]);
+        rig.respond(request, deferred());
+    }
+    assert!(rig.poll().is_none());
+    rig.now = rig.now + Duration::from_millis(100);
+    for offset in 32..35 {
+        let request = rig.expect(&[offset]);
+        rig.forwarder.count_filtered(1);
+        rig.respond(request, Response::Delivered);
+    }
+    let request = rig.expect(&[35]);
+    rig.respond(request, deferred());
+    assert!(rig.poll().is_none());
+}
+
+#[test]
 fn a_batch_leaves_when_it_is_full_or_at_its_cutoff() {
     let mut rig = Rig::new(4, |settings| {
         (settings.batch_size, settings.batch_cutoff_ms) = (3, 500)
