@@ -133,6 +133,19 @@ def test_a_failure_or_an_invalid_result_makes_the_original_a_dead_letter(broker:
     assert payloads(hook) == [b"text", b'{"a":[1]}', b"\xff"]
 
 
+def test_a_dead_letter_among_filtered_messages_is_only_a_warning(cluster: Cluster, broker: Broker) -> None:
+    integration = create(broker, "select(.payload.temp > 30)", REPUBLISH)
+    broker.publish("t", [b'{"temp":20}', b"text"])
+    assert errors(integration).keys() == {b"text"}
+
+    def severities() -> list[str]:
+        items = cluster.apis[0].get("/mainstay/v1/attention").get("items", [])
+        return [item["severity"] for item in items if item.get("integrationId") == integration.id]
+
+    until("it needs attention", severities, WAIT)
+    assert severities() == ["WARNING"]
+
+
 def test_several_results_keep_their_ids_in_a_replay(broker: Broker, hook: Webhook) -> None:
     hook.behave(reject=[b"c"])
     integration = create(broker, "{payload: .payload[]}", to(hook))
@@ -341,6 +354,19 @@ def test_a_result_is_retained_on_request_and_keeps_its_properties(cluster: Clust
     client.disconnect()
 
 
+def test_a_result_beyond_the_retained_limit_is_a_dead_letter_until_there_is_room() -> None:
+    environment = os.environ | {"MAINSTAY_LIMITS_SPACE_RETAINED_TOPICS": "1"}
+    with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
+        integration, client = create(broker, '{topic: "state", retain: true}', REPUBLISH, "in"), broker.client()
+        client.publish("other", b"x", retain=True)
+        client.publish("in", b"on")
+        assert_errors(integration, {b"on": "retained"})
+        client.publish("other", b"", retain=True)
+        replay(integration)
+        assert errors(integration) == {}
+        assert [(one.payload, one.retain) for one in subscriber(broker, "state").receive()] == [(b"on", True)]
+
+
 def test_an_unpublishable_result_is_a_dead_letter(broker: Broker) -> None:
     integration, client = create(broker, ".topic = .payload", REPUBLISH, "in"), subscriber(broker, "out")
     broker.publish("in", [b"$SYS/x", b"out"])
@@ -442,6 +468,15 @@ def test_messages_wait_for_a_missing_table_or_column(broker: Broker, postgres: P
     assert 'column "b"' in new_api(broker.cluster).good("POST", f"{integration.path}:test", {})["response"]
     postgres.sql("ALTER TABLE later ADD b text")
     assert errors(integration) == {} and postgres.sql("SELECT * FROM later") == [["1", "t"]]
+
+
+def test_a_table_named_like_a_type_works_with_its_schema(broker: Broker, postgres: Postgres) -> None:
+    postgres.sql(f"CREATE TABLE point (x int); GRANT INSERT ON point TO {USER}")
+    integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": "point", "columns": ["x"]}})
+    broker.publish("t", [b'{"x":1}'])
+    integration.wait_error("SCHEMA.TABLE")
+    integration.cli("update", "--table", "public.point")
+    assert errors(integration) == {} and postgres.sql("SELECT * FROM point") == [["1"]]
 
 
 def test_the_default_table_gets_a_row_for_each_result(broker: Broker, postgres: Postgres) -> None:

@@ -58,6 +58,10 @@ impl LocalNode for Inbound {
                 let action = submission.handle_refusal(error, self.control.state().catalog());
                 match action {
                     InboundAction::Drop => return Err(Unpublished::Refused(error)),
+                    // A dead letter can be replayed, while a lost retain flag would go unnoticed.
+                    InboundAction::Resubmit if self.integration.settings.target.republishes() => {
+                        return Err(Unpublished::Refused(error));
+                    }
                     InboundAction::Resubmit => {
                         if let Some(bridged) = &submission.bridged {
                             (message.retain, message.is_spooled) =

@@ -63,6 +63,8 @@ pub(super) enum Error {
     AwaitStandby(Box<DbError>),
     #[error("PostgreSQL refused the insert: {}", describe_response(.0))]
     Statement(Box<DbError>),
+    #[error("the table has the name of a built-in type; expected it as SCHEMA.TABLE")]
+    NamedLikeType,
     #[error("the table is missing and cannot be created: {}", describe_response(.0))]
     CreateTable(Box<DbError>),
 }

@@ -121,9 +121,15 @@ impl Postgres {
         let messages = match rows {
             Rows::Messages(messages) => messages,
             Rows::Own { insert, json } => {
-                return connection
+                let result = connection
                     .execute(&self.server, insert, &[(json, Type::TEXT)])
                     .await;
+                return match result {
+                    Err(Error::Statement(error)) if is_not_row_type(&error) => {
+                        Err(Error::NamedLikeType)
+                    }
+                    result => result,
+                };
             }
         };
         let records = rows::decode(&self.context.integration, messages);
@@ -237,6 +243,12 @@ fn may_be_of_row(error: &Error) -> bool {
     let class = error.code().code().get(..2);
     matches!(class, Some("09" | "27" | "2F" | "38" | "39" | "44" | "P0"))
         || error.routine() == Some("ExecWithCheckOptions")
+}
+
+/// A cast to the table's row type finds a built-in type of that name first, which lacks the columns. Another routine reports a
+/// column that the table itself lacks, and a trigger's error has a context.
+fn is_not_row_type(error: &DbError) -> bool {
+    error.routine() == Some("errorMissingColumn") && error.where_().is_none()
 }
 
 /// `IF NOT EXISTS` does not see a table whose creation is not yet committed.

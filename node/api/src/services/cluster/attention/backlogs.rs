@@ -158,7 +158,8 @@ impl Backlogs<'_> {
     ) -> Option<AttentionItem> {
         let count =
             Some(self.pending(integration.spool.dead_letters())).filter(|count| *count > 0)?;
-        let (severity, what) = match status.delivered {
+        let filtered = self.state.integrations().filtered(integration.spool);
+        let (severity, what) = match status.delivered + filtered {
             0 => (Severity::Error, "has delivered nothing, and has"),
             _ => (Severity::Warning, "has"),
         };

@@ -47,7 +47,7 @@ export function findings(integration, space, status) {
       finding(hasSource ? "info" : "warning", "It has no topic filter.", "To forward messages, edit it and add one, such as #."),
     status.deadLetters &&
       finding(
-        status.delivered ? "warning" : "error",
+        status.delivered || status.filtered ? "warning" : "error",
         `It has ${plural(status.deadLetters, "dead letter")}${status.delivered ? "" : ", and has delivered nothing"}.`,
         `${integration.transform ? "The transform failed on them, the" : "The"} target rejected them, or their retries ran out.`,
       ),

@@ -82,7 +82,7 @@ export function stateOf(status) {
   if (status.stall || status.deadLettersFull) return ["Stalled", "error"];
   if (status.state === "RETRYING") return ["Retrying", "error"];
   if (status.holdsPublishers) return ["Backlog full", "error"];
-  if (status.deadLetters) return status.delivered ? ["Has dead letters", "warning"] : ["Failing", "error"];
+  if (status.deadLetters) return status.delivered || status.filtered ? ["Has dead letters", "warning"] : ["Failing", "error"];
   return ["Running", "ok"];
 }
 
