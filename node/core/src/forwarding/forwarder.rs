@@ -75,6 +75,8 @@ pub enum ForwarderBug {
     ProgressBeforeConfirmation,
     /// A deferred batch is retried whole, and keeps its request slot and the window.
     FailureBlocksOtherKeys,
+    /// An original counts as delivered once the target has its first result.
+    DeliveredAfterFirstResult,
 }
 
 /// Bytes that each of a node's forwarders reads ahead, and keeps of a chunk, if there are this many.
@@ -111,6 +113,12 @@ pub struct Forwarder {
     are_dead_letters_full: bool,
     wall: WallTime,
     reports: Reports,
+    /// Since the last report.
+    filtered: u32,
+    /// Of those, the ones of the next response.
+    filtered_in_response: u32,
+    /// Of the integration, since the start.
+    edits: u32,
     bug: InjectedBug<ForwarderBug>,
 }
 
@@ -155,6 +163,9 @@ impl Forwarder {
             are_dead_letters_full: assignment.are_dead_letters_full,
             wall: WallTime::default(),
             reports: Reports::new(assignment.health),
+            filtered: 0,
+            filtered_in_response: 0,
+            edits: 0,
             bug: InjectedBug::default(),
         }
     }
@@ -182,6 +193,7 @@ impl Forwarder {
         self.are_dead_letters_full = assignment.are_dead_letters_full;
         self.delayed.forget_rejected(&assignment.backlog);
         if is_edited {
+            self.edits = self.edits.wrapping_add(1);
             self.retry_now();
         } else if is_resumed {
             self.update_health();
@@ -222,6 +234,10 @@ impl Forwarder {
                 self.update_health();
                 continue;
             }
+            // An edited transform has other results.
+            for message in messages.iter_mut().filter(|one| one.edits != self.edits) {
+                (message.edits, message.confirmed_results) = (self.edits, 0);
+            }
             if self.bug.has(ForwarderBug::ProgressBeforeConfirmation) {
                 messages
                     .iter()
@@ -249,6 +265,12 @@ impl Forwarder {
             batch: index,
             mut messages,
         } = request;
+        let filtered = std::mem::take(&mut self.filtered_in_response) as usize;
+        let is_only_filtered = match &response {
+            _ if filtered == 0 => false,
+            Response::Partial { delivered, .. } => delivered.len() == filtered,
+            _ => messages.len() == filtered,
+        };
         let mut fault = None;
         match response {
             Response::Delivered => messages
@@ -281,10 +303,27 @@ impl Forwarder {
         match fault.filter(|_| !messages.is_empty()) {
             Some(fault) => self.retry(now, wall, index, messages, &fault),
             None => {
-                (self.has_failed, self.deferrals) = (false, 0);
+                self.has_failed = false;
+                // Filtered messages say nothing about the target, so they neither end the probing nor use up a probe.
+                if is_only_filtered {
+                    self.last_request_at = Moment(0);
+                } else {
+                    self.deferrals = 0;
+                }
                 self.continue_batch(index, messages);
             }
         }
+    }
+
+    /// So many messages that the next [`Self::handle_response`] calls delivered had no result.
+    pub fn count_filtered(&mut self, messages: u32) {
+        self.filtered += messages;
+        self.filtered_in_response = messages;
+    }
+
+    /// How many messages of the report that [`Self::poll_report`] has just returned had no result.
+    pub fn take_filtered(&mut self) -> u32 {
+        std::mem::take(&mut self.filtered)
     }
 
     /// The driver has given up a request for a reason of its own. It is repeated at once, and counts as no attempt.

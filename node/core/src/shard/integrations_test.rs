@@ -107,7 +107,7 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         expiry: None,
         is_spooled: false,
     };
-    let submission = Submission {
+    let mut submission = Submission {
         principal: device(),
         topic: "$me/device/events".to_owned(),
         payload: "x".into(),
@@ -118,4 +118,43 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
     rig.shard.handle_submission(rig.now, 5, &submission);
     assert_eq!(rig.shard.outbox().published, [(5, Ok(()))]);
     assert!(appends(&mut rig).is_empty());
+
+    // An integration that the shard does not know yet may be one that republishes.
+    submission.bridged.as_mut().unwrap().spool = Some(SpoolId::of_integration(9));
+    rig.shard.handle_submission(rig.now, 6, &submission);
+    assert_eq!(
+        rig.shard.outbox().published.last(),
+        Some(&(6, Err(ApiPublishError::Unavailable)))
+    );
+}
+
+/// Otherwise a full data group of the integration itself would refuse the results that drain it.
+#[test]
+fn an_admission_names_the_integration_that_publishes() {
+    let topic = format!("$devices/{}/events", id("dev").as_str());
+    let mut routes = Routes::default();
+    routes.set_queued(device().space, &filter(&topic), true);
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), routes));
+    let spool = add_integration(&mut table, device().space, false);
+    let mut rig = Rig::new(1, Limits::default(), Arc::new(table));
+    let bridged = Bridged {
+        spool: Some(spool),
+        retain: false,
+        properties: Default::default(),
+        expiry: None,
+        is_spooled: false,
+    };
+    let submission = Submission {
+        principal: device(),
+        topic,
+        payload: "x".into(),
+        confirmed: true,
+        quota: None,
+        bridged: Some(Box::new(bridged)),
+    };
+    rig.shard.handle_submission(rig.now, 5, &submission);
+    let [ControlRequest::Admit { bridge, .. }] = rig.requests()[..] else {
+        panic!("expected only an admission");
+    };
+    assert_eq!(bridge, Some(spool));
 }
