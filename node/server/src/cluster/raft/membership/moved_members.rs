@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use mainstay_core::cluster::membership::MemberState;
 use mainstay_proto::internal::v1::ProbeResponse;
+use tokio::time::Instant;
 
 use super::members::Members;
 use crate::cluster::raft::types::MemberAddress;
@@ -58,7 +59,7 @@ impl Members {
             // Nobody else is there who could know it by the former place.
             return (others.count() == 0).then_some(own);
         }
-        if !self.own_place.is_due() {
+        if !self.own_place.is_due(Instant::now()) {
             return None;
         }
         let mut is_lost = known.name != own.name;

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 use super::{probe::PROBE_TIMEOUT, state::MembershipState};
 use crate::{cluster::transport::ConnectError, runtime::tasks::clock};
 
-/// Between two questions to the others whether they reach this node where its settings say: the answer may be no for good.
-const ASK_OWN_AGAIN: Duration = Duration::from_secs(30);
+/// The backoff between questions to the other members about this node's address. It starts short, because the correction that
+/// follows can fail, and grows, because the answer may never change.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Between two calls of this node by itself.
 const CALL_EVERY: Duration = Duration::from_secs(10);
@@ -25,18 +27,20 @@ const WARN_AGAIN: Duration = Duration::from_secs(10 * 60);
 /// Who was heard within this time is reached.
 const HEARD_WITHIN: Duration = Duration::from_secs(30);
 
-/// When the others were last asked where they reach this node.
+/// When the others were last asked where they reach this node, and the backoff after that.
 #[derive(Debug, Default)]
-pub(super) struct OwnPlaceCheck(Mutex<Option<Instant>>);
+pub(super) struct OwnPlaceCheck(Mutex<Option<(Instant, Duration)>>);
 
 impl OwnPlaceCheck {
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self, now: Instant) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last.is_none_or(|at| at.elapsed() >= ASK_OWN_AGAIN);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
+        let backoff = match *last {
+            Some((at, backoff)) if now < at + backoff => return false,
+            Some((_, backoff)) => MAX_BACKOFF.min(backoff * 2),
+            None => FIRST_BACKOFF,
+        };
+        *last = Some((now, backoff));
+        true
     }
 }
 
@@ -114,6 +118,13 @@ impl MembershipState {
 mod tests {
     use super::*;
     use crate::cluster::raft::testing::{Nodes, eventually};
+
+    #[test]
+    fn the_leader_asks_about_its_address_with_a_growing_backoff() {
+        let (check, start) = (OwnPlaceCheck::default(), Instant::now());
+        let asked = (0..100).filter(|second| check.is_due(start + Duration::from_secs(*second)));
+        assert_eq!(asked.collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 61, 91]);
+    }
 
     #[test]
     fn a_node_that_does_not_reach_itself_warns_after_a_minute_and_now_and_again() {
