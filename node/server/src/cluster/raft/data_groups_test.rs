@@ -24,7 +24,7 @@ const RELAYED: u64 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_takes_only_its_own_entries_and_appends_wait_for_the_relay() {
-    let cluster = Nodes::new(4, |_| {}).await;
+    let cluster = Nodes::new(4, keep_group).await;
     let nodes = found(&cluster).await;
 
     // In one poll, so the append reaches the leader first. Apply would ignore it there.
@@ -72,6 +72,7 @@ async fn a_log_takes_only_its_own_entries_and_appends_wait_for_the_relay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_replica_gets_a_snapshot_and_the_one_that_it_replaces_is_deleted() {
     let cluster = Nodes::new(4, |settings| {
+        keep_group(settings);
         (settings.snapshot_entries, settings.keep_entries) = (20, 0)
     })
     .await;
@@ -122,11 +123,13 @@ async fn a_new_replica_gets_a_snapshot_and_the_one_that_it_replaces_is_deleted()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_without_a_majority_with_room_says_so_and_still_commits() {
-    let mut cluster = Nodes::new(4, |_| {}).await;
+    let mut cluster = Nodes::new(4, keep_group).await;
     let mut nodes = found(&cluster).await;
-    let full: fn(&mut Settings) = |settings| settings.min_free.percent = Some(200);
-    let with_room: fn(&mut Settings) = |_| {};
-    for (number, (tune, is_full)) in (0..).zip([(full, true), (with_room, false)]) {
+    let full: fn(&mut Settings) = |settings| {
+        keep_group(settings);
+        settings.min_free.percent = Some(200);
+    };
+    for (number, (tune, is_full)) in (0..).zip([(full, true), (keep_group, false)]) {
         cluster.tune = tune;
         for at in [1, 2] {
             nodes.remove(at).stop().await;
@@ -145,6 +148,11 @@ async fn a_group_without_a_majority_with_room_says_so_and_still_commits() {
         );
     }
     stop(nodes).await;
+}
+
+/// Four nodes cannot have two groups, so the leader leaves the test's group alone. With the default of 0 it would delete it.
+fn keep_group(settings: &mut Settings) {
+    settings.data_groups = 2;
 }
 
 /// Starts the nodes, and a group with one partition on the first three.

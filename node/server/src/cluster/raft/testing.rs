@@ -187,7 +187,7 @@ impl Node {
             first: 1,
             commands,
         };
-        let index = self.handle.propose(&batch).await.unwrap();
+        let index = self.commit(&batch).await;
         self.seen("the commands", |seen| seen.index >= index).await;
     }
 
@@ -236,11 +236,15 @@ impl Node {
         }
     }
 
-    /// Proposes until it is committed; the entry may then be in the log more than once, which changes nothing.
     pub(crate) async fn write(&self, nonce: u64) -> Index {
+        self.commit(&entry(nonce)).await
+    }
+
+    /// Proposes until it is committed; the entry may then be in the log more than once, which changes nothing.
+    async fn commit(&self, entry: &Entry) -> Index {
         let write = async {
             loop {
-                match self.handle.propose(&entry(nonce)).await {
+                match self.handle.propose(entry).await {
                     Ok(index) => return index,
                     Err(ProposeError::NotLeader | ProposeError::Unknown) => {
                         tokio::time::sleep(Duration::from_millis(20)).await;
