@@ -9,6 +9,19 @@ import sys
 from pathlib import Path
 
 
+def run(command: list[str], directory: Path) -> str:
+    """Passes the output on. Returns the panics and the exit status if the binary fails."""
+    panics, previous = [], b""
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE) as process:
+        for line in process.stdout or ():
+            sys.stdout.buffer.write(line)
+            sys.stdout.flush()
+            if b" panicked at " in previous:
+                panics.append((previous + line).decode(errors="replace"))
+            previous = line
+    return f"{''.join(panics)}exit status {process.returncode}" if process.returncode else ""
+
+
 def main(messages: str, *arguments: str) -> int:
     artifacts = [json.loads(line) for line in Path(messages).read_text().splitlines()]
     tests = [artifact for artifact in artifacts if artifact.get("executable") and artifact["profile"]["test"]]
@@ -18,12 +31,12 @@ def main(messages: str, *arguments: str) -> int:
         if ": test" in subprocess.check_output([*command, "--list"], text=True):
             has_match = True
             print(f"=== {test['target']['src_path']}", flush=True)
-            if subprocess.run(command, cwd=directory, check=False).returncode:
-                failed.append(test["target"]["src_path"])
+            if report := run(command, directory):
+                failed.append(f"failed: {test['target']['src_path']}\n{report}")
     if not has_match:
         print(f"no test matches {' '.join(arguments)}; a file in cluster-tests/tests must be a module of main.rs")
-    if failed:
-        print(f"failed: {' '.join(failed)}")
+    # The runner shows only the end of the log, where the output of later binaries would hide the cause.
+    print(*failed, sep="\n")
     return int(bool(failed) or not has_match)
 
 
