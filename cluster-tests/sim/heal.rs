@@ -29,6 +29,8 @@ const CLIENTS: u64 = 30_000;
 const QUIET: u64 = 15_000;
 /// A forwarder's longest backoff, during which a full backlog may hold publishers.
 const BACKOFF: u64 = 30_000;
+/// The leader's pause after a fault has cancelled a switch of layouts.
+const SWITCH_PAUSE: u64 = 30_000;
 
 /// How far the healing has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub(crate) struct Healing {
     since: u64,
     /// The fewest queued messages so far in [`Stage::Quiet`].
     queued: Option<u64>,
+    /// Whether a spool was not in its layout when [`Stage::Quiet`] should have ended.
+    awaits_switch: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +63,7 @@ impl Simulation {
             stage: Stage::Serving,
             since: self.now,
             queued: None,
+            awaits_switch: false,
         };
         for n in 0..self.nodes.len() {
             let is_member = self.is_member(n);
@@ -101,6 +106,7 @@ impl Simulation {
             stage,
             since: self.now,
             queued: None,
+            awaits_switch: false,
         };
     }
 
@@ -188,13 +194,21 @@ impl Simulation {
                     self.final_checks();
                     self.is_done = true;
                 }
-                Some(what) if spent > QUIET + stall => {
+                Some(what) if spent > QUIET + stall && !self.may_await_switch(spent - stall) => {
                     let what = self.find_backlog().unwrap_or(what);
                     self.violate(Promise::Progress, &what);
                 }
                 Some(_) => self.extend_while_queues_drain(),
             },
         }
+    }
+
+    fn may_await_switch(&mut self, spent: u64) -> bool {
+        let truth = self.truth();
+        let time = truth.time().unwrap_or_default();
+        let is_due = truth.repartitioning(time).next().is_some();
+        self.healing.awaits_switch |= is_due;
+        self.healing.awaits_switch && spent <= QUIET + SWITCH_PAUSE
     }
 
     /// A long queue behind a small send window takes its time. Only a new minimum counts, so every run ends.
