@@ -45,6 +45,16 @@ def hook(name: str, topics: str = "#") -> str:
     return f'{{ name = "{name}", mqtt_topics = ["{topics}"], target.webhook.url = "http://127.0.0.1:{free_port()}/" }}'
 
 
+def test_taking_over_a_route_warns(cluster: Cluster) -> None:
+    text = '[[broker]]\nname = "{}"\nroute = [{{ server_name = "moved.example.org" }}]\n'
+    first = ids(cluster, text.format("first-owner"))["first-owner"]
+    for flags in (["--dry-run"], []):
+        status, _, err = attempt(cluster, text.format("second-owner"), *flags)
+        assert status == 0
+        assert f"unless they log in as {first}/NAME" in err
+    assert "warning" not in attempt(cluster, text.format("second-owner"))[2]
+
+
 def test_a_second_run_changes_nothing_and_closes_no_connection(cluster: Cluster, tmp_path: Path) -> None:
     ca = pki.root(tmp_path)
     text = f"""

@@ -175,6 +175,12 @@ impl Planner<'_> {
             // `node seed` shows where the route leads.
             let id = (self.mode == Mode::Seed).then(|| known.unwrap_or(space.id).id());
             if self.begin_table("route", route_name(&key), id, known.is_some()) {
+                if let Some(old) = known.filter(|old| *old != space.id).map(|old| old.id()) {
+                    let text = format!(
+                        "these connections led to {old}; its users are now refused there unless they log in as {old}/NAME"
+                    );
+                    self.warn("route", route_name(&key), &text);
+                }
                 self.edit_access(AccessEdit::set_route(key, route))?;
             }
         }

@@ -116,7 +116,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn warn(&mut self, kind: &str, name: &str, text: &str) {
+    pub(super) fn warn(&mut self, kind: &str, name: &str, text: &str) {
         let name = quoted(&format!("{}/{name}", self.space_name));
         self.plan.warnings.push(format!("{kind} {name}: {text}"));
     }
