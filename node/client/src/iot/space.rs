@@ -69,7 +69,7 @@ impl SpaceFlags {
         let space = self.named_or_default(session).await?.ok_or_else(|| {
             Error::Usage(
                 "there is no default broker: create it with the first `mainstay user add NAME`, or select one with \
-                 --broker or --registry"
+                 --broker or --registry; `mainstay broker list` shows the brokers"
                     .into(),
             )
         })?;

@@ -184,7 +184,7 @@ impl WhichClient {
             [] => Err(Error::NotFound {
                 reason: "NOT_FOUND: no connected client and no persistent session matches".into(),
                 next_step:
-                    "add --user or --device for a client that has left, or see `mainstay client list`, `mainstay user explain NAME` or `mainstay iot device explain DEVICE`".into(),
+                    "for a client that has left, give its client ID and --user or --device; or see `mainstay client list`, `mainstay user explain NAME` or `mainstay iot device explain DEVICE`".into(),
             }),
             several => Err(ambiguous(session, several)),
         }

@@ -47,9 +47,12 @@ pub struct ForwardingReport {
 impl Health {
     /// The last error without what the target has said, which may quote a payload.
     ///
-    /// Targets put that after a `": "`. The reason why there is no connection is the node's own text.
+    /// Targets put that after a `": "`. Why there is no connection, or why a secret cannot be read, is the node's own text.
     pub fn public_error(&self) -> Option<&str> {
         let (_, error) = self.last_error.as_ref()?;
+        if error.starts_with("target.") {
+            return Some(error);
+        }
         let own_parts = usize::from(error.starts_with("cannot connect to "));
         let end = error.match_indices(": ").nth(own_parts);
         Some(&error[..end.map_or(error.len(), |(at, _)| at)])
@@ -81,6 +84,7 @@ mod tests {
         for (own, quoted) in [
             ("HTTP 422 Unprocessable Entity", ": cannot parse: 4711"),
             ("PostgreSQL refused the insert", ": 4711 (SQLSTATE P0001)"),
+            ("target.mqtt.password: cannot read the secret a: empty", ""),
             ("Kafka failed", ": invalid record 4711"),
             ("the broker closed the connection", ": 4711"),
             ("cannot connect to http://h:1: nothing listens there", ""),

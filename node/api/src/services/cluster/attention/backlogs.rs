@@ -169,7 +169,7 @@ impl Backlogs<'_> {
             counted(count, "dead letter"),
             last_error(status)
         );
-        let advice = "correct what the target rejects, then replay or purge the dead letters";
+        let advice = "correct the target or the transform, then replay or purge the dead letters";
         Some(AttentionItem {
             command: self.commands.integration("dead-letters list", integration),
             ..item::new(severity, "dead_letters", &description, advice)
