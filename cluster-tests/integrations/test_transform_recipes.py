@@ -44,7 +44,7 @@ def test_every_recipe_has_a_test() -> None:
 
 
 def test_alert(broker: Broker) -> None:
-    sent = {"sensors/cellar": b'{"temp": 30}', "sensors/attic": b'{"temp": 31.5}'}
+    sent = {"sensors/text": b'{"temp": "12"}', "sensors/cellar": b'{"temp": 30}', "sensors/attic": b'{"temp": 31.5}'}
     assert republished(broker, "Alert", sent, "alerts/#", 1) == [("alerts/attic", b'{"temp": 31.5}')]
 
 
@@ -81,7 +81,7 @@ def test_typed_columns(broker: Broker) -> None:
         postgres.start()
         (password,) = re.findall(r"--password (\S+)", block("Typed columns", "sh"))
         postgres.sql(block("Typed columns", "sql"))
-        postgres.sql(f"GRANT INSERT ON readings TO {USER}; ALTER USER {USER} PASSWORD '{password}'")
+        postgres.sql(f"ALTER USER {USER} PASSWORD '{password}'")
         integration = follow(broker, "Typed columns", f"127.0.0.1:{postgres.port}")
         broker.publish("sensors/attic", [b'{"temp": 31.5}'])
         assert integration.wait_drained().delivered == 1
