@@ -84,6 +84,8 @@ pub(super) fn rewritten(term: Code<'_>) -> Code<'_> {
 fn item<'s>(term: Code<'s>, index: Code<'s>, optional: Opt) -> Code<'s> {
     let index = match index {
         Term::Str(..) => index,
+        // Rounding costs more than the rest of a typical program.
+        Term::Num(text) if text.bytes().all(|byte| byte.is_ascii_digit()) => index,
         other => piped(other, "_floor"),
     };
     let (term, mut path) = match term {
