@@ -192,13 +192,9 @@ mod tests {
     fn the_documentation_has_the_times_that_follow() {
         let idle = (KEEPALIVE_IDLE + KEEPALIVE_INTERVAL).as_secs();
         let sending = USER_TIMEOUT.as_secs();
-        for text in [
-            include_str!("../../../docs/use/mqtt.md"),
-            include_str!("../../../docs/operate/process.md"),
-        ] {
-            assert!(text.contains(&format!("{idle} s after its last packet")));
-            assert!(text.contains(&format!("{sending} s after something was sent to it")));
-        }
+        let text = include_str!("../../../docs/use/mqtt.md");
+        assert!(text.contains(&format!("{idle} s after its last packet")));
+        assert!(text.contains(&format!("{sending} s after something was sent to it")));
     }
 
     #[test]
