@@ -11,7 +11,9 @@ import sys
 import pytest
 
 from server import ROOT, WAIT, Server, blocks, shell_blocks
+from support.cluster import Cluster
 from support.polling import until
+from support.spaces import Space
 
 BINARY = os.environ.get("MAINSTAY_BIN")
 MISSING = [tool for tool in ["unshare", "nsenter", "chroot", "useradd", "dpkg", "dpkg-deb", "mosquitto_pub"] if not shutil.which(tool)]
@@ -325,6 +327,11 @@ def test_cargo_installs_the_commit_and_the_crates(tmp_path):
         subprocess.run(command, check=True, cwd=tmp_path)
         version = subprocess.run([place / "bin" / "mainstay", "--version"], check=True, capture_output=True, text=True)
         assert version.stdout.startswith("mainstay ")
+        with Cluster(1, program=place / "bin" / "mainstay") as cluster, Space(cluster, "broker") as broker:
+            subscriber = broker.client(broker.own)
+            subscriber.subscribe("demo")
+            broker.client(broker.own).publish("demo", b"world")
+            assert [message.payload for message in subscriber.receive(1)] == [b"world"]
 
 
 @pytest.mark.parametrize(
