@@ -56,7 +56,8 @@ impl Simulation {
             conn,
             remote: VecDeque::new(),
             attempt: None,
-            attempts: 0,
+            // The bridge that this one replaces may still get an answer, which is known only by its number.
+            attempts: self.bridge.as_ref().map_or(0, |former| former.attempts),
         });
         self.agenda.put(self.now, Ev::Bridge);
         conn
