@@ -3,7 +3,10 @@
 //! The clock stands during an outage and each node only estimates it between steps, so under faults the tolerance is
 //! what was observed, with a limit on how early anything may end. Without faults it is a constant.
 
-use mainstay_core::time::{ClusterTime, Moment};
+use mainstay_core::{
+    ids::Incarnation,
+    time::{ClusterTime, Moment},
+};
 
 use crate::{node::NodeNo, simulation::Simulation};
 
@@ -28,6 +31,15 @@ impl Simulation {
     pub(crate) fn note_shard_clock(&mut self, n: NodeNo, shard: usize) {
         let driver = &self.nodes[n].shards[shard];
         if let Some(estimate) = driver.clock.filter(|_| !driver.sockets.is_empty()) {
+            self.note_clock(estimate.read(Moment(self.now)));
+        }
+    }
+
+    /// A sweep dates wills by its leader's estimate, also if that node has no clients. Not by the clock itself, which would
+    /// excuse a leader that omits the step before it.
+    pub(super) fn note_sweeper_clock(&mut self, leader: Incarnation) {
+        let node = self.nodes.iter().find(|node| node.me == Some(leader));
+        if let Some(estimate) = node.and_then(|node| node.shards.first()?.clock) {
             self.note_clock(estimate.read(Moment(self.now)));
         }
     }
