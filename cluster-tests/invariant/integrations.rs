@@ -17,7 +17,7 @@ use mainstay_core::{
         integrations::{
             ForwardingReport, Integration, IntegrationEdit, IntegrationRecord, MessageId,
         },
-        spools::{AtLimit, Generation, Partition, PartitionId, SpoolId, SpoolRecord},
+        spools::{AtLimit, Block, Generation, Partition, PartitionId, SpoolId, SpoolRecord},
     },
 };
 
@@ -208,6 +208,7 @@ impl Simulation {
     /// An entry was committed, and its reports were followed.
     pub(super) fn follow_integrations(&mut self, index: Index) {
         let integrations = self.truth().integrations().clone();
+        let mut opened = Vec::new();
         for (integration, status) in integrations.iter() {
             let spool = integration.spool;
             let mut known = self.integrations.iter();
@@ -226,6 +227,7 @@ impl Simulation {
             let history = self.history_of(spool);
             if history.generations.last() != Some(&current) {
                 history.generations.push(current);
+                opened.push((spool, current));
             }
             let drops = std::mem::replace(&mut history.logged_drops, status.dropped);
             // They must not excuse the losses of a group.
@@ -233,20 +235,27 @@ impl Simulation {
             self.counts
                 .add_many("dropped by an integration", status.dropped - drops);
         }
-        // Events are checked in the order of the metadata log, which has made them.
-        for (id, block) in self
+        // Events are checked in the order of the metadata log, which has made them. An entry that completes a switch can have
+        // some for the former generation, which is delivered first.
+        let (later, earlier): (Vec<_>, Vec<_>) = self
             .newly_relayed()
             .into_iter()
             .filter(|(id, _)| id.spool.is_of_integration())
-        {
-            for record in records(&block)
+            .partition(|(id, _)| opened.contains(&(id.spool, id.generation())));
+        self.check_relayed_events(&earlier);
+        self.follow_backlogs();
+        self.check_relayed_events(&later);
+    }
+
+    fn check_relayed_events(&mut self, blocks: &[(PartitionId, Block)]) {
+        for (id, block) in blocks {
+            for record in records(block)
                 .filter_map(IntegrationRecord::decode)
                 .filter(|record| record.failure.is_none())
             {
                 self.check_event(id.spool, &record);
             }
         }
-        self.follow_backlogs();
     }
 
     /// Any log has committed an entry.
