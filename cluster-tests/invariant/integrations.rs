@@ -45,6 +45,8 @@ pub(crate) struct History {
     next_offsets: BTreeMap<PartitionId, u64>,
     /// Oldest first. The undivided one can recur.
     generations: Vec<Generation>,
+    /// For each of them, the incarnations that were running when it was opened.
+    running_at_open: Vec<Vec<Incarnation>>,
     /// Of each key, the place of its newest record.
     last_places: BTreeMap<String, (usize, PartitionId)>,
     pending: BTreeSet<u64>,
@@ -110,6 +112,7 @@ impl History {
             records: BTreeMap::new(),
             next_offsets: BTreeMap::new(),
             generations: Vec::new(),
+            running_at_open: Vec::new(),
             last_places: BTreeMap::new(),
             logged_drops: 0,
             pending: BTreeSet::new(),
@@ -224,11 +227,15 @@ impl Simulation {
                 self.integrations.push(history);
             }
             let current = self.truth().data_groups().layout(spool).current;
-            let history = self.history_of(spool);
-            if history.generations.last() != Some(&current) {
+            if self.history_of(spool).generations.last() != Some(&current) {
+                let running = self.truth().nodes().filter_map(|node| node.incarnation);
+                let running = running.collect();
+                let history = self.history_of(spool);
+                history.running_at_open.push(running);
                 history.generations.push(current);
                 opened.push((spool, current));
             }
+            let history = self.history_of(spool);
             let drops = std::mem::replace(&mut history.logged_drops, status.dropped);
             // They must not excuse the losses of a group.
             self.spool_drops -= status.dropped - drops;
@@ -321,7 +328,7 @@ impl Simulation {
         &mut self,
         place: (usize, PartitionId),
         record: &IntegrationRecord<'_>,
-        is_published: bool,
+        must_be_newest: bool,
     ) {
         let last = self
             .history_of(place.1.spool)
@@ -329,12 +336,25 @@ impl Simulation {
             .entry(record.key().to_owned())
             .or_insert(place);
         let before = std::mem::replace(last, place.max(*last));
-        if before.0 == place.0 && before != place || before.0 > place.0 && is_published {
+        if before.0 == place.0 && before != place || before.0 > place.0 && must_be_newest {
             self.violate(
                 Promise::Order,
                 &format!("{record:?} goes to {place:?} after {before:?}"),
             );
         }
+    }
+
+    /// Whether the node of a message had ended when the next generation was opened. A switch does not wait for its appends, so a
+    /// stalled group can commit them after later messages have entered that generation. They are still delivered first.
+    fn predates_switch(&mut self, spool: SpoolId, generation: usize, content: Content) -> bool {
+        let Content::Message(no) = content else {
+            return false;
+        };
+        let incarnation = self.conns[self.pubs[no].conn].incarnation;
+        let running = self.history_of(spool).running_at_open.get(generation + 1);
+        incarnation
+            .zip(running)
+            .is_some_and(|(own, running)| !running.contains(&own))
     }
 
     fn follow_record(
@@ -356,7 +376,8 @@ impl Simulation {
         let generation = generations
             .rposition(|one| *one == partition.generation())
             .unwrap_or(0);
-        self.check_place((generation, partition), record, is_published);
+        let is_late = is_remote && self.predates_switch(spool, generation, content);
+        self.check_place((generation, partition), record, is_published && !is_late);
         let omitted = if self.plant == Some(Plant::PartitionOmitted) {
             partition.first_offset()
         } else {
