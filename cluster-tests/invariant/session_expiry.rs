@@ -38,6 +38,8 @@ pub(crate) struct Tenure {
     ended: Option<u64>,
     /// When its shard asked for that.
     pub(crate) release_sent: Option<u64>,
+    /// When its shard closed the socket.
+    pub(crate) closed: Option<u64>,
     /// When the log ended the ownership.
     released: Option<u64>,
     /// A later connection has resumed the session, which cancels a delayed will.
@@ -49,7 +51,9 @@ impl Simulation {
     pub(crate) fn note_release(&mut self, epoch: Epoch, at: u64) {
         if let Some(conn) = self.claimant_of(epoch) {
             self.conns[conn].tenure.release_sent = Some(self.awake());
-            self.end_tenure(conn, at);
+            // A release can wait for the connection's last messages, but is dated by the close.
+            let closed = self.conns[conn].tenure.closed;
+            self.end_tenure(conn, closed.map_or(at, |closed| closed.min(at)));
         }
     }
 

@@ -502,6 +502,8 @@ impl Simulation {
 
     /// The node closed its side.
     pub(crate) fn closed_by_node(&mut self, conn: ConnNo, why: Option<CloseReason>) {
+        let at = self.awake();
+        self.conns[conn].tenure.closed.get_or_insert(at);
         note!(
             self,
             "conn {conn} closed by n{}: {why:?}",
