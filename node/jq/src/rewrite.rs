@@ -135,7 +135,13 @@ fn operation<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -
         }
         BinaryOp::Assign => {
             let by_path = Term::Call("_assign", vec![left.clone(), operand.clone()]);
-            let assigned = or_by_path(binary(left, operator, operand), by_path);
+            let is_direct = is_field(&left);
+            let tried = binary(left, operator, operand);
+            let assigned = match is_direct {
+                // Only null needs the retry. Keeping the input for it would copy the object.
+                true => Term::IfThenElse(vec![(Term::Id, tried)], Some(Box::new(by_path))),
+                false => or_by_path(tried, by_path),
+            };
             bound(Some(right), OPERAND, assigned)
         }
         BinaryOp::Update => update(left, Term::Call("_first", vec![right])),
@@ -149,6 +155,12 @@ fn operation<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -
         }
         _ => binary(left, operator, right),
     }
+}
+
+/// Whether the term is `.NAME`.
+fn is_field(term: &Code<'_>) -> bool {
+    matches!(term, Term::Path(of, path)
+        if matches!((&**of, &path.0[..]), (Term::Id, [(Part::Index(Term::Str(..)), _)])))
 }
 
 fn update<'s>(left: Code<'s>, new: Code<'s>) -> Code<'s> {

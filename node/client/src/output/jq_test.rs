@@ -36,6 +36,8 @@ fn what_scripts_use_prints_what_jq_prints() {
         ),
         // Assignments below what is not there.
         (".new.b += 1 | .new", r#"{"b":1}"#),
+        (".none | .a = (., 2)", "{\"a\":null}\n{\"a\":2}"),
+        (r#"[(false, 1, []) | try (.a = 1) catch 0]"#, "[0,0,0]"),
         (
             r#".labels.zone //= "none" | .labels"#,
             r#"{"site":"north","zone":"none"}"#,
