@@ -69,10 +69,11 @@ class Ledger:
                 while not self._is_over.is_set():
                     self._receive(client, "connected")
 
-    def _receive(self, client: Client, session: str) -> None:
+    def _receive(self, client: Client, session: str) -> bytes:
         message = client.take_message()
         self._arrived[session].add(message.payload)
         client.answer(message)
+        return message.payload
 
     def _publish(self, publisher: int) -> None:
         """Sends each message again, on new connections, until it is acknowledged."""
@@ -117,8 +118,9 @@ class Ledger:
         """Lets the offline session receive what was acknowledged so far, unless it is interrupted."""
         wanted = {payload for payload, _ in self._acknowledged[self._settled :]}
         with contextlib.suppress(*INTERRUPTED), self.client("offline", clean=False) as client:
-            while not wanted <= self._arrived["offline"]:
-                self._receive(client, "offline")
+            wanted -= self._arrived["offline"]
+            while wanted:
+                wanted.discard(self._receive(client, "offline"))
             client.send(BYE)
 
     def settle(self) -> tuple[int, int, float]:
@@ -134,8 +136,9 @@ class Ledger:
         deadline = time.monotonic() + 60
         while (missing("offline") or missing("connected")) and time.monotonic() < deadline:
             with contextlib.suppress(*INTERRUPTED), self.client("offline", clean=False) as client:
-                while missing("offline") and time.monotonic() < deadline:
-                    self._receive(client, "offline")
+                wanted = missing("offline")
+                while wanted and time.monotonic() < deadline:
+                    wanted.discard(self._receive(client, "offline"))
             time.sleep(PAUSE_SECONDS)
         return len(messages), len(missing("offline") | missing("connected")), max(messages.values())
 
