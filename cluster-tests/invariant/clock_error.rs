@@ -35,12 +35,15 @@ impl Simulation {
         }
     }
 
-    /// A sweep dates wills by its leader's estimate, also if that node has no clients. Not by the clock itself, which would
-    /// excuse a leader that omits the step before it.
+    /// A sweep dates wills by its leader's estimate, which its shards may not have. The clock itself would excuse a leader
+    /// that omits the step before the sweep.
     pub(super) fn note_sweeper_clock(&mut self, leader: Incarnation) {
-        let node = self.nodes.iter().find(|node| node.me == Some(leader));
-        if let Some(estimate) = node.and_then(|node| node.shards.first()?.clock) {
-            self.note_clock(estimate.read(Moment(self.now)));
+        let node = self
+            .nodes
+            .iter()
+            .find(|node| node.control.incarnation() == Some(leader));
+        if let Some(time) = node.and_then(|node| node.control.cluster_time(Moment(self.now))) {
+            self.note_clock(time);
         }
     }
 
