@@ -155,7 +155,10 @@ impl Simulation {
         }
         let after = self.group_logs[&id].truth().clone();
         self.check_store_discards(before, &after, entry);
-        self.follow_backlogs();
+        self.follow_backlogs(match entry {
+            Entry::Direct { incarnation, .. } => Some(*incarnation),
+            _ => None,
+        });
     }
 
     /// A consumer drops the QoS 0 records that it finds at its start. That is right only if it had a predecessor.

@@ -250,7 +250,7 @@ impl Simulation {
             .filter(|(id, _)| id.spool.is_of_integration())
             .partition(|(id, _)| opened.contains(&(id.spool, id.generation())));
         self.check_relayed_events(&earlier);
-        self.follow_backlogs();
+        self.follow_backlogs(None);
         self.check_relayed_events(&later);
     }
 
@@ -265,8 +265,8 @@ impl Simulation {
         }
     }
 
-    /// Any log has committed an entry.
-    pub(super) fn follow_backlogs(&mut self) {
+    /// Any log has committed an entry. `appender`: the incarnation that proposed it directly to a data group.
+    pub(super) fn follow_backlogs(&mut self, appender: Option<Incarnation>) {
         for (integration, status) in self.truth().integrations().clone().iter() {
             let spool = integration.spool;
             let drops = status.dropped + self.unreported_drops(Some(spool));
@@ -283,7 +283,10 @@ impl Simulation {
                 .copied()
                 .filter(|id| !present.contains(id));
             let all: Vec<PartitionId> = former.chain(present.iter().copied()).collect();
-            let dropped: u64 = all.into_iter().map(|id| self.follow_partition(id)).sum();
+            let dropped: u64 = all
+                .into_iter()
+                .map(|id| self.follow_partition(id, appender))
+                .sum();
             if dropped > counted || dropped > 0 && !may_drop {
                 let text = format!("{spool:?} drops {dropped} records, and counts {counted}");
                 return self.violate(Promise::Integrations, &text);
@@ -292,7 +295,7 @@ impl Simulation {
     }
 
     /// Returns how many records it has dropped.
-    fn follow_partition(&mut self, id: PartitionId) -> u64 {
+    fn follow_partition(&mut self, id: PartitionId, appender: Option<Incarnation>) -> u64 {
         let backlog = self.partition(id).cloned();
         let history = self.history_of(id.spool);
         let Some(backlog) = backlog else {
@@ -316,7 +319,7 @@ impl Simulation {
         let dropped = history.follow_done(id, Some(&backlog)) + unseen;
         for (offset, bytes) in appended {
             match IntegrationRecord::decode(&bytes) {
-                Some(record) => self.follow_record(id, offset, &record),
+                Some(record) => self.follow_record(id, offset, &record, appender),
                 None => self.violate("codec", "a record of an integration cannot be decoded"),
             }
         }
@@ -344,17 +347,16 @@ impl Simulation {
         }
     }
 
-    /// Whether the node of a message had ended when the next generation was opened. A switch does not wait for its appends, so a
+    /// Whether an incarnation had ended when the next generation was opened. A switch does not wait for its appends, so a
     /// stalled group can commit them after later messages have entered that generation. They are still delivered first.
-    fn predates_switch(&mut self, spool: SpoolId, generation: usize, content: Content) -> bool {
-        let Content::Message(no) = content else {
-            return false;
-        };
-        let incarnation = self.conns[self.pubs[no].conn].incarnation;
+    fn predates_switch(
+        &mut self,
+        spool: SpoolId,
+        generation: usize,
+        appender: Incarnation,
+    ) -> bool {
         let running = self.history_of(spool).running_at_open.get(generation + 1);
-        incarnation
-            .zip(running)
-            .is_some_and(|(own, running)| !running.contains(&own))
+        running.is_some_and(|running| !running.contains(&appender))
     }
 
     fn follow_record(
@@ -362,6 +364,7 @@ impl Simulation {
         partition: PartitionId,
         offset: u64,
         record: &IntegrationRecord<'_>,
+        appender: Option<Incarnation>,
     ) {
         let (spool, is_remote) = (
             partition.spool,
@@ -376,7 +379,7 @@ impl Simulation {
         let generation = generations
             .rposition(|one| *one == partition.generation())
             .unwrap_or(0);
-        let is_late = is_remote && self.predates_switch(spool, generation, content);
+        let is_late = appender.is_some_and(|one| self.predates_switch(spool, generation, one));
         self.check_place((generation, partition), record, is_published && !is_late);
         let omitted = if self.plant == Some(Plant::PartitionOmitted) {
             partition.first_offset()
