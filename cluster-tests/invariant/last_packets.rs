@@ -66,10 +66,15 @@ impl Simulation {
         }
     }
 
-    /// While the metadata log has no fault, no will follows a DISCONNECT that a node has read, whatever the data groups do.
+    /// While the metadata log has no fault, no will follows a DISCONNECT that a node has read before its handover timed out,
+    /// whatever the data groups do.
     fn check_wills_after_disconnect(&mut self) {
         let has_fired = |record: &Conn| {
+            // The packets before a DISCONNECT can each wait for the log, and so outlast a handover.
+            let handover = record.tenure.taken_over.zip(record.tenure.disconnect_read);
+            let is_late = handover.is_some_and(|(began, read)| read >= began + PATIENCE);
             record.close_reason == Some(CloseReason::ClientDisconnect)
+                && !is_late
                 && !record.keeps_will
                 && record.will.is_some_and(|will| self.pubs[will].fired > 0)
         };
