@@ -52,7 +52,7 @@ fn all_that_is_released_has_one_version() {
     assert!(printed("--version").starts_with(&long));
     // What names a version, and how often.
     for (file, name, count) in [
-        ("Cargo.toml", format!("version = \"{version}\""), 11),
+        ("Cargo.toml", format!("version = \"{version}\""), 12),
         (
             "helm/mainstay/Chart.yaml",
             format!("version: {version}\n"),
