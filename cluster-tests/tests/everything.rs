@@ -142,7 +142,14 @@ async fn probe_always(admins: Vec<String>, looks: Arc<AtomicUsize>) {
         for (admin, before) in admins.iter().zip(&mut before) {
             for path in ["/readyz", "/metrics"] {
                 let start = Instant::now();
-                let answer = http_get(admin, path).await;
+                let mut answer = http_get(admin, path).await;
+                // A machine that stalls for 2 s delays the leases, so readiness is a time limit too.
+                while answer.as_ref().is_some_and(|answer| answer.status == 503)
+                    && start.elapsed() < time_limit(Duration::ZERO)
+                {
+                    tokio::time::sleep(PROBE_EVERY).await;
+                    answer = http_get(admin, path).await;
+                }
                 let status = answer.as_ref().map(|answer| answer.status);
                 assert_eq!(
                     status,
