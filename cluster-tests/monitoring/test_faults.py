@@ -147,7 +147,7 @@ def test_alerts_fire_from_real_faults_and_not_on_a_healthy_cluster(cluster, prom
         ("MainstayDiskNearlyFull", "mainstay", "n2"),
         ("MainstayNodeDown", "mainstay", "n1"),
         *([("MainstayIntegrationLags", "mainstay", "archive")] if LONG else []),
-        *([("MainstayIntegrationStalled", "mainstay", None)] if LONG else []),
+        ("MainstayIntegrationStalled", "mainstay", None),
     }
     cluster.end_node(1, signal.SIGKILL)
     wait_firing(prometheus, expected)
