@@ -58,10 +58,9 @@ impl Bug {
         (Self::ChunksNotSynced, "that its snapshot names"),
     ];
 
-    pub(super) const OF_DATA_GROUPS: [(Self, &str); 2] = [
-        (Self::RaftIdReused, "has acknowledged the"),
-        (Self::GroupGuardSkipped, "two processes lead"),
-    ];
+    /// [`Self::GroupGuardSkipped`] has a scripted scenario, since it does harm only in a particular partition.
+    pub(super) const OF_DATA_GROUPS: [(Self, &str); 1] =
+        [(Self::RaftIdReused, "has acknowledged the")];
 
     /// Where the search for a rare bug begins. It only saves time: after a change of the runs, the search goes on from here.
     pub(super) fn last_found_at(self) -> u64 {

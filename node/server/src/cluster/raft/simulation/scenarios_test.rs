@@ -2,9 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mainstay_core::state::data_groups::DataGroupId;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    bugs::{self, Bug},
     clients::{Client, Ledger, spawn_writers},
     cluster::{Cluster, Node, Params, Role},
     process::Directory,
@@ -368,4 +370,59 @@ fn a_node_on_an_older_disk_does_not_follow_the_leader_that_it_helped_to_depose()
             cluster.heal().await;
         },
     );
+}
+
+#[test]
+fn a_replica_on_an_older_disk_does_not_lead_its_term_again() {
+    roll_back_a_group_leader(None).unwrap();
+    let violation = roll_back_a_group_leader(Some(Bug::GroupGuardSkipped)).unwrap_err();
+    assert!(violation.contains("two processes lead"), "{violation}");
+}
+
+/// The copy predates an election that the third replica missed too. The one that voted is reachable only during the start.
+fn roll_back_a_group_leader(bug: Option<Bug>) -> Result<u64, String> {
+    const GROUP: DataGroupId = DataGroupId(1);
+    let params = Params {
+        founders: 6,
+        data_groups: 2,
+        ..Params::default()
+    };
+    bugs::plant(bug);
+    let run = Cluster::run(params, async |cluster| {
+        Client::operator(cluster).await;
+        cluster.converge().await;
+        let nodes = cluster.nodes().into_iter();
+        let mut replicas: Vec<_> = nodes
+            .filter_map(|node| Some((node.host, node.handle.shared.node.replica(GROUP)?)))
+            .collect();
+        replicas.sort_by_key(|(_, replica)| replica.shared.group_view.borrow().leads);
+        let [(host, replica), (other, _), (former, leader)] = &replicas[..] else {
+            panic!("expected three replicas");
+        };
+        let set_loss = |a: usize, b: usize, percent| {
+            for (from, to) in [(a, b), (b, a)] {
+                cluster
+                    .network
+                    .change(from, to, |link| link.loss_percent = percent);
+            }
+        };
+        let disks = Arc::clone(&cluster.host(*host).disk.groups);
+        let older = disks.lock().unwrap()[&GROUP].copy();
+        set_loss(*other, *host, 100);
+        set_loss(*other, *former, 100);
+        leader.shared.transfer_leader_to(replica.shared.me.0).await;
+        let leads = async || replica.shared.group_view.borrow().leads;
+        cluster.wait("the replica leads", seconds(5), leads).await;
+        sleep(seconds(1)).await;
+        cluster.kill(*host);
+        cluster.checker.roll_back(GROUP.0..=GROUP.0, *host);
+        disks.lock().unwrap().insert(GROUP, older);
+        cluster.host(*host).is_tampered = true;
+        set_loss(*other, *host, 0);
+        cluster.start(*host, None).await;
+        sleep(Duration::from_millis(200)).await;
+        set_loss(*former, *host, 100);
+        sleep(seconds(8)).await;
+    });
+    simulate(1, run)
 }
