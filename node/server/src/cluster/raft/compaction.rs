@@ -61,7 +61,9 @@ impl CompactionSizes {
         if self.is_tight {
             self.log.0.saturating_add(self.shrunk.0 + consumed) >= max / 4
         } else {
-            self.log.0.max(consumed) >= max
+            // Waiting until the disk is tight could leave a burst of writes no room for the snapshot.
+            let freed = self.snapshot.0.saturating_sub(self.next_snapshot().0);
+            self.log.0.max(consumed) >= max || freed >= floor.max(self.snapshot.0 / 2)
         }
     }
 
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_makes_the_next_snapshot_smaller_and_on_a_tight_disk_due() {
+    fn what_was_deleted_makes_the_next_snapshot_smaller_and_due() {
         let deleted = |mib| CompactionSizes {
             snapshot: ByteCount::mib(120),
             log: ByteCount::mib(1),
@@ -178,7 +180,7 @@ mod tests {
             ..LARGE
         };
         assert_eq!(deleted(110).next_snapshot(), ByteCount::mib(11));
-        assert!(!deleted(110).is_due(), "there is room");
+        assert!(!deleted(64).is_due() && deleted(65).is_due());
         let on_tight = |mib| CompactionSizes {
             is_tight: true,
             ..deleted(mib)
