@@ -138,7 +138,7 @@ fn operation<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -
             let is_direct = is_field(&left);
             let tried = binary(left, operator, operand);
             let assigned = match is_direct {
-                // Only null needs the retry. Keeping the input for it would copy the object.
+                // Only null needs the retry, and a condition costs less than `try`.
                 true => Term::IfThenElse(vec![(Term::Id, tried)], Some(Box::new(by_path))),
                 false => or_by_path(tried, by_path),
             };
