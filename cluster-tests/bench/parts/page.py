@@ -1,14 +1,15 @@
-"""Renders a stored run: the marked blocks of the benchmarks page and the README, and the two charts."""
+"""Renders a stored run: the marked blocks of the benchmarks page, the sizing page and the README, and the two charts."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from . import charts
+from . import charts, sizing
 from .machine import REPOSITORY, Failed
 from .record import Figure, Record, figure, number, ratio
 
 PAGE = REPOSITORY / "node/docs/reference/benchmarks.md"
+SIZING = REPOSITORY / "node/docs/install/sizing.md"
 README = REPOSITORY / "README.md"
 BLOCK = re.compile(r"(<!--bench:([a-z-]+)-->\n).*?(<!--/bench-->)", re.DOTALL)
 
@@ -29,6 +30,23 @@ MESSAGES = {
 CONNECTS = {"connect": "Plain connect", "tls-connect": "TLS connect, client certificate"}
 STORED = {"nats at 1,000/s": "1,000/s offered", "nats in bulk": "Window 64"}
 SIZES = (3, 6, 9)
+LAYOUTS = ("3 nodes", "9 nodes", "9 nodes, 3 data groups")
+PARTITIONED = {"Shared group": "scale-partitioned records applied", "Kafka": "scale-partitioned-kafka records applied"}
+DIVIDED = {
+    "records applied": "busiest_records", "backlog on disk, bytes": "busiest_backlog_bytes", "log bytes": "busiest_log_bytes",
+    "bytes sent": "busiest_bytes", "CPU µs": "busiest_us",
+}
+# The key and the unit of each figure.
+LARGE_FLEET = {
+    "Devices": ("devices", 1),
+    "Memory per device on each node, KiB": ("device_b", 1024),
+    "Further memory per connected device on each node, KiB": ("session_b", 1024),
+    "Peak memory of a node, MB": ("peak_mb", 1),
+    "CPU per connect and SUBSCRIBE, all nodes, µs": ("fleet_connect_us", 1),
+    "CPU per connect and SUBSCRIBE, leader, µs": ("leader_connect_us", 1),
+    "CPU per message, leader, µs": ("leader_us", 1),
+    "Seconds until the killed leader's devices are back": ("relogin_s", 1),
+}
 SCALING = {
     "Live QoS 1, bytes": ("scale-live CPU", "busiest_bytes"),
     "Live QoS 1, CPU µs": ("scale-live CPU", "busiest_us"),
@@ -45,6 +63,7 @@ def write(run: Record) -> None:
 def files(run: Record) -> dict[Path, str]:
     return {
         PAGE: fill(PAGE, blocks(run)),
+        SIZING: fill(SIZING, {"examples": examples(run)}),
         README: fill(README, {"performance": headline(run)}),
         PAGE.with_name("benchmarks-peers.svg"): peers_chart(run),
         PAGE.with_name("benchmarks-scaling.svg"): scaling_chart(run),
@@ -96,7 +115,16 @@ def blocks(run: Record) -> dict[str, str]:
             *([f"{name.replace('Postgres', 'PostgreSQL')} integration, one node", *beside_session(row, name)]
               for row, name in targets.items()),
         ]),
+        "transform": (
+            f"With that transform a message costs {figure(run, 'integration-transform', 'Transform', CPU)} µs, workers included: "
+            f"{ratio(run, 'integration-transform', 'Transform', 'Webhook', CPU)} times as much as without."
+        ),
         "scaling": scaling(run),
+        "data-groups": partitioned(run),
+        "large-fleet": table(["", "a tenth", "full size"], [
+            [title, *(figure(run, "large-fleet", size, key, unit) for size in ("a tenth", OURS))]
+            for title, (key, unit) in LARGE_FLEET.items()
+        ]),
         "leader": table(["CPU of the leader", "measured"], [
             ["Idle, three nodes, ms/s", ours("idle3", "leader_ms_per_s")],
             ["Idle, nine nodes, ms/s", ours("idle9", "leader_ms_per_s")],
@@ -127,7 +155,7 @@ def blocks(run: Record) -> dict[str, str]:
 def setup(run: Record) -> str:
     return (
         "Mainstay {mainstay}, Mosquitto {mosquitto} and nats-server {nats}, measured on {date} on Linux with {cores} cores\n"
-        "({processor}) and {memory_gib} GiB, in up to {rounds} alternating rounds. "
+        "({processor}) and {memory_gib} GiB, with {rounds} alternating rounds for most figures. "
     ).format(**run["setup"]) + losses(run)
 
 
@@ -173,6 +201,21 @@ def scaling(run: Record) -> str:
     discarded = sum(cell["discarded"] for result in results for cell in run["results"][result].values())
     note = f"\n\nOverloaded runs, discarded: {discarded}." if discarded else ""
     return f"![Gain by cluster size](benchmarks-scaling.svg)\n\n{text}{note}"
+
+
+def partitioned(run: Record) -> str:
+    rows = {f"{consumer}, {title}": [figure(run, result, layout, key) for layout in LAYOUTS]
+            for consumer, result in PARTITIONED.items() for title, key in DIVIDED.items()}
+    return table(["consumer and cost", *LAYOUTS, "gain"],
+                 [[title, *row, number(row[0].median / row[-1].median)] for title, row in rows.items()])
+
+
+def examples(run: Record) -> str:
+    fleets = sizing.FLEETS.values()
+    return table(["devices", *sizing.FLEETS], [
+        ["Memory limit per node, GB", *(sizing.memory_limit_gb(run, *fleet) for fleet in fleets)],
+        ["Seconds for a failed node's devices to log in again", *(sizing.relogin_seconds(run, *fleet) for fleet in fleets)],
+    ])
 
 
 def headline(run: Record) -> str:

@@ -20,10 +20,13 @@ STEPS = [
     *([row] for row in (
         "q0", "q1", "q0w1", "fanout", "rate", "v5-mosquitto", "group-mosquitto", "connect", "rules-q1", "group3", "tls-connect",
         "idle", "idle-tls", "small", "integration-kafka", "integration-webhook", "integration-postgres", "fleet", "nats",
+        "integration-transform", "large-fleet", "scale-partitioned", "scale-partitioned-kafka",
     )),
     ["scale-live", "scale-group", "scale-tls", "idle3", "idle9", "leader9-durable", "leader9-connect"],
 ]
 ROWS = [row for step in STEPS for row in step]
+# The CPU time of nine nodes on a few cores varies widely.
+MORE_ROUNDS = {"scale-partitioned": 15, "scale-partitioned-kafka": 15}
 PROGRESS = TARGET / "bench/progress.json"
 # The fields of a run that are stored: those that the manual shows, and those that tell whether to trust them.
 KEYS = (
@@ -31,6 +34,8 @@ KEYS = (
     "rss_start_mb", "rss_per_conn_b", "busiest_us", "busiest_bytes", "leader_us", "leader_ms_per_s", "rss_per_device_b",
     "import_s", "restart_s", "backup_mb", "create_s", "verify_s", "restore_s", "other_cores", "conn_lost",
     "anonymous_mb", "resident_mb", "wakeups_per_s", "cpu_ms_per_s", "disk_kb_per_message",
+    "busiest_records", "busiest_backlog_bytes", "busiest_log_bytes", "devices", "fleet_memory_b", "fleet_connect_us",
+    "leader_connect_us", "device_b", "session_b", "peak_mb", "relogin_s", "wills", "messages",
 )
 
 Measure = Callable[[Bench, str], list[Result]]
@@ -44,6 +49,7 @@ def publish(bench: Bench, measure: Measure, rotated: Mapping[str, Row], again: S
         rows = [row for row in step if row in missing(run)]
         bench.rotation = Rotation({row: rotated[row] for row in rows if row in rotated})
         for row in rows:
+            bench.rounds = MORE_ROUNDS.get(row, run["setup"]["rounds"])
             results = measure(bench, row)
             for result in results:
                 for error in result.errors:
