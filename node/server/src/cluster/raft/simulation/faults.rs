@@ -423,12 +423,16 @@ async fn roll_back_disk(cluster: &Arc<Cluster>, host: usize, operator: &mut Clie
             .map(|leader| (leader.host, leader.handle.status().term))
     };
     let before = term(cluster);
+    let last_log = || cluster.node(host).map(|node| node.handle.status().last_log);
+    let copied = last_log();
     for _ in 0..3 {
         operator
             .run(vec![Command::Expire { at: WallTime(0) }])
             .await;
         pause(200..500).await;
     }
+    // The leader may still wait for a call that an earlier fault has swallowed, and have sent nothing since.
+    let is_older = last_log() > copied;
     cluster.kill(host);
     cluster.checker.roll_back(.., host);
     {
@@ -436,7 +440,7 @@ async fn roll_back_disk(cluster: &Arc<Cluster>, host: usize, operator: &mut Clie
         (machine.disk, machine.is_tampered) = (older, true);
     }
     cluster.start(host, None).await;
-    if before.is_some_and(|(leader, _)| leader != host) {
+    if is_older && before.is_some_and(|(leader, _)| leader != host) {
         let has_stopped = async || cluster.node(host).is_none() || term(cluster) != before;
         cluster
             .wait("the node on an older disk stops", SOON, has_stopped)
