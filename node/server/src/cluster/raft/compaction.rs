@@ -61,7 +61,7 @@ impl CompactionSizes {
         if self.is_tight {
             self.log.0.saturating_add(self.shrunk.0 + consumed) >= max / 4
         } else {
-            // Waiting until the disk is tight could leave a burst of writes no room for the snapshot.
+            // If this waited for low disk space, a burst of writes could use the space that the snapshot needs.
             let freed = self.snapshot.0.saturating_sub(self.next_snapshot().0);
             self.log.0.max(consumed) >= max || freed >= floor.max(self.snapshot.0 / 2)
         }

@@ -32,7 +32,7 @@ pub enum StartError {
     /// The node file cannot be used.
     #[error("cannot read the node file")]
     NodeFile(#[source] NodeFileError),
-    /// A newer release has written the data folder.
+    /// A newer release has written the data directory.
     #[error(transparent)]
     TooOld(TooOld),
     #[error("cannot list the replicas of data groups in the data directory")]
