@@ -263,7 +263,8 @@ def test_rules_take_the_words_of_mosquitto_and_warn_if_they_only_deny(machine):
 
 def test_dev_prints_a_user(machine):
     machine.processes.spawn(machine.command("mainstay dev"), machine.environment | {"TMPDIR": str(machine.folder)})
-    publish = until("the commands are printed", lambda: re.search(r"mosquitto_pub .* -u demo .*", machine.log()), WAIT)[0]
+    publish = until(lambda: f"the commands are printed:\n{machine.log()}",
+                    lambda: re.search(r"mosquitto_pub .* -u demo .*", machine.log()), WAIT)[0]
     machine.run(f"{publish} -q 1")
 
 

@@ -12,7 +12,7 @@ use cluster_tests::harness::{
     Connecting, DevCluster, DevFile, Login, Process, Temporary, Tool, free_base, mainstay,
     mosquitto_pub, mosquitto_sub, run_test, time_limit, unexpected_lines, until,
 };
-use mainstay_core::protocol::codec::QoS;
+use mainstay_core::{protocol::codec::QoS, state::replica::FeatureLevel};
 use rustix::process::Signal;
 
 const SOON: Duration = Duration::from_secs(10);
@@ -401,6 +401,15 @@ fn a_single_node_is_ready_within_two_seconds() {
         assert!(cluster.is_ready(0).await);
         // The promise is for the release build on a machine that does nothing else.
         assert!(took < time_limit(Duration::from_secs(10)), "{took:?}");
+    });
+}
+
+#[test]
+fn a_new_cluster_has_the_newest_feature_level_once_it_is_announced() {
+    run_test(Duration::from_secs(120), async {
+        let cluster = DevCluster::start("level", 3).await;
+        let status = cluster.status().await.expect("a node responds");
+        assert_eq!(status.feature_level, FeatureLevel::NEWEST.0);
     });
 }
 

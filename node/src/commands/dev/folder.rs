@@ -34,6 +34,8 @@ use crate::{
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     pub(super) secrets: Secrets,
+    /// This process created it.
+    pub(super) is_new: bool,
 }
 
 impl Folder {
@@ -49,7 +51,8 @@ impl Folder {
         let _lock = lock(&path)?;
 
         let secrets_file = path.join("secrets.json");
-        let secrets = if secrets_file.exists() {
+        let exists = secrets_file.exists();
+        let secrets = if exists {
             let text = fs::read_to_string(&secrets_file).map_err(file_error(&secrets_file))?;
             let secrets: Secrets = serde_json::from_str(&text).map_err(|source| Error::File {
                 path: secrets_file.clone(),
@@ -80,7 +83,11 @@ impl Folder {
                 nodes: secrets.nodes,
             })?;
         }
-        let folder = Self { path, secrets };
+        let folder = Self {
+            path,
+            secrets,
+            is_new: !exists,
+        };
         let authority = Authority::open_or_make(&folder.path)?;
         for index in 0..folder.secrets.nodes {
             folder.prepare_node(&authority, index)?;

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mainstay_core::state::replica::FeatureLevel;
 use mainstay_proto::mainstay::v1::{CreateTokenRequest, TokenGrant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -110,11 +111,17 @@ async fn create_token(folder: &Folder, node: &Path) -> Result<(), Error> {
 
 async fn until_ready(folder: &Folder, children: &mut Children) -> Result<(), Error> {
     let deadline = Instant::now() + READY_WITHIN;
+    // A new cluster serves for a moment before its feature level rises, and refuses users until then. An older one may
+    // wait for `cluster finalize`.
+    let level = match folder.is_new {
+        true => FeatureLevel::NEWEST,
+        false => FeatureLevel::FIRST,
+    };
     for index in 0..folder.secrets.nodes {
         loop {
             let ready = socket::status(&folder.node(index))
                 .await
-                .is_ok_and(|status| status.ready);
+                .is_ok_and(|status| status.ready && status.feature_level >= level.0);
             children.check_alive()?;
             // The answer may be that of an earlier process, on whose folder this child cannot start.
             let holder = serve::DataLock::holder(&folder.node(index));
