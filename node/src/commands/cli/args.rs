@@ -700,7 +700,8 @@ pub(super) enum NodeCommand {
     Drain(Drain),
     /// Decommission the node: drain it, remove it from the cluster and stop its process.
     ///
-    /// Over the network, --endpoint must be the address of that node, and the command does not wait.
+    /// Over the network, --endpoint must be the address of that node, and the command does not wait. Without NODE, --data is
+    /// required: MAINSTAY_DATA and the default directory do not select the node.
     #[command(after_help = "Example:\n  mainstay node leave --data /var/lib/mainstay")]
     Leave(NodeTarget),
     /// Cancel a drain and accept clients again.
