@@ -120,7 +120,7 @@ impl Subscribers {
             return;
         }
         let id = principal.space;
-        let mut space = self.0.get(&id).cloned().unwrap_or_default();
+        let space = self.0.entry(id).or_default();
         let subscriber = |form| Subscriber {
             session,
             form,
@@ -173,8 +173,6 @@ impl Subscribers {
         }
         if space.canonical.is_empty() && space.aliases.is_empty() {
             self.0.remove(&id);
-        } else {
-            self.0.insert(id, space);
         }
     }
 
