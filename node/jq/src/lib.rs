@@ -7,6 +7,6 @@ mod rewrite;
 
 mod program;
 
-pub use jaq_json::{Map, Val};
+pub use jaq_json::{Map, Rc, Val};
 pub use json::{parse_json, to_json};
 pub use program::{Environment, Program};

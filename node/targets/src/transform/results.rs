@@ -9,7 +9,7 @@ use mainstay_core::{
 };
 use mainstay_jq::{Program, Val, to_json};
 
-use super::input::{Input, constant};
+use super::input::{Input, InputObject};
 
 const MAX_RESULTS: u32 = 100;
 /// Of the results of one message, beside twice its own size.
@@ -24,11 +24,13 @@ const OF_PAYLOAD: u64 = PropertyId::PayloadFormat.bit() | PropertyId::ContentTyp
 pub(super) fn transform(
     program: &Program,
     (id, record): (MessageId, &[u8]),
+    object: &mut InputObject,
     out: &mut Vec<u8>,
 ) -> Result<u32, String> {
-    let input = Input::new(IntegrationRecord::decode(record).unwrap_or_default());
+    let record = Bytes::copy_from_slice(record);
+    let input = Input::new(&record);
     let (mut count, max_bytes) = (0, MAX_BYTES + 2 * record.len());
-    program.run(input.to_value(id), &mut |result| {
+    program.run(input.to_value(id, object), &mut |result| {
         count += 1;
         if count > MAX_RESULTS {
             return Err(format!("it yields more than {MAX_RESULTS} results"));
@@ -49,8 +51,12 @@ fn encode(input: &Input<'_>, result: &Val, out: &mut Vec<u8>) -> Result<(), Stri
             kind(result)
         ));
     };
-    let read =
-        ["topic", "retain", "payload", "payload_base64"].map(|name| fields.get(&constant(name)));
+    // A lookup would allocate its key.
+    let read = ["topic", "retain", "payload", "payload_base64"].map(|name| {
+        let is_name = |key: &Val| matches!(key, Val::TStr(key) | Val::BStr(key) if **key == name);
+        let mut fields = fields.iter();
+        fields.find_map(|(key, value)| is_name(key).then_some(value))
+    });
     // It would forward the message unchanged, which its author did not mean.
     if let (Some((name, _)), [None, None, None, None]) = (fields.first(), read) {
         return Err(format!(

@@ -18,6 +18,7 @@ use rustix::{
 };
 
 use super::{
+    input::InputObject,
     protocol::{EXIT_PANIC, EXIT_TIME_LIMIT, Job, Reply, TIME_LIMIT, WORKER_ARGUMENT},
     results,
 };
@@ -147,13 +148,14 @@ impl Worker {
         Reply::Compiled.write(out, &[]);
         let (started, mut records) = (Instant::now(), Vec::new());
         let (mut count, mut bytes) = (0, 0);
+        let mut object = InputObject::default();
         for message in &job.messages {
             if job.is_stepwise {
                 self.output.write_all(&std::mem::take(out))?;
             }
             self.begin_step();
             records.clear();
-            match results::transform(program, *message, &mut records) {
+            match results::transform(program, *message, &mut object, &mut records) {
                 Ok(new) => {
                     let is_first = count == 0;
                     (count, bytes) = (count + new, bytes + records.len());
