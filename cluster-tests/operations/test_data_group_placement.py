@@ -163,6 +163,12 @@ def test_a_silent_replica_is_replaced_and_moves_back_and_all_nodes_restart_in_or
     wait_for_hosts(cluster, 2, [0, 3, 4, 5], seconds=30 + READY_SECONDS)
     wait_for_warning(cluster, "n0 hosts replicas of the data groups 1, 2")
     backlog.publish()
+
+    def states() -> list[str]:
+        return [replica["state"] for replica in cluster.status()["data_groups"][1]["replicas"]]
+
+    # Until then, n4 would relieve n0 of its other replica instead.
+    until(lambda: f"the replacement is complete: {states()}", lambda: states() == ["up"] * 3, READY_SECONDS, 0.2)
     cluster.serve_node(4)
     wait_for_hosts(cluster, 2, [3, 4, 5])
 
