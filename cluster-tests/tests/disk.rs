@@ -269,7 +269,9 @@ pub(super) async fn publish_numbered(
     retain: bool,
 ) -> u64 {
     let (mut waiting, mut acknowledged) = (VecDeque::new(), 0);
-    for number in numbers.start..numbers.end + WINDOW as u64 {
+    // Filling memory takes 400,000 small messages, so each sync has to cover many.
+    let window = if size < 1_000 { 16 * WINDOW } else { WINDOW };
+    for number in numbers.start..numbers.end + window as u64 {
         if number < numbers.end {
             let mut payload = vec![9; size];
             let head = number.to_le_bytes();
@@ -280,7 +282,7 @@ pub(super) async fn publish_numbered(
             };
             waiting.push_back(sent);
         }
-        if waiting.len() > WINDOW || number >= numbers.end {
+        if waiting.len() > window || number >= numbers.end {
             let Some(answer) = waiting.pop_front() else {
                 break;
             };
