@@ -156,7 +156,9 @@ impl Node {
             Version::V3_1_1 => connect.clean_session,
             Version::V5 => true,
         };
+        let shortest_connack = if is_nameless { 53 } else { 13 };
         let is_refused = (is_nameless && !may_be_nameless)
+            || ConnectOptions::of(connect).maximum_packet_size < shortest_connack
             || connect
                 .properties
                 .has_any(PropertyId::AuthenticationMethod.bit())

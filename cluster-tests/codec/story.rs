@@ -25,6 +25,7 @@ use crate::{
 
 /// Longer than a slow consumer has, and than the client's own keep-alive.
 const A_WHILE: Duration = Duration::from_secs(12);
+const UNSUBACK: u8 = 0xb0;
 
 /// How the bytes come.
 enum Cuts<'a> {
@@ -50,7 +51,8 @@ impl Told {
             packets.push(&rest[..frame.len]);
             rest = &rest[frame.len..];
         }
-        packets.sort_by_key(|packet| packet[0]);
+        // An UNSUBACK waits for all nodes only if its filter was subscribed, and MQTT sets no order for them.
+        packets.sort_by_key(|packet| (packet[0], (packet[0] == UNSUBACK).then_some(*packet)));
         // What is no packet must not be passed over.
         packets.push(rest);
         self.got = packets.concat();
