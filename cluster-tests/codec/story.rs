@@ -51,7 +51,10 @@ impl Told {
             packets.push(&rest[..frame.len]);
             rest = &rest[frame.len..];
         }
-        // An UNSUBACK waits for all nodes only if its filter was subscribed, and MQTT sets no order for them.
+        // UNSUBACKs wait for the log, so a protocol error may close the connection first. MQTT sets no order for them either.
+        if matches!(self.end, Some((CloseReason::ProtocolError, _))) {
+            packets.retain(|packet| packet[0] != UNSUBACK);
+        }
         packets.sort_by_key(|packet| (packet[0], (packet[0] == UNSUBACK).then_some(*packet)));
         // What is no packet must not be passed over.
         packets.push(rest);
