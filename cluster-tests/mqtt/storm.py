@@ -160,16 +160,17 @@ class Storm:
     def run(self):
         begun = time.monotonic()
         end = begun + 60 + DEVICES / LEAST_RATE
-        looked = begun
+        looked, ready = begun, []
         while len(self.inside) < DEVICES and time.monotonic() < end:
             now = time.monotonic()
-            # A few at a time: those under way must not wait for this program.
-            for _ in range(DIALS):
+            # Those under way come first: if they waited for this program, the node would time them out.
+            for _ in range(DIALS - len(ready)):
                 if not self.coming or self.coming[-1][0] > now:
                     break
                 self.begin(self.coming.pop()[1])
             more = self.coming and self.coming[-1][0] <= now
-            for descriptor, _ in self.epoll.poll(0 if more else 0.05, DIALS):
+            ready = self.epoll.poll(0 if more else 0.05, DIALS)
+            for descriptor, _ in ready:
                 self.go_on(descriptor)
             if now - looked > 1:
                 looked = now
