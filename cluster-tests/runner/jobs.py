@@ -17,6 +17,8 @@ PROCESS_LOADS = {
     **dict.fromkeys(["restart_at_once", "linearizable"], HEAVY),
     "everything": EXCLUSIVE,
 }
+# These have far more clients or bytes in the long form.
+LONG_PROCESS_LOADS = dict.fromkeys(["restart", "members", "large_messages"], HEAVY)
 # Only the long form asserts tight time limits.
 SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
 # Those that need the binary of a release.
@@ -66,6 +68,7 @@ SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
 BENCH = 'FLEET_BIN="$TARGET/release/fleet" MQLOAD="$TARGET/bench/release/mqload" "$PYTHON" cluster-tests/bench/run --check'
 BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
+CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
@@ -107,10 +110,12 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
-    jobs = [*builds(is_long), *process_tests(), *suites(is_long), *integration_tests(), *static_checks()]
+    jobs = [*builds(is_long), *process_tests(is_long), *suites(is_long), *integration_tests(), *static_checks()]
     jobs += [*long_checks(), *quick()]
     jobs = [job if is_long or job.is_long else replace(job, load=SHORT_LOADS.get(job.load, job.load)) for job in jobs]
-    return sorted(jobs, key=lambda job: [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE].index(job.load))
+    order = [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE]
+    # The builds of the long form come last, so that they do not keep Cargo from those that most tests need.
+    return sorted(jobs, key=lambda job: (job.is_long and job.uses_cargo, order.index(job.load)))
 
 
 def builds(is_long: bool) -> list[Job]:
@@ -150,13 +155,14 @@ def static_checks() -> list[Job]:
     ]
 
 
-def process_tests() -> list[Job]:
+def process_tests(is_long: bool) -> list[Job]:
     jobs = []
+    loads = PROCESS_LOADS | (LONG_PROCESS_LOADS if is_long else {})
     modules = {path.stem for path in Path("cluster-tests/tests").glob("*.rs")} - {"main"}
     for module in [*PROCESS_LOADS, *sorted(modules - PROCESS_LOADS.keys())]:
         command = f"{PROCESS_TESTS} {module}::"
         needs = ("build", "process-build", "packages", *(["released-binary"] if module in UPGRADE_TESTS else []))
-        jobs.append(Job(f"process-{module}", "process", command, PROCESS_LOADS.get(module, LIGHT), needs))
+        jobs.append(Job(f"process-{module}", "process", command, loads.get(module, LIGHT), needs))
     return jobs
 
 
@@ -170,13 +176,14 @@ def suites(is_long: bool) -> list[Job]:
     descriptors = '"$TARGET/ci/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     rumqttc = ["clients-build"] if is_long else []
+    unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
     seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
     return [
-        Job("test", "test", f"{UNIT_TESTS} --skip {RAFT_SIMULATION}", HEAVY, ("test-build",), after=("packages",)),
+        Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
         # The core has no clock, so a low priority cannot make its tests time out.
         Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
-        suite("chart", "chart", f"{PYTEST} cluster-tests/chart", BUSY, "cargo-deny"),
+        suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny"),
         suite("api-server", "api", server, BUSY, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
@@ -221,6 +228,8 @@ def released_data() -> dict[str, str]:
 
 def long_checks() -> list[Job]:
     plants = "cargo run $LOCKED --release -p cluster-tests --features plant --bin sim -- --plants"
+    codec = "MAINSTAY_LONG=1 cargo test $LOCKED --release --workspace --test codec -- --nocapture"
+    install = f"MAINSTAY_LONG=1 {PYTEST} cluster-tests/chart -k {CARGO_INSTALL}"
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
@@ -236,6 +245,9 @@ def long_checks() -> list[Job]:
         *(Job(row, "scale", f"{BENCH} {row} --rounds 15 --secs 1", EXCLUSIVE, ("build", "python", "packages", "scale-build"))
           for row in ("large-fleet", "large-fleet-groups", "scale-partitioned", "scale-partitioned-kafka")),
         Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
+        # Without optimization, its inputs would take hours.
+        Job("codec-long", "test", codec, BACKGROUND, ("build",), uses_cargo=True),
+        Job("cargo-install", "chart", install, BACKGROUND, ("python",), uses_cargo=True),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.
         Job("sim-plants", "sim", plants, BACKGROUND, ("sim",), uses_cargo=True),

@@ -8,6 +8,7 @@ SCALE_JOBS = {"large-fleet", "large-fleet-groups", "scale-partitioned", "scale-p
 LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
     "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
+    "codec-long", "cargo-install",
 }
 
 
@@ -24,6 +25,11 @@ def test_the_long_form_adds_the_long_jobs() -> None:
 def test_a_long_job_runs_when_it_is_named() -> None:
     for name in LONG_JOBS:
         assert selected(name) & LONG_JOBS == {name, *(["scale-build"] if name in SCALE_JOBS else [])}
+
+
+def test_the_long_builds_start_after_those_that_other_tests_need() -> None:
+    builds = [job for job in select(all_jobs(is_long=True), [], has_binary=True, is_long=True) if job.uses_cargo]
+    assert builds == sorted(builds, key=lambda job: job.is_long)
 
 
 def test_only_the_long_form_keeps_jobs_apart_for_their_time_limits() -> None:
