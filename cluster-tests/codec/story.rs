@@ -25,7 +25,15 @@ use crate::{
 
 /// Longer than a slow consumer has, and than the client's own keep-alive.
 const A_WHILE: Duration = Duration::from_secs(12);
+const SUBACK: u8 = 0x90;
 const UNSUBACK: u8 = 0xb0;
+/// Why a client's own packet can close its connection.
+const BY_PACKET: [CloseReason; 4] = [
+    CloseReason::ClientDisconnect,
+    CloseReason::ProtocolError,
+    CloseReason::NotAuthorized,
+    CloseReason::TooLarge,
+];
 
 /// How the bytes come.
 enum Cuts<'a> {
@@ -51,10 +59,11 @@ impl Told {
             packets.push(&rest[..frame.len]);
             rest = &rest[frame.len..];
         }
-        // UNSUBACKs wait for the log, so a protocol error may close the connection first. MQTT sets no order for them either.
-        if matches!(self.end, Some((CloseReason::ProtocolError, _))) {
-            packets.retain(|packet| packet[0] != UNSUBACK);
+        // These wait for the log, so a later packet may close the connection first.
+        if self.end.is_some_and(|(why, _)| BY_PACKET.contains(&why)) {
+            packets.retain(|packet| ![SUBACK, UNSUBACK].contains(&packet[0]));
         }
+        // MQTT sets no order for UNSUBACKs.
         packets.sort_by_key(|packet| (packet[0], (packet[0] == UNSUBACK).then_some(*packet)));
         // What is no packet must not be passed over.
         packets.push(rest);
