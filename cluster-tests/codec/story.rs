@@ -3,7 +3,10 @@
 //! Bytes are cut within what the client sends without waiting. Where the node answers in between, a client that
 //! acknowledges what it has not got yet is another client.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mainstay_core::{
     protocol::{
@@ -52,16 +55,21 @@ struct Told {
 impl Told {
     /// The packets in order for each kind and QoS, which is all that is promised [MQTT-4.6.0-2 to 4] where sessions are
     /// kept: the log has a part in those, and is asked once for all that came in one read.
-    fn by_kind(mut self) -> Self {
+    ///
+    /// `settled` bytes had arrived when the client last sent.
+    fn by_kind(mut self, settled: usize) -> Self {
+        let is_closed = self.end.is_some_and(|(why, _)| BY_PACKET.contains(&why));
         let mut packets = Vec::new();
         let mut rest = &self.got[..];
         while let Ok(Some(frame)) = codec::frame(rest, MAX_PACKET) {
-            packets.push(&rest[..frame.len]);
+            // These wait for the log, so a packet sent along with their request may close the connection first.
+            let is_optional = is_closed
+                && self.got.len() - rest.len() >= settled
+                && [SUBACK, UNSUBACK].contains(&rest[0]);
+            if !is_optional {
+                packets.push(&rest[..frame.len]);
+            }
             rest = &rest[frame.len..];
-        }
-        // These wait for the log, so a later packet may close the connection first.
-        if self.end.is_some_and(|(why, _)| BY_PACKET.contains(&why)) {
-            packets.retain(|packet| ![SUBACK, UNSUBACK].contains(&packet[0]));
         }
         // MQTT sets no order for UNSUBACKs.
         packets.sort_by_key(|packet| (packet[0], (packet[0] == UNSUBACK).then_some(*packet)));
@@ -113,6 +121,7 @@ fn readable(told: Option<&Told>) -> String {
 fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
     let mut node = Node::new();
     let mut names = BTreeSet::new();
+    let mut settled = BTreeMap::new();
     let mut client = None;
     let mut is_first = true;
     for run in runs(steps) {
@@ -124,6 +133,9 @@ fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
             }
             Run::Send(bytes) => {
                 let Some(client) = client else { continue };
+                if node.clients[client].end.is_none() {
+                    settled.insert(client, node.clients[client].got.len());
+                }
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
                     let most = rest.len();
@@ -159,10 +171,15 @@ fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
         resume(&mut node, &name);
     }
     node.clients.iter().try_for_each(check_output)?;
-    let told = node.clients.into_iter().map(|client| {
+    let told = node.clients.into_iter().enumerate().map(|(at, client)| {
         let (got, end) = (client.got, client.end);
         let told = Told { got, end };
-        if has_kept { told.by_kind() } else { told }
+        let settled = settled.get(&at).copied().unwrap_or_default();
+        if has_kept {
+            told.by_kind(settled)
+        } else {
+            told
+        }
     });
     Ok(told.collect())
 }
@@ -283,7 +300,17 @@ fn check_health(node: &mut Node) -> Result<(), String> {
 fn what_is_no_packet_is_compared_too() {
     let told = |got: &[u8]| {
         let (got, end) = (got.to_vec(), None);
-        Told { got, end }.by_kind()
+        Told { got, end }.by_kind(0)
     };
     assert_ne!(told(&[0xd0, 0, 0x40]), told(&[0xd0, 0]));
+}
+
+#[test]
+fn a_suback_before_the_closing_packet_is_compared() {
+    let told = |code, settled| {
+        let (got, end) = (vec![SUBACK, 3, 0, 1, code], Some((BY_PACKET[0], None)));
+        Told { got, end }.by_kind(settled)
+    };
+    assert_ne!(told(0, 5), told(1, 5));
+    assert_eq!(told(0, 0), told(1, 0));
 }
