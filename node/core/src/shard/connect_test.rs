@@ -337,8 +337,9 @@ fn mqtt_3_1_2_24_a_long_keep_alive_is_kept_as_asked_and_0_turns_it_off() {
     rig.pass(Duration::from_secs(2));
     assert_eq!(rig.is_closed(conn), Some(CloseReason::KeepAliveTimeout));
     let (mut rig, conn) = connect(0);
-    rig.pass(Duration::from_secs(100 * 24 * 3_600));
+    rig.pass(Duration::from_secs(98_304));
     assert_eq!(rig.is_closed(conn), None);
+    assert_eq!(rig.shard.schedule.timers.next(), None, "it has a deadline");
 }
 
 #[test]

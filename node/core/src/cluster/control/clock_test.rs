@@ -133,8 +133,15 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
             .control
             .handle_wall(WallTime(millis * 1_000_000));
         world.advance(60_000);
+        if !proposed_ends(&world).is_empty() {
+            break;
+        }
     }
     assert_eq!(world.nodes[0].replica.time(), None);
+    proposed_ends(&world)
+}
+
+fn proposed_ends(world: &TestCluster) -> Vec<WallTime> {
     let commands = world.commands().into_iter();
     let ends = commands.filter_map(|command| match command {
         Command::Expire { at } if *at != WallTime::default() => Some(*at),
@@ -147,5 +154,5 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
 fn before_there_is_a_clock_no_time_of_day_ends_a_session() {
     assert_eq!(times_of_ends(None), []);
     let bug = times_of_ends(Some(ControlBug::TimeOfDayTrusted));
-    assert!(!bug.is_empty(), "bug bug not seen");
+    assert!(!bug.is_empty(), "the planted bug was not found");
 }

@@ -54,21 +54,24 @@ fn the_digest_input_is_stable_across_releases() {
 
 #[test]
 fn snapshots_and_contents_on_disk_do_not_change_the_digest_input() {
-    let mut other_snapshots = 0;
+    let mut snapshots_differed = false;
     for seed in 0..12 {
         let log = Workload::log(seed);
         assert_eq!(log.replica.level(), FeatureLevel::MEMBERS);
         let counts = log.replica.persistent_sessions().counts();
         assert!(counts.dropped > 0 && counts.consumed > 0, "{counts:?}");
-        other_snapshots += compare_histories(&log.entries, 10);
+        compare_histories(&log.entries, 10, |restarted, replayed| {
+            snapshots_differed =
+                snapshots_differed || restarted.write_snapshot() != replayed.write_snapshot();
+        });
     }
-    assert!(other_snapshots > 0, "no log had expired operations");
+    assert!(snapshots_differed, "no log had expired operations");
 }
 
 proptest! {
     #[test]
     fn snapshots_keep_the_digest_input_with_repeated_entries_and_membership_changes(plan in plan()) {
-        compare_histories(&PlanResult::of(&plan).log.entries, 1);
+        compare_histories(&PlanResult::of(&plan).log.entries, 1, |_, _| ());
     }
 }
 
@@ -114,13 +117,12 @@ fn input(replica: &Replica) -> Vec<u8> {
     bytes
 }
 
-/// Applies a log on four nodes with different histories, and compares them after every `period` entries. Returns how often
-/// their snapshots differed although the digest inputs were equal.
-fn compare_histories(entries: &[Entry], period: u64) -> usize {
+/// Applies a log on four nodes with different histories, and compares them after every `period` entries. Then `inspect`
+/// gets the node that restarts and the one that only applies the log.
+fn compare_histories(entries: &[Entry], period: u64, mut inspect: impl FnMut(&Replica, &Replica)) {
     let load = |from: &Replica| Replica::read_snapshot(&from.write_snapshot()).unwrap();
     let [mut replayed, mut restarted, mut installed, mut spilled] =
         std::array::from_fn(|_| Replica::default());
-    let mut other_snapshots = 0;
     for (index, entry) in (1..).zip(entries) {
         for replica in [&mut replayed, &mut restarted, &mut installed, &mut spilled] {
             replica.apply(Index(index), entry);
@@ -143,9 +145,8 @@ fn compare_histories(entries: &[Entry], period: u64) -> usize {
         assert!(input(&restarted) == expected, "restarted, at {index}");
         assert!(input(&installed) == expected, "installed, at {index}");
         assert!(input(&spilled) == expected, "spilled, at {index}");
-        other_snapshots += usize::from(restarted.write_snapshot() != replayed.write_snapshot());
+        inspect(&restarted, &replayed);
     }
-    other_snapshots
 }
 
 #[derive(Debug)]

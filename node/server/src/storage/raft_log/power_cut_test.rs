@@ -377,6 +377,9 @@ fn replay(cuts: usize, seed: u64, plant: bool) -> (Vec<String>, Met) {
                 )),
             }
         }
+        if plant && !failures.is_empty() {
+            break;
+        }
         (disk, start) = next.unwrap_or_default();
     }
     (failures, met)
