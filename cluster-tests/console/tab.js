@@ -45,14 +45,18 @@ class Tab {
   dialog = page.getByRole("dialog");
   problems = [];
   #expectedStatuses = new Set();
+  #deleted = [];
 
   constructor(origin) {
     page.on("pageerror", (error) => this.problems.push(error.stack));
     page.on("request", (request) => new URL(request.url()).origin === origin || this.problems.push(`requested ${request.url()}`));
+    page.on("request", (request) => request.method() === "DELETE" && this.#deleted.push(request.url().split("?")[0]));
     // Chromium reports violations of the content security policy here too.
     page.on("console", (message) => {
       const [, status] = /^Failed to load resource: .* status of (\d+)/.exec(message.text()) ?? [];
       if (!["error", "warning"].includes(message.type()) || this.#expectedStatuses.has(Number(status))) return;
+      // The periodic refresh of a page can coincide with the deletion of what it shows.
+      if (status === "404" && this.#deleted.some((url) => message.location().url.startsWith(url))) return;
       this.problems.push(`${message.text()} (${message.location().url})`);
     });
   }
