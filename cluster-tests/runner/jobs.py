@@ -30,14 +30,7 @@ INTEGRATION_LOADS = {
     "transforms": BUSY, "transform_faults": BUSY,
 }
 
-# jemalloc takes minutes to compile, so the debug build links this copy too.
-BUILD_JEMALLOC = """
-out=$(cargo build $LOCKED --release -p tikv-jemalloc-sys --message-format json-render-diagnostics |
-  grep -o '"out_dir":"[^"]*/tikv-jemalloc-sys-[^"]*"' | cut -d '"' -f 4)
-install -D -m 644 "$out/lib/libjemalloc_pic.a" "$TARGET/jemalloc/libjemalloc_pic.a"
-"""
-
-# Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The debug build leaves
+# Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The test build leaves
 # out main.rs, so Clippy checks it here.
 BUILD_LIBRARIES = "cargo build $LOCKED --release --workspace --lib --bin sim --bin fleet"
 BUILD_RELEASE = f"""
@@ -48,12 +41,7 @@ cargo rustc $LOCKED --release -p mainstay --bin mainstay -- -C target-feature=+c
 touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 """
 
-# Every debug build names the whole workspace, so that each dependency is compiled with one set of features, and once.
-CARGO_TEST = (
-    'RUSTC_WORKSPACE_WRAPPER="$PWD/cluster-tests/runner/linting-rustc" '
-    'JEMALLOC_OVERRIDE="$TARGET/jemalloc/libjemalloc_pic.a" '
-    "cargo test $LOCKED --workspace --profile ci"
-)
+CARGO_TEST = "cluster-tests/runner/cargo-test $LOCKED"
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
 # Clippy turns off MIR optimizations, which can make stack frames larger.
@@ -129,13 +117,12 @@ def builds(is_long: bool) -> list[Job]:
         *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", LIGHT) for tool in tools),
         # Only one apt-get can run at a time.
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
-        # Most tests wait for these three. The other builds get the CPU time that they and the tests leave.
-        Job("jemalloc", "build", BUILD_JEMALLOC, HEAVY),
-        Job("build", "build", BUILD_RELEASE, HEAVY, ("jemalloc",)),
-        Job("process-build", "process", process_build, LIGHT, uses_cargo=True),
+        # Most tests wait for these two. The other builds get the CPU time that they and the tests leave.
+        Job("build", "build", BUILD_RELEASE, HEAVY),
+        Job("process-build", "process", process_build, LIGHT, ("build",), uses_cargo=True),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
-        Job("released-binary", "process", releases, BACKGROUND, ("build", "packages")),
-        cargo("test-build", "test", f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"', "jemalloc"),
+        cargo("released-binary", "process", releases, "build", "packages"),
+        cargo("test-build", "test", f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"', "process-build"),
         cargo("clippy", "clippy", CLIPPY, "test-build", "process-build", "build"),
         # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
         cargo("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", "test-build"),
@@ -173,7 +160,7 @@ def suites(is_long: bool) -> list[Job]:
     files = "limits,json_rules,terraform,program,migration,sdk_programs,commands,local_socket,sdk,once"
     server = f"{PYTEST} -W ignore::DeprecationWarning cluster-tests/api/{{{files}}}.py"
     api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": BUSY}
-    descriptors = '"$TARGET/ci/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
+    descriptors = '"$TARGET/ci/release/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
@@ -228,7 +215,8 @@ def released_data() -> dict[str, str]:
 
 def long_checks() -> list[Job]:
     plants = "cargo run $LOCKED --release -p cluster-tests --features plant --bin sim -- --plants"
-    codec = "MAINSTAY_LONG=1 cargo test $LOCKED --release --workspace --test codec -- --nocapture"
+    codec = ('MAINSTAY_LONG=1 CARGO_BUILD_BUILD_DIR="$TARGET" '
+             'cargo test $LOCKED --release --target-dir "$TARGET/ci" --workspace --test codec -- --nocapture')
     install = f"MAINSTAY_LONG=1 {PYTEST} cluster-tests/chart -k {CARGO_INSTALL}"
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
