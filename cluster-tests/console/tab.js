@@ -39,6 +39,8 @@ export async function openTab(t, link) {
   return tab;
 }
 
+const isWithin = (url, resource) => url.startsWith(resource) && /^($|[/?:])/.test(url.slice(resource.length));
+
 class Tab {
   page = page;
   main = page.getByRole("main");
@@ -56,7 +58,7 @@ class Tab {
       const [, status] = /^Failed to load resource: .* status of (\d+)/.exec(message.text()) ?? [];
       if (!["error", "warning"].includes(message.type()) || this.#expectedStatuses.has(Number(status))) return;
       // The periodic refresh of a page can coincide with the deletion of what it shows.
-      if (status === "404" && this.#deleted.some((url) => message.location().url.startsWith(url))) return;
+      if (status === "404" && this.#deleted.some((url) => isWithin(message.location().url, url))) return;
       this.problems.push(`${message.text()} (${message.location().url})`);
     });
   }
