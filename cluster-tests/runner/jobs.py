@@ -41,7 +41,7 @@ cargo rustc $LOCKED --release -p mainstay --bin mainstay -- -C target-feature=+c
 touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 """
 
-CARGO_TEST = "cluster-tests/runner/cargo-test $LOCKED"
+CARGO_TEST = "cluster-tests/runner/cargo-test"
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
 # Clippy turns off MIR optimizations, which can make stack frames larger.
@@ -102,8 +102,8 @@ def all_jobs(is_long: bool) -> list[Job]:
     jobs += [*long_checks(), *quick()]
     jobs = [job if is_long or job.is_long else replace(job, load=SHORT_LOADS.get(job.load, job.load)) for job in jobs]
     order = [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE]
-    # The builds of the long form come last, so that they do not keep Cargo from those that most tests need.
-    return sorted(jobs, key=lambda job: (job.is_long and job.uses_cargo, order.index(job.load)))
+    # Cargo is first free for the build that most tests need, and last for those of the long form.
+    return sorted(jobs, key=lambda job: (job.name != "process-build", job.is_long and job.uses_cargo, order.index(job.load)))
 
 
 def builds(is_long: bool) -> list[Job]:
@@ -113,16 +113,17 @@ def builds(is_long: bool) -> list[Job]:
     releases = "\n".join(map(RELEASED_BINARY.format, ["0.3.0", *(["0.2.0", "0.1.0"] if is_long else [])]))
     tools = ["packages", "python", "npm", "actionlint"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
+    test_build = f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"'
     return [
         *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", LIGHT) for tool in tools),
         # Only one apt-get can run at a time.
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
         # Most tests wait for these two. The other builds get the CPU time that they and the tests leave.
         Job("build", "build", BUILD_RELEASE, HEAVY),
-        Job("process-build", "process", process_build, LIGHT, ("build",), uses_cargo=True),
+        Job("process-build", "process", process_build, LIGHT, uses_cargo=True, after=("build",)),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("released-binary", "process", releases, "build", "packages"),
-        cargo("test-build", "test", f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"', "process-build"),
+        Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build",)),
         cargo("clippy", "clippy", CLIPPY, "test-build", "process-build", "build"),
         # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
         cargo("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", "test-build"),
@@ -215,13 +216,15 @@ def released_data() -> dict[str, str]:
 
 def long_checks() -> list[Job]:
     plants = "cargo run $LOCKED --release -p cluster-tests --features plant --bin sim -- --plants"
+    core = "--config profile.release.package.mainstay-core"
+    checks = f"{core}.debug-assertions=true {core}.overflow-checks=true"
     codec = ('MAINSTAY_LONG=1 CARGO_BUILD_BUILD_DIR="$TARGET" '
-             'cargo test $LOCKED --release --target-dir "$TARGET/ci" --workspace --test codec -- --nocapture')
+             f'cargo test $LOCKED --release {checks} --target-dir "$TARGET/ci" --workspace --test codec -- --nocapture')
     install = f"MAINSTAY_LONG=1 {PYTEST} cluster-tests/chart -k {CARGO_INSTALL}"
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
-        Job("clients-build", "clients", BUILD_CLIENTS, BACKGROUND, uses_cargo=True),
+        Job("clients-build", "clients", BUILD_CLIENTS, BACKGROUND, uses_cargo=True, after=("build",)),
         Job("groups-backlog", "groups", GROUP_BACKLOG, HEAVY, ("build", "python"), after=("packages",)),
         Job("groups-backlog-long", "groups", f"{GROUP_BACKLOG} --long", EXCLUSIVE, ("build", "python")),
         Job("soak", "soak", f"{PYTEST} cluster-tests/soak && {SOAK}", BUSY, ("build", "python")),
@@ -229,13 +232,13 @@ def long_checks() -> list[Job]:
         *(Job(f"integrations-{name}-long", "integrations", f"MAINSTAY_LONG=1 {INTEGRATION_FAULTS} -k {test}", EXCLUSIVE,
               ("build", "python", "packages")) for name, test in (("faults", "no_message_is_lost"), ("catch-up", "catch_up"))),
         Job("monitoring-faults-long", "monitoring", f"MAINSTAY_LONG=1 {ALERT_FAULTS}", LIGHT, ("build", "python", "packages")),
-        Job("scale-build", "scale", BUILD_MQLOAD, BACKGROUND, uses_cargo=True),
+        Job("scale-build", "scale", BUILD_MQLOAD, BACKGROUND, uses_cargo=True, after=("build",)),
         *(Job(row, "scale", f"{BENCH} {row} --rounds 15 --secs 1", EXCLUSIVE, ("build", "python", "packages", "scale-build"))
           for row in ("large-fleet", "large-fleet-groups", "scale-partitioned", "scale-partitioned-kafka")),
         Job("kubernetes", "kubernetes", kubernetes, EXCLUSIVE, ("build", "python", "cargo-deny", "released-binary")),
         # Without optimization, its inputs would take hours.
         Job("codec-long", "test", codec, BACKGROUND, ("build",), uses_cargo=True),
-        Job("cargo-install", "chart", install, BACKGROUND, ("python",), uses_cargo=True),
+        Job("cargo-install", "chart", install, BACKGROUND, ("python",), uses_cargo=True, after=("build",)),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         # It replaces the binary that `sim` runs.
         Job("sim-plants", "sim", plants, BACKGROUND, ("sim",), uses_cargo=True),

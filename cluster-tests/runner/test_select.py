@@ -32,6 +32,17 @@ def test_the_long_builds_start_after_those_that_other_tests_need() -> None:
     assert builds == sorted(builds, key=lambda job: job.is_long)
 
 
+def test_no_build_delays_that_of_the_process_tests() -> None:
+    jobs = select(all_jobs(is_long=True), [], has_binary=False, is_long=True)
+    by_name = {job.name: job for job in jobs}
+
+    def waits_for_build(name: str) -> bool:
+        return name == "build" or any(map(waits_for_build, by_name[name].needs + by_name[name].after))
+
+    assert jobs[0].name == "process-build"
+    assert [job.name for job in jobs if job.uses_cargo and not waits_for_build(job.name)] == ["cargo-deny"]
+
+
 def test_only_the_long_form_keeps_jobs_apart_for_their_time_limits() -> None:
     def loads(is_long: bool) -> set[Load]:
         return {job.load for job in select(all_jobs(is_long), [], has_binary=True, is_long=is_long)}
