@@ -28,8 +28,12 @@ use crate::{
 
 /// Longer than a slow consumer has, and than the client's own keep-alive.
 const A_WHILE: Duration = Duration::from_secs(12);
+const PUBLISH: u8 = 0x30;
+const RETAIN: u8 = 1;
 const SUBACK: u8 = 0x90;
 const UNSUBACK: u8 = 0xb0;
+/// With PUBACK, PUBREC, PUBREL, PUBCOMP and PINGRESP.
+const REPLIES: [u8; 7] = [0x40, 0x50, 0x62, 0x70, SUBACK, UNSUBACK, 0xd0];
 /// Why a client's own packet can close its connection.
 const BY_PACKET: [CloseReason; 4] = [
     CloseReason::ClientDisconnect,
@@ -46,38 +50,69 @@ enum Cuts<'a> {
 }
 
 /// What became of a client.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 struct Told {
     got: Vec<u8>,
     end: Option<(CloseReason, Option<ProtocolViolation>)>,
+    /// The bytes that had arrived when the client last sent.
+    settled: usize,
 }
 
 impl Told {
-    /// The packets in order for each kind and QoS, which is all that is promised [MQTT-4.6.0-2 to 4] where sessions are
-    /// kept: the log has a part in those, and is asked once for all that came in one read.
-    ///
-    /// `settled` bytes had arrived when the client last sent.
-    fn by_kind(mut self, settled: usize) -> Self {
-        let is_closed = self.end.is_some_and(|(why, _)| BY_PACKET.contains(&why));
-        let mut packets = Vec::new();
-        let mut rest = &self.got[..];
+    /// Each packet, with whether it came after the client last sent; and what follows them but is no packet.
+    fn packets(&self) -> (Vec<(&[u8], bool)>, &[u8]) {
+        let (mut packets, mut rest) = (Vec::new(), &self.got[..]);
         while let Ok(Some(frame)) = codec::frame(rest, MAX_PACKET) {
-            // These wait for the log, so a packet sent along with their request may close the connection first.
-            let is_optional = is_closed
-                && self.got.len() - rest.len() >= settled
-                && [SUBACK, UNSUBACK].contains(&rest[0]);
-            if !is_optional {
-                packets.push(&rest[..frame.len]);
-            }
+            packets.push((
+                &rest[..frame.len],
+                self.got.len() - rest.len() >= self.settled,
+            ));
             rest = &rest[frame.len..];
         }
+        (packets, rest)
+    }
+
+    /// Replies can wait for the log, so a packet sent along with their request may close the connection first. So
+    /// does a QoS 0 message that follows them, and no session keeps it.
+    fn is_optional(&self, packet: &[u8], is_late: bool) -> bool {
+        is_late
+            && (REPLIES.contains(&packet[0]) || packet[0] & !RETAIN == PUBLISH)
+            && self.end.is_some_and(|(why, _)| BY_PACKET.contains(&why))
+    }
+
+    fn optional_replies(&self) -> usize {
+        let packets = self.packets().0.into_iter();
+        packets
+            .filter(|&(packet, is_late)| {
+                packet[0] & 0xf0 != PUBLISH && self.is_optional(packet, is_late)
+            })
+            .count()
+    }
+
+    /// The packets in order for each kind and QoS, which is all that is promised [MQTT-4.6.0-2 to 4] where sessions are
+    /// kept: the log has a part in those, and is asked once for all that came in one read.
+    fn by_kind(&self, with_late_messages: bool) -> Self {
+        let (packets, rest) = self.packets();
+        let compared = packets.into_iter().filter(|&(packet, is_late)| {
+            let is_late_message = is_late && packet[0] & 0xf0 == PUBLISH;
+            !self.is_optional(packet, is_late) && (with_late_messages || !is_late_message)
+        });
+        let mut packets: Vec<_> = compared.map(|(packet, _)| packet).collect();
         // MQTT sets no order for UNSUBACKs.
         packets.sort_by_key(|packet| (packet[0], (packet[0] == UNSUBACK).then_some(*packet)));
         // What is no packet must not be passed over.
         packets.push(rest);
-        self.got = packets.concat();
-        self
+        Self {
+            got: packets.concat(),
+            ..*self
+        }
     }
+}
+
+/// What became of the clients of a conversation.
+struct Story {
+    clients: Vec<Told>,
+    has_kept_session: bool,
 }
 
 /// Tells a conversation whole, by single bytes and at random cuts; why its connections ended.
@@ -92,12 +127,28 @@ pub(crate) fn try_all_cuts(rng: &mut Rng, steps: &[Step]) -> Result<Vec<CloseRea
         same(&whole, &tell(steps, &mut Cuts::EachByte)?)?;
     }
     same(&whole, &tell(steps, &mut Cuts::Random(rng))?)?;
-    let ends = whole.iter().filter_map(|told| told.end);
+    let ends = whole.clients.iter().filter_map(|told| told.end);
     Ok(ends.map(|(why, _)| why).collect())
 }
 
-fn same(whole: &[Told], cut: &[Told]) -> Result<(), String> {
-    let differs = whole.iter().zip(cut).position(|(whole, cut)| whole != cut);
+fn same(whole: &Story, cut: &Story) -> Result<(), String> {
+    // A request that was acknowledged in one story only may also bring messages, such as retained ones, in that one only.
+    let mut pairs = whole.clients.iter().zip(&cut.clients);
+    let has_same_replies =
+        pairs.all(|(whole, cut)| whole.optional_replies() == cut.optional_replies());
+    let [whole, cut] = [whole, cut].map(|story| -> Vec<Told> {
+        if story.has_kept_session {
+            story
+                .clients
+                .iter()
+                .map(|told| told.by_kind(has_same_replies))
+                .collect()
+        } else {
+            story.clients.clone()
+        }
+    });
+    let mut pairs = whole.iter().zip(&cut);
+    let differs = pairs.position(|(whole, cut)| whole.got != cut.got || whole.end != cut.end);
     match differs {
         None if whole.len() == cut.len() => Ok(()),
         _ => {
@@ -118,7 +169,7 @@ fn readable(told: Option<&Told>) -> String {
     )
 }
 
-fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
+fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Story, String> {
     let mut node = Node::new();
     let mut names = BTreeSet::new();
     let mut settled = BTreeMap::new();
@@ -166,22 +217,24 @@ fn tell(steps: &[Step], cuts: &mut Cuts<'_>) -> Result<Vec<Told>, String> {
     // Who does not read or says nothing is closed, and all else goes on.
     node.pass(A_WHILE);
     check_health(&mut node)?;
-    let has_kept = !names.is_empty();
+    let has_kept_session = !names.is_empty();
     for name in names {
         resume(&mut node, &name);
     }
     node.clients.iter().try_for_each(check_output)?;
-    let told = node.clients.into_iter().enumerate().map(|(at, client)| {
-        let (got, end) = (client.got, client.end);
-        let told = Told { got, end };
-        let settled = settled.get(&at).copied().unwrap_or_default();
-        if has_kept {
-            told.by_kind(settled)
-        } else {
-            told
-        }
-    });
-    Ok(told.collect())
+    let clients = node
+        .clients
+        .into_iter()
+        .enumerate()
+        .map(|(at, client)| Told {
+            got: client.got,
+            end: client.end,
+            settled: settled.get(&at).copied().unwrap_or_default(),
+        });
+    Ok(Story {
+        clients: clients.collect(),
+        has_kept_session,
+    })
 }
 
 /// What an MQTT 5 client got is valid, within its Maximum Packet Size, and ends with a DISCONNECT if it has one.
@@ -296,21 +349,37 @@ fn check_health(node: &mut Node) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether two stories of a kept session that its own packet closed compare as equal.
+fn are_same(whole: &[u8], cut: &[u8], settled: usize) -> bool {
+    let story = |got: &[u8]| Story {
+        clients: vec![Told {
+            got: got.to_vec(),
+            end: Some((BY_PACKET[0], None)),
+            settled,
+        }],
+        has_kept_session: true,
+    };
+    same(&story(whole), &story(cut)).is_ok()
+}
+
 #[test]
 fn what_is_no_packet_is_compared_too() {
-    let told = |got: &[u8]| {
-        let (got, end) = (got.to_vec(), None);
-        Told { got, end }.by_kind(0)
-    };
-    assert_ne!(told(&[0xd0, 0, 0x40]), told(&[0xd0, 0]));
+    assert!(!are_same(&[0xd0, 0, 0x40], &[0xd0, 0], 0));
 }
 
 #[test]
 fn a_suback_before_the_closing_packet_is_compared() {
-    let told = |code, settled| {
-        let (got, end) = (vec![SUBACK, 3, 0, 1, code], Some((BY_PACKET[0], None)));
-        Told { got, end }.by_kind(settled)
-    };
-    assert_ne!(told(0, 5), told(1, 5));
-    assert_eq!(told(0, 0), told(1, 0));
+    let suback = |code| [SUBACK, 3, 0, 1, code];
+    assert!(!are_same(&suback(0), &suback(1), 5));
+    assert!(are_same(&suback(0), &suback(1), 0));
+}
+
+#[test]
+fn a_qos_1_message_is_optional_only_together_with_a_suback() {
+    let suback: &[u8] = &[SUBACK, 3, 0, 1, 0];
+    let message: &[u8] = &[PUBLISH | 2, 5, 0, 1, b't', 0, 1];
+    let both = [suback, message].concat();
+    assert!(are_same(&[], &both, 0));
+    assert!(!are_same(suback, &both, 0));
+    assert!(!are_same(&[], &[message, suback].concat(), 7));
 }
