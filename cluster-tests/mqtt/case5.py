@@ -2,15 +2,15 @@
 
 import pytest
 
-from case import WAIT, Case
+from case import HOUR, WAIT, Case
 from support.admin import counted
 from support.client5 import Client5
 from support.framed import Framed5
 from support.packets import Will
 from support.polling import until
 
-# The CONNECT fields of a persistent session. The long form caps session expiry at 60 s.
-PERSISTENT = {"clean": False, "session_expiry": 60}
+# The CONNECT fields of a persistent session.
+PERSISTENT = {"clean": False, "session_expiry": HOUR}
 # Clean and persistent sessions get their messages by different paths.
 SESSIONS = pytest.mark.parametrize("session", [{}, PERSISTENT], ids=["clean", "persistent"])
 # Every property that a server forwards unchanged. The user properties are unsorted and repeat a name and a pair.
@@ -24,6 +24,8 @@ PROPERTIES = {
 BROKER_PAYLOAD, REGISTRY_PAYLOAD = 1_048_576, 262_144
 # What Maximum Packet Size allows besides the payload: topic, properties and framing.
 OVERHEAD = 1_024 + 65_536 + 13
+# The settings for `cause_snapshot`. On a busy machine it delays syncs by seconds, and the default lease would expire.
+SLOW_SYNCS = {"timing_scale": 5}
 
 
 class Case5(Case):
@@ -60,6 +62,17 @@ class Case5(Case):
 
     def wait_for_drops(self, reason, count):
         until(lambda: f"{count} drops as {reason}, not {self.drops(reason)}", lambda: self.drops(reason) == count, WAIT, 0.1)
+
+    def cause_snapshot(self, node):
+        """Fills the log until this node has written a snapshot."""
+        directory, publisher = self.cluster.data / f"n{node}", self.client()
+        before = set(directory.rglob("*.snapshot"))
+
+        def has_new_snapshot():
+            publisher.publish("filler", bytes(BROKER_PAYLOAD), retain=True)
+            return set(directory.rglob("*.snapshot")) - before
+
+        until("the log grows until a snapshot is written", has_new_snapshot, 9 * WAIT)
 
     def outlast(self, seconds):
         """Waits for one second more on the cluster clock, which runs slow under load. A delayed will is the timer."""

@@ -24,9 +24,6 @@ WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
 THREADS = 48
 OWN_CLUSTERS = 6
 OUTCOME = pytest.StashKey()
-if LONG:
-    # As short as it may be, for the sessions that expire in `test_4_1_session_model.py`; nodes inherit it.
-    os.environ["MAINSTAY_LIMITS_SESSION_EXPIRY_SECONDS"] = "60"
 # A copy, because pytest changes the environment while the threads start clusters.
 ENVIRONMENT = dict(os.environ)
 

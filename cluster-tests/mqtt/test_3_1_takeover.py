@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
-from case import TRANSPORTS, WAIT
+from case import HOUR, TRANSPORTS, WAIT
 from support import packets
 from support.client import Client
 from support.client5 import Client5
@@ -57,7 +57,7 @@ class Dialer:
         classes = (Framed, Framed5) if kind.transport in ("ws", "wss") else (Client, Client5)
         context = self.context if kind.transport in ("mqtts", "wss") else None
         client = classes[kind.mqtt5](next(self.nodes)[kind.transport], self.case.login, context, WAIT)
-        expiry = {"session_expiry": 60} if kind.mqtt5 and kind.persistent else {}
+        expiry = {"session_expiry": HOUR} if kind.mqtt5 and kind.persistent else {}
         client.connect(self.name, clean=not kind.persistent, **expiry, **fields)
         return client
 

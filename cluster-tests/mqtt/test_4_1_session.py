@@ -57,7 +57,7 @@ def test_a_disconnect_does_not_end_the_session(case, far):
     assert client.connect(name, clean=False) is False
     client.subscribe(case.topic())
     client.disconnect()
-    client, publisher = case.dial(far), case.client()
+    publisher, client = case.client(), case.dial(far)
     assert client.connect(name, clean=False) is True
     publisher.publish(case.topic(), b"m")
     assert client.message().payload == b"m"

@@ -17,8 +17,10 @@ from support.client import Client, Closed
 from support.cluster import LONG
 
 STEPS = int(os.environ.get("MAINSTAY_STEPS") or (5_000 if LONG else 250))
-# What conftest.py sets in the long form, and what the leader may take to see that the time is over.
+# The shortest session expiry that can be configured, and how long the leader may take to notice it.
 EXPIRY_SECONDS, SEEN_SECONDS = 60, 5
+if LONG:
+    pytestmark = pytest.mark.own_cluster("one", "n0", "n1", "n2", limits_session_expiry_seconds=EXPIRY_SECONDS)
 EXPIRIES = 2
 NAMES = 4
 TOPICS = ["a", "b", "a/c", "a/c/d"]

@@ -120,7 +120,7 @@ def builds(is_long: bool) -> list[Job]:
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
         # Most tests wait for these two. The other builds get the CPU time that they and the tests leave.
         Job("build", "build", BUILD_RELEASE, HEAVY),
-        Job("process-build", "process", process_build, LIGHT, uses_cargo=True, after=("build",)),
+        Job("process-build", "process", process_build, HEAVY, uses_cargo=True, after=("build",)),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("released-binary", "process", releases, "build", "packages"),
         Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build",)),

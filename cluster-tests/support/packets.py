@@ -92,7 +92,7 @@ def take(buffer: bytearray) -> Packet | None:
     return None
 
 
-def connect(client_id: Text, login: Login | None = None, clean: bool = True, keep_alive: int = 60, will: Will | None = None,
+def connect(client_id: Text, login: Login | None = None, clean: bool = True, keep_alive: int = 600, will: Will | None = None,
             name: Text = "MQTT", level: int | None = None, flags: int | None = None, more: bytes = b"",
             properties: Properties | None = None) -> bytes:
     """`level` and `flags` replace those that the fields imply; `more` follows the last field."""

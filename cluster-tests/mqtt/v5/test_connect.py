@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from case import PASSWORD
+from case import HOUR, PASSWORD
 from case5 import BROKER_PAYLOAD, OVERHEAD, PERSISTENT, REGISTRY_PAYLOAD, SESSIONS
 from support import packets
 from support.client5 import Code
@@ -157,7 +157,7 @@ def test_client_ids_that_every_server_accepts(case):
 def test_an_empty_client_id_gets_an_assigned_one(case, clean):
     """It names a session like any other. [MQTT-3.1.3-6] [MQTT-3.1.3-7] [MQTT-3.2.2-16]"""
     clients = [case.dial(far=number % 2 == 1) for number in range(4)]
-    assert not any(client.connect("", clean=clean, session_expiry=60) for client in clients)
+    assert not any(client.connect("", clean=clean, session_expiry=HOUR) for client in clients)
     names = [client.connack.properties["assigned_client_id"] for client in clients]
     assert len(set(names) - {""}) == 4
     clients[0].subscribe(case.topic())

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from case import WAIT
-from case5 import BROKER_PAYLOAD, PROPERTIES
+from case import HOUR, WAIT
+from case5 import PROPERTIES, SLOW_SYNCS
 from support.admin import number_of
 from support.client5 import Code
 from support.packets import NO_LOCAL, RETAIN_AS_PUBLISHED, Will
@@ -16,7 +16,6 @@ from support.polling import until
 
 pytestmark = pytest.mark.slow
 
-HOUR = 3_600
 SETTINGS = {"limits_queue_memory_bytes": 1_048_576, "limits_session_expiry_seconds": 2 * HOUR}
 SESSION = {"clean": False, "session_expiry": HOUR}
 # Together they are three times the memory for queues.
@@ -110,19 +109,10 @@ def test_state_survives_a_crash_and_the_replay_of_the_log(case):
     stored.check()
 
 
-@pytest.mark.own_cluster("one", **SETTINGS)
+@pytest.mark.own_cluster("one", **SETTINGS, **SLOW_SYNCS)
 def test_state_survives_a_restart_from_a_snapshot(case):
-    stored, publisher = Stored(case), case.client()
-
-    def snapshots():
-        return set((case.cluster.data / "n0").rglob("*.snapshot"))
-
-    def has_new_snapshot():
-        publisher.publish("filler", bytes(BROKER_PAYLOAD), retain=True)
-        return snapshots() - before
-
-    before = snapshots()
-    until("the log grows until a snapshot is written", has_new_snapshot, 3 * WAIT)
+    stored = Stored(case)
+    case.cause_snapshot(0)
     case.cluster.kill_and_start()
     stored.check()
 

@@ -1,23 +1,23 @@
 """Sections 3.1.2.4, 3.1.2.11.2, 4.1 and 4.4: Clean Start, session expiry, and sessions shared with MQTT 3.1.1."""
 
-import os
 import time
 
 import pytest
 
+from case import HOUR
 from case5 import PERSISTENT, PROPERTIES
 from support import packets
 from support.client5 import Code
 from support.packets import NO_LOCAL, PUBCOMP, PUBREC, PUBREL
 
-MAX_EXPIRY = int(os.environ.get("MAINSTAY_LIMITS_SESSION_EXPIRY_SECONDS", 604_800))
+MAX_EXPIRY = 604_800
 
 
 @pytest.mark.parametrize("clean", [True, False])
 def test_a_session_with_an_expiry_outlives_its_connection(case, clean):
     """[MQTT-3.1.2-5] [MQTT-3.1.2-6] [MQTT-3.1.2-23] [MQTT-3.1.3-2] [MQTT-3.2.2-3] [MQTT-4.5.0-1]"""
-    name, client, publisher = case.id(), case.dial(), case.client()
-    assert not client.connect(name, clean=clean, session_expiry=60)
+    name, publisher, client = case.id(), case.client(), case.dial()
+    assert not client.connect(name, clean=clean, session_expiry=HOUR)
     client.subscribe(case.topic(), case.topic("end"), qos=2)
     client.disconnect()
     for qos in (1, 2):
@@ -30,7 +30,7 @@ def test_clean_start_discards_the_session(case):
     """[MQTT-3.1.2-4] [MQTT-3.1.4-4] [MQTT-3.2.2-2]"""
     name, publisher, client = case.offline(case.topic()), case.client(), case.dial(far=True)
     publisher.publish(case.topic(), b"queued")
-    assert not client.connect(name, session_expiry=60)
+    assert not client.connect(name, session_expiry=HOUR)
     client.subscribe(case.topic("end"))
     publisher.publish(case.topic(), b"subscribed")
     assert case.heard(client, publisher) == []
@@ -78,7 +78,7 @@ def test_disconnect_and_resume_replace_the_expiry(case):
     ended, shortened, extended, resumed = (case.id() for _ in range(4))
     case.client(ended, **PERSISTENT).disconnect(session_expiry=0)
     assert not case.has_session(ended)
-    case.client(extended, session_expiry=1).disconnect(session_expiry=60)
+    case.client(extended, session_expiry=1).disconnect(session_expiry=HOUR)
     case.client(shortened, **PERSISTENT).disconnect(session_expiry=1)
     case.client(resumed, **PERSISTENT).disconnect()
     case.resume(resumed, session_expiry=1).disconnect()

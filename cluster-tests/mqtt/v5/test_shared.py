@@ -5,6 +5,7 @@ import collections
 
 import pytest
 
+from case import HOUR
 from case5 import PERSISTENT, PROPERTIES
 from group import CLEAN_3, KINDS, PERSISTENT_3, PERSISTENT_5, Group, kinds, numbered, payloads
 from support import packets
@@ -285,7 +286,7 @@ def test_a_message_in_flight_at_unsubscribe_is_not_lost(case, kind):
 def test_a_group_ends_with_its_last_member(case, end):
     """A new group of the same name has nothing of its backlog."""
     group, publisher = Group(case), case.client()
-    member = group.join(PERSISTENT_5, receive_maximum=1, session_expiry={"no expiry": 0, "expiry": 1}.get(end, 60))
+    member = group.join(PERSISTENT_5, receive_maximum=1, session_expiry={"no expiry": 0, "expiry": 1}.get(end, HOUR))
     client_id, _ = group.sessions[member]
     group.publish(publisher, numbered(3))
     group.take(1)

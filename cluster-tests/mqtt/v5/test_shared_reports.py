@@ -7,11 +7,10 @@ import time
 import pytest
 
 from case import WAIT
-from case5 import BROKER_PAYLOAD
+from case5 import SLOW_SYNCS
 from group import CLEAN_5, PERSISTENT_3, PERSISTENT_5, STALL_SECONDS, Group, kinds, numbered, payloads
 from support import packets
 from support.client5 import Code
-from support.polling import until
 
 
 @kinds("persistent")
@@ -131,28 +130,19 @@ def test_no_message_waits_that_a_connected_member_could_take(case):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("source", ["log", "snapshot"])
-@pytest.mark.own_cluster("n0")
+@pytest.mark.own_cluster("n0", **SLOW_SYNCS)
 def test_a_group_works_through_a_node_that_rejoined(case, source):
     """As reported in https://github.com/vernemq/vernemq/issues/1364. The group's consumer ran on that node."""
     cluster, group, publisher = case.cluster, Group(case), case.client()
     case.far = case.v3.far = next(node for node in (1, 2) if node != cluster.leader())
     lost, staying = group.join(PERSISTENT_5), group.join(PERSISTENT_3)
-
-    def snapshots():
-        return set((cluster.data / f"n{case.far}").rglob("*.snapshot"))
-
-    def has_new_snapshot():
-        publisher.publish("filler", bytes(BROKER_PAYLOAD), retain=True)
-        return snapshots() - before
-
     if source == "snapshot":
-        before = snapshots()
-        until("the log grows until a snapshot is written", has_new_snapshot, 3 * WAIT)
+        case.cause_snapshot(case.far)
     cluster.end_node(case.far, signal.SIGKILL)
     group.reset(lost)
     group.publish(publisher, numbered(4))
     assert sorted(payloads(group.receive(4))) == numbered(4)
-    cluster.start_node(case.far)
+    cluster.serve_node(case.far)
     cluster.wait_ready(case.far)
     rejoined = case.client(far=True)
     group.expect_nothing_more(rejoined)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from case import HOUR
 from case5 import PERSISTENT, PROPERTIES, SESSIONS
 from support import packets
 from support.client5 import Code
@@ -66,7 +67,7 @@ def test_a_disconnect_may_not_make_a_session_persistent(case):
     will, watcher = case.watched()
     name = case.id()
     client = case.client(name, will=will)
-    client.send(packets.disconnect(0, {"session_expiry": 60}))
+    client.send(packets.disconnect(0, {"session_expiry": HOUR}))
     client.expect_disconnect(Code.PROTOCOL_ERROR)
     assert watcher.message().payload == will.payload
     assert not case.has_session(name)
@@ -113,7 +114,7 @@ def test_a_takeover_publishes_the_will_unless_it_resumes_within_the_delay(case, 
     will, watcher = case.watched(qos=1, properties=properties)
     name = case.id()
     first = case.client(name, will=will, **PERSISTENT)
-    case.client(name, far=True, clean=clean, session_expiry=60)
+    case.client(name, far=True, clean=clean, session_expiry=HOUR)
     first.expect_disconnect(Code.SESSION_TAKEN_OVER)
     if published:
         assert watcher.message().payload == will.payload
