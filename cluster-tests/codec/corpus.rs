@@ -110,7 +110,7 @@ fn step(line: &str) -> Option<Step> {
 ///
 /// # Panics
 /// If it is none of the corpus.
-fn bytes(line: &str) -> Vec<u8> {
+pub(crate) fn bytes(line: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {

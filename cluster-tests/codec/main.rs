@@ -4,6 +4,7 @@
 //! `corpus/`, changed by a seed. A failure prints the command that repeats it, and its input as a line of the corpus,
 //! where it then belongs. Long with `MAINSTAY_LONG=1`; `MAINSTAY_SEED` and `MAINSTAY_STEPS` choose the inputs.
 
+mod acknowledged;
 mod changes;
 mod compare;
 mod corpus;
