@@ -32,7 +32,7 @@ def packages(tmp_path_factory):
         pytest.skip("this machine allows no network and mounts of its own")
     out = tmp_path_factory.mktemp("packages")
     command = [ROOT / "deploy" / "package", "deb", "archive", "--binary", BINARY, "--out", out]
-    subprocess.run(command, check=True, env=os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"})
+    subprocess.run(command, check=True, env=os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP": "-1"})
     return out
 
 

@@ -19,8 +19,8 @@ PACKAGE = ROOT / "deploy" / "package"
 KINDS = ["deb", "archive", "image", "chart", "checksums"]
 REPOSITORY = "registry.example.org:5000/iot/mainstay"
 NOTICES = "THIRD-PARTY-NOTICES"
-# xz would take most of the time.
-ENVIRONMENT = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "SOURCE_DATE_EPOCH": "1700000000"}
+# Compression would take most of the time.
+ENVIRONMENT = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP": "-1", "SOURCE_DATE_EPOCH": "1700000000"}
 
 
 def run(*command: str | Path, **options) -> str:

@@ -88,7 +88,7 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
         "TARGET": str(target),
         "TOOLS": f"{target}/tools",
         "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
-        "PYTHONDONTWRITEBYTECODE": "1",
+        "PYTHONPYCACHEPREFIX": f"{target}/pycache",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
         # Huge pages save rustc about a tenth of its CPU time. The broker's allocator reads another variable.
