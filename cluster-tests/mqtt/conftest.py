@@ -14,18 +14,19 @@ import pytest
 
 pytest.register_assert_rewrite("case", "case5", "group")
 
-from case import Case  # noqa: E402
+from case import TRANSPORTS, Case  # noqa: E402
 from case5 import Case5  # noqa: E402
 from support.cluster import LONG, Cluster  # noqa: E402
 
 # Nodes of the cluster, and the one under test.
 WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
-# Enough that those who wait for a second or ten do not hold up the rest.
-THREADS = 48
+# Enough to overlap the tests that wait. More threads only add latency to every packet, since they share Python's global lock.
+THREADS = 24
 OWN_CLUSTERS = 6
 OUTCOME = pytest.StashKey()
-# A copy, because pytest changes the environment while the threads start clusters.
-ENVIRONMENT = dict(os.environ)
+# A copy, because pytest changes the environment while the threads start clusters. Without the PROXY protocol, which `dev` turns
+# on, a client's first byte need not arrive within 5 s.
+ENVIRONMENT = os.environ | {f"MAINSTAY_LISTENERS_{name.upper()}_PROXY_PROTOCOL": "off" for name in TRANSPORTS}
 
 
 def pytest_addoption(parser):
@@ -78,7 +79,7 @@ def pytest_runtestloop(session):
     items = [item for item in items if not item.get_closest_marker("own_cluster")]
     wanted = sorted({WAYS[item.callspec.params["case"]][0] for item in items})
     with ExitStack() as stack:
-        clusters = {nodes: stack.enter_context(Cluster(nodes)) for nodes in wanted}
+        clusters = {nodes: stack.enter_context(Cluster(nodes, environment=ENVIRONMENT)) for nodes in wanted}
         pool = stack.enter_context(ThreadPoolExecutor(THREADS))
         own_pool = stack.enter_context(ThreadPoolExecutor(OWN_CLUSTERS))
         for item in sorted(own, key=lambda item: item.get_closest_marker("slow") is None):

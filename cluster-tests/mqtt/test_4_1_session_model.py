@@ -171,12 +171,7 @@ class Story:
     def expire(self):
         """All who are away have been so for long enough; the others keep what they have."""
         self.told.append("expire")
-        end = time.monotonic() + EXPIRY_SECONDS + SEEN_SECONDS
-        while (left := end - time.monotonic()) > 0:
-            # Within the keep-alive of those who stay.
-            time.sleep(min(left, 20))
-            for client in [*self.clients.values(), *self.publishers]:
-                client.ping()
+        time.sleep(EXPIRY_SECONDS + SEEN_SECONDS)
         for name in set(self.sessions) - set(self.clients):
             del self.sessions[name]
 

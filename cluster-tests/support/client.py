@@ -259,7 +259,7 @@ class Mqtt(Client):
     """
 
     def __init__(self, node: Mapping[str, Any], client_id: Text, user: Text | None = None, password: Text | None = None,
-                 certificate: tuple[str, str] | None = None, ca: str | None = None, clean: bool = True, keep_alive: int = 60,
+                 certificate: tuple[str, str] | None = None, ca: str | None = None, clean: bool = True, keep_alive: int = 600,
                  context: ssl.SSLContext | None = None, will: tuple[Text, Text] | Will | None = None, acknowledge: bool = True,
                  seconds: float = WAIT) -> None:
         if certificate and not context:

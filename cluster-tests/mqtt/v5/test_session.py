@@ -28,8 +28,9 @@ def test_a_session_with_an_expiry_outlives_its_connection(case, clean):
 
 def test_clean_start_discards_the_session(case):
     """[MQTT-3.1.2-4] [MQTT-3.1.4-4] [MQTT-3.2.2-2]"""
-    name, publisher, client = case.offline(case.topic()), case.client(), case.dial(far=True)
+    name, publisher = case.offline(case.topic()), case.client()
     publisher.publish(case.topic(), b"queued")
+    client = case.dial(far=True)
     assert not client.connect(name, session_expiry=HOUR)
     client.subscribe(case.topic("end"))
     publisher.publish(case.topic(), b"subscribed")
@@ -48,8 +49,9 @@ def test_a_session_without_an_expiry_ends_with_its_connection(case, fields):
 @pytest.mark.parametrize("ending", ["disconnect", "takeover"])
 def test_a_session_resumed_without_an_expiry_delivers_its_queue_and_then_ends(case, ending):
     """[MQTT-3.1.2-5] [MQTT-4.1.0-1] [MQTT-4.1.0-2]"""
-    name, publisher, client = case.offline(case.topic()), case.client(), case.dial(far=True)
+    name, publisher = case.offline(case.topic()), case.client()
     publisher.publish(case.topic(), b"queued")
+    client = case.dial(far=True)
     assert client.connect(name, clean=False)
     assert "session_expiry" not in client.connack.properties
     publisher.publish(case.topic(), b"live")

@@ -18,6 +18,9 @@ MIB = 1_048_576
 LARGE = [b"%04d" % number * 2_500 for number in range(300)]
 ONLINE, OFFLINE = (f'group_members{{state="{state}"}}' for state in ("online", "offline"))
 BACKLOG = "group_backlog_messages"
+# On a busy machine, filling a spool can outlast the default timeout of a member that acknowledges nothing meanwhile.
+LONG_ACK_TIMEOUT = {"mainstay-group-ack-timeout": "5m"}
+HOLD = {"mainstay-full-queue": "hold", **LONG_ACK_TIMEOUT}
 
 
 def wait_for_gauges(case, expected):
@@ -115,7 +118,7 @@ def test_the_limits_of_a_tenant_and_of_the_cluster_shorten_the_largest_spool(cas
 @pytest.mark.own_cluster("one", "n0", limits_spool_bytes=MIB)
 def test_a_full_spool_holds_its_publishers_if_the_label_says_so(case, qos):
     """Publishers of other topics go on. A QoS 0 message cannot wait and is dropped; a will is stored above the limit."""
-    login = case.space(labels={"mainstay-full-queue": "hold"})
+    login = case.space(labels=HOLD)
     group, publisher, other = Group(case, login=login), case.client(login=login), case.client(login=login)
     member = group.join(PERSISTENT_5, receive_maximum=1)
     sent, packet_id = publish_until_held(case, group, publisher, qos)
@@ -136,7 +139,7 @@ def test_a_full_spool_holds_its_publishers_if_the_label_says_so(case, qos):
 @pytest.mark.own_cluster("n0", limits_spool_bytes=MIB)
 def test_a_full_group_takes_the_publish_of_its_own_member(case):
     """The member acknowledges a job only after the PUBACK for the job that follows from it."""
-    login = case.space(labels={"mainstay-full-queue": "hold"})
+    login = case.space(labels=HOLD)
     group, publisher = Group(case, login=login), case.client(login=login, keep_alive=0)
     member = group.join(PERSISTENT_5, receive_maximum=50)
     sent, packet_id = publish_until_held(case, group, publisher, 1)
@@ -153,8 +156,7 @@ def test_a_full_group_takes_the_publish_of_its_own_member(case):
 @pytest.mark.own_cluster("n0", limits_spool_bytes=MIB)
 def test_a_member_that_floods_its_own_group_is_held_and_its_acknowledgements_count(case):
     """At twice the limit, its publishes are skipped. It is told to reconnect and publish again."""
-    # On a busy machine, filling the spool can outlast the default timeout.
-    group = Group(case, login=case.space(labels={"mainstay-full-queue": "hold", "mainstay-group-ack-timeout": "5m"}))
+    group = Group(case, login=case.space(labels=HOLD))
     member = group.join(PERSISTENT_5, receive_maximum=1)
     member.publish(group.topic, b"first")
     (_, first), = group.take(1)
@@ -203,7 +205,7 @@ def test_a_label_sets_the_acknowledgement_timeout(case, timeout, is_closed):
 @pytest.mark.parametrize("order", ["none", "device"])
 @pytest.mark.own_cluster("n0")
 def test_a_large_message_waits_for_a_member_that_can_take_it(case, order):
-    login = case.space(labels={"mainstay-group-order": order})
+    login = case.space(labels={"mainstay-group-order": order, **LONG_ACK_TIMEOUT})
     group, publisher = Group(case, login=login), case.client(login=login)
     large = group.disconnect(group.join(PERSISTENT_5))
     small = [group.join(maximum_packet_size=200) for _ in range(2)]
