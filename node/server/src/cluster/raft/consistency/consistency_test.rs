@@ -22,8 +22,10 @@ async fn start(cluster: &Nodes) -> Vec<Node> {
     nodes.sort_by_key(|node| node.handle.node() != leader);
     let is_idle = |node: &Node| {
         let consistency = &node.handle.consistency;
+        // First, because it borrows the findings too, and a nested borrow deadlocks with a waiting writer.
+        let report = consistency.report();
         let found = consistency.findings.borrow();
-        consistency.report().digests.last().is_some_and(|newest| {
+        report.digests.last().is_some_and(|newest| {
             found.is_complete(Index(newest.index))
                 && !consistency.is_check_wanted.load(Ordering::Relaxed)
         })
