@@ -214,6 +214,9 @@ async fn a_killed_import_goes_on_where_it_was() {
         matches!(error, Error::Interrupted { total: 1_601, .. }),
         "{error}"
     );
+    // On another server, which the batches that are still in flight cannot reach.
+    let (gone, fake) = (fake, Fake::start().await);
+    *fake.state() = std::mem::take(&mut *gone.state());
     let before = fake.state().imported;
     assert!((1..1_601).contains(&before), "{before}");
     fake.state().imports_left = None;
