@@ -171,7 +171,14 @@ fn clients_of_nodes_that_are_restarted_in_turn_and_drained_lose_nothing_and_move
         .await;
         let planned = operate(&cluster, 0, &["cluster", "rebalance", "--dry-run"]);
         clients.next_step();
-        let said = operate(&cluster, 0, &["cluster", "rebalance", "--rate", "1000"]);
+        // On a busy machine n1 can respond too late. Nothing moves then, and the operator repeats the command.
+        let (said, _) = until("the rebalance includes all nodes", SOON, || async {
+            let said = operate(&cluster, 0, &["cluster", "rebalance", "--rate", "1000"]);
+            let is_complete = !said.contains("not included");
+            assert!(is_complete || !long(), "{said}");
+            is_complete.then_some(said)
+        })
+        .await;
         println!("{planned}{said}");
         let share = count / 3;
         until("n1 has its share of the clients", SOON, || async {
