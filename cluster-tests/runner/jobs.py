@@ -61,12 +61,12 @@ ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
 
-# Cargo repeats the warnings of a build that is up to date, and prints nothing else. A warning thus fails this job, but does
-# not keep the tests from running. Only the release build shows code used only by tests.
+# Cargo repeats the warnings of a build that is up to date, and otherwise prints only its waits for locks. A warning thus fails
+# this job, but does not keep the tests from running. Only the release build shows code used only by tests.
 CLIPPY = f"""
 export CARGO_TERM_PROGRESS_WHEN=never
 warnings=$({{ {CARGO_TEST} --quiet --no-run && {CARGO_TEST} --quiet --no-run --test process &&
-  {BUILD_LIBRARIES} --quiet; }} 2>&1) || warnings+=' (cargo failed)'
+  {BUILD_LIBRARIES} --quiet; }} 2>&1 | sed '/^ *Blocking waiting for file lock/d') || warnings+=' (cargo failed)'
 printf %s "$warnings"
 [ -z "$warnings" ]
 """
