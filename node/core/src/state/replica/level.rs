@@ -34,8 +34,11 @@ impl FeatureLevel {
     pub const MQTT5: Self = Self(7);
     /// Everything that release 0.4.0 adds to the log, to snapshots and to the results of apply.
     pub const RELEASE_0_4: Self = Self(8);
+    /// Everything that release 0.5.0 adds to the log, to snapshots and to the results of apply.
+    #[doc(hidden)]
+    pub const RELEASE_0_5: Self = Self(9);
     /// The newest that this build knows.
-    pub const NEWEST: Self = Self::RELEASE_0_4;
+    pub const NEWEST: Self = Self::RELEASE_0_5;
 
     /// Whether this build can go on at this level.
     ///
@@ -58,6 +61,7 @@ impl FeatureLevel {
             2..=6 => Some("0.2.0"),
             7 => Some("0.3.0"),
             8 => Some("0.4.0"),
+            9 => Some("0.5.0"),
             _ => None,
         }
     }
