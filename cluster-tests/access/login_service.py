@@ -29,6 +29,8 @@ class Request(NamedTuple):
     headers: Message
     # Those of the query and of the body.
     fields: dict[str, str]
+    # By `time.monotonic`.
+    received_at: float
 
 
 class Reply(NamedTuple):
@@ -99,7 +101,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         path, _, query = self.path.partition("?")
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         fields = _form(query) | (json.loads(body) if self.headers["Content-Type"] == JSON else _form(body))
-        request = Request(self.command, path, self.headers, fields)
+        request = Request(self.command, path, self.headers, fields, time.monotonic())
         self.server.requests.append(request)
         self.server.is_open.wait(120)
         reply = self.server.reply if isinstance(self.server.reply, Reply) else self.server.reply(request)

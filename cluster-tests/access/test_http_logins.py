@@ -291,34 +291,41 @@ def test_many_clients_log_in_on_three_nodes(three_nodes, service):
         assert sum(count["accepted"] for count in counts) >= CLIENTS
 
 
+def test_a_node_runs_at_most_64_requests_at_a_time(broker, service):
+    timeout = 5
+    set_issuer(broker, service, "--timeout", f"{timeout}s")
+    service.is_open.clear()
+    start = time.monotonic()
+    assert set(codes_of(begin_logins(broker, [login(broker, f"u{number}") for number in range(100)]))) == {UNAVAILABLE}
+    # No request ends before its timeout, so all of these ran at once, however slow the machine is.
+    concurrent = sum(request.received_at < start + timeout for request in service.requests)
+    assert concurrent <= 64
+    until("64 requests have arrived", lambda: len(service.requests) >= 64, 60)
+
+
 def test_a_hanging_service_delays_no_local_login_and_closes_no_connection(cluster, broker, service):
+    """Only the long form asserts what happens before the requests time out, which a busy machine can miss."""
     local, node = broker.user("local"), cluster.nodes[0]
-    set_issuer(broker, service)
+    set_issuer(broker, service, "--timeout", "8s" if LONG else "3s")
     connected = broker.client(login(broker, "early"))
     broker.client(local)
     service.is_open.clear()
     before = anonymous_bytes(node["pid"])
     with PeakMemory(lambda: [node["pid"]]) as memory:
-        # Load can make the requests time out first, which proves nothing. A changed issuer starts afresh.
-        for seconds in 3, 7, 8:
-            set_issuer(broker, service, "--timeout", f"{seconds}s")
-            # More than the 1,000 logins that a node checks at a time.
-            waiting = begin_logins(broker, [login(broker, f"u{number}") for number in range(1_100)])
-            broker.client(local)
-            is_ahead = not waiting[0].fill(0)
-            waiting += begin_logins(broker, [login(broker, f"v{number}") for number in range(1_100, CLIENTS)])
-            broker.client(local)
-            assert set(codes_of(waiting)) == {UNAVAILABLE}
-            for client in waiting:
-                client.drop()
-            if is_ahead:
-                break
-        assert is_ahead, "the local login waited for the requests to time out"
+        # In the long form, more than the 1,000 logins that a node checks at a time.
+        logins = [login(broker, f"u{number}") for number in range(CLIENTS)]
+        waiting = begin_logins(broker, logins[:1_100])
+        broker.client(local)
+        if LONG:
+            assert not waiting[0].fill(0), "the local login waited for the requests to time out"
+        waiting += begin_logins(broker, logins[1_100:])
+        assert set(codes_of(waiting)) == {UNAVAILABLE}
     assert memory.bytes - before < len(waiting) * 50_000 + 20_000_000, (before, memory.bytes)
-    # From now on, only as many logins wait as requests run.
-    later = begin_logins(broker, [login(broker, f"w{number}") for number in range(200)])
-    assert codes_of(later[-1:]) == [UNAVAILABLE]
-    assert not all(client.fill(0) for client in later[:-1]), "it was refused while others still waited"
+    if LONG:
+        # From now on, only as many logins wait as requests run.
+        later = begin_logins(broker, [login(broker, f"w{number}") for number in range(200)])
+        assert codes_of(later[-1:]) == [UNAVAILABLE]
+        assert not all(client.fill(0) for client in later[:-1]), "it was refused while others still waited"
     connected.ping()
     wait_for_output(cluster, "no response within")
     service.is_open.set()
