@@ -1,10 +1,18 @@
-"""A new broker or registry for a test. Each suite defines the fixtures `cluster` and `three_nodes`."""
+"""The marker `long`, and a new broker or registry for a test. Each suite defines the fixtures `cluster` and `three_nodes`."""
 
 import pytest
 
 pytest.register_assert_rewrite("support.client", "support.client5", "support.spaces")
 
+from support.cluster import LONG  # noqa: E402
 from support.spaces import Space  # noqa: E402
+
+
+def pytest_collection_modifyitems(config, items):
+    """Deselects the tests of the long form, because a skipped test fails the run."""
+    if not LONG:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ from cryptography.hazmat.primitives.serialization import (
 from support import admin
 from support.api import Api
 from support.client import Closed
-from support.cluster import Cluster, time_limit
+from support.cluster import LONG, Cluster, time_limit
 from support.packets import Login, Will
 from support.polling import until
 from support.spaces import Space, unique
@@ -44,7 +44,7 @@ FETCHES = "mainstay_jwks_fetches_total"
 KINDS = {"RS": "rsa", "PS": "rsa", "ES256": "p256", "ES384": "p384", "EdDSA": "ed25519"}
 ALGORITHMS = [f"{family}{bits}" for family in ("HS", "RS", "PS") for bits in (256, 384, 512)] + ["ES256", "ES384", "EdDSA"]
 # Of a token that expires during a test; the login must fit in it.
-TOKEN_SECONDS = 6
+TOKEN_SECONDS = 6 if LONG else 15
 
 
 def key(kind="p256", name=""):

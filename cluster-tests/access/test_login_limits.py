@@ -7,6 +7,7 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
 from support import packets, pki
 from support.client import Client, Mqtt, certificate_context
 from support.cluster import Cluster
@@ -39,6 +40,7 @@ def cpu_seconds(*threads):
     return sum(int(Path(f"/proc/{thread}/schedstat").read_text().split()[0]) for thread in threads) / 1e9
 
 
+@pytest.mark.long
 def test_first_logins_get_their_share_of_a_busy_core():
     """At nice 10 the busy process would get nine times the CPU time of the hashes."""
     with Cluster(1) as cluster, Space(cluster, "registry") as registry:

@@ -7,8 +7,8 @@ from support.cluster import Cluster
 
 
 @pytest.fixture(scope="session")
-def cluster():
-    with Cluster() as cluster:
+def cluster(request):
+    with Cluster(default_timing=any(item.get_closest_marker("failover") for item in request.session.items)) as cluster:
         yield cluster
         cluster.stop()
         assert not cluster.panics()

@@ -20,7 +20,7 @@ import time
 import pytest
 from exportfiles import BREAKS, Fleet, break_file, content
 from support.client import Mqtt
-from support.cluster import LONG, time_limit
+from support.cluster import LONG, Cluster, time_limit
 from support.polling import Timeout, until
 
 DEVICES = 5_000 if LONG else 1_000
@@ -500,8 +500,16 @@ def test_deleted(cluster, tmp_path):
     watcher.disconnect()
 
 
-def test_under_a_pause(cluster, tmp_path):
+@pytest.fixture
+def failover_cluster():
+    with Cluster(default_timing=True) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
+def test_under_a_pause(failover_cluster, tmp_path):
     """A node stops for a while under an import through n0: it is completed, by itself or when run again."""
+    cluster = failover_cluster
     for node in (1, 2) if LONG else (1,):
         place = os.path.join(tmp_path, f"paused-{node}")
         fleet = Fleet(place, 2, 300, 1, keys=2, seed=30 + node, folder_id=f"b1gpaused0000000000{node}")

@@ -322,6 +322,7 @@ class Job:
         return {one["id"]: (one["sessions"], one["queued_bytes"]) for one in json.loads(done.stdout)["usages"]}
 
 
+@pytest.mark.failover
 def test_the_job_survives_restarts(cluster, haproxy):
     fleet = Fleet(os.path.join(cluster.folder, "fleet"), devices=DEVICES, keys=DEVICES)
     # A hash takes 50 ms, and only registries log in by password.

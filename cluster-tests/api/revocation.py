@@ -380,6 +380,7 @@ def test_aliases(cluster):
 
 
 @pytest.mark.parametrize(("number", "kind"), list(enumerate(KINDS * 2 if LONG else ["password", "disable"])))
+@pytest.mark.failover
 def test_paused(cluster, stall, number, kind):
     """With the connection's node stopped, the answer waits until it counts as down; it serves nothing afterwards."""
     leader = cluster.leader(30)

@@ -315,7 +315,7 @@ def test_systemd_retries_a_failed_backup_after_a_pause(tmp_path: pathlib.Path) -
     assert unit.name in (ROOT / "deploy/debian/prerm").read_text()
 
 
-@pytest.mark.skipif(not os.environ.get("MAINSTAY_LONG"), reason="two builds: only with MAINSTAY_LONG=1")
+@pytest.mark.long
 def test_cargo_installs_the_commit_and_the_crates(tmp_path):
     made = subprocess.run([ROOT / "deploy" / "package", "crates", "--out", tmp_path], check=True, capture_output=True, text=True)
     assert f"cargo install --locked --path {tmp_path}/crates/mainstay" in made.stdout

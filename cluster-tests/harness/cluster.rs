@@ -123,6 +123,8 @@ pub struct DevCluster {
     parent: Option<Process>,
     nodes: Nodes,
     file: DevFile,
+    /// `timing.scale`.
+    scale: u32,
 }
 
 impl DevCluster {
@@ -131,13 +133,27 @@ impl DevCluster {
     /// # Panics
     /// If they are not ready in time.
     pub async fn start(test: &str, count: u16) -> Self {
+        Self::start_scaled(test, count, 1).await
+    }
+
+    /// The same with [`super::timing_scale`]. `restart_node` starts a node with the default timeouts.
+    ///
+    /// # Panics
+    /// If they are not ready in time.
+    pub async fn start_with_long_timeouts(test: &str, count: u16) -> Self {
+        Self::start_scaled(test, count, super::timing_scale()).await
+    }
+
+    async fn start_scaled(test: &str, count: u16, scale: u32) -> Self {
         let mut nodes = Nodes::new(test, count);
         let (count, base) = (count.to_string(), nodes.port(0, 0).to_string());
-        let (parent, file) = launch(&mut nodes, &["--nodes", &count, "--port-base", &base]).await;
+        let flags = ["--nodes", &count, "--port-base", &base];
+        let (parent, file) = launch(&mut nodes, &flags, scale).await;
         Self {
             parent: Some(parent),
             nodes,
             file,
+            scale,
         }
     }
 
@@ -184,7 +200,7 @@ impl DevCluster {
     pub async fn start_again(&mut self) {
         // Only a new file says that the nodes are ready now.
         let _was_never_written = std::fs::remove_file(self.data().join("dev.json"));
-        let (parent, file) = launch(&mut self.nodes, &[]).await;
+        let (parent, file) = launch(&mut self.nodes, &[], self.scale).await;
         (self.parent, self.file) = (Some(parent), file);
     }
 
@@ -227,9 +243,11 @@ fn data(nodes: &Nodes) -> PathBuf {
     nodes.folder().join("data")
 }
 
-async fn launch(nodes: &mut Nodes, flags: &[&str]) -> (Process, DevFile) {
+async fn launch(nodes: &mut Nodes, flags: &[&str], scale: u32) -> (Process, DevFile) {
     let data = data(nodes);
-    let mut parent = nodes.spawn("dev", dev(&data).args(flags));
+    let mut command = dev(&data);
+    command.env("MAINSTAY_TIMING_SCALE", scale.to_string());
+    let mut parent = nodes.spawn("dev", command.args(flags));
     let file = wait_for_file(&data, &mut parent).await;
     for (node, started) in file.nodes.iter().enumerate() {
         nodes.adopt(node, started.pid);

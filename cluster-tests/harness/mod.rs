@@ -77,7 +77,7 @@ pub use small_memory::SmallMemory;
 pub use stall::{Stall, Watch};
 pub use surroundings::Surroundings;
 pub use temporary::Temporary;
-pub use test_run::{long, run_test, time_limit, until};
+pub use test_run::{long, run_test, time_limit, timing_scale, until, with_long_timeouts};
 pub use tools::{Tool, mosquitto_pub, mosquitto_sub};
 pub use traffic::{Account, Traffic};
 pub use visitor::{Mark, Publishing, Visitor};

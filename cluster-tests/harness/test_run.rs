@@ -24,6 +24,17 @@ pub fn time_limit(limit: Duration) -> Duration {
     }
 }
 
+/// `timing.scale` for a test that is not about leases or failover. In the short form the lease is then 15 s instead of 3 s, so
+/// that a busy machine does not cause a failover.
+pub fn timing_scale() -> u32 {
+    if long() { 1 } else { 5 }
+}
+
+/// The lines of configuration `more`, and a `[timing]` section with [`timing_scale`].
+pub fn with_long_timeouts(more: &str) -> String {
+    format!("{more}\n[timing]\nscale = {}\n", timing_scale())
+}
+
 /// Runs a test to its end.
 ///
 /// # Panics

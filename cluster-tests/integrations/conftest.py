@@ -24,9 +24,9 @@ def cluster(secrets):
 
 
 @pytest.fixture
-def three_nodes():
+def three_nodes(request):
     """A cluster of the test's own."""
-    with Cluster(3) as cluster:
+    with Cluster(3, default_timing=bool(request.node.get_closest_marker("failover"))) as cluster:
         yield cluster
         assert not cluster.panics()
 

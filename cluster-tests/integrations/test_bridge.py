@@ -342,6 +342,7 @@ def test_a_frozen_remote_times_out(broker, mosquitto):
 # --- Inbound messages are safe before they are acknowledged
 
 
+@pytest.mark.failover
 def test_an_inbound_message_is_not_acknowledged_before_it_is_committed(three_nodes, mosquitto, closing):
     cluster, relay = three_nodes, closing(MqttRelay(mosquitto.address))
     with Broker(cluster) as broker:

@@ -37,7 +37,7 @@ SETTINGS = {"mainstay.toml", "peer.crt", "peer.key", "server.crt", "server.key"}
 def six_nodes() -> Iterator[Cluster]:
     """A test that stops nodes must start them again."""
     settings = {"MAINSTAY_CLUSTER_DATA_GROUPS": "2", "MAINSTAY_CLUSTER_MAX_VOTERS": "3"}
-    with Cluster(NODES, environment=os.environ | settings) as cluster:
+    with Cluster(NODES, default_timing=True, environment=os.environ | settings) as cluster:
         yield cluster
         assert not cluster.panics()
 
@@ -207,7 +207,7 @@ def test_verify_finds_a_damaged_file_of_a_group_and_skip_damaged_drops_it(
     succeed(six_nodes, other, "cluster", "verify")
 
 
-@pytest.mark.skipif(not LONG, reason="restarts and replaces a node")
+@pytest.mark.long
 def test_a_diverged_replica_takes_its_node_out_of_service(six_nodes: Cluster, broker: Source, hook: Webhook) -> None:
     partitioned(broker, hook).cli("pause")
     value = b"the value that all replicas must hold"

@@ -26,7 +26,7 @@ FILTER = "$share/workers/t/#"
 @pytest.fixture(scope="module")
 def six_nodes() -> Iterator[Cluster]:
     """A test that stops nodes must start them again."""
-    with Cluster(6, data_groups=2) as cluster:
+    with Cluster(6, data_groups=2, default_timing=True) as cluster:
         wait_for_groups(cluster, ["available"] * 2)
         yield cluster
         assert not cluster.panics()

@@ -58,6 +58,7 @@ def has_caught_up(status):
     return status.delivered > BACKLOG_MESSAGES and status.backlog_messages < RATE
 
 
+@pytest.mark.failover
 def test_no_message_is_lost_while_nodes_and_targets_fail(three_nodes, servers):
     cluster, share, begun = three_nodes, FAULT_MESSAGES // 8, time.monotonic()
 

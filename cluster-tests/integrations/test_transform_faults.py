@@ -134,7 +134,7 @@ def test_the_stored_rows_are_those_of_jq(nodes: int, data_groups: int) -> None:
             server.start()
         influxdb.query("CREATE DATABASE telemetry")
         postgres.sql(TABLE)
-        cluster = stack.enter_context(Cluster(nodes, data_groups=data_groups))
+        cluster = stack.enter_context(Cluster(nodes, default_timing=True, data_groups=data_groups))
         registry = stack.enter_context(Registry(cluster, labels={"mainstay-spools": "partitioned"} if data_groups else {}))
         fleet = stack.enter_context(contextlib.closing(Fleet(registry, {}, 5, size=DEVICES)))
         sensors = [Sensor(plain) for plain in fleet.publishers]

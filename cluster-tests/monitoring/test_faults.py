@@ -50,7 +50,7 @@ def cluster(tmp_path):
         unavailable = pytest.fail if os.environ.get("CI") else pytest.skip
         unavailable(f"mounting a small disk needs root: {mount.stderr}")
     try:
-        with Cluster(3, data=disk.parent) as cluster:
+        with Cluster(3, default_timing=True, data=disk.parent) as cluster:
             yield cluster
             assert not cluster.panics()
     finally:

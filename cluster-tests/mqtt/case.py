@@ -15,6 +15,8 @@ from support.polling import until
 PASSWORD = "Conformance-Passw0rd"
 # Far beyond what anything takes; a test that fails may wait so long.
 WAIT = 20.0
+# A keep-alive, delay or expiry that must not pass before the test's next step, even on a busy machine.
+MARGIN = 15
 # A session expiry that no test reaches, even on a busy machine.
 HOUR = 3_600
 TRANSPORTS = ["mqtt", "mqtts", "ws", "wss"]

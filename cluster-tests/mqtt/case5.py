@@ -24,7 +24,7 @@ PROPERTIES = {
 BROKER_PAYLOAD, REGISTRY_PAYLOAD = 1_048_576, 262_144
 # What Maximum Packet Size allows besides the payload: topic, properties and framing.
 OVERHEAD = 1_024 + 65_536 + 13
-# The settings for `cause_snapshot`. On a busy machine it delays syncs by seconds, and the default lease would expire.
+# The settings for `cause_snapshot`, in the long form too. It delays syncs by seconds, and the default lease would expire.
 SLOW_SYNCS = {"timing_scale": 5}
 
 
@@ -78,5 +78,6 @@ class Case5(Case):
         """Waits for one second more on the cluster clock, which runs slow under load. A delayed will is the timer."""
         will = Will(self.topic("timer"), properties={"will_delay": seconds + 1})
         watcher = self.subscriber(will.topic)
+        watcher.seconds += seconds
         self.client(will=will, **PERSISTENT).reset()
         watcher.message()

@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from case import MARGIN
 from support import packets
 from support.packets import (BYE, CONNACK, PASSWORD, PING, PINGRESP, PUBACK, RESERVED, SUBACK, USER, WILL, WILL_QOS, WILL_RETAIN,
                              Login, packet, text)
@@ -266,7 +267,7 @@ def is_closed(client):
                          ids=["PINGREQ", "PUBLISH", "PUBACK"])
 def test_any_packet_keeps_a_connection_alive(case, some):
     """Such a client is open when one that was silent for longer is closed. [MQTT-3.1.2-24]"""
-    client, silent = case.client(keep_alive=4), case.client(keep_alive=5)
+    client, silent = case.client(keep_alive=MARGIN), case.client(keep_alive=MARGIN + 1)
     while not is_closed(silent):
         client.send(some)
     client.send(packets.unsubscribe(1, "a"))

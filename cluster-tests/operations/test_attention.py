@@ -191,7 +191,7 @@ def test_status_of_one_broker_has_no_generated_id_and_follows_certificates_queue
 
 
 def test_a_lost_quorum_is_listed_by_the_node_that_is_left() -> None:
-    with Cluster(3) as cluster:
+    with Cluster(3, default_timing=True) as cluster:
         until("the cluster is healthy", lambda: cluster.status()["health"] == "healthy", WAIT, 0.25)
         for node in (1, 2):
             cluster.end_node(node, signal.SIGKILL)

@@ -291,7 +291,7 @@ def test_a_tenant_sees_only_its_folder(api, three_nodes, broker, registry):
 
 
 def test_a_dead_node_is_missing_and_its_clients_are_offline():
-    with Cluster(3) as cluster, Space(cluster, "registry") as registry:
+    with Cluster(3, default_timing=True) as cluster, Space(cluster, "registry") as registry:
         dead = 1 if cluster.leader() == 2 else 2
         api, name, device = cluster.apis[0], cluster.nodes[dead]["name"], registry.device()
         registry.client(registry.own, "survivor")

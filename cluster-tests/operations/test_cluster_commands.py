@@ -226,7 +226,7 @@ def test_the_log_level_changes_at_run_time_but_the_audit_log_stays(healthy):
 
 
 def test_health_and_restart_risks_follow_failures():
-    with Cluster() as cluster:
+    with Cluster(default_timing=True) as cluster:
         wait_for_health(cluster, "healthy")
         cluster.end_node(2, signal.SIGKILL)
         # Immediately, before the node is declared down.

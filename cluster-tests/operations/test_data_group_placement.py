@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from support.cluster import LONG, READY_SECONDS, Cluster, binary
+from support.cluster import READY_SECONDS, Cluster, binary
 from support.polling import until
 from support.spaces import Space
 
@@ -54,7 +54,7 @@ class Backlog:
 @pytest.fixture
 def six_nodes() -> Iterator[Cluster]:
     settings = {SETTING: "2", "MAINSTAY_CLUSTER_MAX_VOTERS": "3", "MAINSTAY_DRAIN_DELAY_SECONDS": "0"}
-    with Cluster(6, environment=os.environ | settings) as cluster:
+    with Cluster(6, default_timing=True, environment=os.environ | settings) as cluster:
         wait_for_hosts(cluster, 1, [0, 1, 2])
         wait_for_hosts(cluster, 2, [3, 4, 5])
         yield cluster
@@ -156,7 +156,7 @@ def test_a_group_outlasts_an_outage_a_lost_volume_and_a_node_that_leaves(six_nod
     backlog.assert_complete()
 
 
-@pytest.mark.skipif(not LONG, reason="waits 30 s for the replacement")
+@pytest.mark.long
 def test_a_silent_replica_is_replaced_and_moves_back_and_all_nodes_restart_in_order(six_nodes: Cluster) -> None:
     cluster, backlog = six_nodes, Backlog(six_nodes)
     cluster.end_node(4, signal.SIGKILL)

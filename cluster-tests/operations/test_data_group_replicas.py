@@ -62,7 +62,7 @@ class Backlog:
 @pytest.fixture
 def six_nodes() -> Iterator[Cluster]:
     settings = {"MAINSTAY_CLUSTER_DATA_GROUPS": "2", "MAINSTAY_CLUSTER_MAX_VOTERS": "3"}
-    with Cluster(NODES, environment=os.environ | settings) as cluster:
+    with Cluster(NODES, default_timing=True, environment=os.environ | settings) as cluster:
         yield cluster
         assert not cluster.panics()
 

@@ -11,7 +11,7 @@ from support.processes import has_ended
 
 def test_the_last_member_stays_although_the_leader_changes_while_the_others_drain():
     # Long enough that all three ask before the first has finished its drain.
-    with Cluster(3, environment=os.environ | {"MAINSTAY_DRAIN_DELAY_SECONDS": "3"}) as cluster:
+    with Cluster(3, default_timing=True, environment=os.environ | {"MAINSTAY_DRAIN_DELAY_SECONDS": "3"}) as cluster:
         def leave(node):
             return cluster.run("node", "leave", f"n{node}", node=node)
 

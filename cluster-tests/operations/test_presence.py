@@ -101,7 +101,7 @@ def test_a_deleted_device_goes_offline(fleet):
 
 
 def test_a_killed_node_and_a_restart():
-    with Cluster(3) as cluster, Space(cluster, "registry") as fleet:
+    with Cluster(3, default_timing=True) as cluster, Space(cluster, "registry") as fleet:
         victim = (cluster.leader() + 1) % 3
         other = (victim + 1) % 3
         lost, left = fleet.device(), fleet.device()

@@ -34,7 +34,7 @@ class Questions:
 
 
 def test_one_command_answers_each_question():
-    with Cluster(3) as cluster, Space(cluster) as space, socket.socket() as unreachable:
+    with Cluster(3, default_timing=True) as cluster, Space(cluster) as space, socket.socket() as unreachable:
         cluster.environment = os.environ | {"MAINSTAY_FOLDER_ID": cluster.folder_id}
         page, api = Questions(cluster), cluster.apis[0]
         home = Login(api.broker(cluster.folder_id, "home", password=PASSWORD)["id"], PASSWORD)

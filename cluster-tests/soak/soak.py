@@ -142,7 +142,7 @@ def main() -> None:
     parser.add_argument("--long", action="store_true", help="run for 30 minutes, and check that memory and disk use level off")
     is_long = parser.parse_args().long
     kills, interval = LONG if is_long else SHORT
-    with Cluster(NODES, environment=os.environ | SETTINGS) as cluster, contextlib.closing(Webhook()) as webhook:
+    with Cluster(NODES, default_timing=True, environment=os.environ | SETTINGS) as cluster, contextlib.closing(Webhook()) as webhook:
         webhook.start()
         traffic = Traffic(Broker(cluster), webhook)
         soak = Soak(cluster, traffic)

@@ -23,6 +23,8 @@ LOCAL_SECONDS = 60
 # Whether the suites run their long form.
 LONG = os.environ.get("MAINSTAY_LONG") == "1"
 LOAD_ALLOWANCE_SECONDS = 20
+# A lease of 15 s instead of 3 s, so that a busy machine does not cause a failover.
+LONG_TIMEOUTS = {} if LONG else {"MAINSTAY_TIMING_SCALE": "5"}
 
 
 def time_limit(seconds: float) -> float:
@@ -43,7 +45,8 @@ class Cluster:
 
     `program` defaults to MAINSTAY_BIN, `environment` to that of this process at each start, and `port_base` to free
     ports. `data` defaults to a directory in `folder`, the temporary directory that `close` removes. If `data` already
-    holds a cluster, that cluster starts, on the ports that it was created with.
+    holds a cluster, that cluster starts, on the ports that it was created with. In the short form the nodes have
+    `LONG_TIMEOUTS`, unless a test of leases or failover asks for `default_timing`.
     """
 
     # Set by `wait_started`, from dev.json.
@@ -65,9 +68,10 @@ class Cluster:
         data: Argument | None = None,
         port_base: int | None = None,
         environment: Mapping[str, str] | None = None,
+        default_timing: bool = False,
     ) -> None:
         self.count, self.port_base, self.environment = nodes, port_base, environment
-        self.data_groups = data_groups
+        self.data_groups, self.timeouts = data_groups, {} if default_timing else LONG_TIMEOUTS
         self.program = os.path.abspath(program) if program else binary()
         self.folder = Path(tempfile.mkdtemp(prefix="mainstay-"))
         self.data = Path(data).absolute() if data else self.folder / "dev"
@@ -99,7 +103,7 @@ class Cluster:
             command += ["--nodes", str(self.count), "--port-base", str(self.port_base)]
             command += ["--data-groups", str(self.data_groups)] if self.data_groups else []
         (self.data / "dev.json").unlink(missing_ok=True)
-        self.process = self.processes.spawn(command, self.environment)
+        self.process = self.processes.spawn(command, self._node_environment())
 
     def wait_started(self, seconds: float = START_SECONDS) -> None:
         """Waits for dev.json and for /readyz of every node."""
@@ -157,12 +161,10 @@ class Cluster:
 
     def start_node(self, node: int) -> None:
         """Starts a node again without waiting."""
-        command: list[Argument] = [self.program, "dev", "--data", self.data, "--node", str(node)]
-        self.nodes[node]["pid"] = self.processes.spawn(command, self.environment).pid
-
-    def serve_node(self, node: int) -> None:
-        """Like `start_node`, but with the settings in the environment, which `dev --node` ignores."""
+        # Not by `dev --node`, which ignores the settings in the environment.
         self.nodes[node]["pid"] = self.serve(self.data / f"n{node}" / "mainstay.toml").pid
+
+    serve_node = start_node
 
     def restart(self, node: int, number: int) -> None:
         """Ends a node with a signal, starts it again and waits until it is ready."""
@@ -173,7 +175,7 @@ class Cluster:
     def serve(self, config: Argument) -> subprocess.Popen[bytes]:
         """Starts a node that `dev` does not know, in the directory of its configuration file, without waiting."""
         path = Path(config).absolute()
-        return self.processes.spawn([self.program, "serve", "--config", path.name], self.environment, path.parent)
+        return self.processes.spawn([self.program, "serve", "--config", path.name], self._node_environment(), path.parent)
 
     def is_ready(self, node: int) -> bool:
         return admin.is_ready(self.nodes[node])
@@ -233,6 +235,9 @@ class Cluster:
 
     def panics(self) -> list[str]:
         return [line.strip() for line in self.output().splitlines() if "panicked" in line]
+
+    def _node_environment(self) -> dict[str, str]:
+        return {**self.timeouts, **(os.environ if self.environment is None else self.environment)}
 
     def _wait(self, what: str, condition: Callable[[], bool], seconds: float) -> None:
         try:

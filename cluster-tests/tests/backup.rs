@@ -19,7 +19,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, ManualCommands, Process, ServedCluster, SingleNode, Temporary, Tool,
-    Traffic, long, mainstay, run_test, until,
+    Traffic, long, mainstay, run_test, until, with_long_timeouts,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -72,7 +72,7 @@ fn a_new_cluster_has_what_was_acknowledged_before_the_backup() {
         let file = elsewhere.path().join("state.backup");
         let data = elsewhere.path().join("data");
         let former = {
-            let mut cluster = ServedCluster::start("saved", 3, "").await;
+            let mut cluster = ServedCluster::start("saved", 3, &with_long_timeouts("")).await;
             let topic = cluster.device_topic("events/a");
             let device = leave_session(&cluster, &topic).await;
             publish(&device, &topic, 0..MESSAGES).await;
@@ -101,7 +101,12 @@ fn a_new_cluster_has_what_was_acknowledged_before_the_backup() {
         assert!(refused.contains("is not empty"), "{refused}");
 
         // The first node has the state, the others join with empty folders, and all have new addresses.
-        let cluster = ServedCluster::start_on("restored", &[Some(&data), None, None], "").await;
+        let cluster = ServedCluster::start_on(
+            "restored",
+            &[Some(&data), None, None],
+            &with_long_timeouts(""),
+        )
+        .await;
         let topic = cluster.device_topic("events/a");
         let kept = Connecting::new(&cluster.mqtt(2), &cluster.registry(), "kept").kept();
         let kept = kept.open_within(SOON).await;
@@ -155,7 +160,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before_it_began() {
         let (file, data) = (elsewhere.path().join("b"), elsewhere.path().join("data"));
         let acknowledged = Arc::new(AtomicU32::new(0));
         let before = {
-            let mut cluster = ServedCluster::start("loaded", 3, "").await;
+            let mut cluster = ServedCluster::start("loaded", 3, &with_long_timeouts("")).await;
             let topic = cluster.device_topic("events/a");
             let device = leave_session(&cluster, &topic).await;
             let publisher =
@@ -179,7 +184,12 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before_it_began() {
         assert!(before > 0, "there was a load");
         let since = Instant::now();
         done(&backup(&["restore"], &[("", &file), ("--data", &data)]));
-        let cluster = ServedCluster::start_on("unloaded", &[Some(&data), None, None], "").await;
+        let cluster = ServedCluster::start_on(
+            "unloaded",
+            &[Some(&data), None, None],
+            &with_long_timeouts(""),
+        )
+        .await;
         println!(
             "three nodes elsewhere were ready after {:.2?}",
             since.elapsed()
@@ -220,7 +230,7 @@ fn refused(output: &Output) -> String {
 #[test]
 fn one_node_that_is_left_makes_a_new_cluster_with_all_that_it_had() {
     run_test(Duration::from_secs(180), async {
-        let mut cluster = ServedCluster::start("recovered", 3, "").await;
+        let mut cluster = ServedCluster::start("recovered", 3, &with_long_timeouts("")).await;
         let topic = cluster.device_topic("events/a");
         let kept = Connecting::new(&cluster.mqtt(0), &cluster.registry(), "kept").kept();
         let subscriber = kept.open_within(SOON).await;

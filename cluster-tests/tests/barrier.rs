@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 fn a_publish_right_after_the_suback_is_never_missed() {
     let races = if long() { 5_000 } else { 500 };
     run_test(Duration::from_secs(60 + races as u64 / 5), async move {
-        let cluster = DevCluster::start("barrier", 3).await;
+        let cluster = DevCluster::start_with_long_timeouts("barrier", 3).await;
         let login = cluster.file().broker.login();
         let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
         // On an idle cluster first: this is the figure for SUBACK.
@@ -52,7 +52,7 @@ fn a_lagging_node_does_not_publish_by_a_subscription_that_has_ended() {
     /// Far below the lease, so the node keeps its clients.
     const PAUSE: Duration = Duration::from_millis(200);
     run_test(Duration::from_secs(90), async {
-        let cluster = DevCluster::start("unsuback", 3).await;
+        let cluster = DevCluster::start_with_long_timeouts("unsuback", 3).await;
         let (login, leader) = (cluster.file().broker.login(), cluster.leader().await);
         let lagging = (leader + 1) % 3;
         let within = Duration::from_secs(10);

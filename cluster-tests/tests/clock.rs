@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::harness::{
     Connecting, Mark, ServedCluster, Visitor, metric, run_test, shiftable_mainstay,
-    unexpected_lines, until,
+    unexpected_lines, until, with_long_timeouts,
 };
 use mainstay_core::protocol::codec::QoS;
 
@@ -35,7 +35,13 @@ async fn step(cluster: &ServedCluster, node: usize, other: &mut Visitor) {
 #[test]
 fn a_session_outlives_every_jump_of_the_leaders_time_of_day() {
     run_test(Duration::from_secs(180), async {
-        let cluster = ServedCluster::start_program(&shiftable_mainstay(), "clock", 3, "").await;
+        let cluster = ServedCluster::start_program(
+            &shiftable_mainstay(),
+            "clock",
+            3,
+            &with_long_timeouts(""),
+        )
+        .await;
         let leader = cluster.leader(0).await;
         let other = (leader + 1) % 3;
         let (address, login) = (cluster.mqtt(other), cluster.broker());

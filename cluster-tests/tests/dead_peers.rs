@@ -12,7 +12,7 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    Client5, Connecting, Login, Process, SingleNode, Tool, long, run_test, subscribe_packet, until,
+    Client5, Connecting, Login, Process, SingleNode, Tool, run_test, subscribe_packet, until,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -141,11 +141,8 @@ fn tcp_probes_begin_when_the_keep_alive_has_run_out() {
 }
 
 #[test]
+#[ignore = "takes two minutes; the long form runs it"]
 fn a_client_that_is_gone_without_a_word_is_noticed_when_the_documentation_says() {
-    if !long() {
-        eprintln!("SKIPPED: takes two minutes (MAINSTAY_LONG=1)");
-        return;
-    }
     if !rustix::process::geteuid().is_root() {
         eprintln!("SKIPPED: only root can make a network namespace");
         return;

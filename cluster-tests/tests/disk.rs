@@ -13,7 +13,7 @@ use std::{
 
 use cluster_tests::harness::{
     Client, Connecting, Received, ServedCluster, SmallDisk, http_get, long, mainstay, run_test,
-    time_limit, until,
+    time_limit, until, with_long_timeouts,
 };
 
 const MB: u64 = 1_000_000;
@@ -39,7 +39,7 @@ fn disks(count: usize, bytes: u64) -> Option<Vec<SmallDisk>> {
 
 async fn start(test: &str, disks: &[SmallDisk], limits: &str) -> ServedCluster {
     let folders: Vec<_> = disks.iter().map(|disk| Some(disk.path())).collect();
-    ServedCluster::start_on(test, &folders, limits).await
+    ServedCluster::start_on(test, &folders, &with_long_timeouts(limits)).await
 }
 
 pub(super) async fn connect(cluster: &ServedCluster, node: usize, name: &str) -> Client {

@@ -36,7 +36,7 @@ async fn on_nodes(nodes: u16, needed: usize) {
     let Some(strace) = Tool::find("strace") else {
         return;
     };
-    let cluster = DevCluster::start("durability", nodes).await;
+    let cluster = DevCluster::start_with_long_timeouts("durability", nodes).await;
     let file = cluster.file().clone();
     let device = Connecting::new(&cluster.mqtt(0), &file.device.login(), "d")
         .open_within(Duration::from_secs(10))

@@ -15,7 +15,7 @@ use std::{
 use cluster_tests::harness::{
     Connecting, ExcessClients, Ledger, Load, Login, ServedCluster, Subscriber, Surroundings,
     Temporary, Traffic, Watch, counters, http_get, long, mainstay, metric, run_test,
-    shiftable_mainstay, time_limit, until,
+    shiftable_mainstay, time_limit, until, with_long_timeouts,
 };
 use mainstay_core::protocol::codec::QoS;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -207,7 +207,8 @@ fn everything_at_once_loses_nothing_and_keeps_no_publisher_waiting() {
             mainstay()
         };
         let program = program.program(&mainstay, folder.path());
-        let cluster = ServedCluster::start_program(&program, "everything", 3, "").await;
+        let cluster =
+            ServedCluster::start_program(&program, "everything", 3, &with_long_timeouts("")).await;
         let (addresses, login) = (
             (0..3).map(|node| cluster.mqtt(node)).collect::<Vec<_>>(),
             cluster.broker(),

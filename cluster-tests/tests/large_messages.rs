@@ -6,7 +6,7 @@ use std::{process::Command, time::Duration};
 
 use cluster_tests::harness::{
     Client5, Connecting, Message5, ServedCluster, Temporary, long, mainstay, metric, run_test,
-    until,
+    until, with_long_timeouts,
 };
 use mainstay_core::{
     limits::PROPERTY_BYTES,
@@ -39,7 +39,7 @@ async fn expect(client: &mut Client5, payload: usize, fill: u8) {
 
 async fn passes_everywhere(payload: usize, settings: &str) {
     let limits = format!("[limits]\nqueue_memory_bytes = {MIB}\n{settings}");
-    let mut cluster = ServedCluster::start("large", 3, &limits).await;
+    let mut cluster = ServedCluster::start("large", 3, &with_long_timeouts(&limits)).await;
     for client_id in ["offline", "restored"] {
         let mut offline = connect(&cluster, 2, client_id).await;
         offline.subscribe("queued").await;

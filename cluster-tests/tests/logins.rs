@@ -9,7 +9,7 @@ use std::{
 
 use cluster_tests::harness::{
     Connecting, DevCluster, Login, ServedCluster, http_get, mainstay, run_test, unexpected_lines,
-    until,
+    until, with_long_timeouts,
 };
 
 /// Devices with a password of their own.
@@ -91,7 +91,7 @@ fn entries(data: &Path) -> usize {
 #[test]
 fn passwords_are_known_after_a_kill_whatever_the_file_went_through() {
     run_test(Duration::from_secs(120), async {
-        let mut cluster = ServedCluster::start("logins", 1, "").await;
+        let mut cluster = ServedCluster::start("logins", 1, &with_long_timeouts("")).await;
         seed(&cluster);
         let data = cluster.data(0);
         let first = log_in(&cluster).await;
@@ -133,7 +133,7 @@ fn passwords_are_known_after_a_kill_whatever_the_file_went_through() {
 #[test]
 fn an_entry_goes_with_its_password() {
     run_test(Duration::from_secs(120), async {
-        let cluster = DevCluster::start("forgotten", 1).await;
+        let cluster = DevCluster::start_with_long_timeouts("forgotten", 1).await;
         let (dev, data) = (cluster.file().clone(), cluster.data().join("n0"));
         let (device, broker) = (dev.device.login(), dev.broker.login());
         for login in [&device, &broker] {

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use cluster_tests::harness::{ServedCluster, SmallMemory, long, mainstay, metric, run_test, until};
+use cluster_tests::harness::{
+    ServedCluster, SmallMemory, long, mainstay, metric, run_test, until, with_long_timeouts,
+};
 
 use super::disk::{connect, publish_numbered};
 
@@ -22,7 +24,7 @@ async fn start(test: &str, limits: &[u64]) -> Option<(Vec<SmallMemory>, ServedCl
         );
         return None;
     };
-    let mut cluster = ServedCluster::start(test, 3, "").await;
+    let mut cluster = ServedCluster::start(test, 3, &with_long_timeouts("")).await;
     for (node, cgroup) in cgroups.iter().enumerate() {
         cluster.term_node(node, SOON).await;
         cluster.set_program(node, &cgroup.program(&mainstay()), &[]);

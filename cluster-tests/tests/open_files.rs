@@ -154,7 +154,7 @@ async fn silent_over_tls(tool: Tool, address: String, alpn: &str, first: &[u8]) 
 #[test]
 fn who_says_nothing_is_closed_at_every_port() {
     run_test(Duration::from_secs(90), async {
-        let cluster = DevCluster::start("silent", 1).await;
+        let cluster = DevCluster::start_with_long_timeouts("silent", 1).await;
         let addresses = cluster.file().nodes[0].clone();
         let mut waiting = JoinSet::new();
         for (name, address) in [
@@ -276,7 +276,7 @@ async fn stay_silent(address: String) {
 fn full_ports_leave_a_node_its_own_files() {
     run_test(Duration::from_secs(240), async {
         allow_many_files();
-        let mut cluster = DevCluster::start("ports", 1).await;
+        let mut cluster = DevCluster::start_with_long_timeouts("ports", 1).await;
         let file = cluster.file().clone();
         let ports = file.nodes[0].clone();
         cluster.kill_all().await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::harness::{
     Client, Connecting, Connection, Login, ServedCluster, metric, run_test, subscribe_packet,
-    time_limit, until,
+    time_limit, until, with_long_timeouts,
 };
 use mainstay_core::protocol::codec::{Packet, QoS, SubackCode};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
@@ -87,7 +87,7 @@ async fn closed(cluster: &ServedCluster, count: u32) {
 #[test]
 fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share_a_bound() {
     run_test(Duration::from_secs(120), async {
-        let cluster = ServedCluster::start("slow-readers", 1, LIMITS).await;
+        let cluster = ServedCluster::start("slow-readers", 1, &with_long_timeouts(LIMITS)).await;
         let (address, login) = (cluster.mqtt(0), cluster.broker());
         let open = |name| Connecting::new(&address, &login, name);
         let [publisher, reader] = [open("publisher"), open("reader")].map(|client| async move {
@@ -145,7 +145,7 @@ fn a_sleeper_holds_its_publishers_for_a_second_once_and_clients_that_sleep_share
 #[test]
 fn a_client_with_too_many_subscriptions_is_refused_counted_and_logged() {
     run_test(Duration::from_secs(60), async {
-        let cluster = ServedCluster::start("subscriptions", 1, LIMITS).await;
+        let cluster = ServedCluster::start("subscriptions", 1, &with_long_timeouts(LIMITS)).await;
         let client = Connecting::new(&cluster.mqtt(0), &cluster.broker(), "greedy");
         let client = client.open().await.expect("the node serves");
         let asked = ["a", "b", "c", "d", "e"].map(|filter| (filter, QoS::AtMostOnce));

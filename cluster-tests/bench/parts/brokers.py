@@ -178,7 +178,7 @@ class Mainstay(Broker):
 
     def __init__(self, programs, nodes=1, variables=None, data_groups=0):
         environment = {**os.environ, **(variables or {})}
-        self.cluster = Cluster(nodes, program=programs["mainstay"], environment=environment, data_groups=data_groups)
+        self.cluster = Cluster(nodes, default_timing=True, program=programs["mainstay"], environment=environment, data_groups=data_groups)
         self.program, self.data = self.cluster.program, self.cluster.data
         self.folder, self.group = self.cluster.folder, self.cluster.processes
         try:

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from case import MARGIN
 from case5 import PERSISTENT, PROPERTIES, SESSIONS
 from support import packets
 from support.packets import PUBCOMP, PUBREC, PUBREL
@@ -98,10 +99,10 @@ def test_a_message_in_flight_is_resent_after_it_expired(case, qos):
     """[MQTT-4.3.3-7]"""
     name = case.id()
     client = case.subscriber(case.topic(), client_id=name, qos=2, **PERSISTENT)
-    case.client(far=True).publish(case.topic(), b"m", qos, message_expiry=4)
+    case.client(far=True).publish(case.topic(), b"m", qos, message_expiry=MARGIN)
     sent = client.take_message()
     client.disconnect()
-    case.outlast(4)
+    case.outlast(MARGIN)
     assert case.resume(name).message() == sent._replace(dup=True, properties={"message_expiry": 0})
 
 

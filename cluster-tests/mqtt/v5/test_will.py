@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from case import HOUR
+from case import HOUR, MARGIN
 from case5 import PERSISTENT, PROPERTIES, SESSIONS
 from support import packets
 from support.client5 import Code
@@ -97,12 +97,13 @@ def test_a_delayed_will_is_published_once_after_its_delay(case, ending):
 @pytest.mark.parametrize("version", [5, 4])
 def test_resuming_the_session_cancels_a_delayed_will(case, version):
     """A later will with the same delay is the first to arrive. [MQTT-3.1.3-9]"""
-    will, watcher = case.watched(qos=1, properties={"will_delay": 5})
+    will, watcher = case.watched(qos=1, properties={"will_delay": MARGIN})
     name = case.id()
     client = case.client(name, will=will, **PERSISTENT)
     client.disconnect(Code.DISCONNECT_WITH_WILL)
     assert (case if version == 5 else case.v3).dial(far=True).connect(name, clean=False)
     case.client(will=will._replace(payload=b"other"), **PERSISTENT).reset()
+    watcher.seconds += MARGIN
     assert watcher.until(b"other") == []
     assert_no_will(case, watcher, name)
 
@@ -157,10 +158,11 @@ def test_a_delayed_will_is_dropped_if_its_password_is_deleted(case):
     watcher.subscribe(f"$devices/+/events/{case.topic()}")
     passwords = f"/iot-devices/v1/devices/{revoked.user}/passwords"
     password = case.api.get(passwords)["passwords"][0]["id"]
-    will = Will(f"$me/device/events/{case.topic()}", b"revoked", 1, properties={"will_delay": 5})
+    will = Will(f"$me/device/events/{case.topic()}", b"revoked", 1, properties={"will_delay": MARGIN})
     case.client(login=revoked, will=will, **PERSISTENT).disconnect(Code.DISCONNECT_WITH_WILL)
     case.api.good("DELETE", f"{passwords}/{password}")
     case.client(login=other, will=will._replace(payload=b"other"), **PERSISTENT).reset()
+    watcher.seconds += MARGIN
     assert watcher.until(b"other") == []
 
 
