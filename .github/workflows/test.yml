@@ -5,6 +5,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      long:
+        description: Run the long form
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -12,7 +17,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.long && 360 || 90 }}
     container:
       image: rust:1.95-bookworm
       # The tests create network and mount namespaces, and cgroups beside their own.
@@ -42,7 +47,14 @@ jobs:
         with:
           path: target/released/mainstay-*
           key: released-${{ hashFiles('cluster-tests/released/program') }}
+      - uses: actions/setup-go@v6
+        if: inputs.long
+        with:
+          go-version-file: cluster-tests/api/go/v2/go.mod
+          cache: false
       - run: .ci/run
+        env:
+          MAINSTAY_LONG: ${{ inputs.long && '1' || '0' }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -1,14 +1,17 @@
 """What `cluster-tests/run` runs."""
 
 import os
+import sys
 from dataclasses import replace
 from pathlib import Path
 
-from runner.schedule import Job, Load
+from runner.schedule import Job, Load, Tier
 
-QUICK = "quick"
 BACKGROUND, LIGHT, TIMED, BUSY, HEAVY, EXCLUSIVE = Load
 PYTEST = '"$PYTHON" -m pytest -q -rs -p no:cacheprovider'
+# Without site packages, so that the first tier cannot depend on what a machine happens to have.
+BARE_PYTEST = 'PYTHONPATH="$TARGET/pytest" "$SYSTEM_PYTHON" -S -m pytest -q -rs -p no:cacheprovider'
+HOUR = 3_600
 
 # The modules of cluster-tests/tests that are not LIGHT.
 PROCESS_LOADS = {
@@ -30,6 +33,13 @@ INTEGRATION_LOADS = {
     "transforms": BUSY, "transform_faults": BUSY,
 }
 
+# It reuses the build of `cargo run --release`, but has its own path for the programs, because the job `build` replaces the broker.
+FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --release --target-dir "$TARGET/first"'
+# The files of cluster-tests/access that need only pytest.
+FIRST_TIER_ACCESS = [f"cluster-tests/access/test_{name}.py" for name in ("users", "permissions", "groups")]
+# Optimization would take longer than it saves.
+CORE_TESTS = "cargo test $LOCKED -p mainstay-core --lib --config profile.dev.package.mainstay-core.opt-level=0 -- --quiet"
+
 # Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The test build leaves
 # out main.rs, so Clippy checks it here.
 BUILD_LIBRARIES = "cargo build $LOCKED --release --workspace --lib --bin sim --bin fleet"
@@ -45,10 +55,7 @@ CARGO_TEST = "cluster-tests/runner/cargo-test"
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
 # Clippy turns off MIR optimizations, which can make stack frames larger.
-UNIT_TESTS, CORE_TESTS = (
-    f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep {option} node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
-    for option in ("-vF", "-F")
-)
+UNIT_TESTS = f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep -vF node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
@@ -56,6 +63,7 @@ SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
 BENCH = 'FLEET_BIN="$TARGET/release/fleet" MQLOAD="$TARGET/bench/release/mqload" "$PYTHON" cluster-tests/bench/run --check'
 BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
+RUST_ITEMS = "cluster-tests/released/check_rust_items.py"
 CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
@@ -71,8 +79,8 @@ printf %s "$warnings"
 [ -z "$warnings" ]
 """
 
-# Status 3: the clone is shallow. The upgrade tests then skip themselves, in CI too.
-RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ]; echo 'SKIPPED: upgrade from {0}: no git history'; }}"
+# Status 3: the clone is shallow. The upgrade tests then skip themselves, and the other tests of their jobs still run.
+RELEASED_BINARY = "cluster-tests/released/program {0} || {{ [ $? = 3 ]; echo 'SKIPPED: upgrades: the clone is shallow'; }}"
 
 CARGO_DENY = "cargo-deny $LOCKED --workspace {} --config .deny.toml"
 ADVISORIES = f"""
@@ -83,11 +91,13 @@ else echo 'SKIPPED: advisories: the RustSec database is not reachable'; fi
 
 def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
     """The variables that the commands and the tests use."""
+    tools = [f"{target}/tools{suffix}/bin" for suffix in ("", "-actionlint", "-mdbook", "-node", "-semver")]
     return {
-        "PATH": f"{target}/tools/bin:{target}/tools-actionlint/bin:{target}/tools-node/bin:{os.environ['PATH']}:/usr/sbin:/sbin",
+        "PATH": ":".join([*tools, os.environ["PATH"], "/usr/sbin", "/sbin"]),
         "TARGET": str(target),
         "TOOLS": f"{target}/tools",
         "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
+        "SYSTEM_PYTHON": sys.executable,
         "PYTHONPYCACHEPREFIX": f"{target}/pycache",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
@@ -98,20 +108,54 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
 
 def all_jobs(is_long: bool) -> list[Job]:
     """In the order in which they start. Timed tests come before heavy ones, so that compilers use the CPU that they leave."""
-    jobs = [*builds(is_long), *process_tests(is_long), *suites(is_long), *integration_tests(), *static_checks()]
-    jobs += [*long_checks(), *quick()]
-    jobs = [job if is_long or job.is_long else replace(job, load=SHORT_LOADS.get(job.load, job.load)) for job in jobs]
-    order = [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE]
-    # Cargo is first free for the build that most tests need, and last for those of the long form.
-    return sorted(jobs, key=lambda job: (job.name != "process-build", job.is_long and job.uses_cargo, order.index(job.load)))
+    def in_form(job: Job) -> Job:
+        if is_long or job.tier is Tier.LONG:
+            return replace(job, timeout_seconds=max(job.timeout_seconds, 4 * HOUR))
+        # A job at a low priority gets only the CPU time that the others leave.
+        timeout = max(job.timeout_seconds, HOUR if job.load is BACKGROUND else 0)
+        return replace(job, load=SHORT_LOADS.get(job.load, job.load), timeout_seconds=timeout)
+
+    def rank(job: Job) -> tuple[bool, bool, bool, int]:
+        """Cargo is first free for the builds that most tests need, and last for those of the long form."""
+        order = [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE]
+        is_long_build = job.tier is Tier.LONG and job.uses_cargo
+        return job.tier is not Tier.FIRST, job.name != "process-build", is_long_build, order.index(job.load)
+
+    jobs = [*first_tier(is_long), *builds(is_long), *process_tests(is_long), *suites(is_long), *integration_tests(is_long)]
+    return sorted(map(in_form, [*jobs, *static_checks(), *long_checks()]), key=rank)
+
+
+def first_tier(is_long: bool) -> list[Job]:
+    """None has a low priority, which would starve it beside the user's other programs."""
+
+    def suite(name: str, load: Load, *paths: str) -> Job:
+        command = f'MAINSTAY_BIN="$TARGET/first/release/mainstay" {BARE_PYTEST} {" ".join(paths)}'
+        return Job(name, name, command, load, ("release", "pytest"))
+
+    def cargo(name: str, part: str, command: str, *after: str) -> Job:
+        return Job(name, part, command, BUSY, uses_cargo=True, after=after, timeout_seconds=2 * HOUR)
+
+    seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
+    jobs = [
+        Job("pytest", "tools", '"$SYSTEM_PYTHON" cluster-tests/runner/install_pytest.py "$TARGET/pytest"', LIGHT),
+        cargo("release", "build", FIRST_TIER_BUILD),
+        cargo("test-core", "test", CORE_TESTS),
+        cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
+        Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
+        suite("mqtt", HEAVY if is_long else BUSY, "cluster-tests/mqtt"),
+        suite("permissions", LIGHT, *FIRST_TIER_ACCESS),
+        suite("durability", LIGHT, "cluster-tests/durability"),
+    ]
+    return [replace(job, tier=Tier.FIRST) for job in jobs]
 
 
 def builds(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *needs: str) -> Job:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
-    releases = "\n".join(map(RELEASED_BINARY.format, ["0.3.0", *(["0.2.0", "0.1.0"] if is_long else [])]))
-    tools = ["packages", "python", "npm", "actionlint"]
+    older = ["0.3.0", "0.2.0", "0.1.0"] if is_long else []
+    releases = "\n".join(map(RELEASED_BINARY.format, ["--require-reuse", *older]))
+    tools = ["packages", "python", "npm", "actionlint", "mdbook"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
     test_build = f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"'
     return [
@@ -119,8 +163,8 @@ def builds(is_long: bool) -> list[Job]:
         # Only one apt-get can run at a time.
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
         # Most tests wait for these two. The other builds get the CPU time that they and the tests leave.
-        Job("build", "build", BUILD_RELEASE, HEAVY),
-        Job("process-build", "process", process_build, HEAVY, uses_cargo=True, after=("build",)),
+        Job("build", "build", BUILD_RELEASE, HEAVY, timeout_seconds=2 * HOUR),
+        Job("process-build", "process", process_build, HEAVY, uses_cargo=True, after=("build",), timeout_seconds=HOUR),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
         cargo("released-binary", "process", releases, "build", "packages"),
         Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build",)),
@@ -138,6 +182,7 @@ def static_checks() -> list[Job]:
         Job("workflows", "lint", "actionlint .github/workflows/*.yml", BACKGROUND, ("actionlint",), after=("packages",)),
         Job("console-types", "lint", "npm run --silent --prefix cluster-tests/console types", BACKGROUND, ("npm",)),
         Job("console-lint", "lint", "npm run --silent --prefix cluster-tests/console lint", BACKGROUND, ("npm",)),
+        Job("book", "book", f"{PYTEST} cluster-tests/book", LIGHT, ("python", "mdbook", "npm", "browser")),
         Job("runner", "lint", f"{PYTEST} cluster-tests/runner", LIGHT, ("python",)),
         Job("bench-page", "lint", f"{PYTEST} cluster-tests/bench", LIGHT, ("python",)),
     ]
@@ -148,7 +193,7 @@ def process_tests(is_long: bool) -> list[Job]:
     loads = PROCESS_LOADS | (LONG_PROCESS_LOADS if is_long else {})
     modules = {path.stem for path in Path("cluster-tests/tests").glob("*.rs")} - {"main"}
     for module in [*PROCESS_LOADS, *sorted(modules - PROCESS_LOADS.keys())]:
-        command = f"{PROCESS_TESTS} {module}::"
+        command = f"{PROCESS_TESTS} {'--include-ignored ' if is_long else ''}{module}::"
         needs = ("build", "process-build", "packages", *(["released-binary"] if module in UPGRADE_TESTS else []))
         jobs.append(Job(f"process-{module}", "process", command, loads.get(module, LIGHT), needs))
     return jobs
@@ -163,21 +208,19 @@ def suites(is_long: bool) -> list[Job]:
     api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": BUSY}
     descriptors = '"$TARGET/ci/release/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
+    semver = ["cargo-semver-checks"] if is_long else []
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
-    seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
+    access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
     return [
         Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
-        # The core has no clock, so a low priority cannot make its tests time out.
-        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny"),
         suite("api-server", "api", server, BUSY, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
-        suite("mqtt", "mqtt", f"{PYTEST} cluster-tests/mqtt", HEAVY),
-        suite("access", "access", f"{PYTEST} cluster-tests/access", HEAVY if is_long else BUSY, "packages", "released-binary"),
+        suite("access", "access", access, HEAVY if is_long else BUSY, "packages", "released-binary"),
         suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")
@@ -185,22 +228,24 @@ def suites(is_long: bool) -> list[Job]:
         suite("monitoring-faults", "monitoring", f"MAINSTAY_LONG=0 {ALERT_FAULTS}", TIMED, "packages"),
         suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "packages", *rumqttc),
         suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', BUSY, "packages"),
-        *(suite(f"released-{name}", "released", command, LIGHT) for name, command in released_data().items()),
+        *(suite(f"released-{name}", "released", command, BUSY if "six-nodes" in name else LIGHT)
+          for name, command in released_data().items()),
+        Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
         suite("released-interface", "released", interface, LIGHT),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
-        Job("sim", "sim", f'"$TARGET/release/sim" --seeds "{seeds}"', BACKGROUND, ("build",)),
     ]
 
 
-def integration_tests() -> list[Job]:
+def integration_tests(is_long: bool) -> list[Job]:
     jobs = []
     for path in sorted(Path("cluster-tests/integrations").glob("test_*.py")):
         name = path.stem.removeprefix("test_")
         # Its long forms are jobs of their own.
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
         load, job = INTEGRATION_LOADS.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
-        jobs.append(Job(job, "integrations", command, load, ("build", "python"), after=("packages",)))
+        needs = ("build", "python", *(["released-binary"] if is_long and name == "secrets" else []))
+        jobs.append(Job(job, "integrations", command, load, needs, after=("packages",)))
     return jobs
 
 
@@ -239,21 +284,10 @@ def long_checks() -> list[Job]:
         # Without optimization, its inputs would take hours.
         Job("codec-long", "test", codec, BACKGROUND, ("build",), uses_cargo=True),
         Job("cargo-install", "chart", install, BACKGROUND, ("python",), uses_cargo=True, after=("build",)),
+        Job("cargo-semver-checks", "tools", "cluster-tests/runner/install cargo-semver-checks", BACKGROUND, uses_cargo=True,
+            after=("build",)),
+        Job("rust-items", "released", RUST_ITEMS, BACKGROUND, ("cargo-semver-checks",), uses_cargo=True),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
-        # It replaces the binary that `sim` runs.
-        Job("sim-plants", "sim", plants, BACKGROUND, ("sim",), uses_cargo=True),
+        Job("sim-plants", "sim", plants, BACKGROUND, uses_cargo=True, after=("build",)),
     ]
-    return [replace(job, is_long=True) for job in jobs]
-
-
-def quick() -> list[Job]:
-    """Needs only an incremental debug build; the others take minutes after any change."""
-    build = ("cargo build $LOCKED --workspace --bins --tests --message-format json-render-diagnostics "
-             '>"$TARGET/quick-tests.json"')
-    unit = f'{RUN_TESTS} "$TARGET/quick-tests.json" --quiet --skip cluster::raft::'
-    mqtt = f'MAINSTAY_BIN="$TARGET/debug/mainstay" {PYTEST} cluster-tests/mqtt --way one'
-    return [
-        Job("quick-build", QUICK, build, BACKGROUND, uses_cargo=True),
-        Job("quick-test", QUICK, unit, HEAVY, ("quick-build",), after=("fmt", "lint")),
-        Job("quick-mqtt", QUICK, mqtt, LIGHT, ("quick-build", "python")),
-    ]
+    return [replace(job, tier=Tier.LONG) for job in jobs]

@@ -11,10 +11,10 @@ EXEMPT = Path(__file__).with_name("lint-exempt.txt")
 TYPED = [
     f"cluster-tests/{name}"
     for name in (
-        "access", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
-        "runner", "soak", "support",
+        "access", "book", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
+        "released/check_rust_items.py", "runner", "soak", "support",
     )
-]
+] + ["deploy/book/build.py"]
 TESTS = "/(test_|conftest)"
 GENERATED = {".git", ".venv", "node_modules", "target"}
 

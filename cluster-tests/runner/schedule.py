@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from pathlib import Path
 
 # The exit status of a job whose tool is not available, as in Automake.
@@ -42,6 +42,14 @@ WEIGHTS = {Load.BACKGROUND: 0, Load.LIGHT: 1, Load.TIMED: 2, Load.BUSY: 2, Load.
 SMALL = (Load.LIGHT, Load.BUSY)
 
 
+class Tier(IntEnum):
+    """Each tier includes those before it."""
+
+    FIRST = auto()
+    ALL = auto()
+    LONG = auto()
+
+
 class Outcome(Enum):
     PASSED = "ok"
     FAILED = "FAILED"
@@ -61,8 +69,9 @@ class Job:
     uses_cargo: bool = False
     # These run first, and may fail: they install tools that only some of the job's tests need.
     after: tuple[str, ...] = ()
-    # Runs only in the long form, or when it is named.
-    is_long: bool = False
+    tier: Tier = Tier.ALL
+    # The job is then stopped and fails. This only ends a hang, so it is far above the job's time on a busy machine.
+    timeout_seconds: float = 30 * 60
 
 
 @dataclass(frozen=True)
@@ -74,12 +83,13 @@ class Result:
     cpu_seconds: float = 0.0
 
 
-@dataclass(frozen=True)
+@dataclass
 class Running:
     job: Job
     process: subprocess.Popen[bytes]
     log: Path
     started: float
+    timed_out: bool = False
 
 
 class Scheduler:
@@ -142,6 +152,7 @@ class Scheduler:
 
     def reap(self) -> None:
         self.watch(self.running.values())
+        self.stop_late_jobs()
         pid, status, usage = os.wait4(-1, os.WNOHANG)
         if not pid:
             time.sleep(POLL_SECONDS)
@@ -152,10 +163,25 @@ class Scheduler:
             return
         done.process.returncode = os.waitstatus_to_exitcode(status)
         outcome = {0: Outcome.PASSED, UNAVAILABLE: Outcome.SKIPPED}.get(done.process.returncode, Outcome.FAILED)
+        if done.timed_out:
+            outcome = Outcome.FAILED
+            signal_job(pid, signal.SIGKILL)
+            with done.log.open("a") as log:
+                log.write(f"\nthe job timed out after {done.job.timeout_seconds:g} s\n")
         if outcome is not Outcome.FAILED:
             shutil.rmtree(node_logs(done.log), ignore_errors=True)
         wall = time.monotonic() - done.started
         self.finish(Result(done.job, outcome, done.log, wall, usage.ru_utime + usage.ru_stime))
+
+    def stop_late_jobs(self) -> None:
+        """An interrupt comes first, so that the job shows where it hangs and stops its nodes."""
+        for pid, running in self.running.items():
+            late = time.monotonic() - running.started - running.job.timeout_seconds
+            if late > 0 and not running.timed_out:
+                running.timed_out = True
+                signal_job(pid, signal.SIGINT)
+            elif late > STOP_SECONDS:
+                signal_job(pid, signal.SIGKILL)
 
     def finish(self, result: Result) -> None:
         self.results[result.job.name] = result
@@ -164,12 +190,16 @@ class Scheduler:
     def stop_all(self) -> None:
         """Interrupts the jobs first, so that they stop the nodes that they started."""
         for pid in self.running:
-            os.killpg(pid, signal.SIGINT)
+            signal_job(pid, signal.SIGINT)
         for pid, running in self.running.items():
             with contextlib.suppress(subprocess.TimeoutExpired):
                 running.process.wait(STOP_SECONDS)
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(pid, signal.SIGKILL)
+            signal_job(pid, signal.SIGKILL)
+
+
+def signal_job(pid: int, number: signal.Signals) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, number)
 
 
 def node_logs(log: Path) -> Path:

@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from runner import cargo_tests, jobs
+from runner import cargo_tests, jobs, schedule
 from runner.main import select, summarize
 from runner.progress import Progress, output
 from runner.schedule import CAPACITY, UNAVAILABLE, Job, Load, Outcome, Scheduler, can_overlap
+from support.polling import until
+from support.processes import has_ended
 
 
 def run(tmp_path, *selected):
@@ -27,15 +29,28 @@ def test_a_failure_skips_what_needs_it_and_fails_the_run(tmp_path, capsys):
     results = run(tmp_path, job("b", needs=("a",)), job("a", "echo why; false; true"), job("c", after=("a",)))
     outcomes = {result.job.name: result.outcome for result in results}
     assert outcomes == {"a": Outcome.FAILED, "b": Outcome.SKIPPED, "c": Outcome.PASSED}
-    assert summarize(results, 1, is_ci=False) == 1
+    assert summarize(results, 1) == 1
     assert "why\n" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("is_ci", [False, True])
-def test_a_missing_tool_is_reported_and_fails_only_in_ci(tmp_path, capsys, is_ci):
-    results = run(tmp_path, job("tool", f"echo no such tool; exit {UNAVAILABLE}"))
-    assert summarize(results, 1, is_ci) == is_ci
-    assert "SKIPPED: tool: no such tool" in capsys.readouterr().out
+@pytest.mark.parametrize("command, said", [
+    (f"echo no such tool; exit {UNAVAILABLE}", "SKIPPED: a: no such tool"),
+    ("echo 'test disk ... SKIPPED: needs root'", "SKIPPED: needs root"),
+    ("echo 'SKIPPED [2] test_a.py:7: needs root'", "SKIPPED [2] test_a.py:7: needs root"),
+])
+def test_a_run_that_skipped_something_does_not_succeed(tmp_path, capsys, command, said):
+    assert summarize(run(tmp_path, job("a", command), job("b", "echo '| CREATED | SKIPPED |'")), 1) == 1
+    printed = capsys.readouterr().out
+    assert said in printed and "jobs: 1 passed, 0 failed, 1 skipped" in printed
+
+
+@pytest.mark.parametrize("handler", ["exit 0", ""], ids=["exits with 0", "ignores the interrupt"])
+def test_a_job_that_hangs_is_stopped_with_its_children_and_fails(tmp_path, monkeypatch, handler):
+    monkeypatch.setattr(schedule, "STOP_SECONDS", 1)
+    command = f"trap '{handler}' INT; sleep 600 & echo $! >{tmp_path}/child; wait"
+    (result,) = run(tmp_path, job("a", command, timeout_seconds=3))
+    assert result.outcome is Outcome.FAILED and output(result.log)[-1] == "the job timed out after 3 s"
+    until("the child is killed", lambda: has_ended(int((tmp_path / "child").read_text())), 20)
 
 
 def test_only_a_failed_job_keeps_the_logs_of_its_nodes(tmp_path, capsys):
@@ -56,7 +71,7 @@ def test_node(tmp_path):
     assert {result.job.name for result in results if result.outcome is Outcome.PASSED} == {"passes"}
     assert not (tmp_path / "passes").exists()
     assert {log.read_text() for log in tmp_path.glob("fails/test_node-*/*")} == {"of a plain process", "of a group"}
-    summarize(results, 1, is_ci=False)
+    summarize(results, 1)
     assert f"nodes are in {tmp_path / 'fails'}" in capsys.readouterr().out
 
 
@@ -111,8 +126,8 @@ def test_a_time_limit_is_never_asserted_beside_a_heavy_job():
 def test_a_part_brings_its_needs_and_builds_only_a_missing_binary():
     everything = jobs.all_jobs(is_long=True)
     assert {need for one in everything for need in one.needs + one.after} <= {one.name for one in everything}
-    assert {one.name for one in select(everything, ["mqtt"], has_binary=True)} == {"mqtt", "packages", "python"}
-    assert "build" in {one.name for one in select(everything, ["mqtt"], has_binary=False)}
+    assert {one.name for one in select(everything, ["operations"], has_binary=True)} == {"operations", "packages", "python"}
+    assert "build" in {one.name for one in select(everything, ["operations"], has_binary=False)}
 
 
 def test_a_failing_test_binary_fails_and_so_does_a_filter_without_a_match(tmp_path):
