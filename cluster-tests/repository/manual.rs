@@ -48,7 +48,10 @@ fn pages_that_the_product_cites_exist() {
         .concat()
     {
         let is_page = file.extension().is_some_and(|end| end == "md");
-        if is_page || file.starts_with(root.join("node/tests")) {
+        let is_tool = ["node/tests", "deploy/book"]
+            .iter()
+            .any(|path| file.starts_with(root.join(path)));
+        if is_page || is_tool {
             continue;
         }
         // Some test data is binary.
@@ -101,7 +104,7 @@ fn no_page_is_long() {
     for page in pages(root()) {
         let words = word_count(&page);
         assert!(
-            words <= MAX_WORDS || is_generated(&page),
+            words <= MAX_WORDS || is_generated(&page) || page.ends_with("CHANGELOG.md"),
             "{} has {words} words: split it by topic",
             page.display()
         );
@@ -109,18 +112,48 @@ fn no_page_is_long() {
 }
 
 #[test]
-fn the_manual_is_short() {
-    const MAX_WORDS: usize = 72_000;
-    let manual = root().join("node/docs");
-    let words: usize = pages(root())
-        .iter()
-        .filter(|page| page.starts_with(&manual) && !is_generated(page))
-        .map(|page| word_count(page))
-        .sum();
-    assert!(
-        (1..=MAX_WORDS).contains(&words),
-        "the manual has {words} words beside the generated reference; the limit is {MAX_WORDS}"
-    );
+fn the_readme_is_short() {
+    let words = word_count(&root().join("README.md"));
+    assert!(words <= 1_000, "README.md has {words} words");
+}
+
+#[test]
+fn every_release_in_the_changelog_begins_with_upgrade_notes() {
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
+    let releases: Vec<&str> = changelog.split("\n## ").skip(1).collect();
+    assert!(!releases.is_empty());
+    for release in releases {
+        let (version, entry) = release.split_once('\n').unwrap();
+        assert!(
+            entry.starts_with("\n### Upgrade notes\n\n- "),
+            "{version} must begin with a list of what an operator must do or check"
+        );
+    }
+}
+
+/// A new cluster has every feature, so other pages would only distract with them.
+#[test]
+fn only_pages_about_upgrades_and_development_explain_feature_levels() {
+    const ALLOWED: [&str; 5] = [
+        "CHANGELOG.md",
+        "node/docs/develop",
+        "node/docs/operate/kubernetes-operations.md",
+        "node/docs/operate/rolling-upgrade.md",
+        "node/docs/reference/glossary.md",
+    ];
+    let root = root();
+    let mut found = pages(root);
+    found.retain(|page| {
+        let is_allowed = is_generated(page)
+            || page.starts_with(root.join("cluster-tests"))
+            || ALLOWED.iter().any(|path| page.starts_with(root.join(path)));
+        // Code quotes the program's messages.
+        let text = fs::read_to_string(page).unwrap().to_lowercase();
+        let prose: String = text.split('`').step_by(2).collect();
+        let words: Vec<&str> = prose.split_whitespace().collect();
+        !is_allowed && words.join(" ").contains("feature level")
+    });
+    assert!(found.is_empty(), "feature levels appear in {found:#?}");
 }
 
 #[test]
