@@ -40,7 +40,7 @@ export default [
   },
   {
     // Functions that are passed to `page.evaluate` run in the browser.
-    files: ["cluster-tests/console/**"],
+    files: ["cluster-tests/console/**", "cluster-tests/book/**"],
     languageOptions: { globals: { ...globals.node, ...globals.browser } },
   },
 ];
