@@ -153,7 +153,7 @@ class Format3:
                 ).split()
             },
         }
-        self.targets = Targets(cluster.port_base, tls, cluster.folder)
+        self.targets = Targets(cluster.target_base, tls, cluster.folder)
         self.spaces, self.imported, self.disabled, self.later, self.connected, self.due, self.values, self.turn = (
             [],
             [],
@@ -821,9 +821,9 @@ class Format3:
     def rows(self, messages):
         return [[payload, event, at, self.shape(shape)] for payload, event, at, shape in map(entry, messages)]
 
-    def peek(self, hook, count, paused):
+    def peek(self, hook, count, paused, blocking=None):
         """Has the whole backlog sent in one request, which fails: that shows the event IDs and times that must be kept.
-        A batch of 20 that was failing until now is delivered first, since it keeps its size."""
+        The `blocking` message, which was failing until now, is delivered first, since it is retried alone."""
         one, before = f"/integrations/{hook['id']}", len(self.targets.requests)
 
         def whole():
@@ -835,7 +835,10 @@ class Format3:
                 if len(messages) == count
             ]
 
-        self.targets.answers[hook["path"]] = lambda body: (200 if len(json.loads(body)["messages"]) == 20 else 503, b"")
+        self.targets.answers[hook["path"]] = lambda body: (
+            200 if [entry(message)[0] for message in json.loads(body)["messages"]] == [blocking] else 503,
+            b"",
+        )
         self.call("PATCH", one, {"delivery": {"batchSize": 1000}}), self.call("POST", one + ":resume", {})
         wait(f"the backlog of {hook['name']} is sent", whole)
         self.call("PATCH", one, {"delivery": {"batchSize": 20}})
@@ -869,23 +872,25 @@ class Format3:
                     == {"backlogMessages": len(sent) - limit, "deadLetters": 4, "delivered": limit - 4}
                 ),
             )
-            wait(
-                f"{hook['name']} fails",
-                lambda: sent[limit] in [entry(message)[0] for message in self.targets.messages(hook["path"], 503)],
-            )
+
+            def failed():
+                requests = [one for one in self.targets.requests if (one.path, one.status) == (hook["path"], 503)]
+                return [[entry(message)[0] for message in json.loads(request.body)["messages"]] for request in requests]
+
+            wait(f"{hook['name']} fails", lambda: [sent[limit]] in failed())
             self.call("POST", one + ":pause", {})
 
         deliver(100)
 
         def go_on():
-            limit = 120 if h else 160
+            limit = 101 if h else 141
             if not h:
                 deliver(140)
             (
                 self.call("POST", one + "/deadLetters:purge", {"numbers": [1]}),
                 self.call("POST", one + "/deadLetters:replay", {"numbers": [2]}),
             )
-            self.peek(hook, len(sent) - limit + 1, paused=bool(h))
+            self.peek(hook, len(sent) - limit + 1, bool(h), sent[limit - 1])
             if [row[0] for row in hook["backlog"]] != sent[limit:] + rejected[1:2]:
                 raise RuntimeError(f"the backlog of {hook['name']} is not what was published")
             refused = {row[0]: row for row in self.rows(self.targets.messages(hook["path"], 400))}
@@ -986,8 +991,8 @@ class Format3:
         self.part["targets"].append({"name": f"archive-{h}", "id": export, "login": logins["stream"]})
 
     # -------------------------------------------------------------- the end
-    def finish(self, broker, login):
-        """The part of the manifest. `broker` is the one in which messages are under way at a kill."""
+    def views(self):
+        """(path, field of the list, keys of an item, fields that are not compared) of all that the API must show."""
         views = [
             ("/routes", "routes", ["serverName", "listener"], []),
             (f"/streamConnections?folderId={self.folder}", "connections", ["id"], []),
@@ -1000,7 +1005,7 @@ class Format3:
                 (f"/spaces/{space}/users{imported}", "users", ["id"], []),
                 (f"/spaces/{space}/roles", "roles", ["name"], []),
                 (f"/spaces/{space}/issuers", "issuers", ["name"], []),
-                (f"/spaces/{space}/groups", "groups", ["name"], ["backlogAge", "backlogBytes"]),
+                (f"/spaces/{space}/groups", "groups", ["name"], ["backlogAge", "backlogBytes", "stall"]),
                 (f"/integrations?{'registryId' if is_registry else 'brokerId'}={space}", "integrations", ["id"], []),
             ]
             views += [
@@ -1019,11 +1024,25 @@ class Format3:
                     f"/integrations/{one['id']}/status",
                     None,
                     ["integrationId"],
-                    ["state", "node", "lastError", "lastErrorAt", "backlogBytes", "backlogAge"],
+                    [
+                        "state",
+                        "node",
+                        "lastError",
+                        "lastErrorAt",
+                        "backlogBytes",
+                        "backlogAge",
+                        "nodes",
+                        "stall",
+                        "blockingMessage",
+                    ],
                 ),
                 (f"/integrations/{one['id']}/deadLetters", "deadLetters", ["number"], []),
             ]
-        for view in (dict(zip(("path", "field", "keys", "without"), one, strict=False)) for one in views):
+        return views
+
+    def finish(self, broker, login):
+        """The part of the manifest. `broker` is the one in which messages are in flight at a kill."""
+        for view in (dict(zip(("path", "field", "keys", "without"), one, strict=False)) for one in self.views()):
             items = {key: one for key, one in read_view(self.cluster, view).items() if not one.get("builtIn")}
             self.part["views"].append({**view, "items": items})
         self.part["retained"].append(

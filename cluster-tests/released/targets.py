@@ -1,4 +1,5 @@
-"""Listeners on loopback that stand in for the targets of integrations and for a JWKS URL. They keep what a node sends them.
+"""Listeners on loopback that stand in for the targets of integrations, a JWKS URL, a login service and an old broker.
+They keep what a node sends them.
 
 Those for PostgreSQL and Kafka speak only as much as it takes to be told the password, and then refuse the login."""
 
@@ -14,7 +15,7 @@ from support.properties import Reader, text, varint
 
 from mqtt5 import pem_file, read_publish
 
-OFFSETS = {"http": 50, "https": 51, "postgres": 52, "mqtt": 53, "kafka": 54}  # from the first port of the data
+OFFSETS = {"http": 50, "https": 51, "postgres": 52, "mqtt": 53, "kafka": 54, "old": 55}  # from `Subject.target_base`
 Request = collections.namedtuple("Request", "path query headers body status client_name")
 
 
@@ -50,6 +51,13 @@ class Wire(socketserver.StreamRequestHandler):
     def sized(self, own=0):
         """What follows a length of four bytes, which may count its `own` bytes."""
         return self.read(struct.unpack(">I", self.read(4))[0] - own)
+
+    def packet(self):
+        """The first byte and the body of an MQTT packet."""
+        head, size = self.read(1)[0], self.read(1)
+        while size[-1] & 128:
+            size += self.read(1)
+        return head, self.read(Reader(size).varint())
 
 
 class Postgres(Wire):
@@ -95,16 +103,25 @@ class Kafka(Wire):
             self.wfile.write(struct.pack(">I", len(answer) + 4) + number + answer)
 
 
+class OldBroker(Wire):
+    """A broker of MQTT 3.1.1 that only checks a login."""
+
+    def handle(self):
+        targets, reader = self.server.targets, Reader(self.packet()[1])
+        reader.binary(), reader.take(4), reader.binary()
+        user, password = reader.binary().decode(), reader.binary().decode(errors="replace")
+        targets.old_logins.append(user)
+        self.wfile.write(b"\x20\x02\x00" + (b"\x00" if targets.old_passwords.get(user) == password else b"\x04"))
+        self.packet()
+
+
 class Remote(Wire):
     """A broker of MQTT 5 that acknowledges everything."""
 
     def handle(self):
         targets, user = self.server.targets, None
         while True:
-            head, size = self.read(1)[0], self.read(1)
-            while size[-1] & 128:
-                size += self.read(1)
-            body = self.read(Reader(size).varint())
+            head, body = self.packet()
             reader = Reader(body)
             if head == 0x10:
                 reader.binary(), reader.take(4), reader.properties(), reader.binary()
@@ -137,8 +154,10 @@ class Targets:
 
     def __init__(self, base, tls, folder):
         self.answers, self.requests, self.logins, self.bridged, self.servers = {}, [], [], collections.defaultdict(list), []
+        self.old_passwords, self.old_logins = {}, []
         self.ports = {name: base + offset for name, offset in OFFSETS.items()}
-        for name, handler in (("http", Web), ("https", Web), ("postgres", Postgres), ("mqtt", Remote), ("kafka", Kafka)):
+        handlers = {"http": Web, "https": Web, "postgres": Postgres, "mqtt": Remote, "kafka": Kafka, "old": OldBroker}
+        for name, handler in handlers.items():
             try:
                 server = Server(("127.0.0.1", self.ports[name]), handler)
             except OSError:
