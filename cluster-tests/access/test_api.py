@@ -429,7 +429,7 @@ def test_every_change_is_audited_without_secrets(cluster, api, registry):
 
 
 def test_a_restore_keeps_users_roles_issuers_revocations_and_routes():
-    with Cluster(1) as cluster, Space(cluster, "registry") as registry:
+    with Cluster(1, default_timing=True) as cluster, Space(cluster, "registry") as registry:
         api = cluster.apis[0]
         write(api, "POST", path(registry, "roles/r"), {"rules": [rule("allow read $devices/+/events")]})
         create(registry, spec("ann", roles=["r"], rules=[rule("deny all $devices/a/#")], attributes={"site": "7"}))

@@ -56,7 +56,7 @@ def wait_for_failing(cluster: Cluster, node: int, expected: int, logged: str = "
 
 
 def test_a_node_follows_its_file_and_a_bad_one_deletes_nothing() -> None:
-    with Cluster(1) as cluster:
+    with Cluster(1, default_timing=True) as cluster:
         write(cluster, [0], "apply.toml", FIRST)
         restart_watching(cluster)
         wait_for_failing(cluster, 0, 1, "line 13: broker 1, user 1: password: cannot read the secret kitchen")

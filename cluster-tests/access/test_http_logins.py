@@ -434,7 +434,7 @@ def test_a_tenant_reaches_no_private_address(cluster, broker, service):
 def test_a_secret_reference_rotates_and_a_restore_keeps_issuer_and_grants(service, tmp_path):
     (tmp_path / "secrets").mkdir()
     files, backup = SecretFiles(tmp_path / "secrets"), tmp_path / "backup"
-    with Cluster(1, environment=files.environment()) as cluster, Space(cluster) as broker:
+    with Cluster(1, default_timing=True, environment=files.environment()) as cluster, Space(cluster) as broker:
         reference = files.write("token", f"{SECRET}-1")
         assert set_issuer(broker, service, "--bearer-token", reference)["spec"]["http"]["bearer_token"] == reference
         service.reply = allow(is_superuser=True)

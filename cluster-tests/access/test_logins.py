@@ -258,7 +258,7 @@ def test_a_route_for_any_login_is_seeded_stored_backed_up_and_exported(tmp_path)
         client.drop()
         assert client.code == 0
 
-    with Cluster(1) as cluster:
+    with Cluster(1, default_timing=True) as cluster:
         cluster.local("node", "seed", "--file", seed)
         cluster.kill_and_start()
         check(cluster)

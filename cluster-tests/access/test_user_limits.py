@@ -134,7 +134,7 @@ def test_seeded_limits_and_issuer_options_survive_a_restore_and_an_import(cluste
 
     seed, backup, export = tmp_path / "seed.toml", tmp_path / "backup", tmp_path / "export"
     seed.write_text(SEED)
-    with Cluster(1) as old:
+    with Cluster(1, default_timing=True) as old:
         old.local("node", "seed", "--file", seed)
         old.local("backup", "create", backup)
         old.kill()

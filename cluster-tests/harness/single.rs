@@ -30,7 +30,6 @@ impl SingleNode {
             node.mqtt(),
             node.admin(),
         );
-        let text = super::with_long_timeouts(&text);
         // A node of its own makes its identity here.
         std::fs::create_dir_all(node.data().join("identity")).expect("the folder is writable");
         std::fs::write(node.config(), text).expect("the folder is writable");

@@ -249,7 +249,7 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
     # With this limit a chunk has 64 KiB, so both spools have files.
     rejected = [b"bad-%d" % number + bytes(30_000) for number in range(5)]
     queued = [b"good-%d" % number + bytes(3_000) for number in range(100)]
-    with Cluster(1) as cluster, Broker(cluster) as broker:
+    with Cluster(1, default_timing=True) as cluster, Broker(cluster) as broker:
         webhook.behave(reject=rejected)
         integration = create(new_api(cluster), broker, webhook.url, delivery={"backlogBytes": 1 << 20})
         broker.publish("t", rejected)
@@ -280,7 +280,7 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
 
 
 def test_a_restore_can_pause_the_integrations(webhook):
-    with Cluster(1) as cluster, Broker(cluster) as broker:
+    with Cluster(1, default_timing=True) as cluster, Broker(cluster) as broker:
         webhook.behave("error")
         integration = create(new_api(cluster), broker, webhook.url)
         broker.publish("t", [b"old"])

@@ -46,7 +46,8 @@ class Cluster:
     `program` defaults to MAINSTAY_BIN, `environment` to that of this process at each start, and `port_base` to free
     ports. `data` defaults to a directory in `folder`, the temporary directory that `close` removes. If `data` already
     holds a cluster, that cluster starts, on the ports that it was created with. In the short form the nodes have
-    `LONG_TIMEOUTS`, unless a test of leases or failover asks for `default_timing`.
+    `LONG_TIMEOUTS`, unless a test asks for `default_timing`: one of leases or failover, or of a restore, after which
+    changes wait until the backup's nodes are declared down.
     """
 
     # Set by `wait_started`, from dev.json.

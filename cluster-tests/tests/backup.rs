@@ -101,12 +101,7 @@ fn a_new_cluster_has_what_was_acknowledged_before_the_backup() {
         assert!(refused.contains("is not empty"), "{refused}");
 
         // The first node has the state, the others join with empty folders, and all have new addresses.
-        let cluster = ServedCluster::start_on(
-            "restored",
-            &[Some(&data), None, None],
-            &with_long_timeouts(""),
-        )
-        .await;
+        let cluster = ServedCluster::start_on("restored", &[Some(&data), None, None], "").await;
         let topic = cluster.device_topic("events/a");
         let kept = Connecting::new(&cluster.mqtt(2), &cluster.registry(), "kept").kept();
         let kept = kept.open_within(SOON).await;
@@ -184,12 +179,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before_it_began() {
         assert!(before > 0, "there was a load");
         let since = Instant::now();
         done(&backup(&["restore"], &[("", &file), ("--data", &data)]));
-        let cluster = ServedCluster::start_on(
-            "unloaded",
-            &[Some(&data), None, None],
-            &with_long_timeouts(""),
-        )
-        .await;
+        let cluster = ServedCluster::start_on("unloaded", &[Some(&data), None, None], "").await;
         println!(
             "three nodes elsewhere were ready after {:.2?}",
             since.elapsed()
@@ -230,7 +220,7 @@ fn refused(output: &Output) -> String {
 #[test]
 fn one_node_that_is_left_makes_a_new_cluster_with_all_that_it_had() {
     run_test(Duration::from_secs(180), async {
-        let mut cluster = ServedCluster::start("recovered", 3, &with_long_timeouts("")).await;
+        let mut cluster = ServedCluster::start("recovered", 3, "").await;
         let topic = cluster.device_topic("events/a");
         let kept = Connecting::new(&cluster.mqtt(0), &cluster.registry(), "kept").kept();
         let subscriber = kept.open_within(SOON).await;

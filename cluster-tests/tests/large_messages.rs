@@ -88,6 +88,12 @@ async fn passes_everywhere(payload: usize, settings: &str) {
     backup("restore");
     // The other nodes get the state as a snapshot.
     (0..3).for_each(|node| cluster.start_node(node));
+    // A SUBACK waits for the backup's nodes until they are declared down.
+    until("only the new nodes are left", SOON, || async {
+        let members = cluster.status(1).await?.members;
+        (members.len() == 3 && members.iter().all(|member| member.state == "up")).then_some(())
+    })
+    .await;
     let mut restored = connect(&cluster, 1, "restored").await;
     for fill in 0..MESSAGES {
         expect(&mut restored, payload, fill).await;

@@ -117,8 +117,9 @@ def test_state_survives_a_restart_from_a_snapshot(case):
     stored.check()
 
 
-@pytest.mark.own_cluster("one", **SETTINGS)
+@pytest.mark.own_cluster("one", **SETTINGS, timing_scale=1)
 def test_state_survives_backup_and_restore(case):
+    """With the default timeouts, because changes wait until the backup's node is declared down."""
     stored, cluster = Stored(case), case.cluster
     backup, data = cluster.folder / "backup", cluster.data / "n0"
     cluster.local("backup", "create", backup)
