@@ -36,7 +36,7 @@ def subscribe_and_leave(broker: Space, filters: dict[str, str]) -> None:
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_nothing_is_acknowledged_while_a_majority_is_frozen(cluster, broker, role):
-    node = (cluster.leader() + (role == "follower")) % 3
+    node = (cluster.wait_leader() + (role == "follower")) % 3
     others = [other for other in range(3) if other != node]
     subscribe_and_leave(broker, FILTERS)
     # A connection each, because PUBACKs keep their order.
@@ -81,7 +81,7 @@ def test_no_acknowledged_message_is_lost_when_nodes_are_killed(cluster, broker):
                 one.result()
 
     for offset in 0, 1:
-        victim = (until("there is a leader", lambda: [one for one in [cluster.leader()] if one is not None], WAIT)[0] + offset) % 3
+        victim = (cluster.wait_leader() + offset) % 3
         publish_through(lambda victim=victim: cluster.end_node(victim, signal.SIGKILL))
         cluster.start_node(victim)
         cluster.wait_ready(victim)

@@ -98,7 +98,7 @@ def by_topic(messages):
 
 def use_followers(case):
     """Makes `near` and `far` the two followers, so that one can freeze without an election."""
-    leader = case.cluster.leader()
+    leader = case.cluster.wait_leader()
     case.near, case.far = (node for node in range(3) if node != leader)
 
 

@@ -204,6 +204,10 @@ class Cluster:
         name = self.status(seconds)["leader"]
         return next((index for index, node in enumerate(self.nodes) if node["name"] == name), None)
 
+    def wait_leader(self) -> int:
+        """The index of the leader, once there is one."""
+        return until("there is a leader", lambda: [one for one in [self.leader()] if one is not None], READY_SECONDS)[0]
+
     def spawn(self, *arguments: Argument, node: int = 0) -> subprocess.Popen[str]:
         """Starts a command that calls the API of one node as admin. Its output goes to pipes."""
         login = ["--endpoint", self.nodes[node]["api"], "--token", self.token, "--ca", self.ca]

@@ -134,7 +134,7 @@ def test_state_survives_backup_and_restore(case):
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.own_cluster("n0", **SETTINGS)
 def test_state_survives_the_loss_of_its_clients_node(case, role):
-    leader = case.cluster.leader()
+    leader = case.cluster.wait_leader()
     case.near = case.v3.near = leader if role == "leader" else (leader + 1) % 3
     case.far = (case.near + 1) % 3
     stored = Stored(case)

@@ -134,7 +134,7 @@ def test_no_message_waits_that_a_connected_member_could_take(case):
 def test_a_group_works_through_a_node_that_rejoined(case, source):
     """As reported in https://github.com/vernemq/vernemq/issues/1364. The group's consumer ran on that node."""
     cluster, group, publisher = case.cluster, Group(case), case.client()
-    case.far = case.v3.far = next(node for node in (1, 2) if node != cluster.leader())
+    case.far = case.v3.far = next(node for node in (1, 2) if node != cluster.wait_leader())
     lost, staying = group.join(PERSISTENT_5), group.join(PERSISTENT_3)
     if source == "snapshot":
         case.cause_snapshot(case.far)
