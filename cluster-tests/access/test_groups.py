@@ -3,7 +3,7 @@
 import pytest
 from support.client5 import Code
 from support.polling import until
-from support.spaces import unique
+from support.spaces import cli, unique
 
 GROUP = "$share/g/jobs/#"
 PERSISTENT = {"clean": False, "session_expiry": 600}
@@ -183,12 +183,39 @@ def test_an_anonymous_client_gets_copies_and_takes_nothing_from_a_back_end(broke
     assert receive(broker.client(broker.own, client_id, clean=False), 20) == jobs
 
 
+def split_items(space):
+    items = cli(space.cluster, "status")["attention"]
+    return [item for item in items if item["kind"] == "group_split" and item["space_id"] == space.id]
+
+
+@pytest.mark.usefixtures("anonymous")
+def test_a_group_that_is_split_by_kind_of_login_is_reported_once(broker):
+    worker, stranger = broker.client5(worker_login(broker)), broker.client5(node=2)
+    assert worker.subscribe(GROUP, "$share/g/jobs/own") == [1, 1]
+    assert stranger.subscribe(GROUP, "$share/public/jobs/#") == [1, 1]
+    warning = "is split by kind of login: back ends and anonymous clients form separate groups"
+    code, _, err = broker.run("group", "list")
+    assert code == 0 and err.count("warning") == 1 and f"warning: {GROUP} {warning}" in err, err
+    assert sorted(group["loginKind"] for group in groups(broker) if "split" in group) == ["anonymous", "backend"]
+
+    (item,) = split_items(broker)
+    assert (item["group_name"], item["group_filter"], item["severity"]) == ("g", "jobs/#", "WARNING")
+    assert warning in item["description"] and "different names" in item["advice"]
+    assert warning in broker.cluster.run("status")[1]
+    assert warning in broker.cluster.run(*item["command"].split()[1:])[2]
+
+    stranger.unsubscribe(GROUP)
+    until("the warning ends with its cause", lambda: not split_items(broker), 60)
+    assert broker.run("group", "list")[2] == ""
+
+
 def test_a_device_takes_nothing_from_the_group_of_its_registry(registry):
     device = registry.device()
     presence = f"$share/backend/$presence/{device.user}"
     client_id, intruder = offline_member(registry, registry.own, presence), registry.client5(device, node=2)
     assert intruder.subscribe(presence) == [1]
     assert sorted(group["memberCount"] for group in groups(registry)) == ["1", "1"]
+    assert all("back ends and devices" in group["split"] for group in groups(registry))
     assert b"true" in registry.client(registry.own, client_id, clean=False).message().payload
 
 

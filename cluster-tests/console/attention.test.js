@@ -200,3 +200,27 @@ test("trouble in two tenants", async (t) => {
     }
   });
 });
+
+test("a group that is split by kind of login shows all its parts", async (t) => {
+  const registry = await createRegistry({ folderId: "split" });
+  const device = await createDevice(registry);
+  t.after(async () => {
+    await api("DELETE", `/iot-devices/v1/devices/${device.id}`);
+    await api("DELETE", `/iot-devices/v1/registries/${registry.id}`);
+  });
+  for (const [login, clientId] of [
+    [registry, "back-end"],
+    [device, "gateway"],
+  ]) {
+    await (await connect(t, login.id, { clientId })).subscribeAsync(`$share/watchers/$presence/${device.id}`, { qos: 1 });
+  }
+  const tab = await openTab(t, consoleLink(await createToken("viewer", "split")));
+  await tab.main.getByRole("link", { name: /Group split by login/ }).click();
+  await tab.seeHeading("watchers");
+  await tab.see(/back ends and devices form separate groups/);
+  for (const clientId of ["back-end", "gateway"]) await tab.row(clientId).waitFor();
+  await tab.audit();
+
+  await tab.go(`#/clients?tab=groups&space=${registry.id}`);
+  await tab.seeColumn("State", ["Split by login", "Split by login"]);
+});

@@ -16,6 +16,7 @@ pub(crate) mod prose;
 pub(crate) mod repeated_request;
 pub(crate) mod resource_kind;
 pub(crate) mod sorted_list;
+pub(crate) mod split_group;
 pub(crate) mod stalls;
 pub(crate) mod to_proto;
 pub(crate) mod topic_argument;

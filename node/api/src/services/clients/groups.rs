@@ -3,7 +3,12 @@
 //! Subscribers with different permissions form different groups of the same name, so the spool breaks ties.
 
 use mainstay_core::{
-    state::{groups::Group, replica::Replica, spools::SpoolId, stalls::Stalls},
+    state::{
+        groups::{Group, LoginKind},
+        replica::Replica,
+        spools::SpoolId,
+        stalls::Stalls,
+    },
     time::ClusterTime,
 };
 use mainstay_proto::mainstay::v1::{self, GroupMember, ListGroupsRequest, ListGroupsResponse};
@@ -11,8 +16,13 @@ use tonic::Status;
 
 use crate::{
     context::{
-        api_context::ApiContext, authenticated_request::AuthenticatedRequest,
-        command_line::space_names, paging::PageRequest, sorted_list::Direction, stalls,
+        api_context::ApiContext,
+        authenticated_request::AuthenticatedRequest,
+        command_line::space_names,
+        paging::PageRequest,
+        sorted_list::Direction,
+        split_group::{self, SplitGroup},
+        stalls,
         to_proto::signed,
     },
     identity::rights::Action,
@@ -97,6 +107,14 @@ fn message(
     });
     let backlog = state.backlog(spool);
     let (space_name, folder_id) = space_names(state.catalog(), group.space);
+    let login_kind = match group.kind {
+        LoginKind::Backend => "backend",
+        LoginKind::Device => "device",
+        LoginKind::Anonymous => "anonymous",
+    };
+    let split = SplitGroup::of(state.groups(), group).map_or_else(String::new, |split| {
+        format!("{}; {}", split.description(), split_group::ADVICE)
+    });
     v1::Group {
         space_id: group.space.id().to_string(),
         space_name,
@@ -112,5 +130,7 @@ fn message(
             .oldest
             .and_then(|time| now.since(time).try_into().ok()),
         stall: stalls::text(state, stalls, spool),
+        login_kind: login_kind.to_owned(),
+        split,
     }
 }

@@ -1,5 +1,7 @@
 //! `group`.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use mainstay_proto::mainstay::v1::Group;
 
@@ -46,14 +48,22 @@ impl GroupCommand {
         session.print_rows(groups, *limit, HEADERS, |group| {
             Ok(row(fields::typed(group)?))
         })?;
-        for Group {
-            name,
-            filter,
-            stall,
-            ..
-        } in typed.iter().filter(|group| !group.stall.is_empty())
-        {
-            note(&format!("warning: $share/{name}/{filter} is {stall}"));
+        // The parts of a split group have the same warning.
+        let mut splits = BTreeSet::new();
+        for group in &typed {
+            let Group {
+                name,
+                filter,
+                stall,
+                split,
+                ..
+            } = group;
+            if !stall.is_empty() {
+                note(&format!("warning: $share/{name}/{filter} is {stall}"));
+            }
+            if !split.is_empty() && splits.insert((name, filter, split)) {
+                note(&format!("warning: $share/{name}/{filter} is {split}"));
+            }
         }
         Ok(())
     }

@@ -103,6 +103,14 @@ impl Groups {
         own.names[kind as usize].get(name).copied()
     }
 
+    /// The kinds of login that each have a group with this name.
+    #[doc(hidden)]
+    pub fn kinds_named(&self, space: &SpaceId, name: &GroupName) -> Vec<LoginKind> {
+        let mut kinds = vec![LoginKind::Backend, LoginKind::Device, LoginKind::Anonymous];
+        kinds.retain(|kind| self.named_for(*kind, space, name).is_some());
+        kinds
+    }
+
     /// The kept groups, and when each expires.
     pub fn kept(&self) -> impl Iterator<Item = (SpoolId, ClusterTime)> {
         self.kept.iter().map(|(spool, until)| (*spool, *until))

@@ -1,8 +1,9 @@
-//! Groups and integrations: a warning as soon as one has no member or fails, and an error once it is stalled.
+//! Groups and integrations: a warning as soon as one has no member, is split or fails, and an error once it is stalled.
 
 use std::cmp::Reverse;
 
 use mainstay_core::state::{
+    groups::Group,
     integrations::{Integration, IntegrationStatus},
     replica::Replica,
     spools::SpoolId,
@@ -17,6 +18,7 @@ use crate::{
     context::{
         command_line::CommandLine,
         prose::{counted, span},
+        split_group::{self, SplitGroup},
         stalls,
         to_proto::{quoted, signed},
     },
@@ -68,6 +70,8 @@ pub(super) fn report(
         items.extend(
             backlogs
                 .item(spool, "group_stalled", fault, name)
+                .into_iter()
+                .chain(backlogs.split(group, name))
                 .map(|found| {
                     let found = AttentionItem {
                         group_name: group.name.group().to_owned(),
@@ -148,6 +152,21 @@ impl Backlogs<'_> {
         Some(AttentionItem {
             command: remedy.command,
             ..item::new(severity, kind, &description, remedy.advice)
+        })
+    }
+
+    fn split(self, group: &Group, name: impl Fn() -> String) -> Option<AttentionItem> {
+        let split =
+            SplitGroup::of(self.state.groups(), group).filter(|split| split.starts_with(group))?;
+        let description = format!("{} is {}", name(), split.description());
+        Some(AttentionItem {
+            command: self.commands.in_space("group list", group.space),
+            ..item::new(
+                Severity::Warning,
+                "group_split",
+                &description,
+                split_group::ADVICE,
+            )
         })
     }
 

@@ -20,11 +20,17 @@ export async function groupPage(page) {
   const status = h("span");
   const region = live(page, {
     every: POLL_MS,
-    load: async () => (await loadGroups(page, spaceId)).find((group) => group.name === name && group.filter === filter),
-    render: (group) => {
+    load: async () => (await loadGroups(page, spaceId)).filter((group) => group.name === name && group.filter === filter),
+    // Each kind of login has its own group of this name.
+    render: (parts) => {
+      const group = parts.find(({ stall, connectedCount }) => stall || !connectedCount) ?? parts[0];
       patch(status, group && groupBadge(group));
       if (!group) return card({}, emptyState({ title: "This group does not exist", text: "A group is deleted with its last member." }));
-      return [problem(group), backlogFigures(group), membersCard(group)];
+      const split = parts.find((part) => part.split)?.split;
+      return [
+        split && finding("warning", "Its members do not all share messages.", `It is ${split}.`),
+        ...parts.flatMap((part) => [problem(part), backlogFigures(part), membersCard(part)]),
+      ];
     },
   });
   const header = pageHeader({

@@ -24,6 +24,8 @@ import { spaceColumn, spaceField } from "../spaces.js";
  * @property {string} [backlogBytes]
  * @property {string} [backlogAge]
  * @property {string} [stall]
+ * @property {string} [loginKind]
+ * @property {string} [split]
  */
 
 const ALL_SPACES = "-";
@@ -40,7 +42,7 @@ export function groupsTab(page, spaces) {
       const all = await loadGroups(page, page.param("space") || ALL_SPACES);
       return { rows: matching(all, page.param("group"), (group) => [group.name, group.filter]) };
     },
-    key: groupHref,
+    key: (group) => `${groupHref(group)} ${group.loginKind}`,
     sortedBy: "Group",
     empty: unlessSearched(page, "group", {
       icon: "client",
@@ -85,8 +87,9 @@ export function groupHref({ spaceId, name, filter }) {
   return withQuery(path`#/groups/${spaceId}`, { name, filter });
 }
 
-/** @param {{stall?: string, connectedCount?: string | number}} group */
-export function groupBadge({ stall, connectedCount }) {
+/** @param {{stall?: string, split?: string, connectedCount?: string | number}} group */
+export function groupBadge({ stall, split, connectedCount }) {
   if (stall) return badge("Stalled", "error");
-  return connectedCount ? badge("Running", "ok") : badge("No member connected", "warning");
+  if (!connectedCount) return badge("No member connected", "warning");
+  return split ? badge("Split by login", "warning") : badge("Running", "ok");
 }

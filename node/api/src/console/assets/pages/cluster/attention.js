@@ -55,6 +55,7 @@ const TITLES = {
   dead_letters: "Dead letters",
   group_without_members: "Group without members",
   group_stalled: "Group stalled",
+  group_split: "Group split by login",
   slow_consumer: "Slow consumer",
   queue_full: "Queue full",
   refused_logins: "Refused logins",
