@@ -81,9 +81,12 @@ impl ApiClient {
     /// # Errors
     /// The server's status.
     pub async fn routes(&self) -> Result<Vec<Route>, Error> {
-        let request = ListRoutesRequest {};
-        let response: ListRoutesResponse = self.query(ACCESS, "ListRoutes", &request).await?;
-        Ok(response.routes)
+        Ok(self.list_routes().await?.routes)
+    }
+
+    pub(crate) async fn list_routes(&self) -> Result<ListRoutesResponse, Error> {
+        self.query(ACCESS, "ListRoutes", &ListRoutesRequest {})
+            .await
     }
 
     /// Imports any number of users, and sums the responses.

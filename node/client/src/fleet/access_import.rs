@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     api::{self, ACCESS, ApiClient},
+    iot::space::is_default,
     output::note,
 };
 
@@ -42,6 +43,8 @@ pub(super) struct AccessPlan {
 struct Present {
     entries: BTreeMap<AccessKey, AccessEntry>,
     revoked: BTreeMap<AccessKey, BTreeSet<String>>,
+    /// The default route is that of a demo user, and may be replaced.
+    default_is_demo: bool,
 }
 
 impl AccessPlan {
@@ -157,7 +160,10 @@ impl Present {
                 found.extend(reader.device_logins(space).await?);
             }
         }
-        let mut present = Self::default();
+        let mut present = Self {
+            default_is_demo: api.list_routes().await?.default_is_demo,
+            ..Self::default()
+        };
         for entry in found {
             let key = entry.key();
             if let AccessItem::Revoked(revoked) = entry.item {
@@ -189,6 +195,9 @@ impl Present {
             // A route is found by its name alone, and may lead to another space.
             (item, stored) if item == stored && entry.space_id == present.space_id => {
                 Comparison::Unchanged
+            }
+            (AccessItem::Route(route), _) if self.default_is_demo && is_default(route) => {
+                Comparison::Write
             }
             _ => Comparison::Conflict,
         }

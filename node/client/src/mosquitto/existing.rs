@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mainstay_proto::mainstay::v1::{Issuer, ListUsersRequest, Role, Route, User};
 
 use super::{Error, plan::NAME};
-use crate::iot::{Session, Space};
+use crate::iot::{Session, Space, space::is_default};
 
 #[derive(Debug, Default)]
 pub(super) struct Existing {
@@ -14,7 +14,7 @@ pub(super) struct Existing {
     pub(super) users: Vec<User>,
     pub(super) role: Option<Role>,
     pub(super) issuer: Option<Issuer>,
-    /// Of all registries and brokers.
+    /// Of all registries and brokers, except a demo user's route to another broker, which the import may replace.
     pub(super) routes: Vec<Route>,
     /// The targets of the default route and the listeners' routes, by ID.
     pub(super) targets: BTreeMap<String, Space>,
@@ -26,7 +26,11 @@ impl Existing {
         broker_id: Option<&str>,
     ) -> Result<Self, Error> {
         let api = session.api();
-        let routes = api.routes().await?;
+        let listed = api.list_routes().await?;
+        let mut routes = listed.routes;
+        if listed.default_is_demo {
+            routes.retain(|route| !is_default(route) || Some(&*route.space_id) == broker_id);
+        }
         let mut targets = BTreeMap::new();
         for route in routes.iter().filter(|route| route.server_name.is_empty()) {
             let space = Box::pin(Space::with_id(session, &route.space_id)).await?;

@@ -12,7 +12,7 @@ use mainstay_core::{
 use mainstay_files::atomic::{self, AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::random;
+use crate::{api::apply::DEMO_USER_DESCRIPTION, runtime::random};
 
 pub(super) const USER: &str = "demo";
 
@@ -74,7 +74,10 @@ impl Secrets {
             ..
         } = self;
         let user = self.user_password.as_ref().map_or_else(String::new, |password| {
-            format!("\n[[broker.route]]\n\n[[broker.user]]\nname = \"{USER}\"\npassword = \"{password}\"\n")
+            format!(
+                "\n[[broker.route]]\n\n[[broker.user]]\nname = \"{USER}\"\npassword = \"{password}\"\n\
+                 description = \"{DEMO_USER_DESCRIPTION}\"\n"
+            )
         });
         let labels = match self.data_groups {
             0 => String::new(),

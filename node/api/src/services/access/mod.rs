@@ -4,6 +4,7 @@
 //! file uses the same conversions.
 
 mod ca;
+pub(crate) mod demo_route;
 mod device_logins;
 mod fields;
 mod import;

@@ -26,7 +26,7 @@ use crate::{
     identity::rights::Action,
     mqtt::shards::ListenerKind,
     runtime::tls::canonical_server_name,
-    services::access::{fields::invalid, lookup, messages},
+    services::access::{demo_route::is_demo_route, fields::invalid, lookup, messages},
 };
 
 pub fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> {
@@ -86,8 +86,11 @@ pub(super) fn list(caller: &AuthenticatedRequest, state: &Replica) -> ListRoutes
         .routes()
         .filter(|(_, route)| caller.identity.knows(catalog, &route.space.id()));
     let routes = visible.map(|(key, route)| messages::route(key, route));
+    let default = catalog.route(&RouteKey::Default);
     ListRoutesResponse {
         routes: routes.collect(),
+        default_is_demo: is_demo_route(catalog, &RouteKey::Default)
+            && default.is_some_and(|route| caller.identity.knows(catalog, &route.space.id())),
     }
 }
 

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     context::api_context::new_id,
     mqtt::auth::ca::Revocations,
-    services::access::{self, NewUser},
+    services::access::{self, NewUser, demo_route::is_demo_route},
 };
 
 impl Planner<'_> {
@@ -172,10 +172,12 @@ impl Planner<'_> {
             };
             let route = access::login_route(&self.before, space.id, &request)?;
             let known = self.trial.catalog().route(&key).map(|one| one.space);
+            let is_demo = is_demo_route(self.before.catalog(), &key);
+            let in_use = known.filter(|_| !is_demo);
             // `node seed` shows where the route leads.
-            let id = (self.mode == Mode::Seed).then(|| known.unwrap_or(space.id).id());
-            if self.begin_table("route", route_name(&key), id, known.is_some()) {
-                if let Some(old) = known.filter(|old| *old != space.id).map(|old| old.id()) {
+            let id = (self.mode == Mode::Seed).then(|| in_use.unwrap_or(space.id).id());
+            if self.begin_table("route", route_name(&key), id, known.is_some()) || is_demo {
+                if let Some(old) = in_use.filter(|old| *old != space.id).map(|old| old.id()) {
                     let text = format!(
                         "these connections led to {old}; its users are now refused there unless they log in as {old}/NAME"
                     );

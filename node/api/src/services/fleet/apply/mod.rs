@@ -27,6 +27,8 @@ pub use self::{
     watch::{FileWatcher, describe_metrics},
 };
 use crate::context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest};
+#[doc(hidden)]
+pub use crate::services::access::demo_route::DEMO_USER_DESCRIPTION;
 
 /// Writes the audit log when it is dropped, so also for a call that is cut off at its time limit.
 struct AuditedCall<'a> {
