@@ -9,3 +9,6 @@ pub use mainstay_api as api;
 pub use mainstay_server::{admin, cluster, config, drain, integrations, mqtt, runtime, storage};
 
 pub mod commands;
+
+#[cfg(test)]
+mod released_test;

@@ -25,6 +25,7 @@ pub use kinds::{
     DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
 };
 pub use sink::{
-    InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublished,
+    InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublishable,
+    Unpublished,
 };
 pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload};

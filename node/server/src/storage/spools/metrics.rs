@@ -27,7 +27,7 @@ pub fn describe_metrics() {
     );
     metrics::counter!(DAMAGED).increment(0);
     metrics::counter!(FETCHED).increment(0);
-    missing().increment(0.0);
+    missing_gauge().increment(0.0);
     stored().increment(0.0);
 }
 
@@ -39,7 +39,12 @@ pub(super) fn fetched() {
     metrics::counter!(FETCHED).increment(1);
 }
 
-pub(super) fn missing() -> Gauge {
+/// Sets the number of files that wait for a repair. Released in 0.3.0; a node's stores add their shares instead.
+pub fn missing(chunks: usize) {
+    missing_gauge().set(u32::try_from(chunks).unwrap_or(u32::MAX));
+}
+
+pub(super) fn missing_gauge() -> Gauge {
     metrics::gauge!(MISSING)
 }
 

@@ -68,7 +68,7 @@ impl ChunkStore {
             pins: Mutex::default(),
             unrepaired: Mutex::default(),
             stored: GaugeShare::new(metrics::stored),
-            missing: GaugeShare::new(metrics::missing),
+            missing: GaugeShare::new(metrics::missing_gauge),
         }))
     }
 
