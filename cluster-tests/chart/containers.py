@@ -27,16 +27,6 @@ from support.ports import free_port
 READY_SECONDS = 60
 
 
-def first_token(data: pathlib.Path) -> pathlib.Path:
-    """The file of the bootstrap token, once the token is valid. The node writes the file before it commits the token."""
-    def is_listed() -> bool:
-        listed = subprocess.run([binary(), "token", "list", "--data", data], check=False, capture_output=True, text=True, timeout=60)
-        return "first" in listed.stdout.split()
-
-    until("the first token is committed", is_listed, READY_SECONDS)
-    return data / "first-admin-token"
-
-
 class Containers:
     """A context manager, which ends all processes and removes their files."""
 

@@ -16,8 +16,9 @@ import subprocess
 
 import pytest
 
-from containers import Containers, binary, first_token, resolving
+from containers import READY_SECONDS, Containers, binary, resolving
 from pods import StatefulSet, secrets_of
+from support.polling import until
 from test_chart import kind, parse, render
 from test_deploy import DEPLOY, compose
 
@@ -86,7 +87,9 @@ def follow_the_guide(folder: pathlib.Path, data: pathlib.Path, endpoint: str, ca
     blocks = re.findall(r"```bash\n(.*?)```", text.split("\n## 5. ")[0], re.S)
     script = "".join(b for b in blocks if re.match("mkdir|cat|mainstay token|mainstay import", b))
     assert all(word in script for word in ["registries.json", "passwords.csv", "> key.json", "mainstay import fleet"]), script
-    token = first_token(data).read_text().strip()
+    # It is written when the node serves.
+    first = data / "first-admin-token"
+    token = until(f"a token in {first}", lambda: first.exists() and first.read_text().strip(), READY_SECONDS)
     (folder / "mainstay").symlink_to(os.path.abspath(binary()))
     # What the guide exports, with the values of this installation.
     environment = {

@@ -11,7 +11,7 @@ import subprocess
 
 import pytest
 
-from containers import READY_SECONDS, Containers, binary, first_token
+from containers import READY_SECONDS, Containers, binary
 from pods import StatefulSet, secrets_of
 from support.cluster import LONG
 from support.polling import until
@@ -49,7 +49,8 @@ def members(pods: StatefulSet) -> tuple[list[str], list[str]]:
 def broker(pods: StatefulSet, ca) -> str:
     """Makes a broker by the API of the first pod; gives its ID."""
     containers = pods.containers
-    token = first_token(pods.data(0))
+    token = pods.data(0) / "first-admin-token"
+    until(f"a token in {token}", lambda: token.exists() and token.read_text().strip(), READY_SECONDS)
     api = f"{containers.addresses['mainstay-0']}:{containers.ports[8443]}"
     # The certificate has no such name, but is the one that was given.
     certificate = ca.with_name("tls.crt")

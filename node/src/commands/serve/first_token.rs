@@ -1,19 +1,20 @@
-//! The first token: made once by the first node of a cluster that has none, into a file of its data folder.
+//! Creates the first admin token of a cluster that has none, and writes it to a file in the data directory.
 //!
-//! Written before it is proposed, so that a token that counts is always in the file. Never logged.
+//! The secret is synced to a pending file before it is proposed, so no crash loses a valid token. The file gets its final
+//! name after the commit, so a script can use the token as soon as it finds the file. The secret is never logged.
 
 use std::{
-    fs,
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
+    fs::{self, File},
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use mainstay_core::state::{
     catalog::{Change, Edit, Grant, Role},
-    replica::Command,
+    replica::{Command, Replica},
 };
+use mainstay_files::atomic::{self, Durability};
 
 use crate::{
     api::tokens,
@@ -21,22 +22,24 @@ use crate::{
     runtime::tasks::clock,
 };
 
-/// Between two looks whether the cluster serves.
+const FILE: &str = "first-admin-token";
+const PENDING_FILE: &str = ".first-admin-token.pending";
+
+/// Between two checks whether the cluster serves.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The file in a data folder.
-fn file(data: &Path) -> PathBuf {
-    data.join("first-admin-token")
-}
-
-/// Waits until the cluster serves, and makes the token if this is the node to do it: the first by name, so that one
-/// does, and only in a cluster without any token or service account.
+/// Waits until the cluster serves, and creates the token if this node is the first by name and the cluster has no token or
+/// service account. Also finishes or discards what an earlier process left pending.
 pub(super) async fn make(
     data: PathBuf,
     name: String,
     control: control::Handle,
     raft: raft::RaftHandle,
 ) -> io::Result<()> {
+    let (file, pending) = (data.join(FILE), data.join(PENDING_FILE));
+    // A proposal without a response may still be applied, so its secret must not be discarded. Those of an earlier process
+    // cannot be: its incarnation has ended before this one serves.
+    let mut is_outcome_unknown = false;
     loop {
         tokio::time::sleep(PAUSE).await;
         if !control.is_serving() {
@@ -45,48 +48,64 @@ pub(super) async fn make(
         let Ok(state) = control.linearizable_state().await else {
             continue;
         };
-        let first = raft
-            .status()
-            .members
-            .iter()
-            .map(|member| member.name.clone())
-            .min();
-        if first.is_some_and(|first| first != name) || !state.tokens().is_empty() {
-            return Ok(());
+        let known = read(&pending)?;
+        if known.as_ref().is_some_and(|known| is_valid(&state, known)) {
+            return publish(&data);
         }
-        let grant = Grant {
-            role: Role::Admin,
-            folder: None,
+        let members = raft.status().members;
+        let is_first = members.iter().all(|member| *member.name >= *name);
+        if !(is_outcome_unknown || is_first && state.tokens().is_empty()) {
+            return known.map_or(Ok(()), |_| fs::remove_file(&pending));
+        }
+        let secret = match known {
+            Some(secret) => secret,
+            None => {
+                // Versions up to 0.4.0 wrote the final file before the commit.
+                let secret = read(&file)?.map_or_else(tokens::secret, Ok)?;
+                let text = format!("{secret}\n");
+                atomic::write(&pending, text, atomic::PRIVATE, Durability::Synced)?;
+                secret
+            }
         };
-        let minted = tokens::mint(secret(&file(&data))?, grant, "first", clock::wall_millis())?;
-        let change = Change {
-            at: clock::wall_millis(),
-            edit: Edit::AddToken(Box::new(minted.token)),
-            operation: None,
-        };
-        let proposed = control.propose(Command::Change(Box::new(change))).await;
-        if proposed.is_ok() {
-            tracing::info!(file = %file(&data).display(), "wrote the first admin token");
-            return Ok(());
+        let proposed = control.propose(add_token(secret.clone())?).await;
+        is_outcome_unknown = proposed.is_err();
+        if is_valid(&control.state(), &secret) {
+            return publish(&data);
         }
     }
 }
 
-/// The secret of a file that an earlier try left, else a new one.
-fn secret(path: &Path) -> io::Result<String> {
+fn add_token(secret: String) -> io::Result<Command> {
+    let grant = Grant {
+        role: Role::Admin,
+        folder: None,
+    };
+    let minted = tokens::mint(secret, grant, "first", clock::wall_millis())?;
+    Ok(Command::Change(Box::new(Change {
+        at: clock::wall_millis(),
+        edit: Edit::AddToken(Box::new(minted.token)),
+        operation: None,
+    })))
+}
+
+fn is_valid(state: &Replica, secret: &str) -> bool {
+    let found = state.tokens().find(&tokens::hash(secret), clock::wall());
+    found.is_some()
+}
+
+/// The secret in a file; `None` if it is missing or empty.
+fn read(path: &Path) -> io::Result<Option<String>> {
     match fs::read_to_string(path) {
-        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+        Ok(text) => Ok(Some(text.trim().to_owned()).filter(|secret| !secret.is_empty())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
     }
-    let secret = tokens::secret()?;
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
-    writeln!(file, "{secret}")?;
-    file.sync_all()?;
-    Ok(secret)
+}
+
+fn publish(data: &Path) -> io::Result<()> {
+    let file = data.join(FILE);
+    fs::rename(data.join(PENDING_FILE), &file)?;
+    File::open(data)?.sync_all()?;
+    tracing::info!(file = %file.display(), "wrote the first admin token");
+    Ok(())
 }
