@@ -14,6 +14,7 @@ from support.cluster import Cluster, binary, time_limit
 from support.framed import Framed, upgrade_request
 from support.packets import Login
 from support.polling import until
+from support.released import VERSIONS, released_binary
 from support.spaces import Space
 
 REQUESTING = "requesting client certificates, since"
@@ -47,13 +48,10 @@ def test_wss_requests_a_certificate_only_while_a_login_can_use_one(cluster: Clus
     assert not requests_certificate(cluster, "wss")
 
 
-def test_certificate_logins_over_wss_survive_the_upgrade(tmp_path: Path) -> None:
-    found = subprocess.run([Path(__file__).parents[1] / "released/program"], stdout=subprocess.PIPE, text=True, check=False)
-    if found.returncode == 3:
-        pytest.skip("the last release needs git's history")
-    assert found.returncode == 0
+@pytest.mark.parametrize("version", VERSIONS)
+def test_certificate_logins_over_wss_survive_the_upgrade(tmp_path: Path, version: str) -> None:
     files = pki.root(tmp_path).issue("CN=pump").files()
-    with Cluster(1, program=found.stdout.strip()) as cluster:
+    with Cluster(1, program=released_binary(version)) as cluster:
         registry = Space(cluster, "registry")
         device = registry.device()
         cluster.iot("device", "certificate", "add", "--device-id", str(device.user), "--certificate-file", files[0])
@@ -65,7 +63,10 @@ def test_certificate_logins_over_wss_survive_the_upgrade(tmp_path: Path) -> None
         cluster.wait_ready(0)
         connect_over_wss(cluster, files)
         code, _, err = registry.run("route", "set", "--default", "--allow-any-login")
-        assert code == 1 and "needs feature level 8" in err, err
+        if version == "0.3.0":
+            assert code == 1 and "needs feature level 8" in err, err
+        else:
+            assert code == 0, err
 
 
 @pytest.fixture(scope="module")

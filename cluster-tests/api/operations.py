@@ -6,7 +6,6 @@
 import json
 import signal
 import subprocess
-from pathlib import Path
 
 import pytest
 import rig
@@ -14,6 +13,7 @@ from support.api import Api
 from support.cluster import READY_SECONDS, Cluster, binary
 from support.polling import until
 from support.processes import has_ended
+from support.released import VERSIONS, released_binary
 
 V1 = "/mainstay/v1"
 ROLES = ["admin", "editor", "viewer", "operator", "publisher"]
@@ -112,13 +112,9 @@ def test_only_the_named_node_drains_and_leaves():
         until("n2 has left", lambda: len(cluster.status()["members"]) == 2, READY_SECONDS)
 
 
-@pytest.fixture(scope="module")
-def released():
-    found = subprocess.run([Path(__file__).parents[1] / "released/program"], stdout=subprocess.PIPE, text=True, check=False)
-    if found.returncode == 3:
-        pytest.skip("the last release needs git's history")
-    assert found.returncode == 0
-    return found.stdout.strip()
+@pytest.fixture(scope="module", params=VERSIONS)
+def released(request):
+    return released_binary(request.param)
 
 
 @pytest.mark.parametrize("is_node_released", [False, True])

@@ -1,9 +1,9 @@
 """Whether installations can upgrade: what Kubernetes never lets change stays, and whoever changes it is told before.
 
-released.json has the chart's default values of commit 6af4f93, and what that chart rendered for the values of several
-installations. It was written by
+released.json has the chart's default values of 0.1.0 and of the latest release, and what those charts rendered for the values
+of several installations. Only the long form upgrades from 0.1.0. To add a release:
 
-    git archive 6af4f93 helm | tar x -C FOLDER && python test_upgrade.py FOLDER/helm/mainstay
+    git archive COMMIT helm | tar x -C DIRECTORY && PYTHONPATH=.. python test_upgrade.py DIRECTORY/helm/mainstay
 """
 
 import http.server
@@ -19,10 +19,14 @@ import helm_python as helm
 import pytest
 import yaml
 
+from support.cluster import LONG
+from support.released import LATEST
 from test_chart import CHART, broker_configs, kind, loaded, one, parse, render
 
 FILE = pathlib.Path(__file__).parent / "released.json"
 RELEASED = json.loads(FILE.read_text())
+VERSIONS = list(RELEASED) if LONG else [LATEST]
+CASES = [pytest.param(version, case, id=f"{version}-{case['name']}") for version in VERSIONS for case in RELEASED[version]["cases"]]
 # Labels that may be given twice, long names and such: (release, values). Those of helm/mainstay/ci come beside them.
 FURTHER = [
     ("iot", {"commonLabels": {"app.kubernetes.io/managed-by": "argocd", "team": "a"}, "podLabels": {"team": "b"}}),
@@ -37,10 +41,13 @@ def fixed_parts(objects: list[dict]) -> dict:
     """What an upgrade cannot change, or what people outside of the release know: by kind and name."""
     parts = {}
     for o in objects:
+        # A Job is replaced: its name has the hash of its pod template, and so of the image.
+        if o["kind"] == "Job":
+            continue
         spec = o.get("spec", {})
         part = {"selector": spec.get("selector")}
         if o["kind"] == "StatefulSet":
-            part |= {key: spec[key] for key in ["serviceName", "podManagementPolicy", "volumeClaimTemplates"]}
+            part |= {key: spec.get(key) for key in ["serviceName", "podManagementPolicy", "volumeClaimTemplates"]}
         if o["kind"] == "Service":
             part |= {"clusterIP": spec.get("clusterIP"), "ports": {p["name"]: p["port"] for p in spec["ports"]}}
         if o["kind"] == "ServiceMonitor":
@@ -50,18 +57,20 @@ def fixed_parts(objects: list[dict]) -> dict:
     return parts
 
 
-@pytest.mark.parametrize("case", RELEASED["cases"], ids=lambda case: case["name"])
-def test_nothing_changes_that_an_upgrade_cannot_change(case):
+@pytest.mark.parametrize("version, case", CASES)
+def test_nothing_changes_that_an_upgrade_cannot_change(version, case):
     new = fixed_parts(parse(render(case["values"], case["release"])))
     assert {name: new.get(name) for name in case["parts"]} == case["parts"]
 
 
 @pytest.fixture(scope="module")
 def reusing(tmp_path_factory):
-    """Our chart as `helm upgrade --reuse-values` has it: with the defaults of the chart that was installed."""
-    copy = shutil.copytree(CHART, tmp_path_factory.mktemp("reusing") / "mainstay")
-    (copy / "values.yaml").write_text(json.dumps(RELEASED["defaults"]))
-    return copy
+    """By version, our chart as `helm upgrade --reuse-values` has it: with the defaults of the chart that was installed."""
+    charts = {}
+    for version in VERSIONS:
+        charts[version] = shutil.copytree(CHART, tmp_path_factory.mktemp("reusing") / "mainstay")
+        (charts[version] / "values.yaml").write_text(json.dumps(RELEASED[version]["defaults"]))
+    return charts
 
 
 def leaves(values: dict, path: tuple = ()) -> dict[tuple, object]:
@@ -82,19 +91,14 @@ def joined(one: dict, other: dict) -> dict:
     return one | both
 
 
-@pytest.mark.parametrize("case", RELEASED["cases"], ids=lambda case: case["name"])
-def test_helm_can_reuse_the_values_of_the_release(case, reusing):
-    objects = parse(render(case["values"], case["release"], reusing))
+@pytest.mark.parametrize("version, case", CASES)
+def test_helm_can_reuse_the_values_of_the_release(version, case, reusing):
+    objects = parse(render(case["values"], case["release"], reusing[version]))
     new = fixed_parts(objects)
     assert {name: new.get(name) for name in case["parts"]} == case["parts"]
-    assert objects == parse(render(joined(RELEASED["defaults"], case["values"]), case["release"]))
+    assert objects == parse(render(joined(RELEASED[version]["defaults"], case["values"]), case["release"]))
 
 
-LATER = {
-    path: value
-    for path, value in leaves(yaml.safe_load((CHART / "values.yaml").read_text())).items()
-    if path not in leaves(RELEASED["defaults"])
-}
 CHANGED = [
     (("api", "advertise"), "api.example.org:8443"),
     (("api", "enabled"), True),
@@ -118,16 +122,20 @@ CHANGED = [
 ]
 
 
-def test_any_later_value_can_join_those_of_the_release(reusing):
-    """`helm upgrade --reuse-values --set` with one value that the chart of the release did not have."""
-    assert ("api", "service", "port") in LATER
-    as_before = render(RELEASED["defaults"])
+@pytest.mark.parametrize("version", VERSIONS)
+def test_any_later_value_can_join_those_of_the_release(version, reusing):
+    """`helm upgrade --reuse-values --set` with one value, also one that the chart of the release did not have."""
+    defaults, chart = RELEASED[version]["defaults"], reusing[version]
+    today = leaves(yaml.safe_load((CHART / "values.yaml").read_text()))
+    later = {path: value for path, value in today.items() if path not in leaves(defaults)}
+    assert (("api", "service", "port") in later) == (version == "0.1.0")
+    as_before = render(defaults)
     assert "[api]" in as_before and "name: mainstay-api" in as_before
-    for path, default in LATER.items():
-        assert render(nested(path, default), chart=reusing) == as_before, path
+    for path, default in later.items():
+        assert render(nested(path, default), chart=chart) == as_before, path
     for path, value in CHANGED:
-        changed = render(nested(path, value), chart=reusing)
-        assert changed == render(joined(RELEASED["defaults"], nested(path, value))), path
+        changed = render(nested(path, value), chart=chart)
+        assert changed == render(joined(defaults, nested(path, value))), path
         assert (changed == as_before) == ((path, value) == (("api", "enabled"), True)), path
 
 
@@ -254,7 +262,7 @@ def test_templates_in_values_find_what_they_include():
 
 def test_values_can_be_unset():
     """`null` takes a default away, and templates do without it as those of the release did."""
-    renderable = [key for key, value in RELEASED["defaults"].items() if not value or not isinstance(value, dict)]
+    renderable = [key for key, value in RELEASED["0.1.0"]["defaults"].items() if not value or not isinstance(value, dict)]
     assert {"commonLabels", "ipFamilies", "clusterDomain", "topologySpreadConstraints"} <= set(renderable)
     render(dict.fromkeys(renderable))
 
@@ -407,13 +415,18 @@ def test_a_service_of_somebody_else_stays_his(cluster, owner, made):
 
 
 def write(chart: pathlib.Path) -> None:
-    """Writes what this chart renders for all values that are compared."""
+    """Adds what this chart renders for all values that are compared."""
     cases = [(p.name.removesuffix("-values.yaml"), "mainstay", yaml.safe_load(p.read_text())) for p in sorted(chart.glob("ci/*"))]
     cases += [(f"further-{number}", *case) for number, case in enumerate(FURTHER)]
     keys = ["name", "release", "values", "parts"]
     rows = [dict(zip(keys, [*case, fixed_parts(parse(render(case[2], case[1], chart)))])) for case in cases]
-    defaults = json.dumps(yaml.safe_load((chart / "values.yaml").read_text()))
-    FILE.write_text(f'{{"defaults": {defaults},\n"cases": [\n' + ",\n".join(json.dumps(row) for row in rows) + "\n]}\n")
+    version = yaml.safe_load((chart / "Chart.yaml").read_text())["version"]
+    releases = RELEASED | {version: {"defaults": yaml.safe_load((chart / "values.yaml").read_text()), "cases": rows}}
+    entries = []
+    for version, release in releases.items():
+        lines = ",\n".join(map(json.dumps, release["cases"]))
+        entries.append(f'"{version}": {{"defaults": {json.dumps(release["defaults"])},\n"cases": [\n{lines}\n]}}')
+    FILE.write_text("{" + ",\n".join(entries) + "}\n")
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from support import pki
 from support.api import Api
 from support.cluster import Cluster, binary, time_limit
 from support.polling import until
+from support.released import released_binary
 from support.spaces import Space
 
 INTEGRATIONS = "/mainstay/v1/integrations"
@@ -102,7 +103,7 @@ def test_a_postgres_password_is_rotated_by_file_and_stored_nowhere(tmp_path):
         assert reference("pg").encode() in found["backup"]
         assert [place for place, data in found.items() if old.encode() in data or new.encode() in data] == []
 
-        with Cluster(1, environment=secrets.environment()) as restored:
+        with Cluster(1, default_timing=True, environment=secrets.environment()) as restored:
             restored.kill()
             shutil.rmtree(restored.data / "n0")
             restore = [restored.program, "backup", "restore", backup, "--data", restored.data / "n0"]
@@ -272,13 +273,11 @@ def test_the_token_of_an_http_issuer_is_rotated_by_file(cluster, secrets, webhoo
         assert "login-value" not in cluster.output()
 
 
-def test_a_literal_of_the_previous_release_never_becomes_a_reference(secrets, webhook):
-    found = subprocess.run([Path(__file__).parents[1] / "released/program"], stdout=subprocess.PIPE, text=True, check=False)
-    if found.returncode == 3:
-        pytest.skip("no git history, and so no binary of 0.3.0")
-    found.check_returncode()
+@pytest.mark.long
+def test_a_literal_of_0_3_0_never_becomes_a_reference(secrets, webhook):
     text = secrets.write("planted", "operator-value")
-    with Cluster(1, program=found.stdout.strip()) as cluster, Broker(cluster) as broker, Space(cluster, "registry") as space:
+    old = released_binary("0.3.0")
+    with Cluster(1, program=old) as cluster, Broker(cluster) as broker, Space(cluster, "registry") as space:
         integration = broker.integration(*webhook.flags(), "--header", f"X-Key={text}")
         (cluster.folder / "key").write_text(text)
         space.cli("issuer", "set", "app", "--jwt-secret-file", cluster.folder / "key", "--create")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from release import Release, Step
-from scenarios import SCENARIOS
+from scenarios import SCENARIOS, STARTS_FROM
 
 
 def run(name: str, helm: int, logs: Path) -> tuple[list[Step], bool]:
@@ -38,7 +38,7 @@ def main() -> int:
         parser.error("--jobs must be at least 1")
     if options.list_releases:
         # Building a release takes minutes.
-        print("0.3.0 0.2.0" if "upgrade_0_2" in (options.scenarios or SCENARIOS) else "0.3.0")
+        print(*sorted({STARTS_FROM[name] for name in options.scenarios or SCENARIOS if name in STARTS_FROM}))
     if options.check_arguments or options.list_releases:
         return 0
 

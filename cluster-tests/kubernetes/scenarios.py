@@ -4,7 +4,7 @@ import contextlib
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from ledger import INTERRUPTED
@@ -17,7 +17,12 @@ README = ROOT / "helm/mainstay/README.md"
 INSTALLATION = ROOT / "node/docs/install/kubernetes.md"
 OPERATIONS = ROOT / "node/docs/operate/kubernetes-operations.md"
 DATA_GROUPS = ROOT / "node/docs/operate/data-groups.md"
-RELEASES = {"0.3.0": "9439034065729dd696370be97611e74b23122424", "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01"}
+RELEASES = {
+    "0.4.0": "37d55378ac672268587278d37774952a101ca10c",
+    "0.3.0": "9439034065729dd696370be97611e74b23122424",
+    "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01",
+}
+LATEST = "0.4.0"
 # Small requests let the pods of all scenarios fit one machine.
 REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
 HELM_UPGRADE = "helm upgrade mainstay ./helm/mainstay --reuse-values"
@@ -153,12 +158,16 @@ def scale(release: Release) -> None:
         wait_for_members(release, 3)
 
 
-def upgrade(release: Release) -> None:
-    check_out_release(release, "0.3.0")
+def upgrade(release: Release, old: str = LATEST) -> None:
+    check_out_release(release, old)
     install_chart(release, readme=release.directory / "helm/mainstay/README.md")
     before = certificates(release)
-    upgrade_and_roll_back(release, "0.3.0")
+    upgrade_and_roll_back(release, old)
     assert certificates(release) == before
+
+
+def upgrade_0_3(release: Release) -> None:
+    upgrade(release, "0.3.0")
 
 
 def upgrade_0_2(release: Release) -> None:
@@ -345,7 +354,7 @@ def wait_for_backlogs(release: Release) -> None:
 
 def data_groups(release: Release) -> None:
     """The ledger's offline worker lets a backlog grow during each step."""
-    check_out_release(release, "0.3.0")
+    check_out_release(release, LATEST)
     install_chart(release, readme=release.directory / "helm/mainstay/README.md", shared=True)
     release.check_out(ROOT)
     _, label = blocks(DATA_GROUPS, "Enable data groups")
@@ -356,7 +365,7 @@ def data_groups(release: Release) -> None:
     def node_ids() -> set[str]:
         return {member["id"] for member in release.status()["members"]}
 
-    with release.step("upgrade from 0.3.0 with a backlog, and finalize"):
+    with release.step(f"upgrade from {LATEST} with a backlog, and finalize"):
         release.ledger.wait_for_traffic()
         release.run(*blocks(OPERATIONS, "Upgrade"))
         wait_for_members(release, 3)
@@ -498,4 +507,9 @@ def apply(release: Release) -> None:
 
 
 # The longest first.
-SCENARIOS = {one.__name__: one for one in [data_groups, upgrade, upgrade_0_2, scale, recovery, backup, memory, apply, install]}
+ORDER: list[Callable[[Release], None]] = [
+    data_groups, upgrade, upgrade_0_3, upgrade_0_2, scale, recovery, backup, memory, apply, install,
+]
+SCENARIOS = {one.__name__: one for one in ORDER}
+# The release that a scenario starts from.
+STARTS_FROM = {"data_groups": LATEST, "upgrade": LATEST, "upgrade_0_3": "0.3.0", "upgrade_0_2": "0.2.0"}

@@ -11,7 +11,7 @@ use std::{
 };
 
 use cluster_tests::harness::{
-    Client, Connecting, ServedCluster, Temporary, Traffic, http_get, long, mainstay, metric,
+    Client, Connecting, ServedCluster, Temporary, Traffic, http_get, mainstay, metric,
     released_mainstay, run_test, until,
 };
 use serde::Deserialize;
@@ -215,12 +215,8 @@ fn without_a_majority_nodes_serve_raise_the_alarm_and_are_repaired_by_recovery()
 }
 
 #[test]
+#[ignore = "long form: needs the binary of 0.2.0"]
 fn a_fork_in_released_data_is_found_by_the_upgrade() {
-    if !long() {
-        return println!(
-            "SKIPPED: consistency: the fork of 0.2.0 needs its binary (MAINSTAY_LONG=1)"
-        );
-    }
     let released = match released_mainstay("0.2.0") {
         Ok(program) => program,
         Err(why) => return println!("SKIPPED: consistency: {why}"),
