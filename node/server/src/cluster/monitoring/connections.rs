@@ -1,6 +1,6 @@
 //! Asks the nodes about their connections, disconnects and refusals. Each question takes at most two seconds.
 
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, future::ready, sync::Arc};
 
 use mainstay_core::ids::NodeId;
 use mainstay_proto::internal::v1::{
@@ -8,11 +8,7 @@ use mainstay_proto::internal::v1::{
     DisconnectsRequest, RefusalRecord, RefusalsRequest,
 };
 
-use super::{
-    ask::Answers,
-    connection_source::keep_busiest,
-    observer::{Observer, Reply},
-};
+use super::{ask::Answers, connection_source::keep_busiest, observer::Observer};
 use crate::cluster::transport::ObserveStub;
 
 /// The records of several nodes.
@@ -32,21 +28,19 @@ impl Observer {
     ) -> NodeRecords<ConnectionDetails> {
         let source = Arc::clone(&self.parts.connections);
         let request = requests.get(&self.parts.node).cloned();
-        let own: Reply<Vec<ConnectionDetails>> = Box::pin(async move {
-            Some(match request {
+        let own = async move {
+            Ok(match request {
                 Some(request) => source.connections(request).await,
                 None => Vec::new(),
             })
-        });
-        let ask = |node: NodeId, mut client: ObserveStub| -> Reply<Vec<ConnectionDetails>> {
-            let request = requests.get(&node).cloned();
-            Box::pin(async move {
-                let response = client.connections(request?).await.ok()?;
-                Some(response.into_inner().connections)
-            })
         };
-        let is_asked = |node: NodeId| requests.contains_key(&node);
-        self.ask_some(own, is_asked, ask).await.into()
+        let request = |node| requests.get(&node).cloned();
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client.connections(request).await?.into_inner().connections)
+        };
+        self.ask_some("connections", own, request, call)
+            .await
+            .into()
     }
 
     /// The highest rate first.
@@ -55,17 +49,17 @@ impl Observer {
         request: BusiestConnectionsRequest,
     ) -> NodeRecords<ConnectionDetails> {
         let (source, own) = (Arc::clone(&self.parts.connections), request.clone());
-        let own: Reply<Vec<ConnectionDetails>> =
-            Box::pin(async move { Some(source.busiest(own).await) });
-        let ask = |_, mut client: ObserveStub| -> Reply<Vec<ConnectionDetails>> {
-            let request = request.clone();
-            Box::pin(async move {
-                let response = client.busiest_connections(request).await.ok()?;
-                Some(response.into_inner().connections)
-            })
+        let own = async move { Ok(source.busiest(own).await) };
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client
+                .busiest_connections(request)
+                .await?
+                .into_inner()
+                .connections)
         };
-        let mut found = NodeRecords::from(self.ask_all(own, ask).await);
         let (order, limit) = (request.order(), request.limit as usize);
+        let answers = self.ask_all("busiest_connections", own, request, call);
+        let mut found = NodeRecords::<ConnectionDetails>::from(answers.await);
         keep_busiest(&mut found.records, |(_, details)| details, order, limit);
         found
     }
@@ -73,30 +67,22 @@ impl Observer {
     /// The most recent first.
     pub async fn disconnects(&self, request: DisconnectsRequest) -> NodeRecords<DisconnectRecord> {
         let (source, own) = (Arc::clone(&self.parts.connections), request.clone());
-        let own: Reply<Vec<DisconnectRecord>> =
-            Box::pin(async move { Some(source.disconnects(own).await) });
-        let ask = |_, mut client: ObserveStub| -> Reply<Vec<DisconnectRecord>> {
-            let request = request.clone();
-            Box::pin(async move {
-                let response = client.disconnects(request).await.ok()?;
-                Some(response.into_inner().disconnects)
-            })
+        let own = async move { Ok(source.disconnects(own).await) };
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client.disconnects(request).await?.into_inner().disconnects)
         };
-        let mut found = NodeRecords::from(self.ask_all(own, ask).await);
+        let mut found = NodeRecords::from(self.ask_all("disconnects", own, request, call).await);
         found.records.sort_by_key(|(_, one)| Reverse(one.time));
         found
     }
 
     /// The most recent first.
     pub async fn refusals(&self, request: RefusalsRequest) -> NodeRecords<RefusalRecord> {
-        let own = self.parts.connections.refusals(request);
-        let own: Reply<Vec<RefusalRecord>> = Box::pin(async move { Some(own) });
-        let ask = |_, mut client: ObserveStub| -> Reply<Vec<RefusalRecord>> {
-            Box::pin(
-                async move { Some(client.refusals(request).await.ok()?.into_inner().refusals) },
-            )
+        let own = ready(Ok(self.parts.connections.refusals(request)));
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client.refusals(request).await?.into_inner().refusals)
         };
-        let mut found = NodeRecords::from(self.ask_all(own, ask).await);
+        let mut found = NodeRecords::from(self.ask_all("refusals", own, request, call).await);
         found.records.sort_by_key(|(_, one)| Reverse(one.time));
         found
     }

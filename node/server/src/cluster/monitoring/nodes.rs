@@ -1,6 +1,5 @@
 //! Operates other nodes: their statistics, log filter and drain.
 
-use mainstay_core::ids::NodeId;
 use mainstay_proto::{
     internal::v1::{
         LogFilterRequest, LogFilterResponse, NodeStatisticsRequest, SetDrainRequest,
@@ -12,9 +11,9 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::{
-    ask::{ANSWER_TIMEOUT, Answers, AskedNode, MonitoredNode, gather},
+    ask::{Answers, AskedNode, MonitoredNode, gather, malformed, response},
     node_source::log_filter,
-    observer::{Observer, Reply},
+    observer::Observer,
 };
 use crate::cluster::transport::ObserveStub;
 
@@ -22,14 +21,16 @@ impl Observer {
     /// The statistics of the nodes that are up, by name, and the names of the others; at most two seconds.
     pub async fn node_statistics(&self) -> (Vec<NodeStatistics>, Vec<String>) {
         let process = self.parts.process.clone();
-        let own: Reply<NodeStatistics> = Box::pin(async move { process.statistics().await });
-        let ask = |_: NodeId, mut client: ObserveStub| -> Reply<NodeStatistics> {
-            Box::pin(async move {
-                let response = client.node_statistics(NodeStatisticsRequest {}).await;
-                NodeStatistics::decode(response.ok()?.into_inner().statistics).ok()
-            })
+        let own = async move {
+            let statistics = process.statistics().await;
+            statistics.ok_or_else(|| Status::unavailable("the node is stopping"))
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let call = |mut client: ObserveStub, request| async move {
+            let response = client.node_statistics(request).await?.into_inner();
+            NodeStatistics::decode(response.statistics).map_err(|_| malformed())
+        };
+        let request = NodeStatisticsRequest {};
+        let Answers { given, missing } = self.ask_all("node_statistics", own, request, call).await;
         let named = given.into_iter();
         let mut nodes: Vec<_> = named
             .map(|(_, name, node)| NodeStatistics { name, ..node })
@@ -59,21 +60,24 @@ impl Observer {
             levels.nodes.push(level(own_name, log_filter(&request)?));
         } else {
             let call = |mut client: ObserveStub| async move { client.log_filter(request).await };
-            levels.nodes.push(level(name, self.call(name, call).await?));
+            levels
+                .nodes
+                .push(level(name, self.call("log_filter", name, call).await?));
             return Ok(levels);
         }
         if name.is_empty() {
             // Members that are down are asked too: the log of one that cannot start serving matters most.
             let asked = (self.parts.peers)().into_iter().map(|peer| {
-                let client = self.parts.channels.observer(&peer.endpoint);
                 let request = request.clone();
+                let call =
+                    |mut client: ObserveStub| async move { client.log_filter(request).await };
                 AskedNode {
                     node: peer.node,
+                    answer: self.begin(&peer.endpoint, call),
                     name: peer.endpoint.name,
-                    answer: async move { client.ok()?.log_filter(request).await.ok() },
                 }
             });
-            let Answers { given, missing } = gather(asked.collect()).await;
+            let Answers { given, missing } = gather("log_filter", asked.collect()).await;
             let others = given.into_iter();
             let others = others.map(|(_, name, response)| level(&name, response.into_inner()));
             levels.nodes.extend(others);
@@ -96,18 +100,21 @@ impl Observer {
             return self.parts.process.set_drain(request).await;
         }
         let call = |mut client: ObserveStub| async move { client.set_drain(request).await };
-        self.call(name, call).await
+        self.call("set_drain", name, call).await
     }
 
     /// Calls one other member.
-    async fn call<T, F>(&self, name: &str, call: impl FnOnce(ObserveStub) -> F) -> Result<T, Status>
+    async fn call<T: Send + 'static, F>(
+        &self,
+        query: &str,
+        name: &str,
+        call: impl FnOnce(ObserveStub) -> F,
+    ) -> Result<T, Status>
     where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
+        F: Future<Output = Result<tonic::Response<T>, Status>> + Send + 'static,
     {
-        let silent = || Status::unavailable(format!("{name} does not respond"));
-        let client = self.parts.channels.observer(&self.peer(name)?.endpoint);
-        let response = tokio::time::timeout(ANSWER_TIMEOUT, call(client.map_err(|_| silent())?));
-        match response.await.map_err(|_| silent())? {
+        let call = self.begin(&self.peer(name)?.endpoint, call);
+        match response(query, name, call).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(match status.code() {
                 Code::Unimplemented => Status::failed_precondition(format!(
@@ -116,7 +123,7 @@ impl Observer {
                 code @ (Code::FailedPrecondition | Code::InvalidArgument) => {
                     Status::new(code, status.message())
                 }
-                _ => silent(),
+                _ => Status::unavailable(format!("{name} does not respond")),
             }),
         }
     }

@@ -1,32 +1,34 @@
 //! The asking side: this node's own part and that of every other node that is up.
 
-use std::{collections::HashMap, fmt, future::Future, pin::Pin, sync::Arc};
+use std::{collections::HashMap, fmt, future::ready, sync::Arc};
 
+use futures_util::{FutureExt, future::BoxFuture};
 use mainstay_core::{
     ids::{NodeId, ResourceId, SpaceId},
     time::WallTime,
 };
 use mainstay_proto::internal::v1::{
-    ActivityRequest, BrokerTotalsRequest, CountClientsRequest, DeviceActivity, MoveClientsRequest,
+    ActivityRequest, BrokerTotalsRequest, CountClientsRequest, MoveClientsRequest, TokenUse,
     TokenUsesRequest, TrafficRequest,
 };
+use tonic::Status;
 
 use super::{
     activity::{Activities, ActivitySource, DEVICES},
-    ask::{Answers, AskedNode, MonitoredNode, gather},
-    clients::{ClientCount, ClientShares, ClientSource, NodeShare},
+    ask::{Answers, AskedNode, MonitoredNode, gather, malformed},
+    clients::{ClientShares, ClientSource, NodeShare},
     connection_source::ConnectionSource,
     list::{CheckedRequest, ListError, LogListing, Request},
     node_source::NodeSource,
     token_uses::TokenUses,
     topic_source::TopicSource,
-    traffic::{self, BrokerTotals, ClusterTraffic, SpaceTraffic, TrafficSource},
+    traffic::{self, BrokerTotals, ClusterTraffic, TrafficSource},
     wire,
 };
 use crate::{
-    cluster::transport::{Channels, Endpoint, ObserveStub as ClusterStub},
-    runtime::logging,
-    storage::connection_log::{ConnectionLogStore, LogPage},
+    cluster::transport::{Channels, Endpoint, ObserveStub},
+    runtime::causes::WithCauses,
+    storage::connection_log::ConnectionLogStore,
 };
 
 /// What the observer works with.
@@ -73,8 +75,6 @@ impl fmt::Debug for Observer {
     }
 }
 
-pub(super) type Reply<A> = Pin<Box<dyn Future<Output = Option<A>> + Send>>;
-
 impl Observer {
     pub fn new(parts: Parts) -> Self {
         Self {
@@ -91,27 +91,17 @@ impl Observer {
         let checked = CheckedRequest::new(request)?;
         let log = self.parts.log.clone();
         let own = checked.query(self.parts.node);
-        let own: Reply<LogPage> = Box::pin(async move {
-            let found = log.read(own).await;
-            if let Err(error) = &found
-                && let Some(left_out) = logging::api_line()
-            {
-                tracing::warn!(
-                    error = %crate::runtime::causes::WithCauses(error),
-                    left_out,
-                    "the connection log cannot be read"
-                );
-            }
-            found.ok()
-        });
-        let ask = |node, mut client: ClusterStub| -> Reply<LogPage> {
-            let request = wire::request(&checked.query(node));
-            Box::pin(async move {
-                let answer = client.read_log(request).await.ok()?;
-                wire::found(answer.into_inner())
+        let own = async move {
+            log.read(own).await.map_err(|error| {
+                let error = WithCauses(&error);
+                Status::unavailable(format!("the connection log cannot be read: {error}"))
             })
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let request = |node| Some(wire::request(&checked.query(node)));
+        let call = |mut client: ObserveStub, request| async move {
+            wire::found(client.read_log(request).await?.into_inner()).ok_or_else(malformed)
+        };
+        let Answers { given, missing } = self.ask_some("read_log", own, request, call).await;
         Ok(checked.page(given, missing))
     }
 
@@ -123,19 +113,14 @@ impl Observer {
                 let activity = self.parts.activity.activity(id)?;
                 Some(wire::device(*id, activity))
             });
-            let own: Vec<DeviceActivity> = known.collect();
-            let own: Reply<_> = Box::pin(async move { Some(own) });
-            let device_ids: Vec<String> = ids.iter().map(ResourceId::to_string).collect();
-            let ask = |_, mut client: ClusterStub| -> Reply<Vec<DeviceActivity>> {
-                let request = ActivityRequest {
-                    device_ids: device_ids.clone(),
-                };
-                Box::pin(async move {
-                    let answer = client.activity(request).await.ok()?;
-                    Some(answer.into_inner().devices)
-                })
+            let own = ready(Ok(known.collect::<Vec<_>>()));
+            let request = ActivityRequest {
+                device_ids: ids.iter().map(ResourceId::to_string).collect(),
             };
-            let Answers { given, missing } = self.ask_all(own, ask).await;
+            let call = |mut client: ObserveStub, request| async move {
+                Ok(client.activity(request).await?.into_inner().devices)
+            };
+            let Answers { given, missing } = self.ask_all("activity", own, request, call).await;
             for device in given.iter().flat_map(|(.., devices)| devices) {
                 if let Some((id, activity)) = wire::activity(device) {
                     activities.add(id, activity);
@@ -151,16 +136,13 @@ impl Observer {
     /// What the clients of registries and brokers do, as far as the nodes that are up know; at most two seconds.
     pub async fn traffic(&self) -> ClusterTraffic {
         let own = Arc::clone(&self.parts.traffic);
-        let own: Reply<Vec<(SpaceId, SpaceTraffic)>> =
-            Box::pin(async move { Some(own.traffic().into_iter().collect()) });
-        let ask = |_, mut client: ClusterStub| -> Reply<Vec<(SpaceId, SpaceTraffic)>> {
-            Box::pin(async move {
-                let answer = client.traffic(TrafficRequest {}).await.ok()?;
-                let spaces = answer.into_inner().spaces;
-                Some(spaces.iter().filter_map(wire::traffic).collect())
-            })
+        let own = async move { Ok(own.traffic().into_iter().collect::<Vec<_>>()) };
+        let call = |mut client: ObserveStub, request| async move {
+            let spaces = client.traffic(request).await?.into_inner().spaces;
+            Ok(spaces.iter().filter_map(wire::traffic).collect())
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let Answers { given, missing } =
+            self.ask_all("traffic", own, TrafficRequest {}, call).await;
         let mut all = ClusterTraffic {
             missing,
             ..ClusterTraffic::default()
@@ -184,22 +166,12 @@ impl Observer {
             .map(|broker| (*broker, BrokerTotals::default()))
             .collect();
         let own = Arc::clone(&self.parts.traffic);
-        let own: Reply<Vec<BrokerTotals>> =
-            Box::pin(async move { Some(own.broker_totals(&brokers).await) });
-        let ask = |_, mut client: ClusterStub| -> Reply<Vec<BrokerTotals>> {
-            let request = request.clone();
-            Box::pin(async move {
-                Some(
-                    client
-                        .broker_totals(request)
-                        .await
-                        .ok()?
-                        .into_inner()
-                        .brokers,
-                )
-            })
+        let own = async move { Ok(own.broker_totals(&brokers).await) };
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client.broker_totals(request).await?.into_inner().brokers)
         };
-        for (.., totals) in self.ask_all(own, ask).await.given {
+        let answers = self.ask_all("broker_totals", own, request, call).await;
+        for (.., totals) in answers.given {
             for ((_, sum), node) in sums.iter_mut().zip(&totals) {
                 traffic::add_totals(sum, node);
             }
@@ -209,20 +181,14 @@ impl Observer {
 
     /// When tokens and service accounts were last used, and the names of the nodes that did not say; at most two seconds.
     pub async fn token_uses(&self) -> (HashMap<ResourceId, WallTime>, Vec<String>) {
-        let own = self.parts.token_uses.clone();
-        let own: Reply<Vec<(ResourceId, WallTime)>> = Box::pin(async move { Some(own.all()) });
-        let ask = |_, mut client: ClusterStub| -> Reply<Vec<(ResourceId, WallTime)>> {
-            Box::pin(async move {
-                let answer = client.token_uses(TokenUsesRequest {}).await.ok()?;
-                let uses = answer.into_inner().uses.into_iter();
-                let time = |last: i64| WallTime(last);
-                Some(
-                    uses.filter_map(|of| Some((of.id.parse().ok()?, time(of.last_used))))
-                        .collect(),
-                )
-            })
+        let own = ready(Ok(self.parts.token_uses.all()));
+        let call = |mut client: ObserveStub, request| async move {
+            let uses = client.token_uses(request).await?.into_inner().uses;
+            let parse = |of: &TokenUse| Some((of.id.parse().ok()?, WallTime(of.last_used)));
+            Ok(uses.iter().filter_map(parse).collect())
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let request = TokenUsesRequest {};
+        let Answers { given, missing } = self.ask_all("token_uses", own, request, call).await;
         let mut all: HashMap<ResourceId, WallTime> = HashMap::new();
         for (id, last) in given.iter().flat_map(|(.., uses)| uses) {
             let known = all.entry(*id).or_insert(*last);
@@ -233,15 +199,13 @@ impl Observer {
 
     /// How many clients each node has, and how many of them are above its share; at most two seconds.
     pub async fn clients(&self) -> ClientShares {
-        let own = self.parts.clients.count();
-        let own: Reply<ClientCount> = Box::pin(async move { Some(own) });
-        let ask = |_, mut client: ClusterStub| -> Reply<ClientCount> {
-            Box::pin(async move {
-                let answer = client.count_clients(CountClientsRequest {}).await.ok()?;
-                Some(wire::client_count(answer.into_inner()))
-            })
+        let own = ready(Ok(self.parts.clients.count()));
+        let call = |mut client: ObserveStub, request| async move {
+            let count = client.count_clients(request).await?;
+            Ok(wire::client_count(count.into_inner()))
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let request = CountClientsRequest {};
+        let Answers { given, missing } = self.ask_all("count_clients", own, request, call).await;
         ClientShares::new(given, missing)
     }
 
@@ -256,72 +220,81 @@ impl Observer {
         if let Some(connections) = surplus.get(&self.parts.node) {
             self.parts.clients.move_away(*connections, per_second);
         }
-        let own: Reply<()> = Box::pin(async { Some(()) });
-        let ask = |node, mut client: ClusterStub| -> Reply<()> {
-            let connections = surplus.get(&node).copied();
-            Box::pin(async move {
-                if let Some(connections) = connections {
-                    let request = MoveClientsRequest {
-                        connections,
-                        per_second,
-                    };
-                    client.move_clients(request).await.ok()?;
-                }
-                Some(())
+        let request = |node| {
+            surplus.get(&node).map(|&connections| MoveClientsRequest {
+                connections,
+                per_second,
             })
         };
-        let mut missing = self.ask_all(own, ask).await.missing;
-        let is_told = |name: &String| {
-            nodes
-                .iter()
-                .any(|node| node.name == *name && node.surplus > 0)
+        let call = |mut client: ObserveStub, request| async move {
+            client.move_clients(request).await.map(drop)
         };
-        missing.retain(is_told);
-        missing
+        let answers = self.ask_some("move_clients", ready(Ok(())), request, call);
+        answers.await.missing
     }
 
-    /// This node's own answer beside that of each other node that is up; those that are down are missing.
-    pub(super) async fn ask_all<A: Send + 'static>(
+    /// Sends one request to every other node that is up; those that are down are missing. `own` is this node's response, and
+    /// `query` names the call in the log.
+    pub(super) async fn ask_all<R: Clone, A: Send + 'static, F>(
         &self,
-        own: Reply<A>,
-        ask: impl Fn(NodeId, ClusterStub) -> Reply<A>,
-    ) -> Answers<A> {
-        self.ask_some(own, |_| true, ask).await
+        query: &'static str,
+        own: impl Future<Output = Result<A, Status>> + Send + 'static,
+        request: R,
+        call: impl Fn(ObserveStub, R) -> F,
+    ) -> Answers<A>
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        let request = move |_| Some(request.clone());
+        self.ask_some(query, own, request, call).await
     }
 
-    /// As [`Self::ask_all`]; the other nodes are neither asked nor missing.
-    pub(super) async fn ask_some<A: Send + 'static>(
+    /// As [`Self::ask_all`], with a request for each node. A node without one is neither asked nor missing.
+    pub(super) async fn ask_some<R, A: Send + 'static, F>(
         &self,
-        own: Reply<A>,
-        is_asked: impl Fn(NodeId) -> bool,
-        ask: impl Fn(NodeId, ClusterStub) -> Reply<A>,
-    ) -> Answers<A> {
+        query: &'static str,
+        own: impl Future<Output = Result<A, Status>> + Send + 'static,
+        request: impl Fn(NodeId) -> Option<R>,
+        call: impl Fn(ObserveStub, R) -> F,
+    ) -> Answers<A>
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
         let mut asked = vec![AskedNode {
             node: self.parts.node,
             name: self.parts.channels.name().to_owned(),
-            answer: own,
+            answer: own.boxed(),
         }];
         let mut down = Vec::new();
         for MonitoredNode { node, endpoint, up } in (self.parts.peers)() {
-            if !is_asked(node) {
-                continue;
-            }
-            match self.client(&endpoint) {
-                Some(client) if up => asked.push(AskedNode {
+            match request(node) {
+                Some(request) if up => asked.push(AskedNode {
                     node,
+                    answer: self.begin(&endpoint, |client| call(client, request)),
                     name: endpoint.name,
-                    answer: ask(node, client),
                 }),
-                _ => down.push(endpoint.name),
+                Some(_) => down.push(endpoint.name),
+                None => {}
             }
         }
-        let mut answers = gather(asked).await;
+        let mut answers = gather(query, asked).await;
         answers.missing.extend(down);
         answers.missing.sort();
         answers
     }
 
-    fn client(&self, endpoint: &Endpoint) -> Option<ClusterStub> {
-        self.parts.channels.observer(endpoint).ok()
+    /// A call to one node. A bad address is the failure of the call.
+    pub(super) fn begin<A: Send + 'static, F>(
+        &self,
+        peer: &Endpoint,
+        call: impl FnOnce(ObserveStub) -> F,
+    ) -> BoxFuture<'static, Result<A, Status>>
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        match self.parts.channels.observer(peer) {
+            Ok(client) => call(client).boxed(),
+            Err(error) => ready(Err(Status::unavailable(error.to_string()))).boxed(),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Gathers the connected subscribers of a topic, and the messages of a tail, from all nodes.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use mainstay_core::{
     ids::{ClientId, SpaceId},
@@ -8,12 +8,13 @@ use mainstay_core::{
     shard::TopicSubscriber,
 };
 use mainstay_proto::internal::v1::{
-    ConnectedSubscriber, PollTailRequest, PollTailResponse, SubscribersRequest, TailedMessage,
+    ConnectedSubscriber, PollTailRequest, SubscribersRequest, TailedMessage,
 };
+use tonic::Status;
 
 use super::{
-    ask::Answers,
-    observer::{Observer, Reply},
+    ask::{Answers, malformed},
+    observer::Observer,
     tails::{TailSpec, TooManyTails},
     topic_source::SubscriberQuery,
 };
@@ -47,16 +48,13 @@ impl Observer {
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
         };
         let source = Arc::clone(&self.parts.topics);
-        let own: Reply<Vec<TopicSubscriber>> =
-            Box::pin(async move { Some(source.subscribers(query).await) });
-        let ask = |_, mut client: ObserveStub| -> Reply<Vec<TopicSubscriber>> {
-            let request = request.clone();
-            Box::pin(async move {
-                let response = client.subscribers(request).await.ok()?.into_inner();
-                response.subscribers.into_iter().map(subscriber).collect()
-            })
+        let own = async move { Ok(source.subscribers(query).await) };
+        let call = |mut client: ObserveStub, request| async move {
+            let found = client.subscribers(request).await?.into_inner().subscribers;
+            let parse = |one| subscriber(one).ok_or_else(malformed);
+            found.into_iter().map(parse).collect::<Result<Vec<_>, _>>()
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let Answers { given, missing } = self.ask_all("subscribers", own, request, call).await;
         let mut subscribers = Vec::new();
         for (_, node, found) in given {
             subscribers.extend(found.into_iter().map(|one| (one, node.clone())));
@@ -90,20 +88,22 @@ impl Observer {
         let peers = (self.parts.peers)().into_iter();
         let peers = peers.filter(|peer| peer.up && !unresponsive.contains(&peer.endpoint.name));
         let log_node = peers.map(|peer| peer.node).fold(self.parts.node, Ord::min);
-        let own = tails.poll(spec, self.parts.node == log_node).ok();
-        let own: Reply<PollTailResponse> = Box::pin(async move { own });
-        let ask = |node, mut client: ObserveStub| -> Reply<PollTailResponse> {
+        let own = tails.poll(spec, self.parts.node == log_node);
+        let own = ready(own.map_err(|error| Status::resource_exhausted(error.to_string())));
+        let request = |node| {
             let filter = spec.filter.as_ref().map(TopicFilter::to_string);
-            let request = PollTailRequest {
+            Some(PollTailRequest {
                 id: spec.id.clone(),
                 space_id: spec.space.to_string(),
                 filter: filter.unwrap_or_default(),
                 payload_bytes: u32::try_from(spec.payload_bytes).unwrap_or(u32::MAX),
                 includes_log: node == log_node,
-            };
-            Box::pin(async move { Some(client.poll_tail(request).await.ok()?.into_inner()) })
+            })
         };
-        let Answers { given, missing } = self.ask_all(own, ask).await;
+        let call = |mut client: ObserveStub, request| async move {
+            Ok(client.poll_tail(request).await?.into_inner())
+        };
+        let Answers { given, missing } = self.ask_some("poll_tail", own, request, call).await;
         tails.set_last_missing(spec, &missing);
         let mut batch = TailBatch {
             missing,
