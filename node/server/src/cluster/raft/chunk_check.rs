@@ -8,7 +8,7 @@ use mainstay_core::{
     state::{data_groups::DataGroupId, spools::ChunkInfo},
 };
 use mainstay_proto::internal::v1::CheckSpoolFilesRequest;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{RaftHandle, shared::SharedRaft, wire};
 use crate::runtime::{causes::WithCauses, tasks::blocking};
@@ -59,13 +59,7 @@ impl RaftHandle {
 
     async fn check_group(&self, node: NodeId, group: u32) -> Result<Vec<ChunkInfo>, Status> {
         if node != self.shared.me {
-            return match ask(&self.shared, node, group).await {
-                // The first call on an idle channel can meet the connection to a process that has since restarted.
-                Err(error) if error.code() != Code::DeadlineExceeded => {
-                    ask(&self.shared, node, group).await
-                }
-                result => result,
-            };
+            return ask(&self.shared, node, group).await;
         }
         if group == self.shared.group {
             return check_own(&self.shared).await;

@@ -89,11 +89,15 @@ impl CloneCheck {
         if process == 0 || processes.accepted.get(&node) == Some(&process) {
             return None;
         }
-        self.places.of(node)?;
+        let place = self.places.of(node)?;
         let check = processes
             .checking
             .entry((node, process))
             .or_insert_with(|| {
+                // Once for the node: its data groups use the same channels.
+                if self.group == wire::GROUP {
+                    self.channels.note_restart(&place.name);
+                }
                 let (verdict, check) = watch::channel(None);
                 let this = Arc::clone(self);
                 tokio::spawn(async move { verdict.send(Some(this.check(node, process).await)) });

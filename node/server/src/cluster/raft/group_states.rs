@@ -30,7 +30,7 @@ use tokio::{
     runtime::Handle,
     time::{sleep, timeout},
 };
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::{
     RaftHandle, chunk_sources::ChunkSources, codec, consistency::Consistency, markers::MARKER, wire,
@@ -167,15 +167,7 @@ impl RaftHandle {
             group: group.0,
             query: codec::encode(&query)?,
         };
-        let call = async {
-            match client.read_group(request.clone()).await {
-                // The first call on an idle channel can meet the connection to a process that has since restarted.
-                Err(error) if error.code() != Code::DeadlineExceeded => {
-                    client.read_group(request).await
-                }
-                result => result,
-            }
-        };
+        let call = client.read_group(request);
         let response = timeout(STATE_TIMEOUT + CALL_TIMEOUT, call).await;
         Ok((peer, response.map_err(|_| timed_out())??.into_inner()))
     }

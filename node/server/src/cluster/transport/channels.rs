@@ -7,22 +7,20 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use mainstay_proto::internal::v1::{cluster_client::ClusterClient, observe_client::ObserveClient};
 use tokio::runtime::Handle;
-use tonic::{
-    service::interceptor::InterceptedService,
-    transport::{self, Uri},
-};
+use tonic::service::interceptor::InterceptedService;
 
 use super::{
     caller::Stamp,
+    channel::{Channel, LatestAttempt},
     cluster_id::SharedClusterId,
-    connect::{FirstSpeaker, connect},
     error::Error,
     frames::MESSAGE_BYTES,
     identity::Credentials,
@@ -30,7 +28,7 @@ use super::{
 use crate::cluster::transport::Endpoint;
 
 #[cfg(not(test))]
-type Route = transport::Channel;
+type Route = Channel;
 /// A channel, or the network of the Raft simulation.
 #[cfg(test)]
 pub(crate) type Route = tower::util::BoxCloneSyncService<
@@ -75,10 +73,16 @@ pub struct Channels {
     name: String,
     stamp: Stamp,
     connect: Box<Connector>,
-    open: Mutex<HashMap<(Endpoint, Purpose), Route>>,
+    open: Mutex<HashMap<(Endpoint, Purpose), OpenChannel>>,
 }
 
-type Connector = dyn Fn(&Endpoint, Purpose) -> Result<Route, Error> + Send + Sync;
+struct OpenChannel {
+    route: Route,
+    latest: Arc<LatestAttempt>,
+}
+
+type Connector =
+    dyn Fn(&Endpoint, Purpose, Arc<LatestAttempt>) -> Result<Route, Error> + Send + Sync;
 
 impl Channels {
     /// No channel is opened yet; what they do runs on `runtime`.
@@ -125,7 +129,12 @@ impl Channels {
         cluster_id: SharedClusterId,
         route: impl Fn(&Endpoint) -> Route + Send + Sync + 'static,
     ) -> Self {
-        Self::with_connector(name, cluster_id, Box::new(move |peer, _| Ok(route(peer)))).unwrap()
+        Self::with_connector(
+            name,
+            cluster_id,
+            Box::new(move |peer, _, _| Ok(route(peer))),
+        )
+        .unwrap()
     }
 
     /// The name of this node.
@@ -169,61 +178,60 @@ impl Channels {
             .max_decoding_message_size(OBSERVED_BYTES))
     }
 
+    /// Gives up what may still lead to the previous process of a peer. If its host went away without a reset, a connection
+    /// attempt would delay calls by up to 2 s, and a bulk connection by a minute.
+    ///
+    /// An open Raft connection stays: it reaches the original if the new process is a clone, and its pings fail soon if not.
+    pub(crate) fn note_restart(&self, name: &str) {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        for ((_, purpose), channel) in open.iter().filter(|((peer, _), _)| peer.name == name) {
+            match purpose {
+                Purpose::Raft => channel.latest.discard_pending(),
+                Purpose::Bulk | Purpose::Observe => channel.latest.discard(),
+            }
+        }
+    }
+
     fn channel(&self, peer: &Endpoint, purpose: Purpose) -> Result<Route, Error> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (peer.clone(), purpose);
         if let Some(channel) = open.get(&key) {
-            return Ok(channel.clone());
+            return Ok(channel.route.clone());
         }
-        let channel = (self.connect)(peer, purpose)?;
+        let latest = Arc::<LatestAttempt>::default();
+        let route = (self.connect)(peer, purpose, Arc::clone(&latest))?;
         if open.len() >= MAX_CHANNELS {
             // Addresses of nodes that are gone; those still in use are opened again when next asked for.
             open.clear();
         }
-        open.insert(key, channel.clone());
-        Ok(channel)
+        let channel = open.entry(key).or_insert(OpenChannel { route, latest });
+        Ok(channel.route.clone())
     }
 }
 
 fn over_tls(credentials: Credentials, runtime: Handle) -> Box<Connector> {
-    Box::new(move |peer, purpose| {
-        let _context = runtime.enter();
-        let (credentials, to) = (credentials.clone(), peer.clone());
-        let connector = tower::service_fn(move |_: Uri| {
-            let (tls, to) = (credentials.calls(), to.clone());
-            async move {
-                connect(tls, &to, FirstSpeaker::Server)
-                    .await
-                    .map(TokioIo::new)
-            }
-        });
-        let channel = endpoint(peer, purpose)?.connect_with_connector_lazy(connector);
+    Box::new(move |peer, purpose, latest| {
+        let (credentials, runtime) = (credentials.clone(), runtime.clone());
+        let channel = Channel::new(peer, credentials, http2_settings(purpose), runtime, latest)?;
         #[cfg(test)]
-        let channel = Route::new(tower::ServiceExt::map_err(channel, |error| {
-            tonic::Status::from_error(Box::new(error))
-        }));
+        let channel = Route::new(channel);
         Ok(channel)
     })
 }
 
-fn endpoint(peer: &Endpoint, purpose: Purpose) -> Result<transport::Endpoint, Error> {
-    let uri = |scheme: &str| {
-        let uri = format!("{scheme}://{}", peer.address);
-        uri.parse::<Uri>().map_err(|_| Error::BadAddress {
-            address: peer.address.clone(),
-        })
-    };
-    // The library refuses `https` where it does not do TLS itself; calls name it all the same.
-    Ok(transport::Endpoint::from(uri("http")?)
-        .origin(uri("https")?)
+fn http2_settings(purpose: Purpose) -> http2::Builder<TokioExecutor> {
+    let mut settings = http2::Builder::new(TokioExecutor::new());
+    settings
+        .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(match purpose {
             Purpose::Bulk => BULK_KEEP_ALIVE_TIMEOUT,
             Purpose::Raft | Purpose::Observe => KEEP_ALIVE_TIMEOUT,
         })
-        .keep_alive_while_idle(true))
+        .keep_alive_while_idle(true);
+    settings
 }
 
 impl fmt::Debug for Channels {

@@ -6,6 +6,7 @@
 
 mod call_stream;
 mod caller;
+mod channel;
 mod channels;
 mod cluster_id;
 mod connect;
@@ -25,6 +26,8 @@ mod untrusted;
 
 #[cfg(test)]
 mod call_stream_test;
+#[cfg(test)]
+mod channel_test;
 #[cfg(test)]
 mod link_test;
 #[cfg(test)]

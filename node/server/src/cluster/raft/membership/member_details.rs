@@ -117,7 +117,7 @@ impl MembershipState {
             name: member.name.clone(),
             address: member.address,
         });
-        // The question goes on if it takes longer: a connection that is left half open would be the answer to the next one.
+        // The probe continues after the timeout, so that a slow member still counts as heard and its round trip is recorded.
         let shared = Arc::clone(self);
         let asking = tokio::spawn(async move { shared.probe(std::iter::once(endpoint)).await });
         let answer = match tokio::time::timeout(within, asking).await {

@@ -20,9 +20,6 @@ use crate::{
 /// Opening a connection, and half a second for the answer: a node that is up gives it in milliseconds.
 pub(super) const PROBE_TIMEOUT: Duration =
     CONNECT_TIMEOUT.saturating_add(Duration::from_millis(500));
-/// A call on a connection that breaks is repeated so often, since it may take a moment until the channel has noticed.
-const RETRIES: usize = 3;
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A start or an election takes less; nobody needs to read of it.
 const SAY_AFTER: Duration = Duration::from_secs(5);
 /// Between two rounds of lines for those that are still waited for.
@@ -49,13 +46,9 @@ impl MembershipState {
                 let ask = async {
                     let mut client = client.map_err(|error| error.to_string())?;
                     let mut answer = client.probe(request.clone()).await;
-                    for _ in 0..RETRIES {
-                        if !answer.as_ref().is_err_and(is_broken) {
-                            break;
-                        }
-                        // The connection had been opened earlier; only a new one says how the node is now.
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                        answer = client.probe(request.clone()).await;
+                    if answer.as_ref().is_err_and(is_broken) {
+                        // The connection broke during the call. Only a new one tells whether the node has exited.
+                        answer = client.probe(request).await;
                     }
                     if let Err(status) = &answer
                         && status.code() == Code::AlreadyExists
