@@ -33,6 +33,16 @@ pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
     is_valid.then_some(()).ok_or(expected)
 }
 
+/// The warning for an unknown value that imports and seed files accept, because release 0.3.0 stored it. That release
+/// checked only [`GROUP_ORDER_LABEL`].
+#[doc(hidden)]
+pub fn label_warning(name: &str, value: &str) -> Option<String> {
+    let expected = check_label(name, value).err()?;
+    (name != GROUP_ORDER_LABEL).then(|| {
+        format!("the label {name} is {value:?}, so its default applies; expected {expected}")
+    })
+}
+
 impl Catalog {
     /// Whether the spools of this space are to be partitioned over the data groups.
     pub fn partitions_spools(&self, space: &SpaceId) -> bool {
@@ -62,6 +72,16 @@ fn parse_ack_timeout(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unknown_values_that_release_0_3_stored_are_warnings() {
+        for name in [FULL_QUEUE_LABEL, SPOOLS_LABEL, GROUP_ACK_TIMEOUT_LABEL] {
+            assert!(label_warning(name, "other").unwrap().contains(name));
+        }
+        assert_eq!(label_warning(GROUP_ORDER_LABEL, "other"), None);
+        assert_eq!(label_warning(FULL_QUEUE_LABEL, HOLD_PUBLISHERS), None);
+        assert_eq!(label_warning("site", "other"), None);
+    }
 
     #[test]
     fn an_ack_timeout_is_seconds_minutes_or_hours_up_to_a_day() {

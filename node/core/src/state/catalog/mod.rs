@@ -25,6 +25,7 @@ mod issuer;
 mod labels;
 mod lookup;
 mod operations;
+mod other_logins;
 mod permissions;
 #[cfg(test)]
 mod permissions_test;
@@ -54,7 +55,7 @@ pub use issuer::{
     CaTrust, GrantedSettings, Issuer, IssuerOptions, IssuerSettings, JwksSource, JwtKey,
     JwtKeyKind, JwtTrust, LoginGrant, ServiceKind, ServiceTrust, Trust,
 };
-pub use labels::check_label;
+pub use labels::{check_label, label_warning};
 pub use operations::{Operation, Operations};
 pub use permissions::{Decision, Permissions};
 pub use reservations::Reservations;

@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use super::{testing::*, *};
 use crate::{
     ids::{Actor, ClientId, Incarnation, Principal, SessionKey},
-    state::catalog::{
-        AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
-        IssuerOptions, IssuerSettings, LoginRoute, Password, RevokedAccess, RouteKey, SerialHash,
-        Trust, UserLimits, UserRole,
+    limits::{DEVICE_GROUPS, SPACE_GROUPS},
+    state::{
+        catalog::{
+            AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
+            IssuerOptions, IssuerSettings, LoginRoute, Password, Resource, RevokedAccess, RouteKey,
+            SerialHash, Trust, UserLimits, UserRole,
+        },
+        persistent_sessions::SessionLimits,
     },
 };
 
@@ -19,8 +23,12 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
+        Self::at(FeatureLevel::NEWEST)
+    }
+
+    fn at(level: FeatureLevel) -> Self {
         let (mut log, node) = Log::start();
-        let raises = (2..=FeatureLevel::NEWEST.0).map(|level| Command::RaiseLevel {
+        let raises = (2..=level.0).map(|level| Command::RaiseLevel {
             level: FeatureLevel(level),
         });
         log.run(node, raises.collect());
@@ -456,4 +464,147 @@ fn only_stricter_options_of_an_issuer_invalidate_its_logins() {
     let strict = cluster.enroll("a", "north", 1).unwrap();
     cluster.set_issuer(&["one"]);
     assert!(cluster.admits("a", strict));
+}
+
+impl Cluster {
+    /// Its only login is the user `fleet`, whose login name is `login`.
+    fn with_one_login(level: FeatureLevel, login: &str) -> Self {
+        let mut cluster = Self::at(level);
+        cluster.delete("device");
+        cluster.run(catalog_edit(Edit::RemovePassword {
+            owner: id("registry"),
+            password: id("pwregistry"),
+        }));
+        cluster
+            .import(vec![user("fleet", login, &["readwrite"])])
+            .unwrap();
+        cluster
+    }
+
+    fn has_other_login(&self) -> bool {
+        self.log
+            .replica
+            .catalog()
+            .has_other_login(&principal("fleet"))
+    }
+
+    /// How many persistent sessions, of the space's 40, and how many groups the user `fleet` gets.
+    fn fill(&mut self, credential: Credential) -> (usize, usize) {
+        let claim = |number: u32| Claim {
+            key: SessionKey {
+                principal: principal("fleet"),
+                client_id: ClientId(format!("c{number}").into()),
+            },
+            credential,
+            session: Some(SessionLimits {
+                space_sessions: 40,
+                ..TERMS
+            })
+            .into(),
+            ..claim_persistent("c", number)
+        };
+        let (_, epoch) = self.log.claim(self.node, claim(1));
+        let joins =
+            (0..=SPACE_GROUPS).map(|number| join(epoch, &format!("g{number}"), "$devices/#"));
+        self.log.run(self.node, joins.collect());
+        self.log.run(
+            self.node,
+            (2..=41)
+                .map(|number| Command::Claim(claim(number)))
+                .collect(),
+        );
+        let state = &self.log.replica;
+        let sessions = state.persistent_sessions().usage(&space()).sessions;
+        (sessions as usize, state.groups().len())
+    }
+}
+
+#[test]
+fn from_level_9_the_only_login_gets_all_sessions_and_groups() {
+    let (old, new) = (FeatureLevel::RELEASE_0_4, FeatureLevel::RELEASE_0_5);
+    for (level, login, has_other, expected) in [
+        (old, "fleet", false, (36, 900)),
+        (old, "", false, (36, DEVICE_GROUPS)),
+        (new, "fleet", false, (40, SPACE_GROUPS)),
+        (new, "", false, (40, SPACE_GROUPS)),
+        (new, "fleet", true, (36, 900)),
+        (new, "", true, (36, DEVICE_GROUPS)),
+    ] {
+        let mut cluster = Cluster::with_one_login(level, login);
+        cluster.edit(set_route(RouteKey::Default, true)).unwrap();
+        if has_other {
+            cluster.import(vec![user("other", "other", &[])]).unwrap();
+        }
+        let credential = match cluster.log.replica.catalog().login(&id("fleet")) {
+            Some((_, [password])) if !login.is_empty() => Credential::Password(password.id),
+            _ => Credential::Anonymous,
+        };
+        assert_eq!(
+            cluster.fill(credential),
+            expected,
+            "{level:?} {login:?} {has_other}"
+        );
+    }
+}
+
+#[test]
+fn only_those_who_can_log_in_count_as_another_login() {
+    let new = || Cluster::with_one_login(FeatureLevel::NEWEST, "fleet");
+    let without_password = |name: &str, login: &str| IdentityUpdate {
+        passwords: None,
+        ..user(name, login, &[])
+    };
+    assert!(!new().has_other_login());
+
+    // The login of the registry, and a device.
+    let mut cluster = Cluster::new();
+    cluster.delete("device");
+    assert!(cluster.has_other_login());
+    let mut cluster = new();
+    let device = Resource::device(id("pump"), id("registry"), "pump");
+    cluster.run(Command::create(
+        device.with_password(Password::new(id("pwpump"), "$argon2id$")),
+    ));
+    assert!(cluster.has_other_login());
+    cluster.run(catalog_edit(Edit::Delete { id: id("pump") }));
+    assert!(!cluster.has_other_login());
+
+    // A disabled user, and the anonymous one before and after a route admits it.
+    let mut disabled = user("off", "off", &[]);
+    disabled.settings.is_disabled = true;
+    cluster
+        .import(vec![disabled, without_password("anon", "")])
+        .unwrap();
+    assert!(!cluster.has_other_login());
+    cluster.edit(set_route(RouteKey::Default, true)).unwrap();
+    assert!(cluster.has_other_login());
+
+    // An issuer that may create one user.
+    let mut cluster = new();
+    cluster.delete("fleet");
+    cluster.set_issuer(&["one"]);
+    assert!(cluster.has_other_login());
+    cluster.enroll("fleet", "north", 1).unwrap();
+    assert!(!cluster.has_other_login());
+    cluster
+        .import(vec![without_password("named", "named")])
+        .unwrap();
+    assert!(cluster.has_other_login());
+
+    // More users than are examined.
+    let mut cluster = new();
+    let names = Vec::from_iter((0..17).map(|number| format!("u{number}a")));
+    cluster
+        .import(
+            names[1..]
+                .iter()
+                .map(|name| without_password(name, name))
+                .collect(),
+        )
+        .unwrap();
+    assert!(!cluster.has_other_login());
+    cluster
+        .import(vec![without_password(&names[0], &names[0])])
+        .unwrap();
+    assert!(cluster.has_other_login());
 }

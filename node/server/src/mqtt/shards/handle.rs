@@ -218,10 +218,14 @@ impl Shards {
         let user_limit = table
             .as_ref()
             .and_then(|table| table.catalog.user_limits(principal).max_connections);
-        let seat = self
-            .inner
-            .placement
-            .seat(principal, limits, user_limit, replaces);
+        let has_other_login = || {
+            let table = table.as_ref();
+            table.is_none_or(|table| table.catalog.has_other_login(principal))
+        };
+        let seat =
+            self.inner
+                .placement
+                .seat(principal, limits, user_limit, replaces, has_other_login);
         if let Err(limit) = &seat {
             let limit = match limit {
                 ConnectionLimitReached::Device => ConnectionLimit::Device,

@@ -90,7 +90,8 @@ impl Placement {
     }
 
     /// Finds a place for a connection. `replaces` says whether the client has one already, which ends then: such a one
-    /// comes in at the limit too. `user_limit` is that of the principal's roles.
+    /// comes in at the limit too. `user_limit` is that of the principal's roles. `has_other_login` is called only for a user
+    /// that has used its share.
     ///
     /// # Errors
     /// The limit that is reached.
@@ -100,6 +101,7 @@ impl Placement {
         limits: &ConnectionLimits,
         user_limit: Option<u32>,
         replaces: impl Fn() -> bool,
+        has_other_login: impl FnOnce() -> bool,
     ) -> Result<ShardSeat, ConnectionLimitReached> {
         let space = principal.space;
         let (login, max, reached) = match principal.actor {
@@ -122,7 +124,12 @@ impl Placement {
         let used = state.spaces.get(&space).copied().unwrap_or(0);
         let free = limits.space.saturating_sub(used);
         // The last tenth is left to those who have few connections, so that one user cannot lock out all others.
-        if principal.is_user() && free <= limits.space / 10 && is_full(own, free) && !replaces() {
+        if principal.is_user()
+            && free <= limits.space / 10
+            && is_full(own, free)
+            && has_other_login()
+            && !replaces()
+        {
             return Err(ConnectionLimitReached::UserShare);
         }
         if let Some(login) = login {
@@ -199,7 +206,11 @@ mod tests {
     #[test]
     fn a_small_space_stays_together_and_a_large_one_is_spread() {
         let placement = Arc::new(Placement::new(4));
-        let seat = || placement.seat(&device(1), &MANY, None, || false).unwrap();
+        let seat = || {
+            placement
+                .seat(&device(1), &MANY, None, || false, || true)
+                .unwrap()
+        };
         let mut seats: Vec<_> = (0..SPREAD_AFTER).map(|_| seat()).collect();
         let home = seats[0].shard();
         assert!(seats.iter().all(|seat| seat.shard() == home));
@@ -214,12 +225,29 @@ mod tests {
         let limits = ConnectionLimits { space: 20, ..MANY };
         let seat = |number| {
             let actor = Actor::User(ResourceId::from_random([number; 17]));
-            placement.seat(&Principal { actor, ..device(0) }, &limits, None, || false)
+            placement.seat(
+                &Principal { actor, ..device(0) },
+                &limits,
+                None,
+                || false,
+                || true,
+            )
         };
         let mut seats: Vec<_> = (0..18).map(|_| seat(1).unwrap()).collect();
         assert_eq!(seat(1).unwrap_err(), ConnectionLimitReached::UserShare);
         seats.extend([seat(2).unwrap(), seat(3).unwrap()]);
         assert_eq!(seat(4).unwrap_err(), ConnectionLimitReached::Space);
+    }
+
+    #[test]
+    fn the_only_login_of_a_space_gets_all_its_connections() {
+        let placement = Arc::new(Placement::new(1));
+        let limits = ConnectionLimits { space: 20, ..MANY };
+        let actor = Actor::User(ResourceId::from_random([1; 17]));
+        let user = Principal { actor, ..device(0) };
+        let seat = || placement.seat(&user, &limits, None, || false, || false);
+        let _seats: Vec<_> = (0..20).map(|_| seat().unwrap()).collect();
+        assert_eq!(seat().unwrap_err(), ConnectionLimitReached::Space);
     }
 
     #[test]
@@ -229,7 +257,8 @@ mod tests {
             device: 2,
             space: 3,
         };
-        let seat = |number, replaces| placement.seat(&device(number), &limits, None, || replaces);
+        let seat =
+            |number, replaces| placement.seat(&device(number), &limits, None, || replaces, || true);
         let mut seats = vec![seat(1, false).unwrap(), seat(1, false).unwrap()];
         assert_eq!(seat(1, false).unwrap_err(), ConnectionLimitReached::Device);
         drop(seat(1, true).unwrap());

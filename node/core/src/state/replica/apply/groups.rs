@@ -90,10 +90,11 @@ impl Replica {
     fn is_at_group_limit(&self, login: &Principal, kind: LoginKind) -> bool {
         let used = self.groups.len_of(&login.space);
         match (login.actor, kind) {
-            (Actor::Device(_), _) | (_, LoginKind::Anonymous) => used >= DEVICE_GROUPS,
+            (Actor::Device(_), _) => used >= DEVICE_GROUPS,
+            (_, LoginKind::Anonymous) => used >= DEVICE_GROUPS && self.has_share(login),
             (Actor::User(_), _) if self.level >= FeatureLevel::RELEASE_0_4 => {
                 is_user_share_used(SPACE_GROUPS, used, |count| {
-                    self.groups.has_groups(login, count)
+                    self.has_share(login) && self.groups.has_groups(login, count)
                 })
             }
             _ => false,

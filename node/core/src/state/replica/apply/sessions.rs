@@ -179,10 +179,17 @@ impl Replica {
             }
             Actor::User(_) if self.level >= FeatureLevel::RELEASE_0_4 => {
                 let used = self.persistent_sessions.usage(&principal.space).sessions;
-                is_user_share_used(space_sessions as usize, used as usize, has)
+                is_user_share_used(space_sessions as usize, used as usize, |count| {
+                    self.has_share(principal) && has(count)
+                })
             }
             _ => false,
         }
+    }
+
+    /// Whether a user gets only a share of the groups and sessions of its space. At feature level 8 it always does.
+    pub(super) fn has_share(&self, user: &Principal) -> bool {
+        self.level < FeatureLevel::RELEASE_0_5 || self.catalog.has_other_login(user)
     }
 
     pub(super) fn release(
