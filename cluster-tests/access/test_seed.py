@@ -277,3 +277,14 @@ def test_a_rule_or_ca_without_effect_is_a_warning(cluster, tmp_path):
     assert done.returncode == 0, done.stderr
     assert re.findall("registry 1: the rule '(.*)' matches no topic", done.stderr) == ["deny publish #", "allow read devices/#"]
     assert "registry 1, issuer 1: CA certificate 1 has a directory name constraint" in done.stderr
+
+
+@pytest.mark.parametrize("label", ["mainstay-full-queue", "mainstay-spools", "mainstay-group-ack-timeout"])
+def test_an_unknown_value_of_a_label_is_a_warning_that_only_apply_refuses(cluster, label):
+    name = unique("labelled")
+    done = attempt(cluster, f'[[broker]]\nname = "{name}"\nlabels = {{ {label} = "other" }}\n')
+    assert done.returncode == 0, done.stderr
+    assert cluster.iot("broker", "get", "--name", name, "--folder-id", cluster.folder_id)["labels"] == {label: "other"}
+    assert f'warning: broker 1: the label {label} is "other", so its default applies' in done.stderr
+    code, _, err = cluster.run("apply", cluster.folder / "seed.toml")
+    assert code == 1 and f'{label} is "other"; expected' in err, err

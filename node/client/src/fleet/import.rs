@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use mainstay_core::state::catalog::label_warning;
+use mainstay_proto::mainstay::v1::import_item::Item;
+
 use super::{
     Error, Import,
     access_import::AccessPlan,
@@ -11,7 +14,7 @@ use super::{
     missing,
     report::{Report, Summary},
     send::SendPass,
-    source::{AccessEntry, Folder, Passwords, Walk},
+    source::{AccessEntry, Folder, Group, Passwords, Walk},
 };
 use crate::{
     api::{ApiClient, Flags, Settings},
@@ -149,6 +152,24 @@ fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> (u64, C
         total += group.entries.len() as u64;
         for problem in check.group(&group) {
             report.problem(&problem);
+        }
+        warn_of_labels(&group);
+    }
+}
+
+/// Labels configure only registries and brokers.
+fn warn_of_labels(group: &Group) {
+    for entry in &group.entries {
+        let labels = match &entry.item {
+            Item::Registry(registry) => &registry.labels,
+            Item::Broker(broker) => &broker.labels,
+            _ => continue,
+        };
+        for warning in labels
+            .iter()
+            .filter_map(|(name, value)| label_warning(name, value))
+        {
+            note(&format!("warning: {}: {warning}", entry.at));
         }
     }
 }

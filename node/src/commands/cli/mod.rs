@@ -237,8 +237,16 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let warnings = [
                 socket::name_warnings(&seeded),
                 socket::route_warnings(&seeded),
-                socket::SeedFile::parse(&toml)
-                    .map_or_else(|_| Vec::new(), |seed| socket::access_warnings(&seed)),
+                socket::SeedFile::parse(&toml).map_or_else(
+                    |_| Vec::new(),
+                    |seed| {
+                        [
+                            socket::access_warnings(&seed),
+                            socket::label_warnings(&seed),
+                        ]
+                        .concat()
+                    },
+                ),
             ];
             for warning in warnings.concat() {
                 logging::plain_line(&format!("warning: {warning}"));

@@ -17,6 +17,7 @@ pub use calls::{
 };
 pub use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
 pub use listener::serve;
+pub(crate) use seed_warnings::label_warnings;
 pub use seed_warnings::{access_warnings, name_warnings, route_warnings};
 pub use service::Service;
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    state::catalog::{LogOptions, Resource, Settings, check_label},
+    state::catalog::{LogOptions, Resource, Settings, check_label, label_warning},
 };
 use prost_types::FieldMask;
 use tonic::Status;
@@ -69,11 +69,21 @@ impl<'a> RequestedSettings<'a> {
         self.settings(id, most_aliases)
     }
 
-    fn check_labels(&self, is_stored: impl Fn(&str, &str) -> bool) -> Result<(), Status> {
+    /// As [`Self::check`], for an import or a seed file, which an earlier release may have written or accepted.
+    pub(crate) fn check_leniently(
+        &self,
+        id: ResourceId,
+        most_aliases: usize,
+    ) -> Result<Settings, Status> {
+        self.check_labels(|name, value| label_warning(name, value).is_some())?;
+        self.settings(id, most_aliases)
+    }
+
+    fn check_labels(&self, is_exempt: impl Fn(&str, &str) -> bool) -> Result<(), Status> {
         let mut new = self
             .labels
             .iter()
-            .filter(|(name, value)| !is_stored(name, value));
+            .filter(|(name, value)| !is_exempt(name, value));
         new.try_for_each(|(name, value)| {
             check_label(name, value).map_err(|expected| {
                 Status::invalid_argument(format!(

@@ -57,7 +57,11 @@ impl Planner<'_> {
             labels: labels.clone(),
             ..Default::default()
         })?;
-        let settings = RequestedSettings::new(fields.name, "", labels).check(id, 0)?;
+        let requested = RequestedSettings::new(fields.name, "", labels);
+        let settings = match self.mode {
+            Mode::Apply => requested.check(id, 0)?,
+            Mode::Seed => requested.check_leniently(id, 0)?,
+        };
         if self.mode == Mode::Apply {
             if fields.name.is_empty() && given.is_none() {
                 return Err(Status::invalid_argument(
