@@ -447,3 +447,45 @@ def test_a_damaged_access_file_imports_nothing(cluster, tmp_path, entry, text):
     code, _, err = cluster.run("import", tmp_path)
     assert code == 1 and "problem: access.json:1:2" in err and text in err and "123456" not in err, err
     assert cluster.run("iot", "broker", "get", "--id", broker)[0] == 1
+
+
+def test_with_one_broker_a_single_object_shows_its_ids(tmp_path):
+    secret = tmp_path / "secret"
+    secret.write_text("an HMAC secret of more than 32 bytes\n")
+    with Cluster(1) as cluster:
+        cluster.iot("device", "delete", "--id", cluster.dev["device"]["id"])
+        cluster.iot("registry", "delete", "--id", cluster.dev["registry"]["id"])
+        cluster.local("route", "set", "--default", "--broker", cluster.dev["broker"]["id"])
+        cluster.local("user", "add", "alice")
+        commands = [
+            ("user", "get", "alice"),
+            ("user", "update", "alice", "--description", "Sensors"),
+            ("issuer", "set", "sso", "--jwt-secret-file", secret),
+            ("issuer", "get", "sso"),
+            ("role", "set", "site", "--rule", "allow all #"),
+            ("role", "get", "site"),
+        ]
+        for command in commands:
+            text, fields = cluster.local(*command), json.loads(cluster.local(*command, "--json"))
+            assert re.findall(r"^(\w+):", text, re.MULTILINE) == list(fields), command
+            for one in [fields, *fields.get("passwords", [])]:
+                assert command[0] == "role" or f"id: {one['id']}\n" in text, command
+
+
+def test_an_export_with_unknown_values_of_labels_imports_with_warnings(cluster, tmp_path):
+    labels = {"mainstay-full-queue": "block", "mainstay-spools": "many", "mainstay-group-ack-timeout": "5ms"}
+    broker, registry, device = (f"are{kind}0000000000000062" for kind in "brd")
+    files = {
+        "brokers.json": {"id": broker, "folder_id": "labelled"},
+        "registries.json": {"id": registry, "folder_id": "labelled"},
+        f"devices-{registry}.json": {"id": device, "registry_id": registry},
+    }
+    for name, resource in files.items():
+        (tmp_path / name).write_text(json.dumps([resource | {"labels": labels}]))
+    code, _, err = cluster.run("import", tmp_path)
+    assert code == 0, err
+    for kind, resource in [("broker", broker), ("registry", registry), ("device", device)]:
+        assert cluster.iot(kind, "get", "--id", resource)["labels"] == labels
+    warned = re.findall(r'^warning: (\w+)\.json.*: the label (\S+) is "(\w+)", so its default applies', err, re.MULTILINE)
+    assert sorted(warned) == sorted((file, *label) for file in ("brokers", "registries") for label in labels.items()), err
+    assert summary(cluster, tmp_path)["brokers"] == {"unchanged": 1}

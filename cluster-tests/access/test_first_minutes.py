@@ -155,7 +155,7 @@ def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
     assert machine.log().count(HINT) == 1
 
 
-def test_the_readme_needs_no_other_program_and_shows_no_generated_id(machine):
+def test_the_readme_needs_no_other_program_and_its_tables_show_no_generated_id(machine):
     (_, export, serve), (_, add), (publish, subscribe), daily, _ = commands("README.md", "Quick start")
     status, clients, get, integrate = daily
     machine.export(export)
@@ -174,7 +174,7 @@ def test_the_readme_needs_no_other_program_and_shows_no_generated_id(machine):
 
     webhook = machine.processes.pipe(machine.command(f"python3 -c {shlex.quote(WEBHOOK)}"), machine.environment)
     assert webhook.stdout.readline() == "up\n"
-    printed = machine.run(integrate.replace("URL", "http://localhost:8000/hook"))
+    machine.run(integrate.replace("URL", "http://localhost:8000/hook"))
     machine.run(publish)
     assert "demo/hello" in webhook.stdout.readline()
 
@@ -183,13 +183,15 @@ def test_the_readme_needs_no_other_program_and_shows_no_generated_id(machine):
     until("the login is logged", lambda: client_id in machine.run(f"mainstay {logs}"), WAIT)
     assert machine.attempt("mainstay pub -i guesser -u alice -P guess -t a -m b").returncode == 1
     until("the refusal is listed", lambda: "guesser" in machine.run("mainstay client refusals"), WAIT)
-    for line in [
-        "status", f"client get {client_id}", logs, "top", "user get alice", "user explain alice", "topic subscribers demo/a",
-        "group list", "integration list", "integration status hook", "integration update hook --topic a --broker default",
-    ]:
-        printed += machine.run(f"mainstay {line}")
+    lines = [
+        "status", f"client get {client_id}", logs, "top", "user list", "user explain alice", "topic subscribers demo/a",
+        "group list", "integration list", "integration status hook",
+    ]
+    printed = "".join(machine.run(f"mainstay {line}") for line in lines)
     assert not GENERATED_ID.search(printed + added.stderr + listed), printed
-    assert GENERATED_ID.fullmatch(json.loads(machine.run("mainstay integration get hook --json"))["id"])
+    hook = json.loads(machine.run("mainstay integration get hook --json"))["id"]
+    assert GENERATED_ID.fullmatch(hook)
+    assert f"id: {hook}\n" in machine.run("mainstay integration update hook --topic a --broker default")
     assert "REGISTRY OR BROKER" in machine.run("mainstay iot client list")
     for change, has_column in [("add", True), ("remove", False)]:
         machine.run(f"mainstay broker {change} second")

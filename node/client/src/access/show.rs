@@ -35,7 +35,7 @@ pub(super) fn one(session: &Session<'_>, message: &impl Name, rules: &[Rule]) ->
         let texts = rules.iter().map(|rule| rule_text(rule).into());
         set_field(&mut value, "rules", Value::List(texts.collect()));
     }
-    Ok(session.print_value(value)?)
+    Ok(printer.one(&value)?)
 }
 
 /// Prints the result of a change: `line` as text, otherwise `value`.

@@ -75,7 +75,7 @@ pub async fn run(command: &IotCommand, flags: &Flags, printer: &Printer) -> Resu
     call(&Session::open(&settings, printer)?, command).await
 }
 
-/// As [`run`], for the names without `iot`: text output omits generated IDs while there is one broker and no registry.
+/// As [`run`], for the names without `iot`: tables and messages omit generated IDs while there is one broker and no registry.
 ///
 /// # Errors
 /// As [`run`].

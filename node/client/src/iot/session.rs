@@ -37,7 +37,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// As [`Self::open`], but text output omits IDs once [`Self::check_single_broker`] has found a single broker.
+    /// As [`Self::open`], but tables and messages omit IDs once [`Self::check_single_broker`] has found a single broker.
     pub(crate) fn open_concise(
         settings: &'a Settings,
         printer: &'a Printer,
@@ -262,17 +262,11 @@ impl<'a> Session<'a> {
         if let (Value::Map(entries), Some(made)) = (&mut value, made) {
             entries.push(("password".to_owned(), made.into()));
         }
-        self.print_value(value)
+        Ok(self.printer.one(&value)?)
     }
 
     pub(super) fn print(&self, message: &DynamicMessage) -> Result<(), Error> {
-        self.print_value(of_message(message, self.printer.names()))
-    }
-
-    pub(crate) fn print_value(&self, mut value: Value) -> Result<(), Error> {
-        if self.omits_ids() {
-            single_broker::omit_ids(&mut value);
-        }
+        let value = of_message(message, self.printer.names());
         Ok(self.printer.one(&value)?)
     }
 

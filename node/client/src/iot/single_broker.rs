@@ -4,11 +4,10 @@ use prost_reflect::{DynamicMessage, Value as Field};
 use tonic::Code;
 
 use super::{Error, fields, kind::Kind};
-use crate::{api::ApiClient, output::Value};
+use crate::api::ApiClient;
 
-/// The columns that text output omits.
+/// The columns that tables omit. A single object keeps all its fields, since scripts read its `id:` line.
 pub(super) const OMITTED_COLUMNS: &[&str] = &["ID", "REGISTRY OR BROKER"];
-const OMITTED_FIELDS: &[&str] = &["id", "space_id", "broker_id", "folder_id"];
 
 /// The broker, if the caller can read exactly one, and no registry.
 pub(super) async fn find(api: &ApiClient) -> Result<Option<DynamicMessage>, Error> {
@@ -43,17 +42,4 @@ async fn look_up(api: &ApiClient) -> Result<Option<DynamicMessage>, Error> {
         return Ok(None);
     }
     Ok(brokers.pop())
-}
-
-/// Removes the IDs of a resource and of its passwords. Other nested keys may be the user's own, such as attributes.
-pub(super) fn omit_ids(value: &mut Value) {
-    let Value::Map(fields) = value else {
-        return;
-    };
-    fields.retain(|(name, _)| !OMITTED_FIELDS.contains(&name.as_str()));
-    for (name, field) in fields {
-        if let ("passwords", Value::List(passwords)) = (name.as_str(), field) {
-            passwords.iter_mut().for_each(omit_ids);
-        }
-    }
 }
