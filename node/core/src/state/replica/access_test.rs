@@ -504,15 +504,13 @@ impl Cluster {
             ..claim_persistent("c", number)
         };
         let (_, epoch) = self.log.claim(self.node, claim(1));
-        let joins =
-            (0..=SPACE_GROUPS).map(|number| join(epoch, &format!("g{number}"), "$devices/#"));
-        self.log.run(self.node, joins.collect());
-        self.log.run(
-            self.node,
-            (2..=41)
-                .map(|number| Command::Claim(claim(number)))
-                .collect(),
-        );
+        for number in 0..=SPACE_GROUPS {
+            let command = join(epoch, &format!("g{number}"), "$devices/#");
+            self.log.one(self.node, command);
+        }
+        for number in 2..=41 {
+            self.log.one(self.node, Command::Claim(claim(number)));
+        }
         let state = &self.log.replica;
         let sessions = state.persistent_sessions().usage(&space()).sessions;
         (sessions as usize, state.groups().len())
