@@ -3,10 +3,7 @@
 //! The clock stands during an outage and each node only estimates it between steps, so under faults the tolerance is
 //! what was observed, with a limit on how early anything may end. Without faults it is a constant.
 
-use mainstay_core::{
-    ids::Incarnation,
-    time::{ClusterTime, Moment},
-};
+use mainstay_core::time::{ClusterTime, Moment};
 
 use crate::{node::NodeNo, simulation::Simulation};
 
@@ -32,18 +29,6 @@ impl Simulation {
         let driver = &self.nodes[n].shards[shard];
         if let Some(estimate) = driver.clock.filter(|_| !driver.sockets.is_empty()) {
             self.note_clock(estimate.read(Moment(self.now)));
-        }
-    }
-
-    /// A sweep dates wills by its leader's estimate, which its shards may not have. The clock itself would excuse a leader
-    /// that omits the step before the sweep.
-    pub(super) fn note_sweeper_clock(&mut self, leader: Incarnation) {
-        let node = self
-            .nodes
-            .iter()
-            .find(|node| node.control.incarnation() == Some(leader));
-        if let Some(time) = node.and_then(|node| node.control.cluster_time(Moment(self.now))) {
-            self.note_clock(time);
         }
     }
 

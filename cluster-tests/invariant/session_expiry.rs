@@ -102,11 +102,7 @@ impl Simulation {
                         let expiry = terms.and_then(|terms| terms.expiry_secs);
                         self.follow_release(*epoch, expiry.is_some());
                     }
-                    Command::Sweep { .. } => {
-                        self.note_sweeper_clock(*incarnation);
-                        self.follow_leader()
-                    }
-                    Command::Expire { .. } => self.follow_leader(),
+                    Command::Sweep { .. } | Command::Expire { .. } => self.follow_leader(),
                     Command::Append { partition, block }
                         if !partition.spool.is_of_integration() =>
                     {

@@ -156,3 +156,89 @@ fn before_there_is_a_clock_no_time_of_day_ends_a_session() {
     let bug = times_of_ends(Some(ControlBug::TimeOfDayTrusted));
     assert!(!bug.is_empty(), "the planted bug was not found");
 }
+
+/// The node begins a new incarnation.
+fn restart(world: &mut TestCluster, n: usize) {
+    let before = world.incarnation(n);
+    world.request(n, 0, ControlRequest::ConnectionsClosed);
+    assert_ne!(world.incarnation(n), before);
+}
+
+fn elect(world: &mut TestCluster, new: usize, term: u64) {
+    let (now, old) = (world.now, world.leader);
+    world.nodes[old].control.handle_leadership(now, false, term);
+    world.nodes[new].control.handle_leadership(now, true, term);
+    world.leader = new;
+    world.run_until_idle();
+}
+
+/// A deadline that counts from `start`, which was read just now, passes early on no node.
+fn assert_no_deadline_is_early(world: &mut TestCluster, start: ClusterTime) {
+    // Beyond the next regular step.
+    for elapsed in (500..70_000).step_by(500) {
+        world.advance(500);
+        for node in &world.nodes {
+            let counted = node.control.cluster_time(world.now).unwrap().since(start);
+            assert!(
+                counted.as_millis() <= elapsed,
+                "{counted:?} after {elapsed} ms"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_deadline_set_by_a_restarted_node_does_not_pass_early() {
+    let mut world = raised(3, None);
+    world.advance(30_000);
+    world.nodes[2].does.renew = false;
+    restart(&mut world, 2);
+    world.advance(2_500);
+    world.nodes[2].does.renew = true;
+    let deadline = Moment(world.now.0 + 2_000);
+    while !world.nodes[2].control.is_serving(world.now) {
+        assert!(world.now < deadline, "it does not serve");
+        world.advance(1);
+    }
+    let start = world.nodes[2].control.cluster_time(world.now).unwrap();
+    assert!(start.0 >= 30_000, "the time before the restart is lost");
+    assert_no_deadline_is_early(&mut world, start);
+}
+
+#[test]
+fn a_will_swept_by_a_leader_that_has_not_served_does_not_pass_early() {
+    let mut world = raised(3, None);
+    world.subscribe(1, 0, 1, &["a"]);
+    world.advance(1_000);
+    world.nodes[2].does.adopt = false;
+    restart(&mut world, 2);
+    world.advance(2_500);
+    elect(&mut world, 2, 2);
+    world.nodes[1].does.adopt = false;
+    restart(&mut world, 1);
+    let commands = world.commands();
+    assert!(matches!(commands.last(), Some(Command::Sweep { .. })));
+    let start = world.nodes[0].replica.time().unwrap();
+    elect(&mut world, 0, 3);
+    assert_no_deadline_is_early(&mut world, start);
+}
+
+#[test]
+fn a_restarted_node_serves_after_two_of_its_steps_came_too_late() {
+    let mut world = raised(3, None);
+    world.nodes[2].does.renew = false;
+    restart(&mut world, 2);
+    world.nodes[2].does.renew = true;
+    world.nodes[2].does.propose = false;
+    for _ in 0..2 {
+        world.advance(1_000);
+        assert!(!world.nodes[2].control.is_serving(world.now));
+        // The leader steps the clock first.
+        restart(&mut world, 1);
+        for (id, entry) in std::mem::take(&mut world.nodes[2].proposals) {
+            world.commit(2, id, entry);
+        }
+        world.run_until_idle();
+    }
+    assert!(world.nodes[2].control.is_serving(world.now));
+}

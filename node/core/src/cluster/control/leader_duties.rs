@@ -1,8 +1,8 @@
 //! What the leader does for the cluster: it ends nodes, removes what ended nodes and deleted resources left, advances
 //! the cluster's clock, ends sessions whose time is over, raises the feature level, and says what spaces may have.
 //!
-//! `inputs.rs` runs this on the leader when something that it depends on may have changed. Only the time that the
-//! cluster served is counted on every node. What is to be done follows from the replicated state and from the leases
+//! `inputs.rs` runs this on the leader when something that it depends on may have changed. Every node counts the
+//! time that the cluster served, and steps the clock once before it serves. What is to be done follows from the replicated state and from the leases
 //! alone, so that a new leader goes on where the last one stopped.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -21,7 +21,7 @@ use crate::{
     limits::{CLOCK_STEP, CLOCK_STEP_MOST},
     state::{
         catalog::{Change, Edit},
-        replica::{Command, FeatureLevel, Lane, Replica},
+        replica::{Command, FeatureLevel, Lane, Outcome, Replica},
     },
     time::{ClockEstimate, ClusterTime, WallTime},
 };
@@ -43,6 +43,21 @@ pub(super) struct LeaderDuties {
     requested_step: Option<(ClusterTime, Duration)>,
     /// What the shards were last told.
     estimate: Option<ClockEstimate>,
+    synchronization: Synchronization,
+}
+
+/// Whether this node's estimate of the clock agrees with those of the other nodes.
+///
+/// A new incarnation has missed the time since the last step. A deadline that it set would pass early by that much, when a
+/// node that counted this time takes the next step. Any step resets all estimates, so the node takes one before it serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Synchronization {
+    #[default]
+    Pending,
+    /// Another step came first, which may be an old one that this node applied late. After a second proposal any step is
+    /// recent; insisting on its own could keep a distant node from serving while the leader steps often.
+    Repeating,
+    Done,
 }
 
 impl LeaderDuties {
@@ -117,8 +132,37 @@ impl LeaderDuties {
     }
 
     /// The command of a duty is applied: it can be proposed again if there is more to do.
-    pub(super) fn handle_done(&mut self, duty: Duty) {
+    pub(super) fn handle_done(&mut self, duty: Duty, outcome: Outcome) {
         self.proposed.remove(&duty);
+        if duty == Duty::SynchronizeClock {
+            self.synchronization = match (self.synchronization, outcome) {
+                (Synchronization::Pending, Outcome::Unchanged) => Synchronization::Repeating,
+                _ => Synchronization::Done,
+            };
+        }
+    }
+
+    /// For a node that has its first lease: proposes a step of the clock. Returns whether the node may serve.
+    ///
+    /// # Errors
+    /// [`ProposerFull`]: the step could not be proposed.
+    pub(super) fn synchronize_clock(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Result<bool, ProposerFull> {
+        self.count_served_time(context, true);
+        // Without estimates, every deadline counts from the next step.
+        let Some(from) = context.state.time().filter(|_| self.estimate.is_some()) else {
+            self.synchronization = Synchronization::Done;
+            return Ok(true);
+        };
+        if self.synchronization == Synchronization::Done {
+            return Ok(true);
+        }
+        let millis = self.step_millis(from);
+        let command = Command::AdvanceClock { from, millis };
+        self.propose(context, Duty::SynchronizeClock, command)?;
+        Ok(false)
     }
 
     /// Proposes a command, unless the last one for the same duty is still under way.
@@ -238,7 +282,15 @@ impl LeaderDuties {
             .next_end()
             .is_some_and(|end| end > time && end <= time + passed);
         let is_due = ends || passed >= self.step_interval(state);
-        let millis = u32::try_from(passed.min(CLOCK_STEP_MOST).as_millis()).ok()?;
+        let millis = self.step_millis(time);
         (is_due && millis > 0).then_some((time, millis))
+    }
+
+    /// The length of a step from `time`. A node that has not served yet may have counted nothing, but must still reset
+    /// the others' estimates: as the leader, it dates the wills of a sweep by the clock.
+    fn step_millis(&self, time: ClusterTime) -> u32 {
+        let least = u64::from(self.synchronization != Synchronization::Done);
+        let passed = Duration::from_millis(self.served.since(time).max(least));
+        u32::try_from(passed.min(CLOCK_STEP_MOST).as_millis()).unwrap_or(u32::MAX)
     }
 }

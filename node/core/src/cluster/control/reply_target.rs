@@ -59,6 +59,8 @@ pub(super) enum Duty {
     ForgetNode(NodeId),
     RaiseLevel,
     AdvanceClock,
+    /// Step the clock before this node serves. Every node does this, not only the leader.
+    SynchronizeClock,
     LimitSpaces,
 }
 

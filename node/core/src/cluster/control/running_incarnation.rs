@@ -48,7 +48,7 @@ const DATA_GROUP_WAIT: Duration = Duration::from_secs(2);
 /// What the node does in this incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IncarnationStage {
-    /// It waits for its first lease, and for the shards to adopt the first routing table.
+    /// It waits for the shards to adopt the first routing table, for its first lease, and for a step of the clock.
     Entering,
     Serving,
     /// It shuts down; these shards still have clients.
@@ -344,7 +344,7 @@ impl RunningIncarnation {
                 self.reports.want(at);
             }
             ReplyTarget::InterestEnd => self.local_interest.handle_end_applied(),
-            ReplyTarget::Duty(duty) => self.duties.handle_done(duty),
+            ReplyTarget::Duty(duty) => self.duties.handle_done(duty, outcome),
             ReplyTarget::GroupDuty(duty) => self.group_duties.handle_done(duty),
             ReplyTarget::Api(reply) => context
                 .outputs
@@ -384,8 +384,12 @@ impl RunningIncarnation {
             .publish(context, (self.slot, self.incarnation), as_of, &self.peers);
         if self.stage == IncarnationStage::Entering && has_lease && self.routing.adopted_table() > 0
         {
-            self.stage = IncarnationStage::Serving;
-            context.send_to_all_shards(&ShardEvent::Serve(self.incarnation));
+            let is_synchronized = self.duties.synchronize_clock(context);
+            self.is_broken |= is_synchronized.is_err();
+            if is_synchronized.unwrap_or(false) {
+                self.stage = IncarnationStage::Serving;
+                context.send_to_all_shards(&ShardEvent::Serve(self.incarnation));
+            }
         }
         let adopted = self.routing.adopted_index(context);
         let reached = SubscribeConditions {
