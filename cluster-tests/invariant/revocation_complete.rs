@@ -66,18 +66,6 @@ impl Simulation {
         self.revocations.iter().any(|r| self.is_covered(conn, r))
     }
 
-    /// Whether a revocation closed a connection that was opened before its answer. Until a shard has adopted the revocation, it
-    /// cannot tell a login that followed the undo from an older one, and closes both.
-    pub(crate) fn was_closed_by_pending_revocation(&self, conn: ConnNo) -> bool {
-        let record = &self.conns[conn];
-        let client = &self.clients[record.client];
-        record.close_reason == Some(CloseReason::AuthRevoked)
-            && self.revocations.iter().any(|one| {
-                one.answered.is_none_or(|order| order > record.created)
-                    && one.what.covers(&client.key.principal, client.credential)
-            })
-    }
-
     fn is_covered(&self, conn: ConnNo, revocation: &Revocation) -> bool {
         let record = &self.conns[conn];
         let client = &self.clients[record.client];

@@ -35,7 +35,6 @@ impl Simulation {
             && (!record.sent_disconnect || record.keeps_will)
             && !record.is_will_cancelled()
             && !self.was_revoked(conn)
-            && !self.was_closed_by_pending_revocation(conn)
             && !self.was_restricted(record.client, record.created)
     }
 

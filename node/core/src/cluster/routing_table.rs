@@ -126,6 +126,9 @@ pub struct RoutingTable {
     pub catalog: Catalog,
     /// What was revoked since the last table. The shards close these connections when they adopt this one.
     pub revoked: Vec<RevokedAccess>,
+    /// The log index of each of `revoked`. A revocation without one covers every session.
+    #[doc(hidden)]
+    pub revoked_at: Vec<Index>,
 }
 
 impl RoutingTable {

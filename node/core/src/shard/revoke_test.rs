@@ -9,7 +9,10 @@ use crate::{
     ids::{Index, LogPosition, Principal, SpaceId},
     protocol::codec::QoS,
     state::{
-        catalog::{Credential, Fingerprint, RevokedAccess},
+        catalog::{
+            AccessEdit, Catalog, Credential, Fingerprint, IdentitySettings, IdentityUpdate,
+            Password, RevokedAccess,
+        },
         replica::{Outcome, Refusal},
     },
 };
@@ -147,7 +150,13 @@ fn one_that_waits_for_its_session_is_closed_and_gives_it_up_without_a_will() {
     let conn = rig.start(login);
     let space = device().space;
     assert!(matches!(space, SpaceId::Registry(_)));
-    rig.event(revoking(2, vec![RevokedAccess::Space(space)]));
+    let mut disabled = (*table(2, Vec::new(), Routes::default())).clone();
+    disabled.revoked = vec![RevokedAccess::Space(space)];
+    disabled
+        .catalog
+        .set_disabled(id("reg"), true, LogPosition::default())
+        .unwrap();
+    rig.event(ShardEvent::AdoptTable(Arc::new(disabled)));
     assert_eq!(rig.is_closed(conn), Some(CloseReason::AuthRevoked));
     assert!(matches!(
         rig.requests()[..],
@@ -192,4 +201,79 @@ fn a_table_that_revokes_nothing_holds_no_request_up() {
         rig.requests()[..],
         [ControlRequest::TableAdopted(Index(2))]
     ));
+}
+
+fn password() -> Credential {
+    Credential::Password(id("password"))
+}
+
+/// The catalog in which the device has this login name, and [`password`] with this hash.
+fn catalog_with(name: &str, hash: &str) -> Catalog {
+    let update = IdentityUpdate {
+        id: id("dev"),
+        settings: IdentitySettings {
+            login: name.into(),
+            ..IdentitySettings::default()
+        },
+        description: None,
+        passwords: Some(vec![Password::new(id("password"), hash)]),
+    };
+    let expected = None;
+    let edit = AccessEdit::UpdateIdentity { update, expected };
+    let mut catalog = catalog();
+    catalog
+        .edit_access(&edit, LogPosition::default(), Default::default())
+        .unwrap();
+    catalog
+}
+
+/// Which of three connections a late table closes: one that claimed its session at index 101, one at 102, and one that
+/// waits for its claim.
+fn closed_by_late_table(revoked: &[(RevokedAccess, u64)], catalog: Catalog) -> [bool; 3] {
+    let mut first = table(1, Vec::new(), Routes::default());
+    Arc::get_mut(&mut first).unwrap().catalog = catalog_with("pump", "hash");
+    let mut rig = Rig::new(1, Default::default(), first);
+    let conns = ["a", "b", "c"].map(|client| rig.start(rig.login(device(), client)));
+    let claimed = [conns[0], conns[1]].map(|conn| rig.claim(conn).0.index());
+    assert_eq!(claimed, [Index(101), Index(102)]);
+    let mut late = table(200, Vec::new(), Routes::default());
+    let table = Arc::get_mut(&mut late).unwrap();
+    table.catalog = catalog;
+    (table.revoked, table.revoked_at) = revoked.iter().map(|(one, at)| (*one, Index(*at))).unzip();
+    rig.event(ShardEvent::AdoptTable(late));
+    conns.map(|conn| rig.is_closed(conn) == Some(CloseReason::AuthRevoked))
+}
+
+fn each_kind() -> [RevokedAccess; 3] {
+    [
+        RevokedAccess::Credential(device(), password()),
+        RevokedAccess::Principal(device()),
+        RevokedAccess::Space(device().space),
+    ]
+}
+
+#[test]
+fn a_late_revocation_spares_the_logins_that_followed_its_undo() {
+    for revoked in each_kind() {
+        let closed = closed_by_late_table(&[(revoked, 101)], catalog_with("pump", "hash"));
+        assert_eq!(closed, [true, false, false], "{revoked:?}");
+        let twice = [(revoked, 50), (revoked, 150)];
+        let closed = closed_by_late_table(&twice, catalog_with("pump", "hash"));
+        assert_eq!(closed, [true, true, false], "{revoked:?}");
+    }
+}
+
+#[test]
+fn a_revocation_that_was_not_undone_also_closes_later_claims() {
+    let mut disabled = catalog_with("pump", "hash");
+    disabled
+        .set_disabled(id("reg"), true, LogPosition::default())
+        .unwrap();
+    let (renamed, rehashed) = (catalog_with("valve", "hash"), catalog_with("pump", "other"));
+    for catalog in [disabled, renamed, rehashed] {
+        for revoked in each_kind() {
+            let closed = closed_by_late_table(&[(revoked, 50)], catalog.clone());
+            assert_eq!(closed, [true; 3], "{revoked:?}");
+        }
+    }
 }

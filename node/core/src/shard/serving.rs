@@ -1,17 +1,17 @@
 //! Handles what control and the links say about the node: a new table, revoked credentials, full links, and the end of
 //! this incarnation of the node, by a drain in order or by a fence at once.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     cluster::{routing_table::RoutingTable, shard_messages::ControlRequest},
-    ids::{NodeSet, Principal},
+    ids::{Index, NodeSet, Principal},
     protocol::reason::CloseReason,
     shard::{
         Shard,
-        connection::{Phase, ReadPause},
+        connection::{Connection, Phase, ReadPause},
     },
-    state::catalog::RevokedAccess,
+    state::catalog::{Catalog, RevokedAccess},
     time::Moment,
 };
 
@@ -25,7 +25,8 @@ impl Shard {
     }
 
     pub(super) fn adopt(&mut self, now: Moment, table: &Arc<RoutingTable>) {
-        let old = self.cluster.table.as_deref();
+        let previous = self.cluster.table.clone();
+        let old = previous.as_deref();
         let has_new_peers = old.is_none_or(|old| old.peers != table.peers);
         let may_have_room = old.is_some_and(|old| {
             let is_same = old.held_partitions.ptr_eq(&table.held_partitions)
@@ -46,7 +47,7 @@ impl Shard {
         self.outbox.peers.retain(|(slot, incarnation, batch)| {
             !batch.is_empty() || cluster.is_running(*slot, *incarnation)
         });
-        self.revoke(now, &table.revoked);
+        self.revoke(now, old.unwrap_or(table), table);
         // This confirms that no connection of a revoked credential is left here.
         self.request(ControlRequest::TableAdopted(table.index));
         if !ended.is_empty() {
@@ -61,39 +62,39 @@ impl Shard {
     }
 
     /// Closes every connection whose access was revoked, also one that waits for its session, and applies changed rules.
-    fn revoke(&mut self, now: Moment, revoked: &[RevokedAccess]) {
-        if revoked.is_empty() {
+    fn revoke(&mut self, now: Moment, old: &RoutingTable, table: &RoutingTable) {
+        if table.revoked.is_empty() {
             return;
         }
-        for one in revoked {
-            if let RevokedAccess::Space(space) = one {
-                self.subscriptions.forget_counts(space);
+        let mut latest = BTreeMap::new();
+        let mut credentials: BTreeMap<(Principal, u32), RevokedAccess> = BTreeMap::new();
+        for (number, one) in table.revoked.iter().enumerate() {
+            let index = table.revoked_at.get(number).copied();
+            latest.insert(*one, index.unwrap_or(Index(u64::MAX)));
+            match one {
+                RevokedAccess::Space(space) => self.subscriptions.forget_counts(space),
+                RevokedAccess::Credential(whose, which) => {
+                    credentials.insert((*whose, self.settings.hash_credential(which)), *one);
+                }
+                RevokedAccess::Principal(_) | RevokedAccess::Recheck(..) => {}
             }
         }
-        let mut sorted = revoked.to_vec();
-        sorted.sort_unstable();
-        let is_revoked = |one: RevokedAccess| sorted.binary_search(&one).is_ok();
-        let credentials = revoked.iter().filter_map(|one| match one {
-            RevokedAccess::Credential(whose, which) => {
-                Some((*whose, self.settings.hash_credential(which)))
-            }
-            _ => None,
-        });
-        let mut credentials: Vec<(Principal, u32)> = credentials.collect();
-        credentials.sort_unstable();
         for slot in self.connections.slots() {
             let Some(connection) = self.connections.get(slot) else {
                 continue;
             };
             let principal = connection.key.principal;
-            let used = (principal, connection.credential);
-            let is_rechecked = is_revoked(RevokedAccess::Recheck(principal.space, None))
-                || is_revoked(RevokedAccess::Recheck(
-                    principal.space,
-                    Some(principal.actor),
-                ));
+            let is_rechecked = [None, Some(principal.actor)]
+                .into_iter()
+                .any(|actor| latest.contains_key(&RevokedAccess::Recheck(principal.space, actor)));
+            let is_revoked = |one: RevokedAccess| {
+                latest.get(&one).is_some_and(|index| {
+                    !follows_undo(connection, (one, *index), &old.catalog, &table.catalog)
+                })
+            };
+            let credential = credentials.get(&(principal, connection.credential));
             let covered = is_rechecked && self.has_lost_access(slot)
-                || credentials.binary_search(&used).is_ok()
+                || credential.copied().is_some_and(is_revoked)
                 || is_revoked(RevokedAccess::Principal(principal))
                 || is_revoked(RevokedAccess::Space(principal.space));
             if !covered {
@@ -214,4 +215,24 @@ impl Shard {
             self.resume(now, slot, ReadPause::Link);
         }
     }
+}
+
+/// Whether a revocation was undone before the connection claimed its session. One table can have both changes.
+///
+/// The position of the claim is not enough: the login was checked against the `old` catalog, and apply does not know by
+/// which name.
+fn follows_undo(
+    connection: &Connection,
+    (revoked, index): (RevokedAccess, Index),
+    old: &Catalog,
+    new: &Catalog,
+) -> bool {
+    // Control reports a claim before any later table, so one that is still unanswered follows the revocation.
+    let is_later = connection.phase == Phase::Claiming || connection.epoch.0.index() > index;
+    let principal = &connection.key.principal;
+    let is_undone = match revoked {
+        RevokedAccess::Credential(_, credential) => new.is_login_allowed(principal, credential),
+        _ => new.serves(principal),
+    };
+    is_later && is_undone && !old.is_login_replaced_in(new, &principal.resource_id())
 }

@@ -113,6 +113,7 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         overfull_partitions: Default::default(),
         catalog: catalog(),
         revoked: Vec::new(),
+        revoked_at: Vec::new(),
         level: crate::state::replica::FeatureLevel::NEWEST,
     })
 }

@@ -516,7 +516,7 @@ impl Control {
             Effect::DeadlineStored => running.duties.handle_deadline_stored(context.state),
             Effect::Catalog { revoked } => {
                 if let Some(revoked) = revoked {
-                    running.routing.revoke(*revoked);
+                    running.routing.revoke(*revoked, index);
                 }
                 running.handle_routes_changed(index);
             }
@@ -571,7 +571,9 @@ impl Control {
             self.grantor.renew_single_node(now);
         }
         let due = self.grantor.nodes_to_end(now);
-        let serves = self.is_serving(now);
+        // A node counts from its first lease on, while it still waits for its step of the clock.
+        let is_entering = self.stage() == Some(IncarnationStage::Entering);
+        let serves = self.is_serving(now) || is_entering && self.holder.is_held(now);
         if let Some((running, mut context, _)) = self.running_with_context(now) {
             running.duties.count_served_time(&mut context, serves);
         }

@@ -42,8 +42,8 @@ pub(super) struct Routing {
     adopted: u64,
     adopted_index: Index,
     last_adopted: Option<Arc<RoutingTable>>,
-    /// What was revoked since the last table.
-    revoked: Vec<RevokedAccess>,
+    /// What was revoked since the last table, and at which log index.
+    revoked: Vec<(RevokedAccess, Index)>,
 }
 
 #[derive(Debug)]
@@ -103,8 +103,8 @@ impl Routing {
     }
 
     /// The shards close these connections when they adopt the next table.
-    pub(super) fn revoke(&mut self, revoked: RevokedAccess) {
-        self.revoked.push(revoked);
+    pub(super) fn revoke(&mut self, revoked: RevokedAccess, index: Index) {
+        self.revoked.push((revoked, index));
     }
 
     /// The shards with a subscriber for the topic, also if no table has it yet.
@@ -167,6 +167,7 @@ impl Routing {
                 .copied()
                 .filter(|id| context.state.is_overfull(id.spool));
             let overfull_partitions = overfull.collect();
+            let (revoked, revoked_at) = std::mem::take(&mut self.revoked).into_iter().unzip();
             let table = Arc::new(RoutingTable {
                 index: context.state.applied(),
                 as_of,
@@ -181,7 +182,8 @@ impl Routing {
                 held_partitions: held,
                 overfull_partitions,
                 catalog: context.state.catalog().clone(),
-                revoked: std::mem::take(&mut self.revoked),
+                revoked,
+                revoked_at,
             });
             context.send_to_all_shards(&ShardEvent::AdoptTable(Arc::clone(&table)));
             let waiting = context.config.all_shards();

@@ -37,6 +37,19 @@ impl Catalog {
         }
     }
 
+    /// Whether a login was renamed in a later catalog, or has another hash under the same password ID. A credential
+    /// that was checked against this catalog reveals neither.
+    #[doc(hidden)]
+    pub fn is_login_replaced_in(&self, later: &Self, id: &ResourceId) -> bool {
+        let Some(((_, old), (_, new))) = self.login(id).zip(later.login(id)) else {
+            return false;
+        };
+        let mut pairs = old.iter().flat_map(|a| new.iter().map(move |b| (a, b)));
+        self.login_name(id)
+            .is_some_and(|name| later.login_name(id) != Some(name))
+            || pairs.any(|(a, b)| a.id == b.id && a.phc != b.phc)
+    }
+
     /// The login name of a user or device, unless it is empty.
     pub fn login_name(&self, id: &ResourceId) -> Option<&str> {
         Some(&*self.identity(id)?.settings.login).filter(|name| !name.is_empty())

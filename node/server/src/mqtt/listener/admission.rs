@@ -513,6 +513,13 @@ async fn check(
         report.log_refusal(&refusal);
         Refusal::of_login(&table.catalog, attempt, &refusal)
     })?;
+    // A shard that has already handled the revocation would not close this connection.
+    let user = login.principal.resource_id();
+    let current = listener.context.shards.serving();
+    if current.is_some_and(|current| table.catalog.is_login_replaced_in(&current.catalog, &user)) {
+        let cause = "the login changed while its password was checked";
+        return Err(RefusedConnection::new(Reject::Busy, cause));
+    }
     let keep_alive = connect::keep_alive(connect);
     let checked = Login {
         principal: login.principal,

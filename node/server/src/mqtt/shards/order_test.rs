@@ -271,6 +271,7 @@ async fn a_link_never_overtakes_the_log() {
         overfull_partitions: HeldPartitions::default(),
         catalog: Catalog::default(),
         revoked: Vec::new(),
+        revoked_at: Vec::new(),
     };
     shards.set_links(&Some((life(1), Arc::new([peer]))));
     shards.push_event(SHARD, ShardEvent::AdoptTable(Arc::new(table)));

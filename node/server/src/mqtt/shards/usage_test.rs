@@ -58,6 +58,7 @@ fn adopt(shards: &Shards, incarnation: u64, catalog: Catalog, revoked: Option<Re
         overfull_partitions: HeldPartitions::default(),
         catalog,
         revoked: revoked.into_iter().collect(),
+        revoked_at: Vec::new(),
     };
     shards.push_event(ShardId(0), ShardEvent::AdoptTable(Arc::new(table)));
 }

@@ -325,6 +325,7 @@ impl Control {
             overfull_partitions: HeldPartitions::default(),
             catalog,
             revoked: Vec::new(),
+            revoked_at: Vec::new(),
         };
         let control = Self {
             shards,
