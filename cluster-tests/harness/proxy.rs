@@ -2,9 +2,11 @@
 //!
 //! TLS passes through untouched. It never refuses a connection, so that a node behind it is never taken for dead by a
 //! refusal. Who has connected is read from the system (`owner`); each ordered pair of nodes has a wire of its own.
+//! That lookup can take seconds on a busy machine, so a connection waits for it only while a fault is set.
 
 use std::{
     collections::HashMap,
+    io,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -29,8 +31,9 @@ const PIECE: usize = 64 * 1024;
 const ON_THE_WAY: usize = 64;
 /// A call to a dead node is accepted and ends after this, as behind a load balancer.
 const DEAD_PAUSE: Duration = Duration::from_millis(100);
-/// How long a caller may remain unknown: its socket is in the system's table as soon as it has connected.
-const KNOWN_WITHIN: Duration = Duration::from_millis(500);
+/// Lookups before a caller counts as unknown. A read of the system's table can miss a socket while others open or close.
+const LOOKUPS: u32 = 10;
+const LOOKUP_PAUSE: Duration = Duration::from_millis(50);
 
 /// What happens on the way from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -150,18 +153,22 @@ impl Shared {
 
     /// The node whose process called from `caller` to `called`. Looked up beside the runtime, which must go on carrying.
     async fn node_at(&self, caller: SocketAddr, called: SocketAddr) -> Option<usize> {
-        let start = Instant::now();
-        loop {
+        for _ in 0..LOOKUPS {
             let pids = self.pids().clone();
             let look = move || owner::find(&pids, caller, called);
             if let Ok(Some(node)) = tokio::task::spawn_blocking(look).await {
                 return Some(node);
             }
-            if start.elapsed() > KNOWN_WITHIN {
-                return None;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(LOOKUP_PAUSE).await;
         }
+        None
+    }
+
+    /// Whether a connection to this node passes unchanged, whoever the caller is.
+    fn has_no_fault(&self, node: usize) -> bool {
+        self.wires.iter().all(|((from, to), wire)| {
+            (*from != node && *to != node) || *wire.borrow() == Wire::Pass
+        })
     }
 }
 
@@ -206,16 +213,21 @@ async fn carry(shared: Arc<Shared>, near: TcpStream, caller: SocketAddr, to: usi
     let Ok(called) = near.local_addr() else {
         return;
     };
-    // Nodes also look whether a port is open: who has hung up is not looked for, since it costs the machine much.
-    let hung_up = async {
-        let mut first = [0];
-        if near.peek(&mut first).await.is_ok_and(|bytes| bytes > 0) {
+    for stream in [&near, &far] {
+        let _an_old_kernel = stream.set_nodelay(true);
+    }
+    let far_closed = async {
+        forward_while_no_fault(&shared, to, &far, &near).await;
+        // A cut wire does not carry the end of a connection either.
+        if !shared.has_no_fault(to) {
             std::future::pending::<()>().await;
         }
     };
     let from = tokio::select! {
         from = shared.node_at(caller, called) => from,
-        () = hung_up => None,
+        // Nodes also check whether a port is open. A caller that has hung up is not looked up.
+        () = forward_while_no_fault(&shared, to, &near, &far) => None,
+        () = far_closed => None,
     };
     let Some(from) = from else { return };
     let (mut up, mut down) = (
@@ -226,9 +238,6 @@ async fn carry(shared: Arc<Shared>, near: TcpStream, caller: SocketAddr, to: usi
     if passes(&mut up).await.is_err() || passes(&mut down).await.is_err() {
         reset(&near);
         return;
-    }
-    for stream in [&near, &far] {
-        let _an_old_kernel = stream.set_nodelay(true);
     }
     let resetting = async {
         let reset = |wire: &Wire| *wire == Wire::Reset;
@@ -243,6 +252,30 @@ async fn carry(shared: Arc<Shared>, near: TcpStream, caller: SocketAddr, to: usi
     tokio::select! {
         () = resetting => {}
         _ = async { tokio::join!(pump(near_read, far_write, up.clone()), pump(far_read, near_write, down.clone())) } => {}
+    }
+}
+
+/// Carries one direction of a connection to `node` until it ends, and suspends it for good if a fault is set. Bytes leave
+/// `source` only once they are written, so `pump` can take over at any time.
+async fn forward_while_no_fault(
+    shared: &Shared,
+    node: usize,
+    source: &TcpStream,
+    sink: &TcpStream,
+) {
+    let mut buffer = vec![0; PIECE];
+    while let Ok(count @ 1..) = source.peek(&mut buffer).await {
+        if sink.writable().await.is_err() {
+            return;
+        }
+        if !shared.has_no_fault(node) {
+            std::future::pending::<()>().await;
+        }
+        let written = sink.try_write(&buffer[..count]);
+        match written.and_then(|count| source.try_read(&mut buffer[..count])) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return,
+            _ => {}
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use cluster_tests::harness::{
     BalancedClients, Connecting, Mark, ServedCluster, Visitor, http_get, long, mainstay, metric,
-    run_test, time_limit, unexpected_lines, until,
+    run_test, time_limit, unexpected_lines, until, with_long_timeouts,
 };
 use mainstay_core::protocol::codec::QoS;
 
@@ -43,7 +43,7 @@ async fn count_put_away(cluster: &ServedCluster) -> u64 {
 #[test]
 fn queues_that_memory_has_no_room_for_survive_a_kill_in_order() {
     run_test(Duration::from_secs(180), async {
-        let mut cluster = ServedCluster::start("restart", 1, LIMITS).await;
+        let mut cluster = ServedCluster::start("restart", 1, &with_long_timeouts(LIMITS)).await;
         let (address, login) = (cluster.mqtt(0), cluster.broker());
         let mut subscribers = Vec::new();
         for (number, filter) in ["s/#", "s/a", "s/b"].into_iter().enumerate() {
@@ -157,12 +157,16 @@ fn clients_of_nodes_that_are_restarted_in_turn_and_drained_lose_nothing_and_move
             metric(&cluster.admin(1), "mainstay_draining").await,
             Some(1.0)
         );
-        let status = cluster.status(1).await.expect("it answers");
+        // The command gives up after a second, which a busy machine can exceed.
+        let (status, _) = until("n1 reports its status", SOON, || cluster.status(1)).await;
         assert_eq!(status.draining_connections, Some(0));
         assert!(status.members.iter().all(|member| member.state == "up"));
         assert_ne!(status.leader.as_deref(), Some("n1"));
-        all_connected(&clients).await;
-        assert_eq!(clients.connections()[1], 0);
+        // The clients notice their closed connections a moment after the node has counted them.
+        until("all clients are connected to n0 and n2", SOON, || async {
+            (clients.connections()[1] == 0 && clients.are_connected()).then_some(())
+        })
+        .await;
 
         operate(&cluster, 1, &["node", "undrain"]);
         until("the load balancer knows that n1 is ready", SOON, || async {
@@ -171,15 +175,10 @@ fn clients_of_nodes_that_are_restarted_in_turn_and_drained_lose_nothing_and_move
         .await;
         let planned = operate(&cluster, 0, &["cluster", "rebalance", "--dry-run"]);
         clients.next_step();
-        // On a busy machine n1 can respond too late. Nothing moves then, and the operator repeats the command.
-        let (said, _) = until("the rebalance includes all nodes", SOON, || async {
-            let said = operate(&cluster, 0, &["cluster", "rebalance", "--rate", "1000"]);
-            let is_complete = !said.contains("not included");
-            assert!(is_complete || !long(), "{said}");
-            is_complete.then_some(said)
-        })
-        .await;
-        println!("{planned}{said}");
+        let said = operate(&cluster, 0, &["cluster", "rebalance", "--rate", "1000"]);
+        let said = planned + &said;
+        println!("{said}");
+        assert!(!said.contains("not included"), "{}", cluster.logs());
         let share = count / 3;
         until("n1 has its share of the clients", SOON, || async {
             let spread = clients.connections();
