@@ -16,7 +16,7 @@ use crate::{
     time::Moment,
 };
 
-/// Half of the time that control allows, so that the release still arrives within it.
+/// At most half of the time that control allows, so that the release still arrives within it.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Shard {

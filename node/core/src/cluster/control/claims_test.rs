@@ -248,7 +248,17 @@ fn a_disconnect_is_answered_when_no_later_claim_finds_the_session_owned() {
 
 #[test]
 fn a_handover_times_out_and_a_claim_that_waited_for_it_follows() {
+    check_handover_timeout(1);
+}
+
+#[test]
+fn the_handover_timeout_grows_with_the_timing_scale() {
+    check_handover_timeout(2);
+}
+
+fn check_handover_timeout(scale: u32) {
     let (mut world, claim) = with_broker();
+    world.nodes[0].control.config.timing.retry_after *= scale;
     for level in (2..=FeatureLevel::RELEASE_0_4.0).map(FeatureLevel) {
         let raise = Command::RaiseLevel { level };
         assert!(world.nodes[0].control.handle_command(world.now, 0, raise));
@@ -272,7 +282,7 @@ fn a_handover_times_out_and_a_claim_that_waited_for_it_follows() {
         let events = std::mem::take(&mut world.nodes[0].events);
         events.into_iter().filter_map(step).collect::<Vec<_>>()
     };
-    world.advance(u64::try_from(handovers::HANDOVER_TIMEOUT.as_millis()).unwrap() - 1);
+    world.advance(u64::from(scale) * 1_000 - 1);
     assert_eq!(
         steps(&mut world),
         [

@@ -12,11 +12,14 @@ use crate::{
     cluster::control::{Context, reply_target::ReplyTarget},
     ids::{ConnId, Epoch, SessionKey},
     state::replica::{Command, Lane, ReleaseTerms},
-    time::{ClockEstimate, Moment},
+    time::{ClockEstimate, Moment, Timing},
 };
 
-/// Ample for a busy node. If the old node hangs, the will and the new connection's packets wait this long.
-pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// One second, times `timing.scale`: a handover includes commits, which take longer on slow links and disks. If the old node
+/// hangs, the will and the new connection's packets wait this long.
+fn timeout(timing: &Timing) -> Duration {
+    2 * timing.retry_after
+}
 
 /// By the epoch of the former owner.
 #[derive(Debug, Default)]
@@ -42,7 +45,7 @@ impl Handovers {
         former: Epoch,
     ) -> &mut Handover {
         self.watched.entry(former).or_insert_with(|| {
-            let deadline = context.now + HANDOVER_TIMEOUT;
+            let deadline = context.now + timeout(&context.config.timing);
             self.deadlines.push_back((deadline, former));
             Handover {
                 key: key.clone(),
@@ -86,7 +89,8 @@ impl Handovers {
                 .proposer
                 .submit(Lane::Work, command, ReplyTarget::Nobody);
             if submitted.is_err() {
-                self.deadlines.push_back((now + HANDOVER_TIMEOUT, former));
+                let again = now + timeout(&context.config.timing);
+                self.deadlines.push_back((again, former));
             }
         }
     }
