@@ -2,6 +2,7 @@
 
 import json
 import signal
+import time
 
 import pytest
 from support import admin
@@ -245,3 +246,13 @@ def test_health_and_restart_risks_follow_failures():
         cluster.end_node(1, signal.SIGKILL)
         assert "the cluster has no quorum" in wait_for_health(cluster, "unavailable")["healthReasons"]
         assert cluster.apis[0].get(f"{V1}/caller")["role"] == "admin"
+
+
+def test_a_command_waits_for_a_node_that_stalls_for_seconds():
+    with Cluster(1) as cluster:
+        cluster.signal(0, signal.SIGSTOP)
+        command = cluster.processes.pipe([cluster.program, "cluster", "status", "--data", cluster.data])
+        time.sleep(3)
+        cluster.signal(0, signal.SIGCONT)
+        output, errors = command.communicate(timeout=60)
+        assert command.returncode == 0 and "n0" in output, errors

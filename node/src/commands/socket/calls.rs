@@ -26,7 +26,7 @@ use tonic::{Response, Status};
 use super::released_paths;
 
 /// A node that does not answer within this is passed over for another of the folder.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Seeding hashes passwords and commits.
 const CHANGE_WITHIN: Duration = Duration::from_secs(20);
 
@@ -203,13 +203,17 @@ pub async fn skip_damaged(
 /// # Errors
 /// If it does not answer within a second.
 pub async fn status(data: &Path) -> Result<ClusterStatus, Error> {
-    get_status(data, false).await
+    get_status(data, false, ANSWER_WITHIN).await
 }
 
-pub(super) async fn get_status(data: &Path, ask_members: bool) -> Result<ClusterStatus, Error> {
+pub(super) async fn get_status(
+    data: &Path,
+    ask_members: bool,
+    within: Duration,
+) -> Result<ClusterStatus, Error> {
     let request = GetClusterStatusRequest { ask_members };
     let ask = |client: Client| async move { client.cluster().get_status(request).await };
-    call_within(ANSWER_WITHIN, data, ask).await
+    call_within(within, data, ask).await
 }
 
 /// Asks the node of a data folder what registries and brokers use.

@@ -3,13 +3,17 @@
 use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use mainstay_proto::{internal::v1::SeedResponse, mainstay::v1::ClusterStatus};
 
-use super::calls::{Error, get_status, seed, socket_path};
+use super::calls::{ANSWER_WITHIN, Error, get_status, seed, socket_path};
 
-/// The node of a data directory, or the first node of a `dev` directory that responds within a second.
+/// The timeout for a busy node, once no node has responded within [`ANSWER_WITHIN`].
+const BUSY_NODE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node of a data directory, or the first node of a `dev` directory that responds. A prompt one is preferred.
 ///
 /// # Errors
 /// If none responds.
@@ -37,10 +41,16 @@ async fn first_status(folder: &Path, ask_members: bool) -> Result<(PathBuf, Clus
     let mut failed = Error::NoNode {
         path: folder.to_owned(),
     };
-    for data in data_folders(folder)? {
-        match get_status(&data, ask_members).await {
-            Ok(status) => return Ok((data, status)),
-            Err(error) => failed = error,
+    let mut candidates = data_folders(folder)?;
+    for within in [ANSWER_WITHIN, BUSY_NODE_TIMEOUT] {
+        for data in std::mem::take(&mut candidates) {
+            match get_status(&data, ask_members, within).await {
+                Ok(status) => return Ok((data, status)),
+                Err(error) => failed = error,
+            }
+            if matches!(failed, Error::Timeout { .. }) {
+                candidates.push(data);
+            }
         }
     }
     Err(failed)
