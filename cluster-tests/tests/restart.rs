@@ -157,8 +157,7 @@ fn clients_of_nodes_that_are_restarted_in_turn_and_drained_lose_nothing_and_move
             metric(&cluster.admin(1), "mainstay_draining").await,
             Some(1.0)
         );
-        // The command gives up after a second, which a busy machine can exceed.
-        let (status, _) = until("n1 reports its status", SOON, || cluster.status(1)).await;
+        let status = cluster.status(1).await.expect("it answers");
         assert_eq!(status.draining_connections, Some(0));
         assert!(status.members.iter().all(|member| member.state == "up"));
         assert_ne!(status.leader.as_deref(), Some("n1"));
