@@ -34,7 +34,7 @@ def restart_watching(cluster: Cluster) -> None:
         directory = cluster.folder / f"files-{node}"
         with (cluster.data / f"n{node}/mainstay.toml").open("a") as config:
             config.write(f'[apply]\nfile = "{directory}/apply.toml"\n[secrets]\ndirectory = "{directory}"\n')
-        cluster.serve_node(node)
+        cluster.start_node(node)
     for node in range(cluster.count):
         cluster.wait_ready(node)
 
@@ -85,7 +85,7 @@ def test_a_node_follows_its_file_and_a_bad_one_deletes_nothing() -> None:
         subprocess.run([cluster.program, "backup", "restore", backup, "--data", restored], check=True, timeout=SECONDS)
         config = data / "mainstay.toml"
         config.write_text(config.read_text().replace(f'data = "{data}"', f'data = "{restored}"'))
-        cluster.serve_node(0)
+        cluster.start_node(0)
         cluster.wait_ready(0)
         wait_for_login(cluster, 0, "kitchen", PASSWORDS[0])
         assert (restored / "local.sock").exists() and not cluster.panics()

@@ -303,7 +303,7 @@ def test_a_node_runs_at_most_64_requests_at_a_time(broker, service):
     until("64 requests have arrived", lambda: len(service.requests) >= 64, 60)
 
 
-def test_a_hanging_service_delays_no_local_login_and_closes_no_connection(cluster, broker, service):
+def test_a_hanging_service_refuses_no_local_login_and_closes_no_connection(cluster, broker, service):
     """Only the long form asserts what happens before the requests time out, which a busy machine can miss."""
     local, node = broker.user("local"), cluster.nodes[0]
     set_issuer(broker, service, "--timeout", "8s" if LONG else "3s")

@@ -59,7 +59,7 @@ def test_certificate_logins_over_wss_survive_the_upgrade(tmp_path: Path, version
         cluster.stop()
 
         cluster.program, cluster.environment = binary(), {**os.environ, "MAINSTAY_CLUSTER_FINALIZE": "manual"}
-        cluster.serve_node(0)
+        cluster.start_node(0)
         cluster.wait_ready(0)
         connect_over_wss(cluster, files)
         code, _, err = registry.run("route", "set", "--default", "--allow-any-login")

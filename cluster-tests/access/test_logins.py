@@ -269,7 +269,7 @@ def test_a_route_for_any_login_is_seeded_stored_backed_up_and_exported(tmp_path)
         restore = [cluster.program, "backup", "restore", backup, "--data", tmp_path / "restored"]
         subprocess.run(restore, check=True, timeout=time_limit(10))
         cluster.environment = {**os.environ, "MAINSTAY_NODE_DATA": str(tmp_path / "restored")}
-        cluster.serve_node(0)
+        cluster.start_node(0)
         cluster.wait_ready(0)
         check(cluster)
         cli(cluster, "route", "delete", "--default")

@@ -205,7 +205,7 @@ def kill_node(group: Group, name: str, node: int, count: int, windows: int) -> i
     """The node starts again only after the others have delivered everything."""
     cluster = group.cluster
     repeats = group.step(f"{name} (n{node}) is killed", count, lambda: cluster.end_node(node, signal.SIGKILL), windows)
-    cluster.serve_node(node)
+    cluster.start_node(node)
     cluster.wait_ready(node)
     group.connect_members()
     return repeats

@@ -74,7 +74,7 @@ def kill_and_start(cluster: Cluster, nodes: list[int]) -> None:
     for node in nodes:
         cluster.end_node(node, signal.SIGKILL)
     for node in nodes:
-        cluster.serve_node(node)
+        cluster.start_node(node)
     for node in nodes:
         cluster.wait_ready(node, WAIT)
 

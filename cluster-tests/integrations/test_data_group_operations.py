@@ -224,7 +224,7 @@ def test_a_diverged_replica_takes_its_node_out_of_service(six_nodes: Cluster, br
     with segment.open("r+b") as file:
         file.seek(file.read().index(value))
         file.write(bytes(byte ^ mask for byte, mask in zip(value, CRC_NEUTRAL, strict=False)))
-    six_nodes.serve_node(damaged)
+    six_nodes.start_node(damaged)
 
     def is_reported() -> bool:
         return f"n{damaged} is out of service" in command(six_nodes, other, "cluster", "verify").stderr
@@ -240,7 +240,7 @@ def test_a_diverged_replica_takes_its_node_out_of_service(six_nodes: Cluster, br
 
     six_nodes.end_node(damaged, signal.SIGKILL)
     empty(six_nodes, damaged)
-    six_nodes.serve_node(damaged)
+    six_nodes.start_node(damaged)
     six_nodes.wait_ready(damaged)
 
 

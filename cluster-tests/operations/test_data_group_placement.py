@@ -128,13 +128,13 @@ def test_a_group_outlasts_an_outage_a_lost_volume_and_a_node_that_leaves(six_nod
         code, _, error = cluster.run(*command, node=node)
         assert code == 1 and "data group 2 has no quorum" in error, error
 
-    cluster.serve_node(4)
+    cluster.start_node(4)
     wait_for_warning(cluster, "data group 2 is missing its replica on n5")
     assert "of 3 voters of data group 2 would be available" in restart_risks(cluster, "n3")
     assert "data group" not in restart_risks(cluster, "n5")
 
     lose_volume(cluster, 5)
-    cluster.serve_node(5)
+    cluster.start_node(5)
     cluster.wait_ready(5)
     # What a disruption budget relies on: once n5 is ready, the group can do without another node.
     cluster.end_node(4, signal.SIGKILL)
@@ -142,7 +142,7 @@ def test_a_group_outlasts_an_outage_a_lost_volume_and_a_node_that_leaves(six_nod
 
     environment = cluster.environment or {}
     cluster.environment = {**environment, SETTING: "0"}
-    cluster.serve_node(4)
+    cluster.start_node(4)
     wait_for_warning(cluster, "keeps 2 data groups", "0 on n4; 2 on n0, n1, n2, n3, n5")
     cluster.wait_ready(4)
 
@@ -169,14 +169,14 @@ def test_a_silent_replica_is_replaced_and_moves_back_and_all_nodes_restart_in_or
 
     # Until then, n4 would relieve n0 of its other replica instead.
     until(lambda: f"the replacement is complete: {states()}", lambda: states() == ["up"] * 3, READY_SECONDS, 0.2)
-    cluster.serve_node(4)
+    cluster.start_node(4)
     wait_for_hosts(cluster, 2, [3, 4, 5])
 
     cluster.kill()
-    cluster.serve_node(0)
+    cluster.start_node(0)
     # As a StatefulSet may: n3 is ready although its group has no quorum until n4 starts.
     for node in range(1, 6):
-        cluster.serve_node(node)
+        cluster.start_node(node)
         cluster.wait_ready(node)
     backlog.publish()
     backlog.assert_complete()

@@ -121,7 +121,7 @@ def test_a_group_outlasts_a_failover_a_lost_replica_and_an_older_copy(six_nodes:
     backlog.publish(10)
 
     shutil.rmtree(directory)
-    cluster.serve_node(lost)
+    cluster.start_node(lost)
     replaced = '"group":2,"voters":"(n., ){2}n.","learners":""'
     until(lambda: f"the replica is replaced: {cluster.tail()}", lambda: re.search(replaced, cluster.output()), READY_SECONDS, 0.2)
     assert replica_id(directory) != former_id
@@ -131,7 +131,7 @@ def test_a_group_outlasts_a_failover_a_lost_replica_and_an_older_copy(six_nodes:
     directory = replica_directory(cluster, copied, 2)
     cluster.end_node(copied, signal.SIGKILL)
     shutil.copytree(directory, tmp_path / "older")
-    cluster.serve_node(copied)
+    cluster.start_node(copied)
     cluster.wait_ready(copied)
     backlog.publish(10)
     until("the replica has caught up", lambda: admin.number_of(cluster.nodes[copied], RECORDS) > 0, READY_SECONDS, 0.1)
@@ -139,7 +139,7 @@ def test_a_group_outlasts_a_failover_a_lost_replica_and_an_older_copy(six_nodes:
     cluster.end_node(copied, signal.SIGKILL)
     shutil.rmtree(directory)
     shutil.copytree(tmp_path / "older", directory)
-    cluster.serve_node(copied)
+    cluster.start_node(copied)
     refusal = "this node has lost data: in data group 2, .* is an older copy"
     until("the node stops", lambda: re.search(refusal, cluster.output()), READY_SECONDS, 0.2)
 

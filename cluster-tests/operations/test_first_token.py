@@ -24,7 +24,7 @@ class Node:
 
     def start(self):
         self.cluster.environment = os.environ | {"MAINSTAY_NODE_DATA": str(self.data)}
-        self.cluster.serve_node(0)
+        self.cluster.start_node(0)
 
     def kill(self):
         self.cluster.end_node(0, signal.SIGKILL)

@@ -33,7 +33,7 @@ INTEGRATION_LOADS = {
     "transforms": BUSY, "transform_faults": BUSY,
 }
 
-# It reuses the build of `cargo run --release`, but has its own path for the programs, because the job `build` replaces the broker.
+# Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
 FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --release --target-dir "$TARGET/first"'
 # The files of cluster-tests/access that need only pytest.
 FIRST_TIER_ACCESS = [f"cluster-tests/access/test_{name}.py" for name in ("users", "permissions", "groups")]

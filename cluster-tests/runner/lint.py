@@ -11,7 +11,7 @@ EXEMPT = Path(__file__).with_name("lint-exempt.txt")
 TYPED = [
     f"cluster-tests/{name}"
     for name in (
-        "access", "book", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
+        "access", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
         "released/check_rust_items.py", "runner", "soak", "support",
     )
 ] + ["deploy/book/build.py"]

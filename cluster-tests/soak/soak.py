@@ -108,7 +108,7 @@ class Soak:
         self.cluster.end_node(node, signal.SIGKILL)
         time.sleep(down_seconds)
         started = time.monotonic()
-        self.cluster.serve_node(node)
+        self.cluster.start_node(node)
         self.cluster.wait_ready(node)
         usage = sample(self.cluster, self.spared)
         assert usage, f"n{self.spared} has exited"
@@ -142,7 +142,8 @@ def main() -> None:
     parser.add_argument("--long", action="store_true", help="run for 30 minutes, and check that memory and disk use level off")
     is_long = parser.parse_args().long
     kills, interval = LONG if is_long else SHORT
-    with Cluster(NODES, default_timing=True, environment=os.environ | SETTINGS) as cluster, contextlib.closing(Webhook()) as webhook:
+    cluster = Cluster(NODES, default_timing=True, environment=os.environ | SETTINGS)
+    with cluster, contextlib.closing(Webhook()) as webhook:
         webhook.start()
         traffic = Traffic(Broker(cluster), webhook)
         soak = Soak(cluster, traffic)

@@ -165,8 +165,6 @@ class Cluster:
         # Not by `dev --node`, which ignores the settings in the environment.
         self.nodes[node]["pid"] = self.serve(self.data / f"n{node}" / "mainstay.toml").pid
 
-    serve_node = start_node
-
     def restart(self, node: int, number: int) -> None:
         """Ends a node with a signal, starts it again and waits until it is ready."""
         self.end_node(node, number, START_SECONDS)

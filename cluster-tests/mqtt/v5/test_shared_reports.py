@@ -142,7 +142,7 @@ def test_a_group_works_through_a_node_that_rejoined(case, source):
     group.reset(lost)
     group.publish(publisher, numbered(4))
     assert sorted(payloads(group.receive(4))) == numbered(4)
-    cluster.serve_node(case.far)
+    cluster.start_node(case.far)
     cluster.wait_ready(case.far)
     rejoined = case.client(far=True)
     group.expect_nothing_more(rejoined)
