@@ -30,9 +30,12 @@ pub fn timing_scale() -> u32 {
     if long() { 1 } else { 5 }
 }
 
-/// The lines of configuration `more`, and a `[timing]` section with [`timing_scale`].
+/// The lines of configuration `more`, and [`timing_scale`] unless it is the default, since the oldest releases refuse the key.
 pub fn with_long_timeouts(more: &str) -> String {
-    format!("{more}\n[timing]\nscale = {}\n", timing_scale())
+    match timing_scale() {
+        1 => more.to_owned(),
+        scale => format!("{more}\n[timing]\nscale = {scale}\n"),
+    }
 }
 
 /// Runs a test to its end.

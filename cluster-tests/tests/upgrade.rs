@@ -13,7 +13,7 @@ use std::{
 use cluster_tests::harness::{
     BalancedClients, Client5, Connecting, Login, ManualCommands, Member, Message5, Process,
     ServedCluster, SingleNode, Temporary, Traffic, long, mainstay, metric, released_mainstay,
-    run_test, time_limit, until,
+    run_test, time_limit, until, with_long_timeouts,
 };
 use mainstay_core::{
     protocol::codec::{PropertyId, Value, encode_properties},
@@ -256,7 +256,8 @@ async fn queue_with_mqtt5(cluster: &ServedCluster, queued: &mut Vec<Message5>) {
 #[test]
 fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
     from_each_release(Duration::from_secs(400), &async |old, new| {
-        let mut cluster = ServedCluster::start_program(&old.program, "upgrade", 3, "").await;
+        let mut cluster =
+            ServedCluster::start_program(&old.program, "upgrade", 3, &with_long_timeouts("")).await;
         let addresses: Vec<String> = (0..3).map(|node| cluster.mqtt(node)).collect();
         let traffic = Traffic::start(&addresses, &cluster.broker()).await;
         traffic.check().await;
@@ -350,7 +351,8 @@ fn a_cluster_is_upgraded_node_by_node_and_back_and_loses_nothing() {
 fn publishers_go_on_while_a_cluster_is_upgraded_goes_back_and_is_upgraded_again() {
     let count = if long() { 200 } else { 40 };
     from_each_release(Duration::from_secs(300), &async |old, new| {
-        let mut cluster = ServedCluster::start_program(&old.program, "rolling", 3, "").await;
+        let mut cluster =
+            ServedCluster::start_program(&old.program, "rolling", 3, &with_long_timeouts("")).await;
         let nodes = (0..3).map(|node| (cluster.mqtt(node), cluster.admin(node)));
         let every = Duration::from_millis(200);
         let clients =
@@ -458,7 +460,8 @@ fn copies_of_the_data_directories_roll_back_a_finalized_cluster() {
     let save = ManualCommands::find(PAGE, WAY_BACK, "mkdir");
     let put_back = ManualCommands::find(PAGE, WAY_BACK, "node.toml");
     from_each_release(Duration::from_secs(300), &async |old, new| {
-        let mut cluster = ServedCluster::start_program(&old.program, "copies", 3, "").await;
+        let mut cluster =
+            ServedCluster::start_program(&old.program, "copies", 3, &with_long_timeouts("")).await;
         set_value(&cluster.mqtt(0), &cluster.broker(), "before").await;
         stop_all(&mut cluster).await;
         (0..3).for_each(|node| follow(&save, old, &cluster.data(node)));
