@@ -4,6 +4,7 @@ import ctypes
 import fcntl
 import os
 import signal
+import subprocess
 
 import pytest
 
@@ -105,3 +106,15 @@ def test_a_pending_secret_is_discarded_if_the_cluster_has_got_another_token(node
     until("the pending file is removed", lambda: not node.pending.exists(), READY_SECONDS)
     assert not node.file.exists()
     assert (node.status_with("mainstay_never-committed"), node.status_with(other)) == (401, 200)
+
+
+def test_a_restart_replaces_the_last_token_and_does_not_revive_its_revoked_secret(node):
+    node.start()
+    revoked = node.token()
+    api = Api(node.cluster.nodes[0]["api"], revoked, node.cluster.ca)
+    [token] = api.get("/mainstay/v1/tokens")["tokens"]
+    subprocess.run([node.cluster.program, "token", "revoke", token["id"], "--data", node.data], check=True, timeout=60)
+    node.kill()
+    node.start()
+    until("the file has a new secret", lambda: node.token() != revoked, READY_SECONDS)
+    assert (node.status_with(revoked), node.status_with(node.token())) == (401, 200)

@@ -36,7 +36,7 @@ pub(super) async fn make(
     control: control::Handle,
     raft: raft::RaftHandle,
 ) -> io::Result<()> {
-    let (file, pending) = (data.join(FILE), data.join(PENDING_FILE));
+    let pending = data.join(PENDING_FILE);
     // A proposal without a response may still be applied, so its secret must not be discarded. Those of an earlier process
     // cannot be: its incarnation has ended before this one serves.
     let mut is_outcome_unknown = false;
@@ -60,8 +60,8 @@ pub(super) async fn make(
         let secret = match known {
             Some(secret) => secret,
             None => {
-                // Versions up to 0.4.0 wrote the final file before the commit.
-                let secret = read(&file)?.map_or_else(tokens::secret, Ok)?;
+                // Never the secret in an existing final file, which may have been revoked.
+                let secret = tokens::secret()?;
                 let text = format!("{secret}\n");
                 atomic::write(&pending, text, atomic::PRIVATE, Durability::Synced)?;
                 secret
