@@ -74,9 +74,9 @@ def test_a_seed_opens_the_demo_broker_to_anonymous_clients(dev):
     assert code(dev) == 0
 
 
-def test_apply_replaces_it_without_a_warning(dev):
+def test_apply_replaces_it_and_says_how_the_demo_user_logs_in(dev):
     out, err = load(dev, ["apply"], PLANT)
-    assert code(dev, "ann", "1234") == 0 and "refused there" not in out + err
+    assert code(dev, "ann", "1234") == 0 and "refused there" in out + err
 
 
 def test_once_it_serves_another_user_a_seed_keeps_it_and_apply_warns(dev):

@@ -177,7 +177,7 @@ impl Planner<'_> {
             // `node seed` shows where the route leads.
             let id = (self.mode == Mode::Seed).then(|| in_use.unwrap_or(space.id).id());
             if self.begin_table("route", route_name(&key), id, known.is_some()) || is_demo {
-                if let Some(old) = in_use.filter(|old| *old != space.id).map(|old| old.id()) {
+                if let Some(old) = known.filter(|old| *old != space.id).map(|old| old.id()) {
                     let text = format!(
                         "these connections led to {old}; its users are now refused there unless they log in as {old}/NAME"
                     );
