@@ -38,7 +38,7 @@ FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --releas
 # The files of cluster-tests/access that need only pytest.
 FIRST_TIER_ACCESS = [f"cluster-tests/access/test_{name}.py" for name in ("users", "permissions", "groups")]
 # Optimization would take longer than it saves.
-CORE_TESTS = "cargo test $LOCKED -p mainstay-core --lib --config profile.dev.package.mainstay-core.opt-level=0 -- --quiet"
+CORE_BUILD = "cargo test $LOCKED -p mainstay-core --lib --config profile.dev.package.mainstay-core.opt-level=0"
 
 # Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The test build leaves
 # out main.rs, so Clippy checks it here.
@@ -53,9 +53,12 @@ touch -r "$TARGET/release/mainstay" "$TARGET/release/built"
 
 CARGO_TEST = "cluster-tests/runner/cargo-test"
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
-RUN_TESTS = "python3 cluster-tests/runner/cargo_tests.py"
+RUN_TESTS = '"$SYSTEM_PYTHON" cluster-tests/runner/cargo_tests.py'
 # Clippy turns off MIR optimizations, which can make stack frames larger.
-UNIT_TESTS = f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep -vF node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
+UNIT_TESTS, CORE_TESTS = (
+    f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep {option} node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
+    for option in ("-vF", "-F")
+)
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
@@ -139,7 +142,8 @@ def first_tier(is_long: bool) -> list[Job]:
     jobs = [
         Job("pytest", "tools", '"$SYSTEM_PYTHON" cluster-tests/runner/install_pytest.py "$TARGET/pytest"', LIGHT),
         cargo("release", "build", FIRST_TIER_BUILD),
-        cargo("test-core", "test", CORE_TESTS),
+        cargo("core-build", "core", f'{CORE_BUILD} {LIST_EXECUTABLES} >"$TARGET/core-tests.json"'),
+        Job("core", "core", f'PROPTEST_CASES=16 {RUN_TESTS} "$TARGET/core-tests.json" --quiet', BUSY, ("core-build",)),
         cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
         Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
         suite("mqtt", HEAVY if is_long else BUSY, "cluster-tests/mqtt"),
@@ -214,6 +218,8 @@ def suites(is_long: bool) -> list[Job]:
     access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
     return [
         Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
+        # With all property cases. The core has no clock, so a low priority cannot make its tests time out.
+        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny"),
         suite("api-server", "api", server, BUSY, "packages"),

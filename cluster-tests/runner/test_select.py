@@ -8,7 +8,7 @@ from runner.jobs import all_jobs
 from runner.main import remove_broker_variables, select
 from runner.schedule import Load, Tier
 
-FIRST_JOBS = {"pytest", "release", "test-core", "sim-build", "sim", "mqtt", "permissions", "durability"}
+FIRST_JOBS = {"pytest", "release", "core-build", "core", "sim-build", "sim", "mqtt", "permissions", "durability"}
 SCALE_JOBS = {"large-fleet", "large-fleet-groups", "scale-partitioned", "scale-partitioned-kafka"}
 LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",

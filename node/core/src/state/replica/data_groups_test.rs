@@ -12,7 +12,7 @@ use crate::{
             StoreReport,
         },
         integrations::{EncodedTarget, IntegrationEdit, IntegrationRecord, IntegrationSettings},
-        replica::{Claim, Command, Entry, Outcome, Refusal, Replica},
+        replica::{Claim, Command, Entry, FeatureLevel, Outcome, Refusal, Replica},
         spools::{Block, Generation, SpoolId, SpoolRecord},
     },
     time::ClusterTime,
@@ -27,7 +27,12 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let (log, node) = Log::start_at_newest_level();
+        Self::at(FeatureLevel::NEWEST)
+    }
+
+    fn at(level: FeatureLevel) -> Self {
+        let (mut log, node) = Log::start();
+        log.raise_to(node, level);
         let mut cluster = Self {
             log,
             node,
@@ -323,7 +328,7 @@ fn a_dropped_will_is_not_published_by_a_takeover() {
 /// A change of these sums changes a stored format.
 #[test]
 fn the_stored_form_of_groups_and_stores_stays() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::at(FeatureLevel::RELEASE_0_4);
     let spool = cluster.create(IntegrationSettings {
         takes_events: true,
         ..integration_settings("hook", "t/#")

@@ -55,7 +55,8 @@ fn the_digest_input_is_stable_across_releases() {
 #[test]
 fn snapshots_and_contents_on_disk_do_not_change_the_digest_input() {
     let mut snapshots_differed = false;
-    for seed in 0..12 {
+    // Twelve logs by default. Each takes seconds, so their number follows PROPTEST_CASES.
+    for seed in 0..u64::from(ProptestConfig::default().cases.div_ceil(22)) {
         let log = Workload::log(seed);
         assert_eq!(log.replica.level(), FeatureLevel::MEMBERS);
         let counts = log.replica.persistent_sessions().counts();
