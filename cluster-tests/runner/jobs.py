@@ -138,11 +138,13 @@ def first_tier(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *after: str) -> Job:
         return Job(name, part, command, BUSY, uses_cargo=True, after=after, timeout_seconds=2 * HOUR)
 
+    core_build = f'{CORE_BUILD} {LIST_EXECUTABLES} >"$TARGET/core-tests.json"'
     seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
     jobs = [
         Job("pytest", "tools", '"$SYSTEM_PYTHON" cluster-tests/runner/install_pytest.py "$TARGET/pytest"', LIGHT),
         cargo("release", "build", FIRST_TIER_BUILD),
-        cargo("core-build", "core", f'{CORE_BUILD} {LIST_EXECUTABLES} >"$TARGET/core-tests.json"'),
+        # Beside the other builds, because it has a profile of its own and mostly uses one core.
+        Job("core-build", "core", core_build, BUSY, timeout_seconds=HOUR),
         Job("core", "core", f'PROPTEST_CASES=16 {RUN_TESTS} "$TARGET/core-tests.json" --quiet', BUSY, ("core-build",)),
         cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
         Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
