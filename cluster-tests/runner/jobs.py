@@ -168,12 +168,12 @@ def builds(is_long: bool) -> list[Job]:
         *(Job(tool, "tools", f"cluster-tests/runner/install {tool}", LIGHT) for tool in tools),
         # Only one apt-get can run at a time.
         Job("browser", "tools", "cluster-tests/runner/install browser", LIGHT, after=("packages",)),
-        # Most tests wait for these two. The other builds get the CPU time that they and the tests leave.
+        # Most tests wait for these two. The other builds follow them, and get the CPU time that the tests leave.
         Job("build", "build", BUILD_RELEASE, HEAVY, timeout_seconds=2 * HOUR),
         Job("process-build", "process", process_build, HEAVY, uses_cargo=True, after=("build",), timeout_seconds=HOUR),
         cargo("cargo-deny", "tools", "cluster-tests/runner/install cargo-deny"),
-        cargo("released-binary", "process", releases, "build", "packages"),
-        Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build",)),
+        Job("released-binary", "process", releases, BACKGROUND, ("build", "packages"), uses_cargo=True, after=("process-build",)),
+        Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build", "process-build")),
         cargo("clippy", "clippy", CLIPPY, "test-build", "process-build", "build"),
         # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
         cargo("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", "test-build"),

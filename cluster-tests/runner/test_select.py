@@ -72,6 +72,7 @@ def test_no_build_delays_that_of_the_process_tests() -> None:
 
     jobs = [job for job in jobs if job.tier is not Tier.FIRST]
     assert jobs[0].name == "process-build"
+    assert all("process-build" in by_name[name].after for name in ("released-binary", "test-build"))
     assert [job.name for job in jobs if job.uses_cargo and not waits_for_build(job.name)] == ["cargo-deny"]
 
 
