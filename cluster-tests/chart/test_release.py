@@ -236,5 +236,7 @@ def test_an_unfit_output_directory_is_refused(unpacked: Path, tmp_path: Path, ki
 def test_the_workflows_call_only_scripts_that_the_tests_run() -> None:
     jobs = [job for file in ROOT.glob(".github/workflows/*") for job in yaml.safe_load(file.read_text())["jobs"].values()]
     commands = "\n".join(step.get("run", "") for job in jobs for step in job.get("steps", []))
-    assert {word for word in commands.split() if os.path.isfile(f"{ROOT}/{word}")} == {".ci/run", "deploy/package"}
+    assert {word for word in commands.split() if os.path.isfile(f"{ROOT}/{word}")} == {
+        ".ci/run", "deploy/book/build.py", "deploy/package",
+    }
     assert " ".join(re.findall(r"deploy/package((?: [a-z]+)+)", commands)).split() == KINDS
