@@ -71,7 +71,9 @@ def test_a_node_follows_its_file_and_a_bad_one_deletes_nothing() -> None:
         client.ping()
         write(cluster, [0], "apply.toml", FIRST)
         write(cluster, [0], "kitchen", PASSWORDS[1])
-        assert client.wait_closed(SECONDS) is not None and code(cluster, "kitchen", PASSWORDS[1]) == 0
+        assert client.wait_closed(SECONDS) is not None
+        # Connections are closed just before logins see a change.
+        wait_for_login(cluster, 0, "kitchen", PASSWORDS[1])
         backup, data = cluster.folder / "backup", cluster.data / "n0"
         cluster.local("backup", "create", backup)
         for password in PASSWORDS:
