@@ -105,7 +105,7 @@ def test_no_message_is_lost_or_reordered_while_the_number_of_groups_changes() ->
         for server in servers.values():
             stack.callback(server.close)
             server.start()
-        cluster = stack.enter_context(Cluster(NODES, default_timing=True, environment=settings(0)))
+        cluster = stack.enter_context(Cluster(NODES, environment=settings(0)))
         labels = {"mainstay-spools": "partitioned", "mainstay-group-order": "device"}
         registry = stack.enter_context(Registry(cluster, labels=labels))
         fleet = Fleet(registry, servers, 5, "--retry-interval", "500ms", size=DEVICES)

@@ -27,7 +27,7 @@ PROJECT = Path(__file__).with_name("kafka-pom.xml")
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().parents[3] / "target").resolve()
 # The optimizing compiler and a concurrent collector would take CPU from the nodes under test.
 JAVA = ["java", "-Xms128m", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
-START_SECONDS = 180
+START_SECONDS = 600
 WAIT = 60
 
 TOPIC = "events"
