@@ -5,6 +5,9 @@
 //! `state::replica::SpaceLimits`, everything else is a constant. Nothing here decides what
 //! happens at a bound.
 
+#[doc(hidden)]
+pub mod labels;
+
 use std::time::Duration;
 
 /// Commands in one log entry. More made measurements no faster, and a [`crate::ids::LogPosition`] has no place for many

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mainstay_core::state::catalog::label_warning;
+use mainstay_core::limits::labels::label_warning;
 use mainstay_proto::mainstay::v1::import_item::Item;
 
 use super::{

@@ -1,7 +1,7 @@
 //! The warnings that the command line adds to the result of `node seed` and `apply`.
 
 use mainstay_client::access::{parse_rule, registry_warning};
-use mainstay_core::state::catalog::label_warning;
+use mainstay_core::limits::labels::label_warning;
 use mainstay_files::ca_limits;
 use mainstay_proto::internal::v1::{SeedResponse, Seeded};
 

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    state::catalog::{LogOptions, Resource, Settings, check_label, label_warning},
+    limits::labels::label_warning,
+    state::catalog::{LogOptions, Resource, Settings, check_label},
 };
 use prost_types::FieldMask;
 use tonic::Status;

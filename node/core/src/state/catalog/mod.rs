@@ -55,7 +55,6 @@ pub use issuer::{
     CaTrust, GrantedSettings, Issuer, IssuerOptions, IssuerSettings, JwksSource, JwtKey,
     JwtKeyKind, JwtTrust, LoginGrant, ServiceKind, ServiceTrust, Trust,
 };
-pub use labels::{check_label, label_warning};
 pub use operations::{Operation, Operations};
 pub use permissions::{Decision, Permissions};
 pub use reservations::Reservations;
@@ -70,17 +69,12 @@ pub use topic_form::TopicForm;
 pub use topic_names::TopicNames;
 pub use user_limits::UserLimits;
 
-/// The label of a registry or broker that says what becomes of messages for a full queue.
-pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
-/// Its value for [`Catalog::holds_publishers`]; with any other the oldest messages go.
-pub const HOLD_PUBLISHERS: &str = "hold";
-/// The label of a registry or broker for [`Catalog::orders_groups`]: `device` or `none`.
-pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
-/// The label of a registry or broker that replaces [`crate::limits::MEMBER_ACK_TIMEOUT`].
-pub const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
+pub use crate::limits::labels::{
+    FULL_QUEUE_LABEL, GROUP_ACK_TIMEOUT_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, PARTITIONED,
+    SPOOLS_LABEL, check_label,
+};
+
 /// The label of a registry or broker that says what becomes of a denied publish of a user.
-pub const SPOOLS_LABEL: &str = "mainstay-spools";
-pub const PARTITIONED: &str = "partitioned";
 pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
 /// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.
 pub const IGNORE_DENIED: &str = "ignore";
