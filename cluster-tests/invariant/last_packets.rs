@@ -1,7 +1,7 @@
 //! What a client sent before it closed counts, even if it connects again at once: its messages are published, and its
 //! DISCONNECT discards its will.
 //!
-//! A takeover waits only for a limited time, so nothing is promised for a connection whose node is slower, or ends.
+//! A takeover does not wait for a node that hangs or ends, so only runs with faults have a time after which nothing is promised.
 
 use mainstay_core::{
     ids::Epoch,
@@ -15,7 +15,7 @@ use crate::{
     simulation::Simulation,
 };
 
-/// For which a takeover waits at least.
+/// For which a takeover waits for a node that hangs.
 const PATIENCE: u64 = 1_000;
 /// After this time a takeover skips the publishes that wait in a space under `hold`. A shard cannot tell whether they wait
 /// for room or for a slow log.
@@ -56,9 +56,11 @@ impl Simulation {
     /// Forgets the connections for which the promise ends with this effect.
     pub(super) fn follow_reconnects(&mut self, effect: &Effect) {
         match effect {
-            Effect::SessionLost { epoch, .. } => self.reconnects.retain(|one| {
-                self.conns[one.conn].epoch != Some(*epoch) || self.now < one.at + PATIENCE
-            }),
+            Effect::SessionLost { epoch, .. } if self.has_faults() => {
+                self.reconnects.retain(|one| {
+                    self.conns[one.conn].epoch != Some(*epoch) || self.now < one.at + PATIENCE
+                })
+            }
             Effect::NodeDown { incarnation, .. } => self.reconnects.retain(|one| {
                 one.is_released || self.conns[one.conn].incarnation != Some(*incarnation)
             }),
@@ -66,22 +68,23 @@ impl Simulation {
         }
     }
 
-    /// While the metadata log has no fault, no will follows a DISCONNECT that a node has read before its handover timed out,
-    /// whatever the data groups do.
+    /// Whether a node or the metadata log may hang.
+    fn has_faults(&self) -> bool {
+        self.p.fault_every != 0 || self.p.members_every != 0
+    }
+
+    /// While the metadata log has no fault, no will follows a DISCONNECT, whatever the data groups do.
     fn check_wills_after_disconnect(&mut self) {
         let has_fired = |record: &Conn| {
-            // The packets before a DISCONNECT can each wait for the log, and so outlast a handover.
-            let handover = record.tenure.taken_over.zip(record.tenure.disconnect_read);
-            let is_late = handover.is_some_and(|(began, read)| read >= began + PATIENCE);
             record.close_reason == Some(CloseReason::ClientDisconnect)
-                && !is_late
                 && !record.keeps_will
                 && record.will.is_some_and(|will| self.pubs[will].fired > 0)
         };
-        if let Some(conn) =
-            self.conns.iter().position(has_fired).filter(|_| {
-                self.p.is_finalized && self.p.fault_every == 0 && self.p.members_every == 0
-            })
+        if let Some(conn) = self
+            .conns
+            .iter()
+            .position(has_fired)
+            .filter(|_| self.p.is_finalized && !self.has_faults())
         {
             self.violate(
                 Promise::LastPackets,
@@ -92,13 +95,14 @@ impl Simulation {
 
     /// At the end.
     pub(crate) fn check_last_packets(&mut self) {
-        // A message that a full queue or spool holds is given up with its connection, unacknowledged.
+        // A message that a full queue holds is given up with its connection, unacknowledged.
+        let may_hold = self.p.holds || self.p.tenants.is_some();
+        // So is one that waits for a full spool or a data group, if its connection is overdue.
         let mut states = self.raft.states.iter();
         let was_spool_held = states.any(|state| !state.held_spools().is_empty());
-        let may_hold = self.p.holds || was_spool_held || self.p.tenants.is_some();
-        // So is one that waits behind those for a data group.
-        let has_hold =
-            self.p.groups.is_some_and(|groups| groups.holds) || self.p.data_groups.is_some();
+        let has_hold = was_spool_held
+            || self.p.groups.is_some_and(|groups| groups.holds)
+            || self.p.data_groups.is_some();
         self.check_wills_after_disconnect();
         for PromptReconnect { conn, at, .. } in std::mem::take(&mut self.reconnects) {
             let record = &self.conns[conn];

@@ -40,10 +40,6 @@ pub(crate) struct Tenure {
     pub(crate) release_sent: Option<u64>,
     /// When its shard closed the socket.
     pub(crate) closed: Option<u64>,
-    /// When its shard read its DISCONNECT. The socket stays open until the release is answered.
-    pub(crate) disconnect_read: Option<u64>,
-    /// When the log gave its session to another connection.
-    pub(super) taken_over: Option<u64>,
     /// When the log ended the ownership.
     released: Option<u64>,
     /// A later connection has resumed the session, which cancels a delayed will.
@@ -167,7 +163,6 @@ impl Simulation {
         self.conns[conn].tenure.is_present = is_present;
         if let Some(before) = self.claimants.insert(claim.key.clone(), conn) {
             self.end_tenure(before, self.conns[conn].opened);
-            self.conns[before].tenure.taken_over = Some(self.awake());
             self.conns[before].tenure.is_resumed = is_present;
             if is_present && self.conns[before].is_mqtt5() != self.conns[conn].is_mqtt5() {
                 self.counts.add("session resumed in the other version");

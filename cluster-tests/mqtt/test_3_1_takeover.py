@@ -130,6 +130,21 @@ def test_a_prompt_reconnect_loses_nothing_and_publishes_no_will(case, kind):
 
 
 @pytest.mark.ways("one", "n0")
+def test_a_handover_lasts_while_the_old_connection_advances(case):
+    """Each change of RETAIN waits for the log, so the old connection needs seconds."""
+    will, dialer, subscriber = Will(case.topic("will")), Dialer(case), case.client(keep_alive=0)
+    subscriber.subscribe(case.topic("#"), qos=0)
+    sent = [(case.topic("burst"), b"%d" % number) for number in range(4_000 if LONG else 1_000)]
+    old = dialer.connect(Round(), will=will)
+    old.send(*(packets.publish(*message, retain=number % 2 == 0) for number, message in enumerate(sent)), BYE)
+    new = dialer.connect(Round())
+    new.publish(case.topic("burst"), b"new", qos=0)
+    assert receive(subscriber, len(sent) + 1) == [*sent, (case.topic("burst"), b"new")]
+    old.drop()
+    new.disconnect()
+
+
+@pytest.mark.ways("one", "n0")
 def test_the_last_acknowledgement_and_unsubscribe_count(case):
     """The resumed session neither repeats the message nor has the subscription."""
     publisher, dialer, kind = case.client(), Dialer(case), Round(persistent=True)

@@ -238,6 +238,9 @@ impl Simulation {
         let seed = self.rng.next();
         let mut control = Control::new(config(self, id, &name, life), window.clone(), seed);
         self.plant_control(&mut control);
+        if seed.is_multiple_of(4) {
+            control.pace_cleanups_singly();
+        }
         let unread = NodeUnreadBytes::default();
         let shards = (0..SHARDS)
             .map(|shard| {

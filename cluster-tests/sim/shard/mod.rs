@@ -67,21 +67,15 @@ pub(crate) struct Socket {
     is_listed: bool,
     lost: Option<CloseReason>,
     lingers_until: Option<u64>,
-    /// When the shard read a DISCONNECT, by [`Simulation::awake`].
-    disconnect_read: Option<u64>,
 }
 
 impl Socket {
     /// Removes the packets that the shard has handled, and reports the messages among them.
-    fn consume(&mut self, used: usize, awake: u64, mut published: impl FnMut(PubNo)) {
+    fn consume(&mut self, used: usize, mut published: impl FnMut(PubNo)) {
         let mut handled = &self.rest[..used];
         while let Ok(Some(frame)) = codec::frame(handled, MAX_PACKET) {
-            match frame.decode(self.version) {
-                Ok(Packet::Publish(publish)) => _ = pub_of(publish.payload).map(&mut published),
-                Ok(Packet::Disconnect | Packet::Disconnect5(_)) => {
-                    self.disconnect_read = Some(awake)
-                }
-                _ => {}
+            if let Ok(Packet::Publish(publish)) = frame.decode(self.version) {
+                _ = pub_of(publish.payload).map(&mut published);
             }
             handled = &handled[frame.len..];
         }
@@ -324,16 +318,12 @@ impl Simulation {
         }
         let some = socket.rest.len().min(budget);
         let used = driver.core.handle_input(now, slot, &socket.rest[..some]);
-        socket.consume(used, awake, |message| {
-            _ = driver.seen.insert(message, awake)
-        });
+        socket.consume(used, |message| _ = driver.seen.insert(message, awake));
         let is_stuck = used == 0 && some < budget;
         if used == 0 && some == budget && driver.core.wants_input(slot) {
             // One packet above the budget: all that is there.
             let used = driver.core.handle_input(now, slot, &socket.rest);
-            socket.consume(used, awake, |message| {
-                _ = driver.seen.insert(message, awake)
-            });
+            socket.consume(used, |message| _ = driver.seen.insert(message, awake));
             match used {
                 0 => driver.core.handle_input_drained(now, slot),
                 _ => driver.list(slot),
@@ -369,7 +359,6 @@ impl Simulation {
                     is_listed: false,
                     lost: None,
                     lingers_until: None,
-                    disconnect_read: None,
                 };
                 self.nodes[n].shards[shard].sockets.insert(id.slot, socket);
                 self.logged_in(conn, id);

@@ -251,7 +251,6 @@ impl Simulation {
         driver.core.forget(Moment(self.now), slot);
         driver.dirty.retain(|dirty| *dirty != slot);
         driver.ready.retain(|ready| *ready != slot);
-        self.conns[socket.conn].tenure.disconnect_read = socket.disconnect_read;
         self.closed_by_node(socket.conn, why);
     }
 

@@ -121,6 +121,9 @@ pub enum ControlRequest {
     /// The shard has closed all its connections, and nothing more of them will be sent. The answer to `Fence` and
     /// `Drain`. Control ends the incarnation if it comes without these.
     ConnectionsClosed,
+    /// A connection that was taken over is still being read. Not answered.
+    #[doc(hidden)]
+    ExtendHandover(Epoch),
 }
 
 /// Subscriptions that a persistent session keeps.

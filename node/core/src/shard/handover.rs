@@ -2,11 +2,13 @@
 //!
 //! The old one is sent nothing more, is read until its socket is empty, and then releases the session like any other. The
 //! new one gets its CONNACK at once. Its packets and its queue wait for that release, so they follow the old one's last
-//! messages, acknowledgements and will. Control bounds the wait; see `state/replica/apply/handover.rs`.
+//! messages, acknowledgements and will. The shard extends the handover while the old connection advances, and control ends it
+//! otherwise; see `state/replica/apply/handover.rs`.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
+    cluster::shard_messages::ControlRequest,
     ids::{ConnId, Epoch},
     protocol::{reason::CloseReason, topic::TopicFilter},
     shard::{
@@ -16,8 +18,14 @@ use crate::{
     time::Moment,
 };
 
-/// At most half of the time that control allows, so that the release still arrives within it.
+/// How long a rate limit, a full backlog or a data group may hold the old connection.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// A quarter of the time after which control ends a handover that was not extended.
+pub(super) const EXTENSION_INTERVAL: Duration = Duration::from_millis(250);
+/// How long anything else may hold it. A receiver's node that hangs is declared down within this time.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Ends the handover of a client that never stops sending, such as a second device with the same client ID.
+pub(super) const MAX_HANDOVER: Duration = Duration::from_secs(5 * 60);
 
 impl Shard {
     /// Whether the driver has to read the socket until it is empty, without waiting for an event, and then call
@@ -56,6 +64,8 @@ impl Shard {
                 self.outbox.resume.push(conn.slot);
                 let due = (now + READ_TIMEOUT, conn.into());
                 self.schedule.handovers.push_back(due);
+                let check = (now + EXTENSION_INTERVAL, now, conn.into());
+                self.schedule.handover_checks.push_back(check);
             }
             Phase::Restoring => self.close_taken_over(now, conn.slot),
             Phase::Leaving | Phase::Closing(_) => self.close_without_output(conn.slot),
@@ -69,6 +79,28 @@ impl Shard {
                 connection.set(Flag::Overdue, true);
                 self.skip_overdue_publishes(now, of.slot);
             }
+        }
+    }
+
+    /// Asks control for more time for each old connection that is not read to its end yet. One that has had all its time is read
+    /// without its publishes, which counts those at QoS 0 and finds its DISCONNECT.
+    pub(super) fn extend_handovers(&mut self, now: Moment) {
+        let is_due = |(due, ..): &mut (Moment, Moment, _)| *due <= now;
+        while let Some((_, began, of)) = self.schedule.handover_checks.pop_front_if(is_due) {
+            let connection = self.connections.find(of);
+            let Some(connection) = connection.filter(|found| !found.is_closing()) else {
+                continue;
+            };
+            let (epoch, pause) = (connection.epoch, connection.pause);
+            let has_stalled = now.since(connection.last_input.max(began)) >= STALL_TIMEOUT;
+            if has_stalled || now.since(began) >= MAX_HANDOVER {
+                connection.set(Flag::SkipsPublishes, true);
+                self.resume(now, of.slot, pause);
+            } else {
+                let check = (now + EXTENSION_INTERVAL, began, of);
+                self.schedule.handover_checks.push_back(check);
+            }
+            self.request(ControlRequest::ExtendHandover(epoch));
         }
     }
 

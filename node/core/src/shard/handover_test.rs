@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use super::{
-    delayed_releases::RELEASE_DELAY, handover::READ_TIMEOUT, integrations_test, test_rig::*, *,
+    delayed_releases::RELEASE_DELAY,
+    handover::{EXTENSION_INTERVAL, MAX_HANDOVER, READ_TIMEOUT, STALL_TIMEOUT},
+    integrations_test,
+    test_rig::*,
+    *,
 };
 use crate::{
     cluster::routing_table::Routes,
@@ -171,4 +175,45 @@ fn a_release_does_not_wait_long_for_a_node_that_hangs() {
     let mut rig = disconnected_publisher();
     rig.pass(RELEASE_DELAY);
     assert_eq!(releases(&mut rig), [false]);
+}
+
+fn is_extended(rig: &mut Rig) -> bool {
+    rig.pass(EXTENSION_INTERVAL);
+    let requests = rig.requests();
+    let mut requests = requests.iter();
+    requests.any(|request| matches!(request, ControlRequest::ExtendHandover(_)))
+}
+
+#[test]
+fn a_handover_is_extended_until_its_connection_stalls_and_the_rest_is_counted() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    rig.send(old, &publish("t", b"logged", 0, true));
+    take_over(&mut rig, old);
+    let unread = [
+        &publish("t", b"waits for the log", 0, false)[..],
+        &DISCONNECT,
+    ]
+    .concat();
+    for _ in 0..STALL_TIMEOUT.div_duration_f32(EXTENSION_INTERVAL) as u32 {
+        assert_eq!(rig.feed(old, &unread), 0);
+        assert!(is_extended(&mut rig));
+    }
+    assert_eq!(rig.feed(old, &unread), unread.len());
+    assert_eq!(releases(&mut rig), [false]);
+    assert_eq!(rig.shard.counters().dropped_for(DropReason::Qos0Slow), 1);
+    assert!(!is_extended(&mut rig));
+}
+
+#[test]
+fn a_client_that_never_stops_sending_does_not_extend_its_handover_without_end() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    take_over(&mut rig, old);
+    for _ in 0..MAX_HANDOVER.div_duration_f32(EXTENSION_INTERVAL) as u32 {
+        rig.send(old, &publish("t", b"more", 0, false));
+        assert!(is_extended(&mut rig));
+    }
+    rig.send(old, &publish("t", b"more", 0, false));
+    assert!(!is_extended(&mut rig));
 }

@@ -27,6 +27,8 @@ pub(super) struct Schedule {
     pub(super) activity: VecDeque<(Moment, ConnectionRef)>,
     /// When connections that were taken over become overdue, in order.
     pub(super) handovers: VecDeque<(Moment, ConnectionRef)>,
+    /// When each of those connections is next checked for progress, in order, and when it was taken over.
+    pub(super) handover_checks: VecDeque<(Moment, Moment, ConnectionRef)>,
     /// Connections that are to get more retained messages.
     pub(super) reading_retained: Vec<u32>,
     /// Connections whose next publish needs a link or a spool that takes no more.
@@ -47,6 +49,7 @@ impl Schedule {
             delayed_releases: DelayedReleases::default(),
             activity: VecDeque::new(),
             handovers: VecDeque::new(),
+            handover_checks: VecDeque::new(),
             reading_retained: Vec::new(),
             waiting_for_link: Vec::new(),
             delayed_messages: Vec::new(),
@@ -66,6 +69,7 @@ impl Schedule {
             .into_iter()
             .chain(activity)
             .chain(self.handovers.front().map(|(due, _)| *due))
+            .chain(self.handover_checks.front().map(|(due, ..)| *due))
             .chain(self.deferred_acks.next_deadline())
             .chain(self.delayed_releases.next_deadline())
             .chain(tick)

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::{
-    pending_claims::MAX_PROPOSED,
     pending_subscribes_test::{count, topic},
     testing::*,
     *,
@@ -11,7 +10,7 @@ use super::{
 use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
     ids::{ClientId, Epoch},
-    limits::PROPOSER_QUEUE,
+    limits::{BATCH_COMMANDS, PROPOSER_QUEUE},
     protocol::{codec::QoS, reason::CloseReason},
     state::{
         catalog::Credential,
@@ -168,7 +167,7 @@ fn storm(clients: usize) -> TestCluster {
 
 #[test]
 fn a_storm_of_claims_is_accepted_in_order() {
-    let clients = 3 * MAX_PROPOSED;
+    let clients = 3 * BATCH_COMMANDS;
     let mut world = storm(clients);
     world.advance(1_000);
     world.nodes[0].does.propose = true;
@@ -205,7 +204,7 @@ fn a_storm_that_the_log_cannot_take_neither_fills_the_proposer_nor_reaches_the_l
     world.advance(5_000);
     let commands = world.commands().into_iter();
     let claims = commands.filter(|command| matches!(command, Command::Claim(_)));
-    assert_eq!(claims.count(), MAX_PROPOSED);
+    assert_eq!(claims.count(), pace::INITIAL_BATCH);
     assert_eq!(claimed(&world), None);
 }
 
@@ -259,11 +258,7 @@ fn the_handover_timeout_grows_with_the_timing_scale() {
 fn check_handover_timeout(scale: u32) {
     let (mut world, claim) = with_broker();
     world.nodes[0].control.config.timing.retry_after *= scale;
-    for level in (2..=FeatureLevel::RELEASE_0_4.0).map(FeatureLevel) {
-        let raise = Command::RaiseLevel { level };
-        assert!(world.nodes[0].control.handle_command(world.now, 0, raise));
-        world.advance(10);
-    }
+    world.raise_level(FeatureLevel::RELEASE_0_4);
     for slot in 1..=3 {
         let mut claim = claim.clone();
         claim.conn.slot = slot;

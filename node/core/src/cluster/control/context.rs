@@ -6,7 +6,9 @@ use std::collections::VecDeque;
 
 use crate::{
     cluster::{
-        control::{Config, ControlBug, Output, reply_target::ReplyTarget, stores::Stores},
+        control::{
+            Config, ControlBug, Output, pace::Pace, reply_target::ReplyTarget, stores::Stores,
+        },
         proposer::{Proposer, ProposerFull},
         shard_messages::{RequestId, ShardEvent},
     },
@@ -32,6 +34,7 @@ pub(super) struct Context<'a> {
     pub(super) state: &'a Replica,
     pub(super) stores: &'a mut Stores,
     pub(super) proposer: &'a mut Proposer<ReplyTarget>,
+    pub(super) pace: &'a Pace,
     pub(super) outputs: &'a mut VecDeque<Output>,
     pub(super) bug: InjectedBug<ControlBug>,
 }
@@ -57,6 +60,12 @@ impl Context<'_> {
     pub(super) fn has_integration(&self, key: &SessionKey) -> bool {
         let integrations = self.state.integrations();
         !integrations.of_space(&key.principal.space).is_empty()
+    }
+
+    /// How many releases, or ends of an interest, may be in the work lane. The commands of connected clients come first.
+    pub(super) fn cleanup_allowance(&self) -> usize {
+        let allowance = self.pace.allowance(self.proposer.has_backlog());
+        allowance.min(self.pace.max_cleanups)
     }
 
     /// Proposes a command that cannot be refused to anybody, such as the end of a session.

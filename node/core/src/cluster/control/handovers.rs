@@ -1,7 +1,8 @@
 //! The handovers of sessions that concern this node, and how long they may take.
 //!
-//! Part of [`super::pending_claims::PendingClaims`]. The nodes of both connections watch a handover, so it ends in time
-//! if either fails. See `state/replica/apply/handover.rs`.
+//! Part of [`super::pending_claims::PendingClaims`]. The old connection's node ends a handover when its shard has neither
+//! finished nor extended it in time. Another node ends it only when the log has had no command of the old node for that long, so
+//! a busy node loses nothing and a frozen one delays nothing for long. See `state/replica/apply/handover.rs`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,7 +10,10 @@ use std::{
 };
 
 use crate::{
-    cluster::control::{Context, reply_target::ReplyTarget},
+    cluster::{
+        control::{Context, reply_target::ReplyTarget},
+        proposer::ProposerFull,
+    },
     ids::{ConnId, Epoch, SessionKey},
     state::replica::{Command, Lane, ReleaseTerms},
     time::{ClockEstimate, Moment, Timing},
@@ -26,6 +30,8 @@ fn timeout(timing: &Timing) -> Duration {
 pub(super) struct Handovers {
     watched: BTreeMap<Epoch, Handover>,
     deadlines: VecDeque<(Moment, Epoch)>,
+    /// When this node may next show the others that it is alive.
+    next_heartbeat: Moment,
 }
 
 #[derive(Debug)]
@@ -35,6 +41,10 @@ pub(super) struct Handover {
     pub(super) successor: Option<ConnId>,
     /// Later claims, which are proposed again when it has ended.
     pub(super) claims: Vec<u64>,
+    /// The former owner's shard has extended it since its deadline was set.
+    is_extended: bool,
+    /// [`remote_progress`] when its deadline was set.
+    progress: Option<u64>,
 }
 
 impl Handovers {
@@ -51,8 +61,28 @@ impl Handovers {
                 key: key.clone(),
                 successor: None,
                 claims: Vec::new(),
+                is_extended: false,
+                progress: remote_progress(context, key),
             }
         })
+    }
+
+    /// The connection may be waiting without any command, so this node proposes one that changes nothing of a session.
+    pub(super) fn extend(
+        &mut self,
+        context: &mut Context<'_>,
+        former: Epoch,
+    ) -> Result<(), ProposerFull> {
+        let Some(handover) = self.watched.get_mut(&former) else {
+            return Ok(());
+        };
+        handover.is_extended = true;
+        if context.now < self.next_heartbeat {
+            return Ok(());
+        }
+        self.next_heartbeat = context.now + timeout(&context.config.timing) / 8;
+        let heartbeat = Command::SetWallClock(context.wall_clock.read(context.now));
+        context.propose_required(Lane::Liveness, heartbeat, ReplyTarget::Nobody)
     }
 
     pub(super) fn contains(&self, former: Epoch) -> bool {
@@ -72,13 +102,25 @@ impl Handovers {
 
     /// Ends the handovers that have taken too long. No DISCONNECT was seen, so their wills are published.
     pub(super) fn end_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
-        let (now, watched) = (context.now, &self.watched);
-        let is_due =
-            |(at, former): &mut (Moment, Epoch)| *at <= now || !watched.contains_key(former);
-        while let Some((_, former)) = self.deadlines.pop_front_if(is_due) {
-            let Some(handover) = watched.get(&former) else {
+        let now = context.now;
+        while let Some((_, former)) = self
+            .deadlines
+            .pop_front_if(|(at, former)| *at <= now || !self.watched.contains_key(former))
+        {
+            let Some(handover) = self.watched.get_mut(&former) else {
                 continue;
             };
+            let progress = remote_progress(context, &handover.key);
+            let has_advanced = std::mem::replace(&mut handover.progress, progress) != progress;
+            let again = now + timeout(&context.config.timing);
+            // A node that lags may not have seen the takeover, or the latest commands.
+            if std::mem::take(&mut handover.is_extended)
+                || has_advanced
+                || context.pace.is_lagging()
+            {
+                self.deadlines.push_back((again, former));
+                continue;
+            }
             // The will's Message Expiry Interval counts from this time.
             let terms = clock.map(|clock| ReleaseTerms {
                 at: clock.read(now),
@@ -89,7 +131,6 @@ impl Handovers {
                 .proposer
                 .submit(Lane::Work, command, ReplyTarget::Nobody);
             if submitted.is_err() {
-                let again = now + timeout(&context.config.timing);
                 self.deadlines.push_back((again, former));
             }
         }
@@ -98,4 +139,11 @@ impl Handovers {
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.deadlines.front().map(|(at, _)| *at)
     }
+}
+
+/// How many commands of the former owner's node are applied; `None` if that is this node.
+fn remote_progress(context: &Context<'_>, key: &SessionKey) -> Option<u64> {
+    let former = context.state.former_owner(key)?.incarnation;
+    let own = context.state.node(context.config.node)?.incarnation;
+    (own != Some(former)).then(|| context.state.applied_commands(former))
 }

@@ -3,12 +3,12 @@
 //! Called by the node's control task, or by the simulation. Functions that act for a running incarnation check
 //! its lease first.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     cluster::{
         control::{
-            Control, ControlBug, LinkState, Output, Renewal,
+            Control, ControlBug, FenceCause, LinkState, Output, Renewal,
             node_state::NodeState,
             read_indexes::ReadRound,
             reply_target::ReplyTarget,
@@ -196,10 +196,17 @@ impl Control {
         self.config.rises_to = level;
     }
 
-    /// What Raft has committed. To be called on the leader whenever that changes, or at least several times during
-    /// `stall_after`: leases are measured by it.
+    /// What Raft has committed. To be called whenever that changes, or at least several times during `stall_after`: leases
+    /// and apply lag are measured by it.
     pub fn handle_committed(&mut self, index: Index) {
         self.grantor.handle_committed(index);
+        self.pace.handle_committed(index);
+    }
+
+    /// The highest [`Control::apply_lag`] that another node has reported recently. To be called at each renewal.
+    #[doc(hidden)]
+    pub fn handle_peer_lag(&mut self, lag: Duration) {
+        self.pace.handle_peer_lag(lag);
     }
 
     /// A node, maybe this one, asks for a lease. [`Output::AnswerRenewal`] with the same `reply` follows.
@@ -445,6 +452,8 @@ impl Control {
                         running
                             .claims
                             .begin_handover(&mut context, key, conn, epoch);
+                        running.is_broken |=
+                            running.releases.expedite(&mut context, epoch).is_err();
                     }
                     return;
                 }
@@ -556,7 +565,7 @@ impl Control {
                     _ => Vec::new(),
                 };
                 self.separation.handle_ended(unlinked, now + down_after);
-                self.end_incarnation();
+                self.end_incarnation(FenceCause::DeclaredDown);
             }
         } else if let Some((running, ..)) = self.running_with_context(Moment(0)) {
             running.peers.remove(peer.slot, peer.incarnation);

@@ -23,7 +23,7 @@ use crate::{
         catalog::{Change, Edit},
         replica::{Command, FeatureLevel, Lane, Outcome, Replica},
     },
-    time::{ClockEstimate, ClusterTime, WallTime},
+    time::{ClockEstimate, ClusterTime, Moment, WallTime},
 };
 
 /// Deleted resources whose remains are removed at once. More would fill the lane that also ends nodes.
@@ -44,6 +44,8 @@ pub(super) struct LeaderDuties {
     /// What the shards were last told.
     estimate: Option<ClockEstimate>,
     synchronization: Synchronization,
+    /// When the next sweep, expiry or purge may be proposed while a node lags.
+    next_paced: Moment,
 }
 
 /// Whether this node's estimate of the clock agrees with those of the other nodes.
@@ -172,8 +174,16 @@ impl LeaderDuties {
         duty: Duty,
         command: Command,
     ) -> Result<(), ProposerFull> {
+        let may_publish = matches!(duty, Duty::Sweep(_) | Duty::Expire | Duty::Purge(_));
+        // These are repeated for as long as there is work, as fast as the leader applies them. While a node lags, one is
+        // proposed for each report of its lag.
+        if may_publish && context.pace.is_lagging() && !self.proposed.contains(&duty) {
+            if context.now < self.next_paced {
+                return Ok(());
+            }
+            self.next_paced = context.now + context.config.timing.renew;
+        }
         if self.proposed.insert(duty) {
-            let may_publish = matches!(duty, Duty::Sweep(_) | Duty::Expire | Duty::Purge(_));
             let dates_presence =
                 matches!(duty, Duty::Sweep(_)) && context.state.level() >= FeatureLevel::MQTT5;
             if dates_presence || may_publish && !context.state.integrations().is_empty() {

@@ -6,7 +6,8 @@
 //! The shards of a new filter enter the routes only when its command is applied. No SUBACK can leave earlier, and one
 //! routing table then carries both changes.
 //!
-//! One client can add or release more filters at once than the proposer takes, so the commands wait here, in order.
+//! One client can add or release more filters at once than the proposer takes, so the commands wait here, in order. The ends
+//! of interests follow at the pace of [`super::pace`], and a filter that gets a subscriber again meanwhile costs no command.
 
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
@@ -35,9 +36,12 @@ pub(super) struct LocalInterest {
     /// The filters whose command has no response yet, in the order of the lane.
     pending: VecDeque<(InterestNumber, FilterKey)>,
     last_number: u64,
-    unproposed: VecDeque<(Lane, Command, ReplyTarget)>,
-    /// Commands that are proposed and have no response yet.
+    unproposed: VecDeque<(Command, ReplyTarget)>,
+    /// Interests that are proposed and have no response yet.
     proposed: usize,
+    /// Filters that have lost their last subscriber, each at most once. They stay in `filters` until their end is proposed.
+    unused: VecDeque<FilterKey>,
+    proposed_ends: usize,
 }
 
 /// Ordered by the hash first, so that a search rarely reads a text. A collision costs one more comparison, so the hash
@@ -55,6 +59,8 @@ struct LocalFilter {
     state: InterestState,
     /// How many subscriptions each shard has; a shard without any is not in it.
     subscriptions: Vec<(ShardId, u32)>,
+    /// It is in [`LocalInterest::unused`].
+    is_listed: bool,
 }
 
 /// How far the interest in a filter is when a subscription is added.
@@ -113,11 +119,12 @@ impl LocalInterest {
                 let number = InterestNumber(self.last_number);
                 let command = Command::AddInterest { space, filter };
                 self.unproposed
-                    .push_back((Lane::Work, command, ReplyTarget::Interest(number)));
+                    .push_back((command, ReplyTarget::Interest(number)));
                 self.pending.push_back((number, new.key().clone()));
                 new.insert(LocalFilter {
                     state: InterestState::Pending(number),
                     subscriptions: vec![(shard, 1)],
+                    is_listed: false,
                 });
                 self.propose_waiting(context)?;
                 return Ok(InterestState::Proposed(number));
@@ -159,19 +166,8 @@ impl LocalInterest {
         }
         local.subscriptions.swap_remove(at);
         local.update_routes(routing, space, filter);
-        if local.subscriptions.is_empty() {
-            known.remove();
-            let lane = if context.bug.has(ControlBug::RemoveOvertakesAdd) {
-                Lane::Liveness
-            } else {
-                Lane::Work
-            };
-            let command = Command::RemoveInterest {
-                space,
-                filter: filter.clone(),
-            };
-            self.unproposed
-                .push_back((lane, command, ReplyTarget::InterestEnd));
+        if local.subscriptions.is_empty() && !std::mem::replace(&mut local.is_listed, true) {
+            self.unused.push_back(known.key().clone());
             self.propose_waiting(context)?;
         }
         Ok(())
@@ -184,19 +180,51 @@ impl LocalInterest {
         context: &mut Context<'_>,
     ) -> Result<(), ProposerFull> {
         while self.proposed < MAX_PROPOSED
-            && let Some((lane, command, target)) = self.unproposed.pop_front()
+            && let Some((command, target)) = self.unproposed.pop_front()
         {
-            context.propose_required(lane, command, target)?;
+            context.propose_required(Lane::Work, command, target)?;
             self.proposed += 1;
             if self.unproposed.is_empty() {
                 self.unproposed.shrink_to(64);
             }
         }
+        // An end must follow its beginning.
+        while self.unproposed.is_empty()
+            && self.proposed_ends < context.cleanup_allowance()
+            && let Some(key) = self.unused.pop_front()
+        {
+            self.propose_end(context, key)?;
+            if self.unused.is_empty() {
+                self.unused.shrink_to(64);
+            }
+        }
         Ok(())
     }
 
+    fn propose_end(
+        &mut self,
+        context: &mut Context<'_>,
+        key: FilterKey,
+    ) -> Result<(), ProposerFull> {
+        let Entry::Occupied(mut known) = self.filters.entry(key) else {
+            return Ok(());
+        };
+        if !known.get().subscriptions.is_empty() {
+            known.get_mut().is_listed = false;
+            return Ok(());
+        }
+        let (FilterKey { space, filter, .. }, _) = known.remove_entry();
+        let lane = match context.bug.has(ControlBug::RemoveOvertakesAdd) {
+            true => Lane::Liveness,
+            false => Lane::Work,
+        };
+        self.proposed_ends += 1;
+        let command = Command::RemoveInterest { space, filter };
+        context.propose_required(lane, command, ReplyTarget::InterestEnd)
+    }
+
     pub(super) fn handle_end_applied(&mut self) {
-        self.proposed -= 1;
+        self.proposed_ends -= 1;
     }
 
     /// The number of another command that SUBSCRIBEs wait for.

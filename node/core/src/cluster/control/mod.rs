@@ -14,6 +14,7 @@ mod data_group_inputs;
 mod data_lanes;
 mod delayed_answers;
 mod dropped_messages;
+mod fence_cause;
 mod handovers;
 mod inputs;
 mod leader_duties;
@@ -21,8 +22,10 @@ mod local_interest;
 mod members;
 mod node_state;
 mod output;
+mod pace;
 mod peers;
 mod pending_claims;
+mod pending_releases;
 mod pending_subscribes;
 mod publish_proposals;
 mod read_indexes;
@@ -49,6 +52,8 @@ mod level_test;
 #[cfg(test)]
 mod node_state_test;
 #[cfg(test)]
+mod overload_test;
+#[cfg(test)]
 mod pending_subscribes_test;
 #[cfg(test)]
 mod publish_proposals_test;
@@ -60,9 +65,12 @@ mod testing;
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 pub use control_bug::ControlBug;
+#[doc(hidden)]
+pub use fence_cause::FenceCause;
 pub use output::{GroupProposal, LinkState, Output, Renewal};
 pub use stores::GroupLeadership;
 
@@ -72,6 +80,7 @@ use crate::{
             context::Context,
             members::Members,
             node_state::{FIRST_NODE_UP_ID, NodeState, PendingNodeUp},
+            pace::Pace,
             reply_target::ReplyTarget,
             running_incarnation::{IncarnationStage, RunningIncarnation},
             separation::Separation,
@@ -128,6 +137,9 @@ pub struct Control {
     holder: Holder,
     grantor: Grantor,
     proposer: Proposer<ReplyTarget>,
+    pace: Pace,
+    /// Why the last incarnation that served has ended, until the caller takes it.
+    fence_cause: Option<FenceCause>,
     members: Members,
     separation: Separation,
     state: Arc<Replica>,
@@ -159,6 +171,8 @@ impl Control {
             holder: Holder::new(timing, lease_end),
             grantor: Grantor::new(config.node, timing),
             proposer: Proposer::new(&timing, 1),
+            pace: Pace::new(&timing),
+            fence_cause: None,
             members: Members::default(),
             separation: Separation::default(),
             state: Arc::default(),
@@ -286,6 +300,31 @@ impl Control {
         self.proposer.len()
     }
 
+    /// How long the oldest committed entry has waited for this node and its shards; zero unless it serves. The caller passes
+    /// it to [`Self::handle_peer_lag`] on the other nodes.
+    #[doc(hidden)]
+    pub fn apply_lag(&self) -> Duration {
+        self.pace.lag()
+    }
+
+    /// Whether this node proposes far less than it could, because it or a peer applies too slowly.
+    #[doc(hidden)]
+    pub fn is_overloaded(&self) -> bool {
+        self.pace.is_overloaded()
+    }
+
+    /// Why this node has closed all its clients, once for each time.
+    #[doc(hidden)]
+    pub fn take_fence_cause(&mut self) -> Option<FenceCause> {
+        self.fence_cause.take()
+    }
+
+    /// For the simulation: releases and ends of interest are proposed one at a time, as they wait under overload.
+    #[doc(hidden)]
+    pub fn pace_cleanups_singly(&mut self) {
+        self.pace.max_cleanups = 1;
+    }
+
     /// SUBSCRIBEs whose SUBACK may not leave yet.
     pub fn waiting_subscribes(&self) -> usize {
         self.running().map_or(0, |running| running.subscribes.len())
@@ -329,6 +368,7 @@ impl Control {
             state: &self.state,
             stores: &mut self.stores,
             proposer: &mut self.proposer,
+            pace: &self.pace,
             outputs: &mut self.outputs,
             bug: self.bug,
         };
@@ -355,10 +395,11 @@ impl Control {
     }
 
     /// Ends the incarnation. The shards close all clients without another byte.
-    fn end_incarnation(&mut self) {
+    fn end_incarnation(&mut self, cause: FenceCause) {
         let NodeState::Running(running) = &self.node_state else {
             return;
         };
+        self.fence_cause = (running.stage == IncarnationStage::Serving).then_some(cause);
         self.next_read_round = running.read_indexes.next();
         self.outputs.extend(running.spools.resignations());
         self.holder.stop();
@@ -407,7 +448,19 @@ impl Control {
         };
         let is_alone = self.members.is_alone(self.config.node);
         if running.is_broken || !is_alone && (is_over || self.holder.has_lapsed()) {
-            self.end_incarnation();
+            let cause = if running.is_broken {
+                match self.installing {
+                    Some(_) => FenceCause::Snapshot,
+                    None => FenceCause::ProposerFull,
+                }
+            } else if running.peers.has_lost_majority(self.members.voters()) {
+                FenceCause::LinksLost
+            } else if self.pace.has_stalled(now, self.config.timing.fence_after) {
+                FenceCause::ApplyLag
+            } else {
+                FenceCause::NoLease
+            };
+            self.end_incarnation(cause);
         } else if is_over {
             self.holder.ask_again(now);
             running.restart_timeouts(now, &self.config.timing);
@@ -454,12 +507,20 @@ impl Control {
                 context.outputs.push_back(Output::Renew { id, renewal });
             }
         }
+        self.update_pace(now);
         while let Some((id, entry)) = self.proposer.poll(now) {
             self.outputs.push_back(Output::Propose { id, entry });
         }
         self.send_lease_answers(now);
         // The work may have found that the incarnation cannot go on.
         self.check_lease(now);
+    }
+
+    fn update_pace(&mut self, now: Moment) {
+        let is_serving = self.stage() == Some(IncarnationStage::Serving);
+        let adopted = is_serving.then(|| self.adopted_index());
+        self.pace.update(now, adopted, &self.proposer);
+        self.proposer.set_pace(self.pace.batch(), self.pace.round());
     }
 
     /// A peer no longer keeps this node out once it is linked or has ended. A leader never stays out: without an

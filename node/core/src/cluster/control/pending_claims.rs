@@ -1,10 +1,11 @@
 //! CONNECTs that wait until the log has taken their claim to a session.
 //!
-//! Part of a running incarnation. A claim that has no answer after `fence_after` fails: the shard refuses the client
+//! Part of a running incarnation. A claim fails when its lane has made no progress for `fence_after`: the shard refuses the client
 //! with CONNACK 3. If the claim is applied after that, the session is given up again, since no client is there to own
 //! it. A claim that finds its session in a handover is proposed again when that has ended.
 //!
-//! In a reconnect storm, claims beyond [`MAX_PROPOSED`] wait here, for `fence_after` too. They then fail without a log entry.
+//! In a reconnect storm, claims beyond the allowance of [`super::pace`] wait here for up to `fence_after`. They then fail without a
+//! log entry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +16,6 @@ use crate::{
         shard_messages::{ResumedSession, ShardEvent},
     },
     ids::{ConnId, Epoch, LogPosition, SessionKey},
-    limits::BATCH_COMMANDS,
     protocol::reason::CloseReason,
     state::{
         integrations::ClientPeer,
@@ -23,10 +23,6 @@ use crate::{
     },
     time::{ClockEstimate, Moment},
 };
-
-/// Claims in the proposer at a time. More would delay the commands of connected clients, and could fill the proposer, which
-/// ends the incarnation. They would also be applied too late, when each costs a release as well.
-pub(super) const MAX_PROPOSED: usize = BATCH_COMMANDS;
 
 /// The claims without an answer.
 #[derive(Debug, Default)]
@@ -40,6 +36,8 @@ pub(super) struct PendingClaims {
     deadlines: VecDeque<(Moment, u64)>,
     next: u64,
     handovers: Handovers,
+    /// Releases are waiting. They go first, since a claim that overtakes the release of its session costs a handover.
+    pub(super) yields: bool,
 }
 
 #[derive(Debug)]
@@ -47,6 +45,8 @@ struct WaitingClaim {
     claim: Claim,
     peer: ClientPeer,
     has_failed: bool,
+    /// The applied commands of the work lane when the claim was proposed or last extended. `None` unless it is in the proposer.
+    answered: Option<u64>,
 }
 
 impl PendingClaims {
@@ -68,6 +68,7 @@ impl PendingClaims {
             claim,
             peer,
             has_failed: false,
+            answered: None,
         };
         let deadline = context.now + context.config.timing.fence_after;
         self.unproposed.push_back((deadline, waiting));
@@ -84,10 +85,11 @@ impl PendingClaims {
         id: u64,
         outcome: Outcome,
     ) -> Result<(), ProposerFull> {
-        let Some(waiting) = self.waiting.remove(&id) else {
+        let Some(mut waiting) = self.waiting.remove(&id) else {
             return Ok(());
         };
         self.proposed -= 1;
+        waiting.answered = None;
         // The state may be newer than the outcome.
         let former = context
             .state
@@ -149,6 +151,18 @@ impl PendingClaims {
         context.send_to_shard(conn.shard, ShardEvent::TakenOver { conn, epoch });
     }
 
+    /// A former owner on this node is still being read.
+    ///
+    /// # Errors
+    /// [`ProposerFull`]: the other nodes could not be told.
+    pub(super) fn extend_handover(
+        &mut self,
+        context: &mut Context<'_>,
+        former: Epoch,
+    ) -> Result<(), ProposerFull> {
+        self.handovers.extend(context, former)
+    }
+
     /// Whether this node waits for the handover of this former owner.
     pub(super) fn is_watching(&self, former: Epoch) -> bool {
         self.handovers.contains(former)
@@ -196,11 +210,19 @@ impl PendingClaims {
         }
         self.propose_next(context);
         while let Some((_, id)) = self.deadlines.pop_front_if(|(at, _)| *at <= context.now) {
-            if let Some(waiting) = self.waiting.get_mut(&id) {
-                waiting.has_failed = true;
-                let (conn, why) = (waiting.claim.conn, CloseReason::NoQuorum);
-                context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
+            let Some(waiting) = self.waiting.get_mut(&id) else {
+                continue;
+            };
+            let answered = context.proposer.answered();
+            if waiting.answered.is_some_and(|before| before != answered) {
+                waiting.answered = Some(answered);
+                let deadline = context.now + context.config.timing.fence_after;
+                self.deadlines.push_back((deadline, id));
+                continue;
             }
+            waiting.has_failed = true;
+            let (conn, why) = (waiting.claim.conn, CloseReason::NoQuorum);
+            context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
         }
         let waiting = &self.waiting;
         while self
@@ -221,7 +243,10 @@ impl PendingClaims {
 
     /// Each gets its whole time again: under overload, the oldest claim would otherwise always fail in the log.
     fn propose_next(&mut self, context: &mut Context<'_>) {
-        while self.proposed < MAX_PROPOSED
+        let allowance = context
+            .pace
+            .allowance(self.yields || context.proposer.has_backlog());
+        while self.proposed < allowance
             && let Some((_, waiting)) = self.unproposed.pop_front()
         {
             let id = self.next;
@@ -235,7 +260,7 @@ impl PendingClaims {
         }
     }
 
-    fn propose(&mut self, context: &mut Context<'_>, id: u64, waiting: WaitingClaim) {
+    fn propose(&mut self, context: &mut Context<'_>, id: u64, mut waiting: WaitingClaim) {
         if waiting.has_failed {
             return;
         }
@@ -255,6 +280,7 @@ impl PendingClaims {
             .is_ok()
         {
             self.proposed += 1;
+            waiting.answered = Some(context.proposer.answered());
             self.waiting.insert(id, waiting);
         } else {
             let why = CloseReason::NoQuorum;

@@ -18,6 +18,8 @@ pub(super) struct InterestNumber(pub(super) u64);
 pub(super) enum ReplyTarget {
     /// A connection, by the number of its claim in [`super::pending_claims::PendingClaims`].
     Claim(u64),
+    /// [`super::pending_releases`].
+    Release,
     /// The shard of a publisher.
     Publish {
         shard: ShardId,

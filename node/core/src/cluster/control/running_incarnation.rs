@@ -19,6 +19,7 @@ use crate::{
             local_interest::{InterestState, LocalInterest},
             peers::Peers,
             pending_claims::PendingClaims,
+            pending_releases::PendingReleases,
             pending_subscribes::{PendingSubscribes, SubscribeConditions, SubscribeRequest},
             publish_proposals::{self, BlockedPublishes},
             read_indexes::ReadIndexes,
@@ -97,6 +98,7 @@ pub(super) struct RunningIncarnation {
     /// While the node leaves, until when it waits for its commands to data groups.
     leave_at: Option<Moment>,
     pub(super) claims: PendingClaims,
+    pub(super) releases: PendingReleases,
     report_waiters: BTreeSet<(Index, ReportWaiter)>,
     pub(super) reports: Reports,
     /// The last applied index that changed routes.
@@ -128,6 +130,7 @@ impl RunningIncarnation {
             group_duties: DataGroupDuties::default(),
             leave_at: None,
             claims: PendingClaims::default(),
+            releases: PendingReleases::default(),
             report_waiters: BTreeSet::new(),
             reports: Reports::default(),
             routes_changed_at: incarnation.0.index(),
@@ -169,6 +172,7 @@ impl RunningIncarnation {
                 self.claims.add(context, claim, peer);
                 Ok(())
             }
+            ControlRequest::ExtendHandover(epoch) => self.claims.extend_handover(context, epoch),
             ControlRequest::Release {
                 id,
                 key,
@@ -185,7 +189,16 @@ impl RunningIncarnation {
                     shard,
                     id,
                 });
-                context.propose_required(Lane::Work, command, target)
+                // Without a handover, the client's next claim would not wait for the release. One that discards a will does not
+                // wait either, since a failure of this node would publish it; apply drops that of a revoked login anyway.
+                let may_wait = id.is_none()
+                    && (publishes_will || why == CloseReason::AuthRevoked)
+                    && context.state.level() >= FeatureLevel::RELEASE_0_4
+                    && !self.claims.is_watching(epoch);
+                match may_wait {
+                    true => self.releases.add(context, epoch, command),
+                    false => context.propose_required(Lane::Work, command, target),
+                }
             }
             ControlRequest::UpdateSession {
                 id: None,
@@ -316,6 +329,7 @@ impl RunningIncarnation {
             ReplyTarget::Claim(id) => {
                 self.is_broken |= self.claims.handle_outcome(context, id, outcome).is_err();
             }
+            ReplyTarget::Release => self.releases.handle_applied(),
             ReplyTarget::Publish { shard, id } => match self.slow_subscriber {
                 Some(session) => self
                     .delayed_answers
@@ -377,6 +391,7 @@ impl RunningIncarnation {
 
     /// Does what follows from the inputs so far: routing tables, answers, reports and proposals.
     pub(super) fn run_due_work(&mut self, context: &mut Context<'_>, has_lease: bool) {
+        self.is_broken |= self.releases.propose_due(context).is_err();
         self.is_broken |= self.local_interest.propose_waiting(context).is_err();
         self.peers.update_links(context, self.incarnation);
         let as_of = LogPosition::new(Index(self.routes_changed_at.0 + 1), 0);
@@ -405,6 +420,7 @@ impl RunningIncarnation {
         } else {
             self.blocked_publishes.refuse_all(context);
         }
+        self.claims.yields = self.releases.is_waiting();
         self.claims.fail_late(context, self.duties.estimate());
         self.propose_session_limits(context);
         if self.stage == IncarnationStage::Serving {
@@ -576,6 +592,7 @@ impl RunningIncarnation {
                 has_proposed: false,
             })
             || !context.proposer.is_empty()
+            || self.releases.is_waiting()
         {
             return;
         }

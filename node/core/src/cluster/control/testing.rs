@@ -162,6 +162,15 @@ impl TestCluster {
         self.run_until_idle();
     }
 
+    pub(super) fn raise_level(&mut self, to: FeatureLevel) {
+        for level in (2..=to.0).map(FeatureLevel) {
+            let raise = Command::RaiseLevel { level };
+            assert!(self.nodes[0].control.handle_command(self.now, 0, raise));
+            self.advance(10);
+        }
+        assert!(self.nodes[0].replica.level() >= to);
+    }
+
     /// Forgets what was recorded.
     pub(super) fn clear(&mut self) {
         for node in &mut self.nodes {
@@ -450,7 +459,11 @@ pub(super) fn id(n: u8) -> ResourceId {
 
 /// Node 0 alone, with a broker that has a password.
 pub(super) fn with_broker() -> (TestCluster, Claim) {
-    let mut world = TestCluster::serving(1, None);
+    with_broker_on(1)
+}
+
+pub(super) fn with_broker_on(nodes: usize) -> (TestCluster, Claim) {
+    let mut world = TestCluster::serving(nodes, None);
     let broker = Resource::broker(id(3), id(1).into(), "b");
     let commands = vec![Command::create(
         broker.with_password(Password::new(id(9), "$x")),

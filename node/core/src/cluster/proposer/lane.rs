@@ -59,6 +59,9 @@ pub(super) struct Queue<T> {
     /// The last gap after which the lane began again. The batches behind it report the same one.
     gap: Option<(u64, Moment)>,
     pacer: Pacer,
+    /// See [`super::Proposer::set_pace`].
+    batch_commands: usize,
+    round: Duration,
 }
 
 impl<T> Default for Queue<T> {
@@ -74,6 +77,8 @@ impl<T> Default for Queue<T> {
             failures: 0,
             gap: None,
             pacer: Pacer::new(BATCH_PAUSE, BURST),
+            batch_commands: BATCH_COMMANDS,
+            round: Duration::ZERO,
         }
     }
 }
@@ -90,6 +95,10 @@ impl<T> Queue<T> {
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) fn set_pace(&mut self, batch_commands: usize, round: Duration) {
+        (self.batch_commands, self.round) = (batch_commands, round);
     }
 
     pub(super) fn push(&mut self, command: Command, target: T, bytes: usize) {
@@ -113,7 +122,7 @@ impl<T> Queue<T> {
         let sent = self.len() - self.unsent();
         let mut bytes = 0;
         let mut commands = Vec::new();
-        for pending in self.pending.range(sent..).take(BATCH_COMMANDS) {
+        for pending in self.pending.range(sent..).take(self.batch_commands) {
             if !commands.is_empty() && bytes + pending.bytes > BATCH_BYTES {
                 break;
             }
@@ -122,6 +131,12 @@ impl<T> Queue<T> {
         }
         self.unsent_bytes -= bytes;
         self.pacer.handle_sent(now, commands.len());
+        if !self.round.is_zero() {
+            // Large messages fill an entry with few commands.
+            let filled = (commands.len() as f64 / self.batch_commands as f64)
+                .max(bytes.min(BATCH_BYTES) as f64 / BATCH_BYTES as f64);
+            self.paused_until = now + self.round.mul_f64(filled / BATCHES_IN_FLIGHT as f64);
+        }
         let first = self.next;
         self.next += u64::try_from(commands.len()).expect("a batch is small");
         self.sent_batches.push_back(SentBatch {
@@ -221,8 +236,8 @@ impl<T> Queue<T> {
         self.len() - sent
     }
 
-    fn is_batch_full(&self) -> bool {
-        self.unsent() >= BATCH_COMMANDS || self.unsent_bytes >= BATCH_BYTES
+    pub(super) fn is_batch_full(&self) -> bool {
+        self.unsent() >= self.batch_commands || self.unsent_bytes >= BATCH_BYTES
     }
 
     /// Whether commands wait, and the batches in flight allow another.

@@ -10,7 +10,7 @@ mod pacer;
 #[cfg(test)]
 mod proposer_test;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 pub use pacer::Pacer;
 
@@ -53,7 +53,7 @@ impl ProposeError {
 ///   begins again at its first unanswered command.
 #[derive(Debug)]
 pub struct Proposer<T> {
-    retry_after: std::time::Duration,
+    retry_after: Duration,
     incarnation: Option<Incarnation>,
     lanes: [Queue<T>; 2],
     next_id: u64,
@@ -172,6 +172,21 @@ impl<T> Proposer<T> {
         for queue in &mut self.lanes {
             queue.handle_applied(self.applied);
         }
+    }
+
+    /// Limits the entries of the work lane to `batch` commands, and spreads as many as may be in flight over at least `round`.
+    pub(crate) fn set_pace(&mut self, batch: usize, round: Duration) {
+        self.lanes[place(Lane::Work)].set_pace(batch, round);
+    }
+
+    /// Whether a full entry of the work lane waits to be sent.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.lanes[place(Lane::Work)].is_batch_full()
+    }
+
+    /// How many commands of the work lane this node has applied.
+    pub(crate) fn answered(&self) -> u64 {
+        self.lanes[place(Lane::Work)].first() - 1
     }
 
     /// How many commands are unanswered.

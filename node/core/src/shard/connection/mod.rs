@@ -88,7 +88,7 @@ pub(super) enum Flag {
     TakenOver = 4,
     /// It was taken over, and has not been read to its end in time.
     Overdue = 8,
-    /// It is overdue and was under backpressure, so it is read without its publishes.
+    /// It was taken over and is held for too long, so it is read without its publishes.
     SkipsPublishes = 16,
     /// Its [`ReadPause::Link`] lasts until a full spool has room.
     HeldBySpool = 32,

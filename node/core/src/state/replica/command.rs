@@ -194,7 +194,8 @@ pub enum Command {
         /// Only if the space has an integration.
         peer: Option<Box<ClientPeer>>,
     },
-    /// The leader's wall clock, for the events, wills and presence changes of the duty that follows.
+    /// The leader's wall clock, for the events, wills and presence changes of the duty that follows. A node that extends a
+    /// handover proposes it as a heartbeat.
     SetWallClock(WallTime),
     Forwarded(Box<ForwardingReport>),
     EndSession(Box<SessionEnd>),

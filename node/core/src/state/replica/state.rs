@@ -289,6 +289,14 @@ impl Replica {
         })
     }
 
+    /// How many commands of a running incarnation are applied, in both lanes.
+    pub(crate) fn applied_commands(&self, incarnation: Incarnation) -> u64 {
+        let lanes = super::Lane::ALL.into_iter();
+        lanes
+            .filter_map(|lane| self.nodes.lane(incarnation, lane))
+            .sum()
+    }
+
     /// Persistent sessions and their queues.
     pub fn persistent_sessions(&self) -> &PersistentSessions {
         &self.persistent_sessions

@@ -403,7 +403,9 @@ impl Control {
                 let outcome = Outcome::Done(LogPosition::new(self.table.index, 0));
                 answer(ShardEvent::SessionUpdateResult { id, outcome });
             }
-            ControlRequest::Release { id: None, .. } | ControlRequest::UpdateSession { .. } => {}
+            ControlRequest::Release { id: None, .. }
+            | ControlRequest::UpdateSession { .. }
+            | ControlRequest::ExtendHandover(_) => {}
             ControlRequest::LeaveGroup { .. }
             | ControlRequest::Append { .. }
             | ControlRequest::DropWill { .. }

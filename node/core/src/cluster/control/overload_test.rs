@@ -1,0 +1,357 @@
+//! A cluster whose apply takes time: load slows it down, but costs no lease and does not keep connected clients waiting.
+
+use std::time::Duration;
+
+use super::{pending_subscribes_test::count, testing::*, *};
+use crate::{
+    cluster::shard_messages::{ControlRequest, RequestId},
+    ids::{ClientId, Epoch, LogPosition},
+    limits::{BATCH_COMMANDS, PROPOSER_QUEUE},
+    protocol::reason::CloseReason,
+    state::replica::{Claim, Command, Entry, SessionUpdate},
+};
+
+const STEP_MS: u64 = 10;
+
+/// Nodes that apply a limited number of commands per step, and exchange their lag at each renewal.
+struct SlowCluster {
+    world: TestCluster,
+    claim: Claim,
+    speeds: Vec<usize>,
+    credit: Vec<usize>,
+    steps: u64,
+}
+
+impl SlowCluster {
+    fn new(commands_per_second: &[usize]) -> Self {
+        let (mut world, claim) = with_handovers(commands_per_second.len());
+        for node in &mut world.nodes {
+            node.does.apply = false;
+        }
+        let speeds = commands_per_second.iter();
+        Self {
+            world,
+            claim,
+            speeds: speeds
+                .map(|speed| speed * STEP_MS as usize / 1_000)
+                .collect(),
+            credit: vec![0; commands_per_second.len()],
+            steps: 0,
+        }
+    }
+
+    fn step(&mut self) {
+        self.world.clear();
+        self.steps += 1;
+        for n in 0..self.speeds.len() {
+            self.apply(n);
+        }
+        if self.steps.is_multiple_of(300 / STEP_MS) {
+            let nodes = &mut self.world.nodes;
+            let lags = Vec::from_iter(nodes.iter().map(|node| node.control.apply_lag()));
+            for (n, node) in nodes.iter_mut().enumerate() {
+                let others = lags.iter().enumerate().filter(|(other, _)| *other != n);
+                let lag = others.map(|(_, lag)| *lag).max();
+                node.control.handle_peer_lag(lag.unwrap_or_default());
+            }
+        }
+        self.world.run_until_idle();
+        self.world.advance(STEP_MS);
+    }
+
+    fn apply(&mut self, n: usize) {
+        let TestCluster {
+            log, nodes, now, ..
+        } = &mut self.world;
+        let node = &mut nodes[n];
+        node.control.handle_committed(Index(log.len() as u64));
+        self.credit[n] += self.speeds[n];
+        while let Some(entry) = log.get(node.replica.applied().0 as usize) {
+            let cost = match entry {
+                Entry::Batch { commands, .. } => commands.len(),
+                _ => 1,
+            };
+            let Some(rest) = self.credit[n].checked_sub(cost) else {
+                return;
+            };
+            self.credit[n] = rest;
+            let index = Index(node.replica.applied().0 + 1);
+            let applied = vec![node.replica.apply(index, entry)];
+            node.control
+                .handle_applied(*now, applied, node.replica.clone());
+        }
+        self.credit[n] = 0;
+    }
+
+    fn request(&mut self, n: usize, requests: impl IntoIterator<Item = ControlRequest>) {
+        let requests = requests.into_iter().map(|request| (ShardId(0), request));
+        let now = self.world.now;
+        self.world.nodes[n].control.handle_requests(now, requests);
+    }
+
+    /// Steps until node 0 has sent this event. Returns how long that took.
+    fn wait_for(&mut self, is_wanted: impl Fn(&ShardEvent) -> bool) -> Duration {
+        let start = self.world.now;
+        loop {
+            self.step();
+            self.assert_serving();
+            if count(&self.world, 0, &is_wanted) > 0 {
+                return self.world.now.since(start);
+            }
+            assert!(self.world.now.since(start) < Duration::from_secs(120));
+        }
+    }
+
+    /// How long a connected client of node 0 waits for the log.
+    fn round_trip(&mut self) -> Duration {
+        self.request(0, [update(Some(RequestId(1)))]);
+        self.wait_for(|event| matches!(event, ShardEvent::SessionUpdateResult { .. }))
+    }
+
+    fn assert_serving(&mut self) {
+        for node in &mut self.world.nodes {
+            assert_eq!(node.control.take_fence_cause(), None);
+            assert!(node.control.is_serving(self.world.now));
+        }
+    }
+}
+
+fn with_handovers(nodes: usize) -> (TestCluster, Claim) {
+    let (mut world, claim) = with_broker_on(nodes);
+    world.raise_level(FeatureLevel::RELEASE_0_4);
+    world.clear();
+    (world, claim)
+}
+
+fn update(id: Option<RequestId>) -> ControlRequest {
+    let (epoch, update) = (Epoch::default(), SessionUpdate::Consume(1));
+    ControlRequest::UpdateSession { id, epoch, update }
+}
+
+fn release(claim: &Claim, epoch: Epoch) -> ControlRequest {
+    ControlRequest::Release {
+        id: None,
+        key: claim.key.clone(),
+        epoch,
+        publishes_will: true,
+        sent: 0,
+        terms: None,
+        why: CloseReason::IoError,
+    }
+}
+
+/// Apply refuses these releases, but they take their time in the log like others.
+fn cut(claim: &Claim, connections: usize) -> Vec<ControlRequest> {
+    let epochs = (0..connections as u64).map(|number| Epoch(LogPosition(u64::MAX - number)));
+    epochs.map(|epoch| release(claim, epoch)).collect()
+}
+
+fn claim_request(claim: &Claim) -> ControlRequest {
+    let (claim, peer) = (claim.clone(), Default::default());
+    ControlRequest::Claim { claim, peer }
+}
+
+fn connect(world: &mut TestCluster, n: usize, claim: &Claim) -> Epoch {
+    world.request(n, 1, claim_request(claim));
+    world.advance(10);
+    let mut events = world.nodes[n].events.iter().rev();
+    let epoch = events.find_map(|(_, event)| match event {
+        ShardEvent::Claimed { epoch, .. } => Some(*epoch),
+        _ => None,
+    });
+    epoch.unwrap()
+}
+
+fn releases(world: &TestCluster) -> usize {
+    let commands = world.commands().into_iter();
+    commands
+        .filter(|command| matches!(command, Command::Release { .. } | Command::ReleaseAt { .. }))
+        .count()
+}
+
+#[test]
+fn a_cut_of_all_connections_delays_no_connected_client_and_loses_no_release() {
+    const CONNECTIONS: usize = 4_000;
+    let mut cluster = SlowCluster::new(&[1_000; 3]);
+    for n in 0..3 {
+        cluster.request(n, cut(&cluster.claim, CONNECTIONS));
+    }
+    let start = cluster.world.now;
+    while releases(&cluster.world) < 3 * CONNECTIONS {
+        let waited = cluster.round_trip();
+        assert!(waited < Duration::from_secs(2), "{waited:?}");
+    }
+    // Apply needs 12 s for them.
+    let took = cluster.world.now.since(start);
+    assert!(took < Duration::from_secs(15), "{took:?}");
+}
+
+#[test]
+fn more_releases_than_the_proposer_takes_do_not_end_the_incarnation() {
+    let mut cluster = SlowCluster::new(&[1_000]);
+    cluster.request(0, cut(&cluster.claim, 3 * PROPOSER_QUEUE));
+    cluster.round_trip();
+}
+
+#[test]
+fn a_fast_node_waits_for_one_that_applies_slowly() {
+    let mut cluster = SlowCluster::new(&[5_000, 5_000, 1_000]);
+    cluster.request(0, (0..20_000).map(|_| update(None)));
+    let took = cluster.round_trip();
+    assert!(took < Duration::from_secs(30), "{took:?}");
+
+    for _ in 0..500 {
+        cluster.step();
+    }
+    assert_eq!(
+        cluster.world.nodes[0].control.pace.batch(),
+        pace::INITIAL_BATCH
+    );
+    assert!(!cluster.world.nodes[0].control.is_overloaded());
+}
+
+#[test]
+fn a_burst_of_commands_on_all_nodes_costs_no_lease_and_is_reported() {
+    let mut cluster = SlowCluster::new(&[1_000; 3]);
+    for n in 0..3 {
+        cluster.request(n, (0..3_000).map(|_| update(None)));
+    }
+    for _ in 0..1_500 / STEP_MS {
+        cluster.step();
+    }
+    assert!(cluster.world.nodes[0].control.is_overloaded());
+    cluster.round_trip();
+}
+
+#[test]
+fn entries_grow_to_their_full_size_while_the_cluster_keeps_up() {
+    let mut cluster = SlowCluster::new(&[20_000]);
+    cluster.request(0, (0..30_000).map(|_| update(None)));
+    cluster.round_trip();
+    assert_eq!(cluster.world.nodes[0].control.pace.batch(), BATCH_COMMANDS);
+}
+
+#[test]
+fn a_node_whose_connected_clients_fill_the_lane_still_admits_a_new_one() {
+    let mut cluster = SlowCluster::new(&[1_000]);
+    cluster.request(0, (0..8_000).map(|_| update(None)));
+    cluster.request(0, [claim_request(&cluster.claim)]);
+    cluster.wait_for(|event| matches!(event, ShardEvent::Claimed { .. }));
+}
+
+#[test]
+fn a_node_that_stops_applying_loses_its_lease_and_names_the_cause() {
+    let mut cluster = SlowCluster::new(&[1_000, 1_000, 0]);
+    cluster.request(0, [update(None)]);
+    for _ in 0..5_500 / STEP_MS {
+        cluster.step();
+    }
+    let stalled = &mut cluster.world.nodes[2].control;
+    assert_eq!(stalled.take_fence_cause(), Some(FenceCause::ApplyLag));
+    assert_eq!(stalled.take_fence_cause(), None);
+    assert_eq!(stalled.apply_lag(), Duration::ZERO, "nobody waits for it");
+}
+
+#[test]
+fn a_node_without_renewals_names_the_cause() {
+    let mut world = TestCluster::serving(3, None);
+    world.nodes[1].does.renew = false;
+    world.advance(3_000);
+    let cause = world.nodes[1].control.take_fence_cause();
+    assert_eq!(cause, Some(FenceCause::NoLease));
+}
+
+#[test]
+fn a_client_that_returns_does_not_wait_behind_the_releases_of_others() {
+    let (mut world, claim) = with_handovers(2);
+    let mut other = claim.clone();
+    other.key.client_id = ClientId("other".into());
+    let (first, second) = (
+        connect(&mut world, 1, &other),
+        connect(&mut world, 1, &claim),
+    );
+    world.nodes[1].control.pace_cleanups_singly();
+    world.nodes[1].does.propose = false;
+    world.request(1, 1, release(&other, first));
+    world.request(1, 1, release(&claim, second));
+    assert_eq!(world.nodes[1].control.unanswered(), 1);
+    connect(&mut world, 0, &claim);
+    assert_eq!(world.nodes[1].control.unanswered(), 2);
+}
+
+#[test]
+fn a_filter_that_is_subscribed_again_before_its_end_is_proposed_costs_no_command() {
+    let mut world = TestCluster::serving(1, None);
+    world.subscribe(0, 0, 1, &["gone", "back"]);
+    let before = world.commands().len();
+    world.nodes[0].control.pace_cleanups_singly();
+    world.nodes[0].does.apply = false;
+    world.unsubscribe(0, 0, &["gone", "back"]);
+    world.subscribe(0, 1, 2, &["back"]);
+    world.nodes[0].does.apply = true;
+    world.advance(100);
+    assert!(world.is_subscribed(0, 2));
+    assert_eq!(world.commands().len(), before + 1);
+
+    world.unsubscribe(0, 1, &["back"]);
+    world.advance(100);
+    assert_eq!(world.nodes[0].replica.interest_count(), 0);
+}
+
+#[test]
+fn no_node_ends_a_handover_while_the_old_shard_extends_it() {
+    for new_node in [0, 1] {
+        let (mut world, mut claim) = with_handovers(2);
+        let former = connect(&mut world, 1, &claim);
+        claim.conn.slot += 1;
+        connect(&mut world, new_node, &claim);
+        for _ in 0..40 {
+            world.advance(250);
+            world.request(1, 1, ControlRequest::ExtendHandover(former));
+        }
+        assert_eq!(releases(&world), 0);
+        world.advance(2_100);
+        assert!(world.nodes[0].replica.former_owner(&claim.key).is_none());
+    }
+}
+
+#[test]
+fn a_release_does_not_wait_until_its_delayed_will_is_due() {
+    use crate::{
+        protocol::codec::QoS,
+        state::replica::{ReleaseTerms, StoredWill},
+    };
+
+    let (mut world, mut claim) = with_handovers(1);
+    claim.will = Some(Arc::new(StoredWill {
+        topic: super::pending_subscribes_test::topic("will"),
+        body: bytes::Bytes::new().into(),
+        qos: QoS::AtLeastOnce,
+        is_retained: false,
+        delay_secs: 2,
+    }));
+    let epoch = connect(&mut world, 0, &claim);
+    world.nodes[0].control.pace_cleanups_singly();
+    world.nodes[0].does.propose = false;
+    world.request(0, 1, release(&claim, Epoch::default()));
+    let mut request = release(&claim, epoch);
+    if let ControlRequest::Release { terms, .. } = &mut request {
+        *terms = Some(ReleaseTerms {
+            at: Default::default(),
+            expiry_secs: None,
+        });
+    }
+    world.request(0, 1, request);
+    let is_waiting = |world: &TestCluster| {
+        world.nodes[0]
+            .control
+            .running()
+            .unwrap()
+            .releases
+            .is_waiting()
+    };
+    world.advance(999);
+    assert!(is_waiting(&world));
+    world.advance(1);
+    assert!(!is_waiting(&world));
+}
