@@ -195,6 +195,15 @@ groups:
       runbook_url: node/docs/operate/runbook.md#mainstayclocksdiffer
 - name: mainstay-clients
   rules:
+  - alert: MainstayOverloaded
+    expr: mainstay_overloaded{job=~"mainstay.*"} == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: A node is overloaded
+      description: '{{ or $labels.pod $labels.instance }} slows down or refuses work, with the cause {{ $labels.cause }}.'
+      runbook_url: node/docs/operate/runbook.md#mainstayoverloaded
   - alert: MainstayConnectionsNearLimit
     expr: |-
       sum without (listener, protocol) (mainstay_connections{job=~"mainstay.*"}) / max without (listener) (mainstay_connections_limit{job=~"mainstay.*"}) > 0.8

@@ -184,6 +184,12 @@ RESOURCES = [
 
 CLIENTS = [
     Alert(
+        "MainstayOverloaded", "warning", "5m",
+        "mainstay_overloaded == 1",
+        "A node is overloaded",
+        NODE + " slows down or refuses work, with the cause {{ $labels.cause }}.",
+    ),
+    Alert(
         "MainstayConnectionsNearLimit", "warning", "10m",
         "sum without (listener, protocol) (mainstay_connections) / max without (listener) (mainstay_connections_limit) > 0.8\n"
         "or mainstay_connection_files / mainstay_connection_files_limit > 0.8",

@@ -59,6 +59,7 @@ CONNECTIONS = 'connections{{listener="{}",protocol="5"}}'.format
 LOGINS = 'authentications_total{{method="password",result="{}"}}'.format
 DROPPED = 'messages_dropped_total{{reason="{}"}}'.format
 REFUSALS = 'peer_refusals_total{{reason="{}"}}'.format
+OVERLOADED = 'overloaded{cause="apply"}'
 FSYNC = 'wal_fsync_duration_seconds_bucket{{le="{}"}}'.format
 ACK = 'publish_ack_duration_seconds_bucket{{le="{}"}}'.format
 AGE, PAUSED, FAILING = map(integration, ["backlog_age_seconds", "paused", "failing"])
@@ -75,7 +76,7 @@ HEALTHY = {
     'connections_limit{listener="tls"}': 100, 'connections_limit{listener="plain"}': 100,
     LOGINS("ok"): per_minute(60), LOGINS("denied"): 7, DROPPED("queue_full"): 7, DROPPED("spool_full"): 7,
     "group_backlog_age_seconds": 1, "spool_chunks_missing": 0,
-    'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0,
+    'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0, OVERLOADED: 0,
     **{bucket(bound): per_minute(1000) for bucket in [FSYNC, ACK] for bound in ["0.25", "2.5", "+Inf"]},
     **{series: {"n0": value} for series, value in {AGE: 1, PAUSED: 0, FAILING: 0, BYTES: 100, DROPS: 7, DEAD_LETTERS: 0}.items()},
     integration("backlog_limit_bytes"): {"n0": 1000},
@@ -129,6 +130,10 @@ CASES = {
     "NodeLags": [
         Case("under two leaders in turn", {LAG: moved(20_000, 20_000)}, [{"peer": "n2"}]),
         Case("a new member catches up", {LAG: {"n0": "_x18 90000 50000 20000"}}, []),
+    ],
+    "Overloaded": [
+        Case("it lasts", {OVERLOADED: {"n1": 1}}, [N1 | {"cause": "apply"}]),
+        Case("a fleet reconnects", {OVERLOADED: "0x16 1 1 1 1"}, []),
     ],
     "NodeDiverged": [
         Case("diverged", {"consistency_diverged": {"n1": 1}}, [N1]),

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import pki
+from support import admin, pki
 from support.api import Api
 from support.client import Mqtt
 from support.cluster import Cluster
@@ -196,8 +196,11 @@ def test_a_lost_quorum_is_listed_by_the_node_that_is_left() -> None:
         for node in (1, 2):
             cluster.end_node(node, signal.SIGKILL)
         found = wait_for(lambda: [item for item in items(cluster.apis[0]) if item["kind"] != "cluster_warning"],
-                         ["no_quorum", "node_unhealthy", "node_unhealthy"])
-        assert found[0]["kind"] == "no_quorum" and found[0]["advice"] and {item["node"] for item in found[1:]} == {"n1", "n2"}
+                         ["no_quorum", "node_unhealthy", "node_unhealthy", "node_fenced"])
+        assert found[0]["kind"] == "no_quorum" and found[0]["advice"] and {item["node"] for item in found[1:3]} == {"n1", "n2"}
+        assert (found[3]["node"], found[3]["reason"]) == ("n0", "links_lost") and "lost its links" in found[3]["description"]
+        assert admin.counted(cluster.nodes[0], "mainstay_fences_total", "cause") == {"links_lost": 1}
+        until("the cause is logged once", lambda: cluster.output().count("the node closes all its clients") == 1, WAIT)
         code, out, err = cluster.run("status")
         assert code == 0 and out.startswith("cluster: unavailable"), (out, err)
 

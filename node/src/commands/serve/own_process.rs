@@ -16,7 +16,7 @@ use crate::{
     config::Config,
     drain::Drainer,
     mqtt::shards::Shards,
-    runtime::{process, tls},
+    runtime::{overload, process, tls},
     storage::raft_log::DiskSpace,
 };
 
@@ -75,6 +75,14 @@ impl NodeSource for OwnProcess {
             recent_drops: self.shards.recent_drops(),
             listeners: self.listeners.clone(),
             certificates: certificates.collect(),
+            overload_causes: Vec::from_iter(
+                overload::causes()
+                    .into_iter()
+                    .map(|cause| cause.label().to_owned()),
+            ),
+            fence_cause: overload::recent_fence()
+                .map_or("", |cause| cause.label())
+                .to_owned(),
         })
     }
 

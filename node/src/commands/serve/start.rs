@@ -62,7 +62,7 @@ use crate::{
         connection_slots::ConnectionSlots,
         logging,
         open_files::Files,
-        process, random,
+        overload, process, random,
         tasks::{Kind, Tasks, sleep_aligned},
         tls,
     },
@@ -593,6 +593,7 @@ pub(super) fn describe_metrics() {
     queued_messages::metrics::describe_metrics();
     control::metrics::describe_metrics();
     listener::metrics::describe();
+    overload::describe_metrics();
     raft::metrics::describe_metrics();
     raft::consistency_metrics::describe();
     shards::metrics::describe();

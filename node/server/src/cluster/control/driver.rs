@@ -48,7 +48,10 @@ use crate::{
         monitoring::Tails,
         raft,
     },
-    runtime::tasks::{Kind, Tasks, clock},
+    runtime::{
+        overload,
+        tasks::{Kind, Tasks, clock},
+    },
 };
 
 /// Results of read indexes, renewals and confirmations on their way back; each of these is bounded by
@@ -292,6 +295,10 @@ impl Driver {
             if now >= self.measure_at {
                 self.measure_at = now + MEASURE_EVERY;
                 metrics::record(self.control.state(), &mut self.left_queues);
+                if self.control.is_overloaded() {
+                    overload::note(overload::Cause::Apply);
+                }
+                overload::record_metrics(self.control.apply_lag());
                 let time = self.control.cluster_time(now);
                 metrics::record_groups(self.control.state(), time);
                 let lost = self.parts.raft.lost_chunks();
@@ -384,7 +391,11 @@ impl Driver {
                 self.control.handle_group_proposed(now, proposal, progress)
             }
             Done::ReadIndex(id, index) => self.control.handle_read_index(now, id, index),
-            Done::Renewed(id, granted) => self.control.handle_renewed(now, id, granted),
+            Done::Renewed(id, granted) => {
+                self.control
+                    .handle_peer_lag(self.parts.raft.peer_apply_lag());
+                self.control.handle_renewed(now, id, granted);
+            }
             Done::Confirmed(id, index) => self.control.handle_confirmed(now, id, index),
             Done::SeparationChecked(are_reachable) => {
                 self.is_checking_separation = false;
@@ -452,6 +463,9 @@ impl Driver {
         while let Some(output) = self.control.poll_output() {
             self.carry_out_one(output).await;
         }
+        if let Some(cause) = self.control.take_fence_cause() {
+            overload::note_fence(cause);
+        }
         if self.control.incarnation() != self.incarnation {
             self.incarnation = self.control.incarnation();
             // Commands of the ended incarnation are never answered; their callers must not wait for it.
@@ -515,6 +529,7 @@ impl Driver {
                 self.start(async move { Done::ReadIndex(id, raft.read_index().await) });
             }
             Output::Renew { id, renewal } => {
+                raft.set_apply_lag(self.control.apply_lag());
                 let raft = raft.clone();
                 self.start(async move { Done::Renewed(id, raft.renew(renewal).await) });
             }

@@ -8,6 +8,7 @@ use std::{
     fmt,
     path::PathBuf,
     sync::{Arc, PoisonError, atomic::Ordering},
+    time::Duration,
 };
 
 use futures_util::future::join_all;
@@ -113,6 +114,7 @@ impl RaftHandle {
             process: self.shared.guard.process,
             entries,
             disk: Some(self.shared.disk_report()),
+            apply_lag_ms: self.shared.node.apply_lags.of(self.shared.me),
         };
         let ask = {
             let calls = self.shared.node.renewal_calls.lock();
@@ -128,6 +130,8 @@ impl RaftHandle {
         };
         let Ok(answer) = answer else { return false };
 
+        let lags = &self.shared.node.apply_lags;
+        lags.note(clock::now(), None, answer.peer_apply_lag_ms);
         if let Some(entries) = entries.filter(|_| !answer.repeat_entries) {
             self.consistency.sums.set_compared(&entries);
         }
@@ -141,6 +145,19 @@ impl RaftHandle {
             clocks.compare(clock::now(), &leader.name, between, WallTime(theirs));
         }
         self.shared.note_renewal(sent, answer.granted)
+    }
+
+    /// For the next renewal.
+    pub(crate) fn set_apply_lag(&self, lag: Duration) {
+        let millis = u32::try_from(lag.as_millis()).unwrap_or(u32::MAX);
+        let lags = &self.shared.node.apply_lags;
+        lags.note(clock::now(), Some(self.shared.me), millis);
+    }
+
+    /// The highest apply lag that another node has reported recently.
+    pub(crate) fn peer_apply_lag(&self) -> Duration {
+        let lags = &self.shared.node.apply_lags;
+        Duration::from_millis(lags.highest_except(clock::now(), self.shared.me).into())
     }
 
     /// Whether the disks of the cluster have no room for what makes the state larger.

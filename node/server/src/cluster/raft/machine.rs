@@ -22,6 +22,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 
 use super::{
+    apply_cost::{ReplayCost, may_take_long},
     codec,
     compaction::SpoolSizes,
     entry_sums::EntrySums,
@@ -33,7 +34,7 @@ use super::{
 };
 use crate::{
     cluster::raft::types::Raft,
-    runtime::tasks::blocking,
+    runtime::tasks::{block_in_place, blocking, clock},
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, Snapshot, Snapshots},
@@ -43,6 +44,8 @@ use crate::{
 
 /// Entries that go to control at once: a wake-up each would cost more than they do.
 const RUN_ENTRIES: usize = 64;
+/// A run also ends after this much work, so that clients get their responses and Raft gets the thread.
+const RUN_TIME: Duration = Duration::from_millis(20);
 /// Between two tries to write a snapshot while the disk is full or too many files are open.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -93,6 +96,7 @@ pub(super) struct Machine {
     markers: Arc<Markers>,
     data_groups_changed: Arc<Notify>,
     records_applied: ::metrics::Counter,
+    replay_cost: Arc<ReplayCost>,
 }
 
 type Current = Arc<Mutex<Option<Stored>>>;
@@ -159,9 +163,15 @@ pub(super) struct NewestSnapshot {
     current: Current,
     latest: Latest,
     data_groups_changed: Arc<Notify>,
+    replay_cost: Arc<ReplayCost>,
 }
 
 impl NewestSnapshot {
+    /// Whether a restart would spend too long on the entries behind it.
+    pub(super) fn is_replay_long(&self) -> bool {
+        self.replay_cost.is_snapshot_due()
+    }
+
     /// The last entry in it; 0 without one.
     pub(super) fn index(&self) -> u64 {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -275,6 +285,7 @@ impl Machine {
             markers: Arc::default(),
             data_groups_changed: Arc::default(),
             records_applied: metrics::records_applied(),
+            replay_cost: Arc::default(),
         };
         if let Some(state) = machine.snapshots.latest().map_err(io::Error::from)? {
             let meta: SnapshotMeta = codec::decode(state.meta())?;
@@ -293,6 +304,7 @@ impl Machine {
     pub(super) fn newest(&self) -> NewestSnapshot {
         NewestSnapshot {
             data_groups_changed: Arc::clone(&self.data_groups_changed),
+            replay_cost: Arc::clone(&self.replay_cost),
             current: Arc::clone(&self.current),
             latest: Arc::clone(&self.latest),
         }
@@ -420,7 +432,10 @@ impl Machine {
                     self.replica.store().marker,
                     self.replica.spools().appended(),
                 );
-                let applied = self.replica.apply(index, &command);
+                let applied = match may_take_long(&self.replica, &command) {
+                    true => block_in_place(|| self.replica.apply(index, &command)),
+                    false => self.replica.apply(index, &command),
+                };
                 self.replica.level().check()?;
                 if self.is_published {
                     self.records_applied
@@ -491,6 +506,7 @@ fn control_has_ended() -> io::Error {
 struct AppliedBatch {
     applied: Vec<AppliedEntry>,
     responders: Vec<ApplyResponder<TypeConfig>>,
+    took: Duration,
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
@@ -508,11 +524,18 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let mut run = AppliedBatch::default();
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            let start = clock::nanos();
             run.applied.push(self.apply_entry(entry)?);
             run.responders.extend(responder);
-            if run.applied.len() >= RUN_ENTRIES {
+            let took = clock::nanos().saturating_sub(start);
+            self.replay_cost.add(took);
+            run.took += Duration::from_nanos(took);
+            if run.applied.len() >= RUN_ENTRIES || run.took >= RUN_TIME {
                 self.hand_over(&mut run).await?;
                 self.relieve().await?;
+                if std::mem::take(&mut run.took) >= RUN_TIME {
+                    tokio::task::yield_now().await;
+                }
             }
         }
         self.hand_over(&mut run).await?;
@@ -531,6 +554,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             snapshots: self.snapshots.clone(),
             chunks: self.chunks.clone(),
             sealed: self.sealed,
+            replay_cost: (Arc::clone(&self.replay_cost), self.replay_cost.total()),
             current: Arc::clone(&self.current),
             latest: Arc::clone(&self.latest),
         }
@@ -557,6 +581,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         (self.replica, self.contents) = reading.await??;
         let (snapshots, keep) = (self.snapshots.clone(), snapshot.state.clone());
         self.adopt(meta.clone(), snapshot);
+        self.replay_cost
+            .handle_snapshot(self.replay_cost.total(), 0);
         let run = self.publish(Vec::new());
         blocking(move || remove_older(&snapshots, &keep)).await?;
         tracing::info!(
@@ -599,6 +625,8 @@ pub(super) struct Builder {
     chunks: ChunkStore,
     /// As in [`Machine`].
     sealed: u64,
+    /// With its total at the state of this snapshot.
+    replay_cost: (Arc<ReplayCost>, u64),
     current: Current,
     latest: Latest,
 }
@@ -637,7 +665,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFiles;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
+        let mut start;
         let snapshot = loop {
+            start = clock::nanos();
             let built = self.write().await;
             metrics::snapshot(self.group, metrics::Direction::Built, built.is_ok());
             match built {
@@ -653,6 +683,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 built => break built?,
             }
         };
+        let (cost, covered) = &self.replay_cost;
+        cost.handle_snapshot(*covered, clock::nanos().saturating_sub(start));
         {
             let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
             // One of the leader's may have been installed meanwhile.

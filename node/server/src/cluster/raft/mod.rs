@@ -7,6 +7,8 @@
 //! `consistency`, `membership` and `recovery` build on it.
 
 mod appender;
+mod apply_cost;
+mod apply_lags;
 mod chunk_check;
 mod chunk_sources;
 mod chunk_upkeep;

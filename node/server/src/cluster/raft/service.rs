@@ -255,12 +255,15 @@ impl RaftService {
             unreachable: NodeSet(request.unreachable),
             knows: FeatureLevel(request.feature_level).max(FeatureLevel::FIRST),
         };
+        let lags = &self.shared.node.apply_lags;
+        lags.note(clock::now(), Some(renewal.node), request.apply_lag_ms);
         let granted = self.shared.renew_here(renewal).await;
         let compare = |entries| self.consistency.compare_entries(&caller.name, &entries);
         Ok(RenewResponse {
             granted,
             repeat_entries: request.entries.is_some_and(compare),
             time_of_day: Some(clock::wall().0),
+            peer_apply_lag_ms: lags.highest_except(clock::now(), renewal.node),
             disks: request
                 .disk
                 .map(|report| Self::hear_disk(&self.shared, request.node_id, &report)),

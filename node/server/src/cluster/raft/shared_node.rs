@@ -19,8 +19,9 @@ use mainstay_proto::internal::v1::{RenewRequest, ReplicaDetails};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    RaftGroup, clocks::Clocks, disk::OwnDisk, group_routes::GroupRoutes, latency::Latency,
-    machine::AppliedRun, member_places::MemberPlaces, memory::Memories, proposals::Proposal,
+    RaftGroup, apply_lags::ApplyLags, clocks::Clocks, disk::OwnDisk, group_routes::GroupRoutes,
+    latency::Latency, machine::AppliedRun, member_places::MemberPlaces, memory::Memories,
+    proposals::Proposal,
 };
 use crate::cluster::transport::{CallStream, Channels, Endpoint};
 
@@ -57,6 +58,7 @@ pub(super) struct SharedNode {
     pub(super) renewals: mpsc::Sender<IncomingRenewal>,
     pub(super) events: mpsc::Sender<GroupEvent>,
     pub(super) clocks: Clocks,
+    pub(super) apply_lags: ApplyLags,
     /// Why the node must stop. The failure of any group is that of the node.
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
     pub(super) incarnation: AtomicU64,

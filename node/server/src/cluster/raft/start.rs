@@ -16,6 +16,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    apply_lags::ApplyLags,
     clocks::Clocks,
     consistency::{Consistency, ControlSenders},
     data_directory::DataDirectory,
@@ -266,6 +267,7 @@ impl Starter {
             renewals: self.renewals.clone(),
             events: self.groups.clone(),
             clocks: Clocks::default(),
+            apply_lags: ApplyLags::new(settings.timing_scale),
             failure: watch::Sender::new(None),
             incarnation: AtomicU64::new(0),
             is_serving: AtomicBool::new(false),

@@ -1,4 +1,4 @@
-//! Looks after the disk: asks openraft for snapshots by the size of the log, purges what is behind them, and says how
+//! Looks after the disk: asks openraft for snapshots by the size and the cost of the log, purges what is behind them, and says how
 //! full it is, and the memory too.
 //!
 //! One task for each group. It checks ten times a second while the log grows, since a disk takes some ten megabytes in that time,
@@ -193,7 +193,7 @@ impl Upkeep {
         self.judge_cluster(last);
         let behind = standing.behind_snapshot;
         let is_asked = |(of, at): (u64, Instant)| of == behind && at.elapsed() < ASK_AGAIN;
-        let is_due = weighed.is_due() || self.newest.is_damaged();
+        let is_due = weighed.is_due() || self.newest.is_damaged() || self.newest.is_replay_long();
         if is_due && !last.asked.is_some_and(is_asked) {
             last.asked = Some((behind, Instant::now()));
             // A raft that has stopped is reported by the watcher; one that builds a snapshot already does no second one.

@@ -11,6 +11,7 @@ mod kind;
 mod spawn;
 
 pub use aligned::sleep_aligned;
+pub(crate) use blocking::block_in_place;
 pub use blocking::blocking;
 pub use kind::{Kind, OnFailure, OnStop};
 pub use spawn::{Failure, Tasks};

@@ -8,6 +8,7 @@ mod certificates;
 mod clients;
 mod item;
 mod nodes;
+mod overload;
 mod refusals;
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};

@@ -1,11 +1,11 @@
-//! What only operators see: the health and warnings of `cluster status`, the nodes' certificates, and dropped messages.
+//! What only operators see: the health and warnings of `cluster status`, overload, the nodes' certificates, and dropped messages.
 
 use mainstay_core::{protocol::reason::DropReason, state::stalls::Stalls, time::WallTime};
 use mainstay_proto::mainstay::v1::{
     AttentionItem, ClusterStatus, NodeStatistics, attention_item::Severity,
 };
 
-use super::{certificates, item};
+use super::{certificates, item, overload};
 use crate::{
     context::prose::counted,
     services::cluster::{NodeParts, health, status},
@@ -19,6 +19,7 @@ pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem>
         node.observer.node_statistics()
     );
     let mut items = of_status(&status);
+    items.extend(nodes.iter().flat_map(overload::items));
     items.extend(
         nodes
             .iter()

@@ -77,6 +77,7 @@ fn item(commands: CommandLine<'_>, latest: &VisibleRefusal, count: i64) -> Atten
             &*refusal.cause,
             "repair the issuer's login service or old broker, and check it with `mainstay issuer test`",
         ),
+        "busy" => (&*refusal.cause, "let the client retry; it needs no change"),
         _ => (&*refusal.cause, "correct the client or its login"),
     };
     let (what, client) = match latest.is_login {

@@ -62,6 +62,8 @@ const TITLES = {
   issuer_expiring: "Issuer expiring",
   no_quorum: "No quorum",
   node_unhealthy: "Node unhealthy",
+  overloaded: "Node overloaded",
+  node_fenced: "Node closed its clients",
   low_disk: "Low disk",
   low_memory: "Low memory",
   certificate_expiring: "Certificate expiring",
