@@ -9,7 +9,7 @@ import ssl
 import threading
 import time
 import urllib.parse
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from email.message import Message
 from typing import Any, NamedTuple, Self
 
@@ -39,6 +39,7 @@ class Reply(NamedTuple):
     status: int = 200
     body: Any = b""
     content_type: str = JSON
+    challenge: str | None = None
 
 
 def allow(**members: object) -> Reply:
@@ -109,6 +110,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(reply.status)
         self.send_header("Content-Type", reply.content_type)
         self.send_header("Content-Length", str(len(content)))
+        if reply.challenge:
+            self.send_header("WWW-Authenticate", reply.challenge)
         if 300 <= reply.status < 400:
             self.send_header("Location", self.server.url)
         self.end_headers()
@@ -125,14 +128,14 @@ def _form(text: str) -> dict[str, str]:
     return dict(urllib.parse.parse_qsl(text, keep_blank_values=True))
 
 
-def begin_logins(space: Space, logins: Iterable[Login]) -> list[Client]:
+def begin_logins(space: Space, logins: Iterable[Login], client_ids: Sequence[str] = ()) -> list[Client]:
     """Clients that have sent their CONNECT, to all nodes in turn."""
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     nodes, clients = space.cluster.nodes, []
     for number, login in enumerate(logins):
         clients.append(Client(nodes[number % len(nodes)]["mqtt"]))
-        clients[-1].send(packets.connect(unique("client"), login, keep_alive=0))
+        clients[-1].send(packets.connect(client_ids[number] if client_ids else unique("client"), login, keep_alive=0))
     space.clients += clients
     return clients
 

@@ -333,7 +333,11 @@ impl Authenticator {
         place: Option<&mut OwnedSemaphorePermit>,
     ) -> Checked {
         let services = self.services.as_ref().ok_or(LoginRefusal::Busy)?;
-        let issued = services.verify(catalog, &self.pool, login, place).await?;
+        let issued = services.verify(catalog, &self.pool, login, place).await;
+        let issued = issued.map_err(|refusal| match refusal {
+            LoginRefusal::TooManyGuesses => LoginRefusal::ServiceNotAsked,
+            refusal => refusal,
+        })?;
         match self.identify(catalog, space, &issued).await {
             Err(LoginRefusal::Enrollment(_, why))
                 if !why.is_temporary() && why != EnrollmentRefusal::RegistryDisabled =>

@@ -58,6 +58,10 @@ pub enum LoginRefusal {
     /// The check could not be made in time: CONNACK 3.
     #[error("too many pending password checks")]
     Busy,
+    /// As `TooManyGuesses`, for a login service. A whole fleet may share the user name, so its clients have to retry: CONNACK 3.
+    #[doc(hidden)]
+    #[error("too many wrong passwords for this user name from this address")]
+    ServiceNotAsked,
 }
 
 /// Why a login service did not accept a login.
@@ -85,7 +89,9 @@ impl LoginRefusal {
     /// Whether the same login may succeed when it is repeated.
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Busy | Self::Service(.., ServiceRefusal::Failed(_)) => true,
+            Self::Busy | Self::ServiceNotAsked | Self::Service(.., ServiceRefusal::Failed(_)) => {
+                true
+            }
             Self::Enrollment(_, refusal) => refusal.is_temporary(),
             _ => false,
         }

@@ -21,6 +21,8 @@ use crate::{
 
 /// The cause of [`Reject::OpenFiles`].
 pub(super) const NO_FILE: &str = "open file limit reached";
+/// The cause of [`Reject::Busy`] for a connection that has waited too long for its turn.
+pub(super) const TOO_MANY_LOGINS: &str = "too many clients are connecting at once";
 
 /// Why a connection is refused.
 pub(super) struct Refusal {
@@ -74,6 +76,7 @@ impl Refusal {
         refused.reason = match refusal {
             LoginRefusal::WrongPassword(_) | LoginRefusal::WrongPastLimit => "wrong_password",
             LoginRefusal::UnknownUser => "unknown_user",
+            LoginRefusal::ServiceNotAsked => Reject::RateLimited.label(),
             _ => why.label(),
         };
         match refusal {
@@ -173,7 +176,9 @@ impl RefusedLogin<'_> {
             LoginRefusal::WrongPassword(_) | LoginRefusal::WrongPastLimit => {
                 self.log(LoginFailure::WrongPassword)
             }
-            LoginRefusal::TooManyGuesses => self.log(LoginFailure::Unchecked),
+            LoginRefusal::TooManyGuesses | LoginRefusal::ServiceNotAsked => {
+                self.log(LoginFailure::Unchecked)
+            }
             LoginRefusal::UnknownCertificate => self.log(LoginFailure::UnknownCertificate),
             LoginRefusal::Unproven(_) => self.log(LoginFailure::BadCertificate),
             LoginRefusal::OtherUser => self.log(LoginFailure::OtherUserName),

@@ -15,6 +15,36 @@ pub struct Credentials<'a> {
     pub address: IpAddr,
 }
 
+/// For a request that may outlast its login.
+pub(super) struct OwnedCredentials {
+    username: String,
+    password: Vec<u8>,
+    client_id: String,
+    address: IpAddr,
+}
+
+impl From<Credentials<'_>> for OwnedCredentials {
+    fn from(credentials: Credentials<'_>) -> Self {
+        Self {
+            username: credentials.username.to_owned(),
+            password: credentials.password.to_owned(),
+            client_id: credentials.client_id.to_owned(),
+            address: credentials.address,
+        }
+    }
+}
+
+impl OwnedCredentials {
+    pub(super) fn borrowed(&self) -> Credentials<'_> {
+        Credentials {
+            username: &self.username,
+            password: &self.password,
+            client_id: &self.client_id,
+            address: self.address,
+        }
+    }
+}
+
 pub type Answer = Result<Acceptance, ServiceRefusal>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

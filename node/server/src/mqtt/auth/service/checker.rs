@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
-use mainstay_proto::mainstay::v1::{Target, http_trust::Reply, target::Kind};
+use mainstay_proto::mainstay::v1::{Target, WebhookTarget, http_trust::Reply, target::Kind};
 use mainstay_targets::{
     HttpCaller, InvalidTarget, MqttServer,
     secrets::{self, Scrubber},
@@ -35,7 +35,8 @@ pub struct Checker {
 }
 
 enum Protocol {
-    Http(Box<(HttpCaller, RequestTemplate, Reply)>),
+    /// With the format of replies, and whether requests carry credentials of the issuer.
+    Http(Box<(HttpCaller, RequestTemplate, (Reply, bool))>),
     Mqtt(MqttServer),
 }
 
@@ -57,7 +58,11 @@ impl Checker {
                 let template =
                     RequestTemplate::new(http.request(), caller.path_and_query(), &http.fields);
                 let template = template.map_err(|problem| format!("http.{problem}"))?;
-                Protocol::Http(Box::new((caller, template, http.reply())))
+                Protocol::Http(Box::new((
+                    caller,
+                    template,
+                    (http.reply(), has_credentials(webhook)),
+                )))
             }
             (ServiceSettings::Mqtt(_), Some(Kind::Mqtt(mqtt))) => Protocol::Mqtt(
                 MqttServer::new(mqtt, policy).map_err(|error| Self::describe(&error))?,
@@ -129,6 +134,15 @@ impl Checker {
         let username = self.names_by_client_id.then_some(credentials.username);
         http_reply::answer(*reply, &response, username, clock::wall())
     }
+}
+
+fn has_credentials(webhook: &WebhookTarget) -> bool {
+    let authority = webhook.url.split(['/', '?']).nth(2).unwrap_or_default();
+    let is_authorization = |name: &String| name.eq_ignore_ascii_case("authorization");
+    !webhook.username.is_empty()
+        || !webhook.bearer_token.is_empty()
+        || authority.contains('@')
+        || webhook.headers.keys().any(is_authorization)
 }
 
 impl fmt::Debug for Checker {

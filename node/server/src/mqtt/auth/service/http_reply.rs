@@ -20,9 +20,9 @@ use crate::mqtt::auth::{ServiceRefusal, acl};
 
 const SECOND: i64 = 1_000_000_000;
 
-/// `username` is as in [`acl::rules`].
+/// `username` is as in [`acl::rules`]. `sends_credentials`: the issuer authenticates itself to the service.
 pub(super) fn answer(
-    format: Reply,
+    (format, sends_credentials): (Reply, bool),
     response: &Response<Vec<u8>>,
     username: Option<&str>,
     now: WallTime,
@@ -35,8 +35,21 @@ pub(super) fn answer(
         status,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT
     );
+    // These come from a proxy or a router, and say nothing about the client's password.
+    let is_of_proxy =
+        || matches!(format, Reply::Emqx | Reply::Unspecified) && !has_result(response);
+    let is_challenge =
+        sends_credentials && response.headers().contains_key(header::WWW_AUTHENTICATE);
     match status.as_u16() {
         200..300 => {}
+        404 | 405 if is_of_proxy() => {
+            return Err(failed(" without a result; check the URL and the method"));
+        }
+        401 if is_challenge && is_of_proxy() => {
+            return Err(failed(
+                " with WWW-Authenticate; check the issuer's own credentials",
+            ));
+        }
         300..400 => return Err(failed("; redirects are not followed")),
         400..500 if !is_overloaded => return refused(""),
         _ => return Err(failed("")),
@@ -79,6 +92,11 @@ pub(super) fn answer(
     }
     acceptance.response = responded;
     Ok(acceptance)
+}
+
+fn has_result(response: &Response<Vec<u8>>) -> bool {
+    let body = form(response).or_else(|| serde_json::from_slice(response.body()).ok());
+    body.is_some_and(|body| body.contains_key("result"))
 }
 
 /// Go matches the keys of JSON in any case, and many services send `Ok`.

@@ -4,10 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -21,16 +18,17 @@ use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::mainstay::v1::Target;
 use tokio::{
-    sync::{OnceCell, OwnedSemaphorePermit, Semaphore},
+    sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot},
     time::{Instant, timeout_at},
 };
 
 use super::{
-    answer::{Acceptance, Answer, Credentials},
+    answer::{Acceptance, Answer, Credentials, OwnedCredentials},
     checker::Checker,
     metrics,
     recent::Recent,
     settings::{CLIENT_ID_FIELD, ServiceSettings},
+    turns::{NoTurn, Turn, Turns},
 };
 use crate::{
     config::Network,
@@ -42,7 +40,7 @@ use crate::{
         pool::Pool,
         tag::{Key, Tag},
     },
-    runtime::{logging::Throttle, random, tasks::clock},
+    runtime::{logging::Throttle, overload, random, tasks::clock},
 };
 
 /// Requests of one issuer that run at the same time.
@@ -59,6 +57,11 @@ const ACCEPTANCES: usize = 50_000;
 const REFUSALS: usize = 8 * 1024;
 /// Absorbs a client that retries in a loop, and hardly delays one whose password was corrected.
 const REFUSAL_AGE: Duration = Duration::from_secs(2);
+/// Acceptances that came after their login gave up. Few do, and each can have 64 KiB of rules.
+const LATE_ACCEPTANCES: usize = 256;
+/// How long such an acceptance waits for the client's next attempt.
+const LATE_AGE: Duration = Duration::from_secs(30);
+const TOO_SLOW: &str = "the login service is too slow for the logins that wait";
 /// After this, the files of secret references are read again.
 const SECRET_AGE: Duration = Duration::from_secs(2);
 
@@ -68,14 +71,17 @@ pub struct LoginServices {
     /// `None` without randomness, which fails every check.
     key: Option<Key>,
     services: Mutex<HashMap<ResourceId, Arc<Service>>>,
-    /// By the tag of the request, as the next two. Bounded by the logins that wait.
+    /// By the tag of the request, as the next three. Bounded by the logins that wait.
     running: Mutex<HashMap<Tag, Arc<OnceCell<Outcome>>>>,
     accepted: Recent<CachedAcceptance>,
     refused: Recent<ServiceRefusal>,
+    /// With [`Tags::grant`] from before the request.
+    late: Recent<(Accepted, Option<Tag>)>,
     guesses: FailedLogins,
     /// The wrong passwords that were counted: a retry is no new guess.
     guessed: Cache,
     failure_lines: Throttle,
+    abandon_lines: Throttle,
 }
 
 /// A login that an issuer's service decides.
@@ -94,17 +100,16 @@ struct Service {
     space: SpaceId,
     issuer: Arc<Issuer>,
     settings: ServiceSettings,
-    turns: Semaphore,
+    is_trusted: bool,
+    turns: Turns,
     waiting: Arc<Semaphore>,
-    /// A request timed out, and no other ended in time meanwhile. No login waits for a turn until one does.
-    is_hanging: AtomicBool,
-    ended_in_time: AtomicU64,
     /// With the target that it was made from, and when that was resolved.
     checker: tokio::sync::Mutex<Option<(Arc<Checker>, Target, Moment)>>,
 }
 
 /// The password is there if it is to be stored.
-type Outcome = Result<(Acceptance, Option<Password>), LoginRefusal>;
+type Accepted = (Acceptance, Option<Password>);
+type Outcome = Result<Accepted, LoginRefusal>;
 
 /// It has only the tag of the grant, whose rules are in the catalog. So it is small, and cannot bring back older rules.
 #[derive(Clone, Copy)]
@@ -113,12 +118,17 @@ struct CachedAcceptance {
     expires_at: Option<WallTime>,
 }
 
+#[derive(Clone)]
 struct Tags {
     request: Tag,
-    /// The password may belong to the user name or to the client ID, so each that names the client has a limit on guesses.
+    /// The password may belong to the user name or to the client ID, so each that names a new client has a limit on guesses.
+    /// A known client ID has only its own, or banned devices would lock out a fleet that shares their user name.
     sources: Vec<Source>,
+    /// Of the user's rules and attributes at the start of the login.
+    grant: Option<Tag>,
 }
 
+#[derive(Clone)]
 struct Source {
     /// A name at an address.
     tag: Tag,
@@ -186,15 +196,17 @@ impl LoginServices {
             running: Mutex::default(),
             accepted: Recent::new(ACCEPTANCES),
             refused: Recent::new(REFUSALS),
+            late: Recent::new(LATE_ACCEPTANCES),
             guesses: FailedLogins::default(),
             guessed: Cache::new(REFUSALS),
             failure_lines: Throttle::per_minute(),
+            abandon_lines: Throttle::per_minute(),
         }
     }
 
     /// A login that has to wait exchanges its `place` among the listener's pending logins for one of the issuer's.
     pub(in crate::mqtt::auth) async fn verify(
-        &self,
+        self: &Arc<Self>,
         catalog: &Catalog,
         pool: &Pool,
         login: &ServiceLogin<'_>,
@@ -206,7 +218,7 @@ impl LoginServices {
         let deadline = Instant::now() + MAX_WAIT;
         let service = self.service(catalog, login);
         let key = self.key.as_ref().ok_or(LoginRefusal::Busy)?;
-        let tags = Tags::new(key, &service.settings, login);
+        let tags = Tags::new(key, &service.settings, catalog, login);
         // Before the cache, or every refusal would rule out a guess.
         let delay = self.reserve_turns(&tags)?;
         let is_limited = delay.is_some();
@@ -215,6 +227,9 @@ impl LoginServices {
         }
         if let Some(refusal) = self.refused.get(tags.request, REFUSAL_AGE, clock::now()) {
             return Err(login.refusal(refusal));
+        }
+        if let Some((acceptance, password)) = self.take_late(&tags) {
+            return Ok(issued(login, acceptance, password));
         }
         let (cache, cache_on_error) = service.settings.cache_times();
         let cached = |max_age| self.cached(catalog, key, login, tags.request, max_age);
@@ -226,15 +241,14 @@ impl LoginServices {
                 if let Some(place) = place {
                     *place = permit;
                 }
-                let ask = self.ask((&service, pool), login, (key, &tags), is_limited);
+                let ask = self.ask((&service, pool), login, (&tags, deadline), is_limited);
                 let outcome = timeout_at(deadline, self.once(tags.request, ask)).await;
-                outcome.unwrap_or_else(|_| {
-                    Err(login.failure("the login service is too slow for the logins that wait"))
-                })
+                outcome.unwrap_or_else(|_| Err(self.abandon_for_load(login, TOO_SLOW)))
             }
-            Err(_) => Err(login.failure(format_args!(
-                "{WAITING} logins are already waiting for the login service"
-            ))),
+            Err(_) => Err(self.abandon_for_load(
+                login,
+                &format!("{WAITING} logins are already waiting for the login service"),
+            )),
         };
         match outcome {
             Ok((acceptance, password)) => Ok(issued(login, acceptance, password)),
@@ -274,13 +288,12 @@ impl LoginServices {
             space: login.space,
             issuer: Arc::clone(login.issuer),
             settings: ServiceSettings::decode(login.trust),
-            turns: Semaphore::new(match login.trust.kind {
+            is_trusted: login.trust.is_trusted,
+            turns: Turns::new(match login.trust.kind {
                 ServiceKind::Http => HTTP_REQUESTS,
                 ServiceKind::Mqtt => MQTT_REQUESTS,
             }),
             waiting: Arc::new(Semaphore::new(WAITING)),
-            is_hanging: AtomicBool::new(false),
-            ended_in_time: AtomicU64::new(0),
             checker: tokio::sync::Mutex::default(),
         });
         services.insert(login.issuer.id, Arc::clone(&service));
@@ -320,78 +333,109 @@ impl LoginServices {
 
     /// `has_turn`: the source is past the limit on guesses, and this login has waited for that.
     async fn ask(
-        &self,
-        (service, pool): (&Service, &Pool),
+        self: &Arc<Self>,
+        (service, pool): (&Arc<Service>, &Pool),
         login: &ServiceLogin<'_>,
-        (key, tags): (&Key, &Tags),
+        (tags, deadline): (&Tags, Instant),
         has_turn: bool,
     ) -> Outcome {
-        let hanging =
-            || login.failure("the login service does not respond to the requests that are running");
-        let turn = match service.turns.try_acquire() {
-            Ok(turn) => turn,
-            Err(_) if service.is_hanging.load(Ordering::Relaxed) => return Err(hanging()),
-            Err(_) => {
-                let turn = service.turns.acquire().await.ok();
-                turn.filter(|_| !service.is_hanging.load(Ordering::Relaxed))
-                    .ok_or_else(hanging)?
-            }
-        };
+        let turn = service
+            .turns
+            .take(deadline)
+            .await
+            .map_err(|why| match why {
+                NoTurn::Hanging => self.abandon(
+                    login,
+                    "the login service does not respond to the requests that are running",
+                ),
+                NoTurn::TooLate => self.abandon_for_load(login, TOO_SLOW),
+            })?;
         // The source may have reached the limit while this login waited.
         if !has_turn && tags.sources.iter().any(|one| self.is_limited(one)) {
             return Err(LoginRefusal::TooManyGuesses);
         }
-        let answer = self.request(service, login).await;
-        self.remember(service, key, tags, &answer);
-        drop(turn);
-        let acceptance = answer.map_err(|why| login.refusal(why))?;
-        if login.trust.kind != ServiceKind::Mqtt {
-            return Ok((acceptance, None));
+        if let Some(late) = self.take_late(tags) {
+            return Ok(late);
         }
-        let hash = pool
-            .hash(login.credentials.password)
-            .await
-            .ok()
-            .and_then(Result::ok);
-        let (hash, id) = hash
-            .zip(random::resource_id().ok())
-            .ok_or(LoginRefusal::Busy)?;
-        let password = Password {
-            created_at: clock::wall_millis(),
-            ..Password::new(id, &hash)
-        };
-        Ok((acceptance, Some(password)))
+        // In a task of its own, so that it keeps its turn and is not wasted if the login gives up.
+        let (result, received) = oneshot::channel();
+        let (services, service, pool) = (Arc::clone(self), Arc::clone(service), pool.clone());
+        let (credentials, tags) = (OwnedCredentials::from(login.credentials), tags.clone());
+        tokio::spawn(async move {
+            let credentials = credentials.borrowed();
+            let answer = services.request(&service, &credentials, &turn).await;
+            services.remember(&service, &tags, &answer);
+            drop(turn);
+            let checked = match answer {
+                Ok(acceptance) if matches!(service.settings, ServiceSettings::Mqtt(_)) => {
+                    let password = hashed(&pool, credentials.password).await;
+                    password.map(|password| Ok((acceptance, Some(password))))
+                }
+                answer => Some(answer.map(|acceptance| (acceptance, None))),
+            };
+            if let Some(checked) = checked
+                && let Err(Ok(late)) = result.send(checked)
+            {
+                services
+                    .late
+                    .insert(tags.request, (late, tags.grant), clock::now());
+            }
+        });
+        let checked = received.await.map_err(|_| LoginRefusal::Busy)?;
+        checked.map_err(|why| login.refusal(why))
     }
 
-    async fn request(&self, service: &Service, login: &ServiceLogin<'_>) -> Answer {
-        let started = Instant::now();
-        let ended_before = service.ended_in_time.load(Ordering::Relaxed);
-        let answer = match self.checker(service, login.trust).await {
-            Ok(checker) => checker.check(&login.credentials).await,
+    /// The acceptance of an earlier attempt that gave up before it came. It counts once, and not if another login has changed
+    /// the user since, whose rules it would replace with older ones.
+    fn take_late(&self, tags: &Tags) -> Option<Accepted> {
+        let (late, _) = self
+            .late
+            .get(tags.request, LATE_AGE, clock::now())
+            .filter(|(_, grant)| *grant == tags.grant)?;
+        self.late.remove(tags.request);
+        late.0
+            .expires_at
+            .is_none_or(|at| clock::wall() < at)
+            .then_some(late)
+    }
+
+    fn abandon_for_load(&self, login: &ServiceLogin<'_>, why: &str) -> LoginRefusal {
+        overload::note(overload::Cause::LoginService);
+        self.abandon(login, why)
+    }
+
+    fn abandon(&self, login: &ServiceLogin<'_>, why: &str) -> LoginRefusal {
+        metrics::abandoned();
+        if let Some(left_out) = self.abandon_lines.take(login.issuer.id.as_str()) {
+            let (issuer, space) = (&*login.issuer.name, login.space.id());
+            tracing::warn!(issuer, %space, error = why, left_out, "a login gave up waiting for the login service");
+        }
+        login.failure(why)
+    }
+
+    async fn request(
+        &self,
+        service: &Service,
+        credentials: &Credentials<'_>,
+        turn: &Turn,
+    ) -> Answer {
+        let answer = match self.checker(service).await {
+            Ok(checker) => checker.check(credentials).await,
             Err(why) => Err(ServiceRefusal::failed(why)),
         };
-        let has_timed_out = answer.is_err() && started.elapsed() >= service.settings.timeout();
-        let ended = service
-            .ended_in_time
-            .fetch_add((!has_timed_out).into(), Ordering::Relaxed);
-        service
-            .is_hanging
-            .store(has_timed_out && ended == ended_before, Ordering::Relaxed);
+        let timeout = answer.is_err().then(|| service.settings.timeout());
+        service.turns.handle_end(turn, timeout);
         metrics::answered(&answer);
         if let Err(ServiceRefusal::Failed(error)) = &answer
-            && let Some(left_out) = self.failure_lines.take(login.issuer.id.as_str())
+            && let Some(left_out) = self.failure_lines.take(service.issuer.id.as_str())
         {
-            let (issuer, space) = (&*login.issuer.name, login.space.id());
+            let (issuer, space) = (&*service.issuer.name, service.space.id());
             tracing::warn!(issuer, %space, error = &**error, left_out, "the login service failed");
         }
         answer
     }
 
-    async fn checker(
-        &self,
-        service: &Service,
-        trust: &ServiceTrust,
-    ) -> Result<Arc<Checker>, String> {
+    async fn checker(&self, service: &Service) -> Result<Arc<Checker>, String> {
         let mut current = service.checker.lock().await;
         if let Some((checker, _, resolved)) = &*current
             && clock::now().since(*resolved) < SECRET_AGE
@@ -405,7 +449,7 @@ impl LoginServices {
             _ => {
                 let (login_field, policy) = (
                     &service.issuer.settings.login_field,
-                    (self.policy)(trust.is_trusted),
+                    (self.policy)(service.is_trusted),
                 );
                 Arc::new(Checker::new(
                     &service.settings,
@@ -419,7 +463,8 @@ impl LoginServices {
         Ok(checker)
     }
 
-    fn remember(&self, service: &Service, key: &Key, tags: &Tags, answer: &Answer) {
+    fn remember(&self, service: &Service, tags: &Tags, answer: &Answer) {
+        let Some(key) = &self.key else { return };
         match answer {
             Ok(_) if service.settings.cache_times() == Default::default() => {}
             Ok(acceptance) => {
@@ -431,6 +476,7 @@ impl LoginServices {
             }
             Err(refusal @ ServiceRefusal::Refused(_)) => {
                 self.accepted.remove(tags.request);
+                self.late.remove(tags.request);
                 self.refused
                     .insert(tags.request, refusal.clone(), clock::now());
                 self.count_guess(tags);
@@ -450,7 +496,12 @@ impl LoginServices {
 }
 
 impl Tags {
-    fn new(key: &Key, settings: &ServiceSettings, login: &ServiceLogin<'_>) -> Self {
+    fn new(
+        key: &Key,
+        settings: &ServiceSettings,
+        catalog: &Catalog,
+        login: &ServiceLogin<'_>,
+    ) -> Self {
         let Credentials {
             username,
             password,
@@ -482,7 +533,11 @@ impl Tags {
             }
         };
         let mut sources = vec![source(name)];
-        if username != name && !username.is_empty() && settings.sends("${username}") {
+        if login.user.is_none()
+            && username != name
+            && !username.is_empty()
+            && settings.sends("${username}")
+        {
             sources.push(source(username));
         }
         Self {
@@ -493,6 +548,10 @@ impl Tags {
                     .chain([password, &version]),
             ),
             sources,
+            grant: login
+                .user
+                .and_then(|user| catalog.identity(&user.resource_id()))
+                .map(|user| grant_tag(key, &user.grant())),
         }
     }
 }
@@ -516,6 +575,15 @@ impl Drop for RunningRequest<'_> {
             running.remove(&self.request);
         }
     }
+}
+
+/// The password of an old broker, as it is stored. `None` if it was not hashed in time.
+async fn hashed(pool: &Pool, password: &[u8]) -> Option<Password> {
+    let hash = pool.hash(password).await.ok()?.ok()?;
+    Some(Password {
+        created_at: clock::wall_millis(),
+        ..Password::new(random::resource_id().ok()?, &hash)
+    })
 }
 
 fn issued(

@@ -11,11 +11,15 @@ pub fn describe() {
     describe_counter!(
         REQUESTS,
         Unit::Count,
-        "Logins that this node asked the HTTP service or old broker of an issuer about, by result"
+        "Logins that needed the HTTP service or old broker of an issuer, by result; an abandoned one got no turn or response in time"
     );
-    for result in ["accepted", "refused", "failed"] {
+    for result in ["accepted", "refused", "failed", "abandoned"] {
         counter!(REQUESTS, "result" => result).absolute(0);
     }
+}
+
+pub(super) fn abandoned() {
+    counter!(REQUESTS, "result" => "abandoned").increment(1);
 }
 
 pub(super) fn answered(answer: &Answer) {

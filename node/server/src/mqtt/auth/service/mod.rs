@@ -12,6 +12,7 @@ pub mod metrics;
 mod old_broker;
 mod recent;
 mod settings;
+mod turns;
 
 pub use answer::{Acceptance, Answer, Credentials};
 pub use checker::Checker;

@@ -1,0 +1,123 @@
+//! Limits the requests that run at one login service, and begins none that cannot end in time.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
+
+/// A longer estimate would refuse every login that waits. The results of slower requests serve the next attempt.
+const MAX_EXPECTED: Duration = Duration::from_secs(4);
+
+pub(super) struct Turns {
+    permits: Arc<Semaphore>,
+    /// A request timed out, and no other ended in time meanwhile. No login waits for a turn until one does.
+    is_hanging: AtomicBool,
+    ended_in_time: AtomicU64,
+    /// A moving average of the time of a request, in milliseconds; 0 before the first.
+    recent_ms: AtomicU64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoTurn {
+    Hanging,
+    TooLate,
+}
+
+/// Counts a running request until it is dropped.
+pub(super) struct Turn {
+    _permit: OwnedSemaphorePermit,
+    started: Instant,
+    ended_before: u64,
+}
+
+impl Turns {
+    pub(super) fn new(requests: usize) -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(requests)),
+            is_hanging: AtomicBool::new(false),
+            ended_in_time: AtomicU64::new(0),
+            recent_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// A free turn is always taken, so that a service that has recovered is noticed.
+    pub(super) async fn take(&self, deadline: Instant) -> Result<Turn, NoTurn> {
+        let permit = match Arc::clone(&self.permits).try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => {
+                self.check(deadline)?;
+                let permit = Arc::clone(&self.permits).acquire_owned().await;
+                self.check(deadline)?;
+                permit.map_err(|_| NoTurn::Hanging)?
+            }
+        };
+        Ok(Turn {
+            _permit: permit,
+            started: Instant::now(),
+            ended_before: self.ended_in_time.load(Ordering::Relaxed),
+        })
+    }
+
+    /// `timeout` is the issuer's, if the request has no result.
+    pub(super) fn handle_end(&self, turn: &Turn, timeout: Option<Duration>) {
+        let took = turn.started.elapsed();
+        let has_timed_out = timeout.is_some_and(|timeout| took >= timeout);
+        let ended = self
+            .ended_in_time
+            .fetch_add((!has_timed_out).into(), Ordering::Relaxed);
+        self.is_hanging.store(
+            has_timed_out && ended == turn.ended_before,
+            Ordering::Relaxed,
+        );
+        if !has_timed_out {
+            let millis = u64::try_from(took.min(MAX_EXPECTED).as_millis()).unwrap_or(0);
+            let average = match self.recent_ms.load(Ordering::Relaxed) {
+                0 => millis,
+                before => (before * 7 + millis) / 8,
+            };
+            self.recent_ms.store(average, Ordering::Relaxed);
+        }
+    }
+
+    fn check(&self, deadline: Instant) -> Result<(), NoTurn> {
+        // The oldest login is always close to its deadline, so a margin keeps most results from being late.
+        let expected = Duration::from_millis(self.recent_ms.load(Ordering::Relaxed) * 5 / 4);
+        if self.is_hanging.load(Ordering::Relaxed) {
+            Err(NoTurn::Hanging)
+        } else if Instant::now() + expected > deadline {
+            Err(NoTurn::TooLate)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_request_begins_that_would_end_after_its_deadline() {
+        let (turns, deadline) = (Turns::new(2), Instant::now() + Duration::from_secs(7));
+        let login = async || {
+            let turn = turns.take(deadline).await?;
+            sleep(Duration::from_secs(2)).await;
+            turns.handle_end(&turn, None);
+            Ok(Instant::now() <= deadline)
+        };
+        let results = join_all((0..10).map(|_| login())).await;
+        assert_eq!(results[..6], [Ok(true); 6]);
+        assert_eq!(results[6..], [Err(NoTurn::TooLate); 4]);
+    }
+}
