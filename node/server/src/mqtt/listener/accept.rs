@@ -3,7 +3,7 @@
 use std::{
     convert::Infallible,
     io,
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{TcpListener, TcpStream},
     sync::Arc,
     time::Duration,
 };
@@ -12,15 +12,14 @@ use super::context::{ClientListener, ListenerContext, Options};
 use super::{
     admission,
     backlog::Backlog,
-    half_open, metrics, pipe,
-    refusal_report::{NO_FILE, Refusal},
+    bounds::QUEUE_TIMEOUT,
+    metrics, pipe,
+    refusal_report::{NO_FILE, Refusal, TOO_MANY_LOGINS},
 };
 use crate::{
     mqtt::listener::reject::Reject,
     runtime::{
-        logging,
-        open_files::ConnectionFile,
-        sockets,
+        logging, overload, sockets,
         tasks::{Kind, clock},
     },
 };
@@ -81,25 +80,32 @@ impl ClientListener {
                 Refusal::new(Reject::OpenFiles, NO_FILE).report(self, peer);
                 continue;
             };
-            // While it waits no more are accepted: the backlog waits too.
-            let place = gate.half_open.enter(peer.ip()).await;
-            self.admit(stream, peer, place, file);
+            // Shedding empties the backlog, so the next logins are those of clients that still wait.
+            let is_shed = !gate.half_open.has_free_login() && backlog.busy_for() >= QUEUE_TIMEOUT;
+            let place = if is_shed {
+                overload::note(overload::Cause::Logins);
+                if self.options.tls.is_some() {
+                    // A CONNACK would cost a handshake.
+                    Refusal::new(Reject::Busy, TOO_MANY_LOGINS).report(self, peer);
+                    continue;
+                }
+                gate.half_open.enter_to_refuse(peer.ip()).await
+            } else {
+                // While it waits no more are accepted: the backlog waits too.
+                gate.half_open.enter(peer.ip()).await
+            };
+            let newcomer = admission::NewConnection {
+                peer,
+                accepted: clock::now(),
+                place,
+                file,
+                is_shed,
+            };
+            self.admit(stream, newcomer);
         }
     }
 
-    fn admit(
-        self: &Arc<Self>,
-        stream: TcpStream,
-        peer: SocketAddr,
-        place: half_open::Place,
-        file: ConnectionFile,
-    ) {
-        let newcomer = admission::NewConnection {
-            peer,
-            accepted: clock::now(),
-            place,
-            file,
-        };
+    fn admit(self: &Arc<Self>, stream: TcpStream, newcomer: admission::NewConnection) {
         let listener = self.clone();
         // Boxed, since spawning and ending a task would copy this large future many times.
         let login = Box::pin(async move {

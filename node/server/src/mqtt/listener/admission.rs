@@ -22,12 +22,12 @@ use tokio::{io::AsyncReadExt, sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
     ClientListener, ListenerContext,
-    bounds::{FREE_REQUEST_BYTES, LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT},
+    bounds::{FREE_REQUEST_BYTES, LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT, QUEUE_TIMEOUT},
     connect::{self, ReceivedConnect},
     half_open::Place,
     pipe::{self, Pipe},
     proxied::{self, ProxyHeader},
-    refusal_report::{NO_FILE, Refusal, RefusedLogin},
+    refusal_report::{NO_FILE, Refusal, RefusedLogin, TOO_MANY_LOGINS},
     socket::Socket,
 };
 use crate::{
@@ -41,7 +41,7 @@ use crate::{
     runtime::{
         causes::WithCauses,
         open_files::ConnectionFile,
-        random, sockets,
+        overload, random, sockets,
         tasks::clock,
         tls::{self, HandshakeError, TlsSession},
     },
@@ -54,6 +54,8 @@ pub(super) struct NewConnection {
     pub(super) accepted: Moment,
     pub(super) place: Place,
     pub(super) file: ConnectionFile,
+    /// The node is overloaded, and reads its CONNECT only to refuse it.
+    pub(super) is_shed: bool,
 }
 
 /// A connection that is not let in.
@@ -299,6 +301,9 @@ async fn log_in(
     if matches!(newcomer.file, ConnectionFile::Refuse(_)) {
         return Err(RefusedConnection::new(Reject::OpenFiles, NO_FILE));
     }
+    if newcomer.is_shed {
+        return Err(RefusedConnection::new(Reject::Busy, TOO_MANY_LOGINS));
+    }
     let context = &listener.context;
     let certificate = pipe.session().zip(listener.options.tls.as_ref());
     let certificate = match proxy.tls {
@@ -339,7 +344,13 @@ async fn accept(
         return Err(is_full());
     }
     let turn = pin!(async {
-        newcomer.place.connect_arrived().await;
+        if timeout(QUEUE_TIMEOUT, newcomer.place.connect_arrived())
+            .await
+            .is_err()
+        {
+            overload::note(overload::Cause::Logins);
+            return Err(RefusedConnection::new(Reject::Busy, TOO_MANY_LOGINS));
+        }
         check(listener, connect, client, attempt, &mut newcomer.place).await
     });
     let (login, signers) = timeout(LOGIN_TIMEOUT, turn).await.unwrap_or_else(|_| {
@@ -561,7 +572,7 @@ async fn serving_table(
 fn hand_over(
     listener: &ClientListener,
     pipe: Pipe,
-    newcomer: NewConnection,
+    mut newcomer: NewConnection,
     client: SocketAddr,
     accepted: AcceptedLogin,
 ) {
@@ -595,5 +606,9 @@ fn hand_over(
         counted: accepted.counted,
         file,
     };
-    listener.context.shards.hand_over(handover, accepted.seat);
+    let place = newcomer.place.permit().split(1);
+    listener
+        .context
+        .shards
+        .hand_over_with_place(handover, accepted.seat, place);
 }

@@ -19,7 +19,10 @@ pub(super) const FREE_REQUEST_BYTES: usize = 8 * 1024;
 pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 /// From the whole CONNECT to the hand-over: waiting for the hash included.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The part of it for which a client waits for a rising feature level.
+/// How long a connection may wait in the kernel's backlog, and again for a place among the logins. A client that has waited much
+/// longer is likely to give up before its CONNACK, so its login would be wasted.
+pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The part of [`LOGIN_TIMEOUT`] for which a client waits for a rising feature level.
 pub(super) const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a refused client may take to read why.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,8 +24,8 @@ use crate::{config::Network, runtime::tasks::clock};
 /// What every client gets from its accept to its whole CONNECT: small devices take 3 s for a handshake, and a storm of
 /// them must come in, not put itself out.
 const KEPT_AT_LEAST: Duration = Duration::from_secs(5);
-/// Connections that have sent their CONNECT and wait for us, mostly for a hash. At 10 ms each, one thread that hashes needs 10 s
-/// for so many; more would only be told that the node is busy, so nobody is accepted meanwhile.
+/// Connections between their CONNECT and their CONNACK, which wait for a hash or for the log. At 10 ms each, one thread that hashes
+/// needs 10 s for so many; more would only be told that the node is busy, so nobody is accepted meanwhile.
 const LOGINS: usize = 1_000;
 /// Between two looks for one that had its time, while all places are taken.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -64,6 +64,15 @@ impl HalfOpen {
     pub(super) async fn enter(&self, client: IpAddr) -> Place {
         // Behind those who wait for one to keep it; given back at once.
         drop(self.logins.acquire().await);
+        self.enter_to_refuse(client).await
+    }
+
+    pub(super) fn has_free_login(&self) -> bool {
+        self.logins.available_permits() > 0
+    }
+
+    /// As [`Self::enter`], without waiting for the logins in progress.
+    pub(super) async fn enter_to_refuse(&self, client: IpAddr) -> Place {
         let permit = loop {
             if let Ok(permit) = self.room.clone().try_acquire_owned() {
                 break permit;

@@ -283,7 +283,7 @@ impl Driver {
         let Some(Some(conn)) = self.conns.get_mut(slot as usize) else {
             return;
         };
-        let Some(credential) = conn.info.credential.take() else {
+        let Some(login) = conn.info.login.take() else {
             return;
         };
         let address = conn.info.client;
@@ -291,7 +291,7 @@ impl Driver {
         let catalog = self.core.catalog();
         self.log.emit(catalog, clock::wall_millis(), principal, || {
             EventKind::Connected {
-                credential: CredentialUsed::new(catalog, &principal, &credential),
+                credential: CredentialUsed::new(catalog, &principal, &login.credential),
                 address,
                 client_id,
             }

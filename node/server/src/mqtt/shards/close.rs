@@ -120,7 +120,7 @@ impl Driver {
             .closed(conn.info.listener, conn.info.version, why);
         self.log_close(&conn, principal, why);
         // One that never had its session was never connected.
-        if let Some(principal) = principal.filter(|_| conn.info.credential.is_none()) {
+        if let Some(principal) = principal.filter(|_| conn.info.login.is_none()) {
             let denied = conn.info.denied.take();
             self.disconnects.push(Disconnect {
                 key: SessionKey {

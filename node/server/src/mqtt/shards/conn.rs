@@ -14,6 +14,7 @@ use mainstay_core::{
     time::Moment,
 };
 use mio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     CountedConnection, ListenerKind, layers::Layers, placement::ShardSeat, rate_window::RateWindow,
@@ -77,8 +78,8 @@ pub(super) struct ClientInfo {
     pub(super) listener: ListenerKind,
     pub(super) version: Version,
     pub(super) accepted: Moment,
-    /// What it proved itself by, until it is connected.
-    pub(super) credential: Option<Box<Credential>>,
+    /// Until it is connected.
+    pub(super) login: Option<Box<PendingLogin>>,
     /// A topic that it was not allowed to publish to, which ended it.
     pub(super) denied: Option<Box<TopicText>>,
     pub(super) rates: RateWindow,
@@ -87,6 +88,14 @@ pub(super) struct ClientInfo {
     pub(super) _seat: ShardSeat,
     pub(super) _counted: CountedConnection,
     pub(super) _file: open_files::FilePermit,
+}
+
+/// What a connection holds until its CONNACK.
+#[derive(Debug)]
+pub(super) struct PendingLogin {
+    pub(super) credential: Credential,
+    /// Among the listener's logins in progress.
+    pub(super) _place: Option<OwnedSemaphorePermit>,
 }
 
 /// What became of one call to the socket.

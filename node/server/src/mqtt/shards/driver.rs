@@ -19,11 +19,11 @@ use mainstay_core::{
     time::Moment,
 };
 use mio::{Events, Interest, Poll, net::TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover,
-    conn::{ClientInfo, Conn, State, write_bytes},
+    conn::{ClientInfo, Conn, PendingLogin, State, write_bytes},
     disconnects::DisconnectHistory,
     fetch::{DiskRead, Fetcher},
     latency::LatencySampler,
@@ -340,10 +340,16 @@ impl Driver {
     }
 
     /// Takes a connection over. One that core refuses is answered CONNACK 3 and dropped.
-    fn adopt(&mut self, (handover, seat): (Handover, ShardSeat)) {
+    fn adopt(
+        &mut self,
+        (handover, seat, place): (Handover, ShardSeat, Option<OwnedSemaphorePermit>),
+    ) {
         let mut stream = TcpStream::from_std(handover.stream);
         let client_id = handover.login.client_id.clone();
-        let credential = Box::new(handover.login.credential);
+        let login = Box::new(PendingLogin {
+            credential: handover.login.credential,
+            _place: place,
+        });
         let (principal, options) = (handover.login.principal, handover.login.options);
         let quota = self.quotas.of(&principal);
         let traffic = self
@@ -378,7 +384,7 @@ impl Driver {
                 listener,
                 version: options.version,
                 accepted: handover.accepted,
-                credential: Some(credential),
+                login: Some(login),
                 denied: None,
                 rates: RateWindow::default(),
                 traffic,

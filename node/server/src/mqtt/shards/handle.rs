@@ -24,7 +24,7 @@ use mainstay_core::{
     shard::{NodeUnreadBytes, Shard, Submission},
 };
 use mio::Poll;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover, QuotaRates,
@@ -287,7 +287,17 @@ impl Shards {
 
     /// Hands a connection that has logged in to its shard.
     pub fn hand_over(&self, handover: Handover, seat: ShardSeat) {
-        self.push(seat.shard(), Item::Login(Box::new((handover, seat))));
+        self.hand_over_with_place(handover, seat, None);
+    }
+
+    /// The connection keeps its `place` among the logins until its CONNACK, so the listener admits no faster than the log.
+    pub(crate) fn hand_over_with_place(
+        &self,
+        handover: Handover,
+        seat: ShardSeat,
+        place: Option<OwnedSemaphorePermit>,
+    ) {
+        self.push(seat.shard(), Item::Login(Box::new((handover, seat, place))));
     }
 
     /// When the devices of this node's clients did what.
