@@ -240,6 +240,7 @@ def suites(is_long: bool) -> list[Job]:
           for name, command in released_data().items()),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
         suite("released-interface", "released", interface, LIGHT),
+        suite("reconnect", "process", f"{PYTEST} -s cluster-tests/reconnect", EXCLUSIVE),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
     ]

@@ -12,7 +12,7 @@ TYPED = [
     f"cluster-tests/{name}"
     for name in (
         "access", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
-        "released/check_rust_items.py", "runner", "soak", "support",
+        "reconnect", "released/check_rust_items.py", "runner", "soak", "support",
     )
 ] + ["deploy/book/build.py"]
 TESTS = "/(test_|conftest)"

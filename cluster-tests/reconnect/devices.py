@@ -1,0 +1,195 @@
+"""A fleet that behaves as common firmware does, in processes of its own.
+
+Each device has a persistent session and a retained will. At every connect it subscribes to its commands and publishes its status.
+It waits 10 s for each response, reconnects at once after a lost connection, and otherwise retries after 1 to 3 s.
+"""
+
+import collections
+import contextlib
+import heapq
+import multiprocessing
+import random
+import resource
+import select
+import socket
+import struct
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from multiprocessing.connection import Connection
+from typing import Self
+
+from support import packets
+from support.packets import CONNACK, PUBACK, PUBLISH, SUBACK, Login, Message, Will
+from support.polling import until
+
+RESPONSE_SECONDS = 10
+# Below the limits of open files and of ports for one source address.
+DEVICES_PER_PROCESS = 15_000
+# So that a burst of connects does not keep a process from reading responses.
+CONNECTS_PER_TURN = 500
+IP_BIND_ADDRESS_NO_PORT = 24
+# What a device waits for, besides the types of packets.
+ESTABLISHED, NOTHING = -1, -2
+
+
+@dataclass(eq=False)
+class Device:
+    name: str
+    connection: socket.socket | None = None
+    awaits: int = NOTHING
+    deadline: float = 0
+    buffer: bytearray = field(default_factory=bytearray)
+
+
+class Generator:
+    """One process. `counts` has online, attempts, lost (connections that had their CONNACK) and received."""
+
+    def __init__(self, names: Sequence[str], addresses: Sequence[str], login: Login, source: str) -> None:
+        self.addresses = [(host, int(port)) for host, port in (address.rsplit(":", 1) for address in addresses)]
+        self.devices, self.login, self.source = [Device(name) for name in names], login, source
+        self.ready: collections.deque[Device] = collections.deque()
+        self.deadlines: collections.deque[tuple[float, Device]] = collections.deque()
+        self.retries: list[tuple[float, str, Device]] = []
+        self.by_file: dict[int, Device] = {}
+        self.counts: collections.Counter[str] = collections.Counter()
+        self.concurrency = 0
+
+    def run(self, commands: Connection) -> None:
+        """A number cuts all connections and lets that many devices connect at once. Every command returns the counts."""
+        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        self.epoll = select.epoll()
+        self.epoll.register(commands.fileno(), select.EPOLLIN)
+        while True:
+            self.handle_timers()
+            free = self.concurrency - (len(self.by_file) - self.counts["online"]) - len(self.retries)
+            for _ in range(min(free, len(self.ready), CONNECTS_PER_TURN)):
+                self.connect(self.ready.popleft())
+            for file, _ in self.epoll.poll(0 if self.ready and free > CONNECTS_PER_TURN else 0.02, 4_096):
+                if file == commands.fileno():
+                    if (concurrency := commands.recv()) is not None:
+                        self.cut(concurrency)
+                    commands.send(self.counts)
+                elif device := self.by_file.get(file):
+                    self.advance(device)
+
+    def cut(self, concurrency: int) -> None:
+        for device in self.devices:
+            self.close(device)
+        self.ready, self.retries, self.concurrency = collections.deque(self.devices), [], concurrency
+
+    def handle_timers(self) -> None:
+        now = time.monotonic()
+        while self.deadlines and self.deadlines[0][0] <= now:
+            deadline, device = self.deadlines.popleft()
+            if device.deadline == deadline and device.awaits != NOTHING:
+                self.fail(device, "timeouts")
+        while self.retries and self.retries[0][0] <= now:
+            self.ready.append(heapq.heappop(self.retries)[2])
+
+    def connect(self, device: Device) -> None:
+        self.counts["attempts"] += 1
+        connection = device.connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        connection.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        connection.bind((self.source, 0))
+        connection.connect_ex(random.choice(self.addresses))
+        self.by_file[connection.fileno()] = device
+        self.epoll.register(connection, select.EPOLLOUT)
+        self.expect(device, ESTABLISHED)
+
+    def advance(self, device: Device) -> None:
+        connection = device.connection
+        assert connection
+        try:
+            if device.awaits == ESTABLISHED:
+                will = Will(f"status/{device.name}", "offline", 1, True)
+                connection.send(packets.connect(device.name, self.login, clean=False, keep_alive=0, will=will))
+                self.epoll.modify(connection, select.EPOLLIN)
+                return self.expect(device, CONNACK)
+            data = connection.recv(4_096)
+            device.buffer += data
+            while packet := packets.take(device.buffer):
+                if packet[0] == CONNACK and packet[1][1] != 0:
+                    return self.fail(device, "refusals")
+                connection.send(self.respond(device, *packet))
+        except BlockingIOError:
+            return None
+        except OSError:
+            data = b""
+        return None if data else self.fail(device, "closes")
+
+    def respond(self, device: Device, first: int, body: bytes) -> bytes:
+        if first & 0xF0 == PUBLISH:
+            self.counts["received"] += 1
+            return packets.answer(PUBACK, Message.read(first, body).packet_id or 0)
+        assert first == device.awaits, f"{device.name} received {first:#04x}"
+        if first == CONNACK:
+            self.expect(device, SUBACK)
+            return packets.subscribe(1, (f"command/{device.name}/#", 1), ("all", 1))
+        if first == SUBACK:
+            self.expect(device, PUBACK)
+            return packets.publish(f"status/{device.name}", "online", 1, 2, retain=True)
+        device.awaits = NOTHING
+        self.counts["online"] += 1
+        return b""
+
+    def expect(self, device: Device, response: int) -> None:
+        device.awaits, device.deadline = response, time.monotonic() + RESPONSE_SECONDS
+        self.deadlines.append((device.deadline, device))
+
+    def fail(self, device: Device, reason: str) -> None:
+        is_lost = reason == "closes" and device.awaits not in (ESTABLISHED, CONNACK)
+        self.close(device)
+        self.counts["lost" if is_lost else reason] += 1
+        if is_lost:
+            self.ready.append(device)
+        else:
+            heapq.heappush(self.retries, (time.monotonic() + random.uniform(1, 3), device.name, device))
+
+    def close(self, device: Device) -> None:
+        if device.connection:
+            self.counts["online"] -= device.awaits == NOTHING
+            del self.by_file[device.connection.fileno()]
+            device.connection.close()
+        device.connection, device.awaits = None, NOTHING
+        device.buffer.clear()
+
+
+class Fleet:
+    def __init__(self, count: int, addresses: Sequence[str], login: Login) -> None:
+        self.names = [f"device-{number}" for number in range(count)]
+        self.pipes: list[Connection] = []
+        self.processes = []
+        context, processes = multiprocessing.get_context("fork"), -(-count // DEVICES_PER_PROCESS)
+        for number in range(processes):
+            generator = Generator(self.names[number::processes], addresses, login, f"127.0.0.{2 + number}")
+            own, theirs = context.Pipe()
+            self.processes.append(context.Process(target=generator.run, args=(theirs,), daemon=True))
+            self.processes[-1].start()
+            theirs.close()
+            self.pipes.append(own)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for process in self.processes:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+            process.join()
+
+    def counts(self, concurrency: int | None = None) -> collections.Counter[str]:
+        for pipe in self.pipes:
+            pipe.send(concurrency)
+        return sum((pipe.recv() for pipe in self.pipes), collections.Counter())
+
+    def reconnect(self, seconds: float, concurrency: int | None = None) -> None:
+        """Cuts every connection, and waits until all devices are back. By default all try at once."""
+        self.counts((concurrency or len(self.names) + len(self.pipes)) // len(self.pipes))
+        self.wait_for("online", len(self.names), seconds)
+
+    def wait_for(self, what: str, count: int, seconds: float) -> None:
+        until(lambda: f"{count} {what}: {dict(self.counts())}", lambda: self.counts()[what] >= count, seconds, 0.1)
