@@ -8,7 +8,10 @@ use crate::{
     ids::SessionKey,
     protocol::{codec::SubackCode, reason::CloseReason, topic::TopicFilter},
     session::PendingFilter,
-    shard::{ClientActivity, Shard, connection::Phase},
+    shard::{
+        ClientActivity, Shard,
+        connection::{Flag, Phase},
+    },
     state::groups::{Group, GroupSubscription},
     time::Moment,
 };
@@ -53,8 +56,11 @@ impl Shard {
         ) else {
             return false;
         };
-        // The answer to a pending request calls this again.
-        let may_rejoin = connection.phase == Phase::Live && connection.subscribing.is_empty();
+        // The answer to a pending request calls this again. Apply ignores the joins of a connection that was taken over, so they
+        // would repeat without end, and keep it from being read.
+        let may_rejoin = connection.phase == Phase::Live
+            && connection.subscribing.is_empty()
+            && !connection.has(Flag::TakenOver);
         let (mut suspended, mut asks) = (Vec::new(), Vec::new());
         let key = &connection.key;
         for (asked, number, is_suspended) in membership.states() {
