@@ -10,7 +10,7 @@ use cluster_tests::harness::{
 };
 use mainstay_core::{
     limits::PROPERTY_BYTES,
-    protocol::codec::{PropertyId, ReasonCode, Value, encode_properties},
+    protocol::codec::{PropertyId, QoS, ReasonCode, Value, encode_properties},
 };
 
 const MIB: usize = 1024 * 1024;
@@ -88,10 +88,23 @@ async fn passes_everywhere(payload: usize, settings: &str) {
     backup("restore");
     // The other nodes get the state as a snapshot.
     (0..3).for_each(|node| cluster.start_node(node));
-    // A SUBACK waits for the backup's nodes until they are declared down.
     until("only the new nodes are left", SOON, || async {
         let members = cluster.status(1).await?.members;
         (members.len() == 3 && members.iter().all(|member| member.state == "up")).then_some(())
+    })
+    .await;
+    // A SUBACK waits for the backup's incarnations until they are declared down, which the list of members does not show.
+    until("a SUBACK no longer waits", SOON, || async {
+        let probe = async {
+            let client = Connecting::new(&cluster.mqtt(1), &cluster.broker(), "probe")
+                .open()
+                .await
+                .ok()?;
+            client.subscribe(&[("probe", QoS::AtMostOnce)]).await.ok()
+        };
+        tokio::time::timeout(Duration::from_secs(2), probe)
+            .await
+            .ok()?
     })
     .await;
     let mut restored = connect(&cluster, 1, "restored").await;
