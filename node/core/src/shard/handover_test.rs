@@ -217,3 +217,13 @@ fn a_client_that_never_stops_sending_does_not_extend_its_handover_without_end() 
     rig.send(old, &publish("t", b"more", 0, false));
     assert!(!is_extended(&mut rig));
 }
+
+#[test]
+fn the_old_connection_gets_no_response_in_the_round_that_closes_it() {
+    let mut rig = Rig::alone();
+    let old = rig.client(broker(), "old");
+    take_over(&mut rig, old);
+    let last = [&publish("t", b"last", 1, false)[..], &DISCONNECT].concat();
+    rig.send(old, &last);
+    assert_eq!(rig.read(old), []);
+}

@@ -208,6 +208,10 @@ impl Shard {
     /// of what it waited for itself.
     pub(super) fn end_connection(&mut self, now: Moment, slot: u32, why: CloseReason) {
         self.report_last_activity(slot);
+        if self.is_taken_over(slot) {
+            // The responses to its last packets must not leave, since the session has another owner.
+            self.discard_output(slot);
+        }
         self.send_disconnect(now, slot, why);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
