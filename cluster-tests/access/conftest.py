@@ -1,6 +1,7 @@
 """Clusters for the tests of users, permissions and issuers."""
 
 import pytest
+from login_service import LoginService
 
 from support.cluster import Cluster
 
@@ -18,3 +19,9 @@ def three_nodes():
     with Cluster(3) as cluster:
         yield cluster
         assert not cluster.panics()
+
+
+@pytest.fixture
+def service():
+    with LoginService() as service:
+        yield service

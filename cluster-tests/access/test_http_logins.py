@@ -80,18 +80,6 @@ def wait_for_output(cluster, text):
     until(f"{text!r} in the log", lambda: text in cluster.output(), 10, 0.1)
 
 
-@pytest.fixture
-def broker(cluster):
-    with Space(cluster) as space:
-        yield space
-
-
-@pytest.fixture
-def service():
-    with LoginService() as service:
-        yield service
-
-
 FAILURES = [(Reply(status), UNAVAILABLE) for status in (302, 429, 500, 503)] + [(Reply(200, b" " * 70_000), UNAVAILABLE)]
 REFUSALS = [(Reply(status, {"result": "allow", "ok": True}), BAD_CREDENTIAL) for status in (400, 401, 403, 404)]
 REPLIES = {

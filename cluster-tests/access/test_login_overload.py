@@ -8,26 +8,14 @@ import threading
 import time
 
 import pytest
-from login_service import ACCEPTED, BAD_CREDENTIAL, UNAVAILABLE, LoginService, Reply, allow, begin_logins, codes_of
+from login_service import ACCEPTED, BAD_CREDENTIAL, UNAVAILABLE, Reply, allow, begin_logins, codes_of
 
 from support import admin, packets
 from support.cluster import LONG
 from support.polling import until
-from support.spaces import Space, unique
+from support.spaces import unique
 
 REQUESTS = "mainstay_login_requests_total"
-
-
-@pytest.fixture
-def broker(cluster):
-    with Space(cluster) as space:
-        yield space
-
-
-@pytest.fixture
-def service():
-    with LoginService() as service:
-        yield service
 
 
 def set_issuer(space, service, *flags):
