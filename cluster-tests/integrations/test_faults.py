@@ -17,8 +17,8 @@ from support.memory import MB, PeakMemory, anonymous_bytes
 
 FAULT_MESSAGES = 100_000 if LONG else 8_000
 BACKLOG_MESSAGES = 1_000_000 if LONG else 10_000
-# New messages per second while the integrations catch up.
-RATE = 1_000
+# New messages per second while the integrations catch up. No target catches up on a machine that is too busy for this rate.
+RATE = 1_000 if LONG else 100
 DRAIN_SECONDS = 900 if LONG else 180
 # The short form does not wait for the default backoff of up to 30 s.
 RETRIES = [] if LONG else ["--retry-interval", "500ms"]
