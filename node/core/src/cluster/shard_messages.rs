@@ -124,6 +124,9 @@ pub enum ControlRequest {
     /// A connection that was taken over is still being read. Not answered.
     #[doc(hidden)]
     ExtendHandover(Epoch),
+    /// The shard wants to propose more messages. Answered with [`ShardEvent::Credit`].
+    #[doc(hidden)]
+    Credit,
 }
 
 /// Subscriptions that a persistent session keeps.
@@ -229,4 +232,7 @@ pub enum ShardEvent {
     AllNodesReached { id: RequestId },
     /// The log has dropped messages, for the counters of the node.
     MessagesDropped { reason: DropReason, copies: u64 },
+    /// The answer to [`ControlRequest::Credit`].
+    #[doc(hidden)]
+    Credit,
 }

@@ -26,7 +26,8 @@ impl Shard {
         }
     }
 
-    /// Handles that the client has closed its side while it is not read: one that waits for its quota is read to the end.
+    /// Handles that the client has closed its side while it is not read: one that waits for its quota or for credit is read
+    /// to the end, where it may have sent DISCONNECT.
     pub fn handle_peer_closed(&mut self, now: Moment, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot)
             && connection.pause == ReadPause::Rate
@@ -35,6 +36,7 @@ impl Shard {
             quota.waive();
             self.resume(now, slot, ReadPause::Rate);
         }
+        self.allow_overdraft(now, slot);
     }
 
     /// Handles that the socket ended or failed. The slot is in use until [`Self::forget`].

@@ -29,6 +29,7 @@ mod inbound;
 mod incoming_batch;
 mod input;
 mod lifecycle;
+mod log_credit;
 mod login;
 mod message_encoder;
 mod monitoring_message;
@@ -151,6 +152,7 @@ use cluster_view::ClusterView;
 use confirmations::Confirmations;
 use connection::Connections;
 use groups::ShardGroups;
+use log_credit::LogCredit;
 use message_encoder::MessageEncoder;
 use pending_requests::PendingRequests;
 use publish::LastPublish;
@@ -183,6 +185,7 @@ pub struct Shard {
     new_system_subscriptions: NewSystemSubscriptions,
     confirmations: Confirmations,
     requests: PendingRequests,
+    log_credit: LogCredit,
     groups: ShardGroups,
     unread: ShardUnreadBytes,
     buffers: Pool,
@@ -217,6 +220,7 @@ impl Shard {
             schedule: Schedule::new(),
             new_system_subscriptions: NewSystemSubscriptions::default(),
             confirmations: Confirmations::default(),
+            log_credit: LogCredit::new(shards),
             requests: PendingRequests::new(hash),
             groups: ShardGroups::default(),
             unread: ShardUnreadBytes::new(id, NodeUnreadBytes::default()),
@@ -326,6 +330,7 @@ impl Shard {
                 outcome,
                 records,
             } => self.handle_append_part_result(now, id, outcome, &records),
+            ShardEvent::Credit => self.handle_credit(now),
             ShardEvent::TrackAppends(is_on) => self.set_tracking(is_on),
             ShardEvent::Consume { partition, state } => self.handle_consume(partition, state),
             ShardEvent::AllNodesReached { id } => self.handle_barrier_reached(now, id),

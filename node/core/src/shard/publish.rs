@@ -445,6 +445,12 @@ impl Shard {
             self.pause(now, slot, ReadPause::Link);
             return PacketOutcome::Stop;
         }
+        if receivers.is_queued
+            && publish.qos != QoS::AtMostOnce
+            && let Err(outcome) = self.await_credit(now, slot)
+        {
+            return outcome;
+        }
         if let Err(outcome) = self.await_spools(now, slot, (receivers.groups, topic), publish.qos) {
             return outcome;
         }
@@ -506,6 +512,9 @@ impl Shard {
         publish: &IncomingPublish<'_>,
         path: DeliveryPath,
     ) -> PacketOutcome {
+        if let Err(outcome) = self.await_credit(now, slot) {
+            return outcome;
+        }
         let space = self.connections.get(slot).map(Connection::space_id);
         let groups = space
             .map(|space| self.cluster.groups(&space, permit.topic(), None))

@@ -173,6 +173,7 @@ impl Shard {
             self.flush_appends();
         }
         self.counters.received[usize::from(message.qos.bits())] += 1;
+        self.spend_credit(&message);
         match groups {
             GroupMatch::None => self.request(ControlRequest::Publish { id, message }),
             _ => self.publish_after_others(id, message),
@@ -202,6 +203,7 @@ impl Shard {
         };
         let id = self.requests.add(PendingRequest::Enqueue(key));
         self.confirmations.expect_log(key, id);
+        self.spend_credit(&message);
         self.publish_after_others(id, message);
     }
 

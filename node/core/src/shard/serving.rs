@@ -197,6 +197,7 @@ impl Shard {
         self.fail_api_publishes();
         self.outbox.resume.clear();
         self.schedule.clear_lists();
+        self.log_credit.clear();
         for slot in self.connections.slots() {
             if self.closing(slot).is_some() {
                 self.close_without_output(slot);

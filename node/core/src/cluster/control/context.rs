@@ -13,12 +13,18 @@ use crate::{
         shard_messages::{RequestId, ShardEvent},
     },
     ids::{SessionKey, ShardId},
+    protocol::codec::QoS,
     state::{
         injected_bug::InjectedBug,
         replica::{Command, FeatureLevel, Lane, LoggedPublish, Outcome, Refusal, Replica},
     },
     time::{Moment, WallClock, WallTime},
 };
+
+/// Putting a message into this many queues takes about as long as applying another command.
+const COPIES_PER_COMMAND: usize = 64;
+/// With fewer persistent sessions, no message is worth the lookup of its fan-out.
+const MANY_SESSIONS: usize = 1_024;
 
 /// Borrowed from [`super::Control`] while one input is handled.
 pub(super) struct Context<'a> {
@@ -103,9 +109,15 @@ impl Context<'_> {
         message: LoggedPublish,
     ) {
         let target = ReplyTarget::Publish { shard, id };
+        let sessions = self.state.persistent_sessions();
+        let copies = match sessions.len() >= MANY_SESSIONS && message.qos != QoS::AtMostOnce {
+            true => sessions.fan_out(&message.space, message.topic.as_str()),
+            false => 0,
+        };
         let command = Command::Publish(message);
-        if self.proposer.submit(Lane::Work, command, target).is_err() {
-            self.refuse_publish(shard, id, Refusal::Overloaded);
+        match self.proposer.submit(Lane::Work, command, target) {
+            Ok(()) => self.proposer.weigh_last(1 + copies / COPIES_PER_COMMAND),
+            Err(ProposerFull) => self.refuse_publish(shard, id, Refusal::Overloaded),
         }
     }
 

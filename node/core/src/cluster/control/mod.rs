@@ -9,6 +9,7 @@ mod changed_queues;
 mod context;
 mod control_bug;
 mod countable_time;
+mod credit_requests;
 mod data_group_duties;
 mod data_group_inputs;
 mod data_lanes;

@@ -240,6 +240,32 @@ fn a_node_whose_connected_clients_fill_the_lane_still_admits_a_new_one() {
 }
 
 #[test]
+fn the_acknowledgements_of_a_broadcast_do_not_fill_the_proposer() {
+    let mut cluster = SlowCluster::new(&[200_000]);
+    cluster.request(0, (0..2 * PROPOSER_QUEUE + 1).map(|_| update(None)));
+    cluster.request(0, [claim_request(&cluster.claim)]);
+    cluster.wait_for(|event| matches!(event, ShardEvent::Claimed { .. }));
+}
+
+#[test]
+fn a_shard_gets_credit_when_the_proposer_is_short_or_has_moved_on() {
+    let is_credit = |event: &ShardEvent| matches!(event, ShardEvent::Credit);
+    let mut cluster = SlowCluster::new(&[20_000]);
+    cluster.request(0, (0..PROPOSER_QUEUE / 2).map(|_| update(None)));
+    cluster.request(0, [ControlRequest::Credit]);
+    cluster.wait_for(is_credit);
+    let left = cluster.world.nodes[0].control.unanswered();
+    assert!((PROPOSER_QUEUE / 5..PROPOSER_QUEUE / 4).contains(&left));
+
+    cluster.request(0, (0..PROPOSER_QUEUE / 8).map(|_| update(None)));
+    cluster.request(0, [ControlRequest::Credit]);
+    cluster.request(0, (0..PROPOSER_QUEUE / 2).map(|_| update(None)));
+    cluster.wait_for(is_credit);
+    let left = cluster.world.nodes[0].control.unanswered();
+    assert!((PROPOSER_QUEUE * 2 / 5..=PROPOSER_QUEUE / 2).contains(&left));
+}
+
+#[test]
 fn a_node_that_stops_applying_loses_its_lease_and_names_the_cause() {
     let mut cluster = SlowCluster::new(&[1_000, 1_000, 0]);
     cluster.request(0, [update(None)]);

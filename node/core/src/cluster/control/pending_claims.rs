@@ -4,8 +4,8 @@
 //! with CONNACK 3. If the claim is applied after that, the session is given up again, since no client is there to own
 //! it. A claim that finds its session in a handover is proposed again when that has ended.
 //!
-//! In a reconnect storm, claims beyond the allowance of [`super::pace`] wait here for up to `fence_after`. They then fail without a
-//! log entry.
+//! In a reconnect storm, claims beyond the allowance of [`super::pace`] wait here for `fence_after`, or twice that while the
+//! lane advances. They then fail without a log entry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,8 +27,10 @@ use crate::{
 /// The claims without an answer.
 #[derive(Debug, Default)]
 pub(super) struct PendingClaims {
-    /// In order of arrival, with their deadlines.
-    unproposed: VecDeque<(Moment, WaitingClaim)>,
+    /// In order of arrival, with their first and last deadlines.
+    unproposed: VecDeque<(Moment, Moment, WaitingClaim)>,
+    /// The applied commands of the work lane, and when it counts as stalled unless it applies more.
+    progress: (u64, Moment),
     /// By the number of their [`ReplyTarget::Claim`].
     waiting: BTreeMap<u64, WaitingClaim>,
     /// How many of `waiting` are in the proposer; the others wait for a handover.
@@ -70,8 +72,10 @@ impl PendingClaims {
             has_failed: false,
             answered: None,
         };
-        let deadline = context.now + context.config.timing.fence_after;
-        self.unproposed.push_back((deadline, waiting));
+        let fence_after = context.config.timing.fence_after;
+        let deadline = context.now + fence_after;
+        self.unproposed
+            .push_back((deadline, deadline + fence_after, waiting));
         self.propose_next(context);
     }
 
@@ -196,7 +200,7 @@ impl PendingClaims {
         for (at, _) in &mut self.deadlines {
             *at = until.max(*at);
         }
-        for (at, _) in &mut self.unproposed {
+        for (at, ..) in &mut self.unproposed {
             *at = until.max(*at);
         }
     }
@@ -204,7 +208,15 @@ impl PendingClaims {
     /// Tells the shards of claims that have waited too long, ends late handovers, and proposes the claims that are next.
     pub(super) fn fail_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
         self.handovers.end_late(context, clock);
-        while let Some((_, late)) = self.unproposed.pop_front_if(|(at, _)| *at <= context.now) {
+        if self.progress.0 != context.proposer.answered() {
+            let stalled_at = context.now + context.config.timing.fence_after;
+            self.progress = (context.proposer.answered(), stalled_at);
+        }
+        while self
+            .unproposed_deadline()
+            .is_some_and(|at| at <= context.now)
+            && let Some((.., late)) = self.unproposed.pop_front()
+        {
             let (conn, why) = (late.claim.conn, CloseReason::NoQuorum);
             context.send_to_shard(conn.shard, ShardEvent::ClaimFailed { conn, why });
         }
@@ -236,9 +248,14 @@ impl PendingClaims {
         let claim = self.deadlines.front().map(|(at, _)| *at);
         claim
             .into_iter()
-            .chain(self.unproposed.front().map(|(at, _)| *at))
+            .chain(self.unproposed_deadline())
             .chain(self.handovers.next_deadline())
             .min()
+    }
+
+    fn unproposed_deadline(&self) -> Option<Moment> {
+        let (first, last, _) = self.unproposed.front()?;
+        Some(self.progress.1.min(*last).max(*first))
     }
 
     /// Each gets its whole time again: under overload, the oldest claim would otherwise always fail in the log.
@@ -247,7 +264,7 @@ impl PendingClaims {
             .pace
             .allowance(self.yields || context.proposer.has_backlog());
         while self.proposed < allowance
-            && let Some((_, waiting)) = self.unproposed.pop_front()
+            && let Some((.., waiting)) = self.unproposed.pop_front()
         {
             let id = self.next;
             self.next += 1;

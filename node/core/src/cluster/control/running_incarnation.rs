@@ -11,6 +11,7 @@ use crate::{
         control::{
             Context, Output,
             changed_queues::ChangedQueues,
+            credit_requests::CreditRequests,
             data_group_duties::DataGroupDuties,
             data_lanes::{AppendRequest, DataLanes},
             delayed_answers::DelayedAnswers,
@@ -92,6 +93,7 @@ pub(super) struct RunningIncarnation {
     /// A session with a long queue that got the message whose answer comes next.
     pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
+    credit_requests: CreditRequests,
     pub(super) spools: SpoolWork,
     pub(super) data_lanes: DataLanes,
     pub(super) group_duties: DataGroupDuties,
@@ -125,6 +127,7 @@ impl RunningIncarnation {
             delayed_answers: DelayedAnswers::default(),
             slow_subscriber: None,
             blocked_publishes: BlockedPublishes::default(),
+            credit_requests: CreditRequests::default(),
             spools: SpoolWork::default(),
             data_lanes: DataLanes::new(incarnation),
             group_duties: DataGroupDuties::default(),
@@ -170,6 +173,10 @@ impl RunningIncarnation {
             }
             ControlRequest::Claim { claim, peer } => {
                 self.claims.add(context, claim, peer);
+                Ok(())
+            }
+            ControlRequest::Credit => {
+                self.credit_requests.add(context, shard);
                 Ok(())
             }
             ControlRequest::ExtendHandover(epoch) => self.claims.extend_handover(context, epoch),
@@ -420,6 +427,7 @@ impl RunningIncarnation {
         } else {
             self.blocked_publishes.refuse_all(context);
         }
+        self.credit_requests.grant_due(context);
         self.claims.yields = self.releases.is_waiting();
         self.claims.fail_late(context, self.duties.estimate());
         self.propose_session_limits(context);

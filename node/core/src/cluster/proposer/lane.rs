@@ -8,7 +8,7 @@ use crate::{
     cluster::proposer::pacer::Pacer,
     ids::Index,
     limits::{BATCH_BYTES, BATCH_COMMANDS, BATCHES_IN_FLIGHT},
-    state::replica::Command,
+    state::replica::{Command, SessionUpdate},
     time::Moment,
 };
 
@@ -28,6 +28,8 @@ struct UnansweredCommand<T> {
     command: Command,
     target: T,
     bytes: usize,
+    /// See [`super::Proposer::weigh_last`].
+    weight: usize,
 }
 
 /// A batch that was proposed.
@@ -35,6 +37,7 @@ struct UnansweredCommand<T> {
 struct SentBatch {
     id: u64,
     last: u64,
+    weight: usize,
     /// When it was sent, or found to be committed.
     since: Moment,
     committed: Option<Index>,
@@ -46,6 +49,8 @@ pub(super) struct Queue<T> {
     /// Unanswered commands; the first has the number `first`.
     pending: VecDeque<UnansweredCommand<T>>,
     bytes: usize,
+    /// How many of `pending` are acknowledgements of queued messages.
+    acks: usize,
     /// The part of `bytes` from `next` on.
     unsent_bytes: usize,
     first: u64,
@@ -69,6 +74,7 @@ impl<T> Default for Queue<T> {
         Self {
             pending: VecDeque::new(),
             bytes: 0,
+            acks: 0,
             unsent_bytes: 0,
             first: 1,
             next: 1,
@@ -97,6 +103,16 @@ impl<T> Queue<T> {
         self.bytes
     }
 
+    pub(super) fn acks(&self) -> usize {
+        self.acks
+    }
+
+    pub(super) fn weigh_last(&mut self, weight: usize) {
+        if let Some(last) = self.pending.back_mut() {
+            last.weight = weight;
+        }
+    }
+
     pub(super) fn set_pace(&mut self, batch_commands: usize, round: Duration) {
         (self.batch_commands, self.round) = (batch_commands, round);
     }
@@ -104,10 +120,12 @@ impl<T> Queue<T> {
     pub(super) fn push(&mut self, command: Command, target: T, bytes: usize) {
         self.bytes += bytes;
         self.unsent_bytes += bytes;
+        self.acks += usize::from(is_ack(&command));
         self.pending.push_back(UnansweredCommand {
             command,
             target,
             bytes,
+            weight: 1,
         });
     }
 
@@ -120,20 +138,23 @@ impl<T> Queue<T> {
             return None;
         }
         let sent = self.len() - self.unsent();
-        let mut bytes = 0;
+        let (mut bytes, mut weight) = (0, 0);
         let mut commands = Vec::new();
-        for pending in self.pending.range(sent..).take(self.batch_commands) {
-            if !commands.is_empty() && bytes + pending.bytes > BATCH_BYTES {
+        for pending in self.pending.range(sent..) {
+            let fits = bytes + pending.bytes <= BATCH_BYTES
+                && weight + pending.weight <= self.batch_commands;
+            if !fits && !commands.is_empty() {
                 break;
             }
             bytes += pending.bytes;
+            weight += pending.weight;
             commands.push(pending.command.clone());
         }
         self.unsent_bytes -= bytes;
         self.pacer.handle_sent(now, commands.len());
         if !self.round.is_zero() {
             // Large messages fill an entry with few commands.
-            let filled = (commands.len() as f64 / self.batch_commands as f64)
+            let filled = (weight.min(self.batch_commands) as f64 / self.batch_commands as f64)
                 .max(bytes.min(BATCH_BYTES) as f64 / BATCH_BYTES as f64);
             self.paused_until = now + self.round.mul_f64(filled / BATCHES_IN_FLIGHT as f64);
         }
@@ -142,6 +163,7 @@ impl<T> Queue<T> {
         self.sent_batches.push_back(SentBatch {
             id,
             last: self.next - 1,
+            weight,
             since: now,
             committed: None,
         });
@@ -195,6 +217,7 @@ impl<T> Queue<T> {
         }
         let answered = self.pending.pop_front()?;
         self.bytes -= answered.bytes;
+        self.acks -= usize::from(is_ack(&answered.command));
         if self.next == self.first {
             self.unsent_bytes -= answered.bytes;
         }
@@ -248,7 +271,10 @@ impl<T> Queue<T> {
             (0, true) => BATCHES_IN_FLIGHT,
             (0, false) => PARTIAL_IN_FLIGHT,
         };
-        self.unsent() > 0 && self.sent_batches.len() < allowed
+        let in_flight = || self.sent_batches.iter().map(|batch| batch.weight);
+        self.unsent() > 0
+            && self.sent_batches.len() < allowed
+            && in_flight().sum::<usize>() < BATCHES_IN_FLIGHT * BATCH_COMMANDS
     }
 
     /// Takes all batches for lost, and sends the commands again from the first unanswered one on.
@@ -262,4 +288,14 @@ impl<T> Queue<T> {
     fn expiry(&self, batch: &SentBatch, retry_after: Duration) -> Moment {
         batch.since + retry_after * (1 << self.failures.min(MAX_DOUBLINGS))
     }
+}
+
+fn is_ack(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::UpdateSession {
+            update: SessionUpdate::Consume(_),
+            ..
+        }
+    )
 }

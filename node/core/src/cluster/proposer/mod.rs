@@ -179,6 +179,11 @@ impl<T> Proposer<T> {
         self.lanes[place(Lane::Work)].set_pace(batch, round);
     }
 
+    /// The command that the work lane has just taken costs as much to apply as `weight` others.
+    pub(crate) fn weigh_last(&mut self, weight: usize) {
+        self.lanes[place(Lane::Work)].weigh_last(weight);
+    }
+
     /// Whether a full entry of the work lane waits to be sent.
     pub(crate) fn has_backlog(&self) -> bool {
         self.lanes[place(Lane::Work)].is_batch_full()
@@ -187,6 +192,11 @@ impl<T> Proposer<T> {
     /// How many commands of the work lane this node has applied.
     pub(crate) fn answered(&self) -> u64 {
         self.lanes[place(Lane::Work)].first() - 1
+    }
+
+    /// How many commands the work lane has taken.
+    pub(crate) fn submitted(&self) -> u64 {
+        self.answered() + self.lanes[place(Lane::Work)].len() as u64
     }
 
     /// How many commands are unanswered.
@@ -213,8 +223,10 @@ impl<T> Proposer<T> {
         self.fits(1, command_size::of(command))
     }
 
+    /// Acknowledgements do not count: a broadcast causes one for each connection, and none has two.
     fn fits(&self, times: usize, bytes: usize) -> bool {
-        let is_full = self.len() >= times * PROPOSER_QUEUE
+        let acks = self.lanes[place(Lane::Work)].acks();
+        let is_full = self.len() - acks >= times * PROPOSER_QUEUE
             || (self.bytes() + bytes > times * PROPOSER_BYTES && !self.is_empty());
         !is_full && self.incarnation.is_some()
     }

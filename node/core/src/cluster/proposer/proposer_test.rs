@@ -63,6 +63,20 @@ fn poll_all(proposer: &mut Proposer<u64>, now: u64) -> Vec<Sent> {
 }
 
 #[test]
+fn costly_commands_fill_an_entry_and_limit_those_in_flight() {
+    let counts = |weight| {
+        let mut proposer = started();
+        for number in 0..BATCH_COMMANDS as u64 * 2 {
+            submit(&mut proposer, Lane::Work, number..number + 1);
+            proposer.weigh_last(weight);
+        }
+        Vec::from_iter(poll_all(&mut proposer, 0).iter().map(|sent| sent.count))
+    };
+    assert_eq!(counts(BATCH_COMMANDS / 2), [2; BATCHES_IN_FLIGHT]);
+    assert_eq!(counts(BATCH_COMMANDS * BATCHES_IN_FLIGHT), [1]);
+}
+
+#[test]
 fn liveness_goes_first_and_batches_are_bounded_in_commands_and_flights() {
     let mut proposer = started();
     let many = (BATCH_COMMANDS * (BATCHES_IN_FLIGHT + 2)) as u64;

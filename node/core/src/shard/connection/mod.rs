@@ -65,6 +65,8 @@ pub(super) enum ReadPause {
     Inflight,
     /// Its next publish needs a link that is above its bound, or a spool that takes no more.
     Link,
+    /// Its next publish needs the log, which is behind; see [`super::log_credit`].
+    Credit,
     /// Its next publish takes another path than earlier ones on the same topic, by links in place of the log or the other way
     /// round, and those have not arrived everywhere yet.
     Path,

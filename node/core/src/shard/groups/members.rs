@@ -230,7 +230,7 @@ impl Shard {
             return;
         };
         match pause {
-            ReadPause::Rate => membership.oldest_since = now,
+            ReadPause::Rate | ReadPause::Credit => membership.oldest_since = now,
             // The full spool that it publishes to may wait for these very acknowledgements. As in
             // `publisher_deadlock`, it is read without its publishes for a while, and repeats them after it is closed.
             ReadPause::Link

@@ -187,6 +187,17 @@ impl Subscribers {
         best_of_each(found)
     }
 
+    /// How many subscriptions a canonical topic matches, without listing them.
+    pub(super) fn count(&self, space: &SpaceId, topic: &str) -> usize {
+        let mut count = 0;
+        if let Some(space) = self.0.get(space) {
+            space.canonical.find(topic, |takes| {
+                count += takes.subscribers.len() + takes.for_aliases as usize;
+            });
+        }
+        count
+    }
+
     /// The sessions with a filter over aliases that matches a name by one, in order.
     pub(super) fn find_alias(&self, space: &SpaceId, name: &str) -> Vec<Match> {
         let mut found = Vec::new();
@@ -255,12 +266,16 @@ impl CanonicalFilter {
 }
 
 impl FilterSubscribers {
-    fn is_empty(&self) -> bool {
+    fn len(&self) -> usize {
         match self {
-            Self::None => true,
-            Self::One(_) => false,
-            Self::Many(set) => set.is_empty(),
+            Self::None => 0,
+            Self::One(_) => 1,
+            Self::Many(set) => set.len(),
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// In order; a session may repeat.

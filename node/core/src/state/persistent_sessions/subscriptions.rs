@@ -139,6 +139,11 @@ impl PersistentSessions {
         self.as_of(found, as_of, space, &TopicForm::OWN, topic)
     }
 
+    /// About how many queues a message would go to.
+    pub(crate) fn fan_out(&self, space: &SpaceId, topic: &str) -> usize {
+        self.subscribers.count(space, topic)
+    }
+
     /// The sessions with a filter over aliases that matches a name by one.
     pub fn find_alias(&self, space: &SpaceId, name: &str, as_of: LogPosition) -> Vec<Match> {
         let found = self.subscribers.find_alias(space, name);

@@ -26,8 +26,6 @@ pub(super) struct Backlog<'a> {
     registration: Option<AsyncFd<BorrowedFd<'a>>>,
     last_accept: Option<Instant>,
     is_storm: bool,
-    /// The first accept since the backlog was last empty.
-    busy_since: Option<Instant>,
 }
 
 impl<'a> Backlog<'a> {
@@ -37,7 +35,6 @@ impl<'a> Backlog<'a> {
             registration: None,
             last_accept: None,
             is_storm: false,
-            busy_since: None,
         }
     }
 
@@ -51,20 +48,12 @@ impl<'a> Backlog<'a> {
             }
         };
         let now = Instant::now();
-        self.busy_since.get_or_insert(now);
         let previous = self.last_accept.replace(now);
         self.is_storm = previous.is_some_and(|previous| now - previous < BATCH_INTERVAL);
         Ok((stream.into(), peer))
     }
 
-    /// For how long the backlog has not been empty: about the longest that a connection in it can have waited.
-    pub(super) fn busy_for(&self) -> Duration {
-        self.busy_since
-            .map_or(Duration::ZERO, |since| since.elapsed())
-    }
-
     async fn wait(&mut self) -> io::Result<()> {
-        self.busy_since = None;
         if std::mem::take(&mut self.is_storm) {
             self.registration = None;
             sleep(BATCH_INTERVAL).await;

@@ -145,7 +145,7 @@ impl Replica {
             if subscription.qos == QoS::AtMostOnce || !is_sent {
                 continue;
             }
-            found.extend(self.retained_for(number, subscription));
+            found.extend(self.retained_for(number, subscription, room));
             if found.len() > room {
                 return None;
             }
@@ -181,11 +181,12 @@ impl Replica {
         Some(changes_path)
     }
 
-    /// The retained messages that a subscription may read, under the names by which it asked.
+    /// The retained messages that a subscription may read, under the names by which it asked. Stops at one more than `max`.
     fn retained_for(
         &self,
         number: SessionNumber,
         subscription: &PersistentSubscription,
+        max: usize,
     ) -> Vec<RetainedCopy> {
         let mut found = Vec::new();
         let Some(session) = self.persistent_sessions.get(number) else {
@@ -205,7 +206,9 @@ impl Replica {
             let view =
                 RetainedMatches::new(self.retained.of_space(principal.space), filter.clone());
             let mut last = None;
-            while let Some((topic, value)) = view.next_after(last) {
+            while found.len() <= max
+                && let Some((topic, value)) = view.next_after(last)
+            {
                 last = Some(topic);
                 if is_denied(topic)
                     || form == TopicForm::Plain
@@ -235,7 +238,9 @@ impl Replica {
         let aliases = catalog::readable(&principal, asked, None, &self.catalog);
         for (alias, prefix) in aliases.filter_map(|(alias, prefix)| Some((alias, prefix?))) {
             let mut last = None;
-            while let Some((topic, value)) = view.next_under(prefix, last) {
+            while found.len() <= max
+                && let Some((topic, value)) = view.next_under(prefix, last)
+            {
                 last = Some(topic);
                 let name = catalog::name_of(&principal, asked, alias, prefix, topic)
                     .filter(|_| !is_denied(topic));

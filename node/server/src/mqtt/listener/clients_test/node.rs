@@ -405,6 +405,7 @@ impl Control {
             }
             ControlRequest::Release { id: None, .. }
             | ControlRequest::UpdateSession { .. }
+            | ControlRequest::Credit
             | ControlRequest::ExtendHandover(_) => {}
             ControlRequest::LeaveGroup { .. }
             | ControlRequest::Append { .. }
