@@ -60,6 +60,7 @@ fn internal(root: &Path) -> Result<(), Box<dyn Error>> {
     let files = ["internal/v1/cluster.proto", "internal/v1/local.proto"];
     let descriptors = protox::compile(files, [root])?;
     let mut prost = tonic_prost_build::Config::new();
+    prost.skip_debug([".mainstay.internal.v1.SharePasswordsRequest"]);
     for message in ["BackupPart", "BackupDescription"] {
         // The local socket gives the same as the API.
         let (internal, public) = (

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use crate::{
+    internal::v1::SharePasswordsRequest,
     mainstay::v1::{
         ApplyRequest, CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse,
         HttpTrust, JwtKey, JwtTrust, KafkaTarget, MqttTarget, MqttTrust, NewPassword, PasswordItem,
@@ -55,6 +56,7 @@ name_only!(
     PasswordItem,
     PostgresTarget,
     RevokeIamTokenRequest,
+    SharePasswordsRequest,
     TargetTls,
     TestIssuerRequest,
     UserPassword,

@@ -24,16 +24,17 @@ pub struct Login {
     /// WebSocket upgrade. Default: 10,000.
     #[schemars(range(min = 1_000, max = 60_000))]
     pub connect_timeout_ms: u64,
-    /// Maximum connections on this node that have not sent a complete CONNECT. Each uses up to 30 KiB during its TLS handshake.
-    /// At the limit, a new connection replaces one that is older than five seconds, or waits to be accepted. Default: 4,000.
+    /// Maximum connections on this node that have not sent a complete CONNECT, or wait for their turn to log in. Each uses up to
+    /// 30 KiB during its TLS handshake. At the limit, a new connection replaces one that has sent no CONNECT in five seconds,
+    /// or waits to be accepted. Default: 4,000.
     #[schemars(range(min = 10, max = MOST_HALF_OPEN))]
     pub max_half_open: usize,
     /// Maximum total size of the pending CONNECT packets over 4 KiB and WebSocket requests over 8 KiB, at least
     /// `login.max_connect_bytes`. A packet that would exceed it gets CONNACK 3.
     /// Each connection may also buffer 4 KiB and one TLS record. Default: 16,777,216.
     pub max_held_bytes: usize,
-    /// After a password has been verified once, check it with a faster keyed hash, also across restarts of the node. Default:
-    /// true.
+    /// After a password has been verified once, check it with a faster keyed hash, also across restarts and on other nodes.
+    /// Default: true.
     pub remember_passwords: bool,
     /// Accept MQTT 5 clients. If false they get CONNACK 1, on which many clients fall back to MQTT 3.1.1. Default: true.
     pub mqtt5: bool,

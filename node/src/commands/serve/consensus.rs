@@ -15,6 +15,7 @@ use crate::{
         derived::{credentials, settings},
     },
     config::Config,
+    mqtt::auth::{KnownPasswords, SharedPasswords},
     runtime::{
         open_files::Files,
         tasks::{Kind, Tasks},
@@ -44,7 +45,7 @@ impl Consensus {
         tasks: &Tasks,
         runtime: &runtime::Handle,
         files: &Files,
-        observe: monitoring::ObserveService,
+        (observe, passwords): (monitoring::ObserveService, Option<&Arc<KnownPasswords>>),
     ) -> Result<Self, Error> {
         let file = Arc::new(NodeFile::open(data).map_err(Error::NodeFile)?);
         let credentials = credentials(config, data, name)?;
@@ -63,7 +64,10 @@ impl Consensus {
         for address in addresses {
             let server = ClusterListener::bind(address, &credentials, cluster_id.clone()).await;
             let server = server.map_err(Error::Peers)?;
-            let server = server.with_handshakes(handshakes);
+            let mut server = server.with_handshakes(handshakes);
+            if let Some(passwords) = passwords {
+                server = server.with_password_cache(SharedPasswords(Arc::clone(passwords)));
+            }
             servers.push(server.with_observe(Arc::clone(&observe)));
         }
         let (on, folder) = (tasks.clone(), data.join("contents"));

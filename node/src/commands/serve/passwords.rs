@@ -52,6 +52,7 @@ pub(super) async fn look_after(
             look_at = number.saturating_add(LOOK);
         }
         let catalog = looks.then(|| control.state().catalog().clone());
+        seen.take_if(|_| remembered.has_unchecked());
         let changed = catalog.filter(|now| !seen.as_ref().is_some_and(|seen| now.is_same(seen)));
         if changed.is_some() {
             seen.clone_from(&changed);

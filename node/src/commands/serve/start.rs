@@ -106,6 +106,7 @@ pub(super) async fn start(
         tasks: Tasks::new(runtime::Handle::current()),
         files: claim_files(config.limits.max_connections),
         limits: core_limits(config),
+        passwords: passwords::open(data, config.login.remember_passwords).await,
     };
     let lease_end = LeaseEnd::default();
     let (requests, shard_requests) = mpsc::channel(shards::REQUESTS);
@@ -192,7 +193,7 @@ pub(super) async fn start(
         hash_key: [random_number()?, random_number()?],
     });
     start.keep_activity(shards.activities(), &control).await?;
-    let auth = start.logins(&control, forwarding.clone()).await?;
+    let auth = start.logins(&control, &consensus.channels, forwarding.clone())?;
     let connected = connected_clients(&control, raft.node());
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
     gate.set_level_rising(true);
@@ -282,13 +283,14 @@ pub(super) async fn start(
 
 /// Which clients are connected to this node, as the replicated state knows it.
 fn connected_clients(control: &control::Handle, me: NodeId) -> ConnectedClients {
-    let control = control.clone();
+    let (control, sessions) = (control.clone(), control.clone());
     ConnectedClients::new(move |client| {
         let state = control.state();
         let own = state.node(me).and_then(|node| node.incarnation);
         let owner = state.session(client).map(|session| session.incarnation);
         own.is_some() && own == owner
     })
+    .with_state(move || sessions.state())
 }
 
 /// What the parts of a node share while they start.
@@ -302,6 +304,7 @@ struct Start<'a> {
     tasks: Tasks,
     files: Files,
     limits: Limits,
+    passwords: Option<Arc<auth::KnownPasswords>>,
 }
 
 impl Start<'_> {
@@ -321,7 +324,7 @@ impl Start<'_> {
             &self.tasks,
             runtime,
             &self.files,
-            observe,
+            (observe, self.passwords.as_ref()),
         )
         .await
     }
@@ -379,9 +382,10 @@ impl Start<'_> {
         Ok(control)
     }
 
-    async fn logins(
+    fn logins(
         &self,
         control: &control::Handle,
+        channels: &Arc<transport::Channels>,
         forwarding: Forwarding,
     ) -> Result<Authenticator, Error> {
         let secrets = forwarding.secrets().clone();
@@ -389,11 +393,14 @@ impl Start<'_> {
         let services = auth::service::LoginServices::new(policy.clone(), secrets.clone());
         let tokens = auth::jwt::JwtVerifier::spawn(&self.tasks, control.clone(), policy)
             .with_secrets(secrets);
-        let remembered = passwords::open(self.data, self.config.login.remember_passwords).await;
-        let auth = Authenticator::spawn(&self.tasks, remembered.as_ref())?
+        let auth = Authenticator::spawn(&self.tasks, self.passwords.as_ref())?
             .with_services(services)
             .with_issuers(control.clone(), tokens);
-        if let Some(remembered) = remembered {
+        if let Some(remembered) = self.passwords.clone() {
+            if self.config.cluster.is_some() {
+                let sharing = Arc::clone(&remembered).share(control.clone(), Arc::clone(channels));
+                self.tasks.spawn(Kind::Watch, sharing);
+            }
             let stop = self.tasks.stop().clone();
             let looks = passwords::look_after(remembered, control.clone(), stop);
             self.tasks.spawn(Kind::Passwords, looks);

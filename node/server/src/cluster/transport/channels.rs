@@ -13,7 +13,10 @@ use std::{
 
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use mainstay_proto::internal::v1::{cluster_client::ClusterClient, observe_client::ObserveClient};
+use mainstay_proto::internal::v1::{
+    cluster_client::ClusterClient, observe_client::ObserveClient,
+    password_cache_client::PasswordCacheClient,
+};
 use tokio::runtime::Handle;
 use tonic::service::interceptor::InterceptedService;
 
@@ -176,6 +179,18 @@ impl Channels {
         let channel = self.channel(peer, Purpose::Observe)?;
         Ok(ObserveClient::with_interceptor(channel, self.stamp.clone())
             .max_decoding_message_size(OBSERVED_BYTES))
+    }
+
+    /// A client with a connection of its own, which closes when the client is dropped.
+    pub(crate) fn password_cache(
+        &self,
+        peer: &Endpoint,
+    ) -> Result<PasswordCacheClient<InterceptedService<Route, Stamp>>, Error> {
+        let channel = (self.connect)(peer, Purpose::Bulk, Arc::default())?;
+        Ok(PasswordCacheClient::with_interceptor(
+            channel,
+            self.stamp.clone(),
+        ))
     }
 
     /// Gives up what may still lead to the previous process of a peer. If its host went away without a reset, a connection

@@ -8,6 +8,7 @@ use std::{future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
 use mainstay_proto::internal::v1::{
     cluster_server::{Cluster, ClusterServer},
     observe_server::{Observe, ObserveServer},
+    password_cache_server::{PasswordCache, PasswordCacheServer},
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -110,6 +111,17 @@ impl ClusterListener {
     pub fn with_observe<O: Observe>(self, service: Arc<O>) -> Self {
         let verify = self.verify();
         let service = InterceptedService::new(ObserveServer::from_arc(service), verify);
+        Self {
+            also: self.also.add_service(service),
+            ..self
+        }
+    }
+
+    /// As [`Self::with_observe`], for `PasswordCache`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_password_cache(self, service: impl PasswordCache) -> Self {
+        let service = InterceptedService::new(PasswordCacheServer::new(service), self.verify());
         Self {
             also: self.also.add_service(service),
             ..self

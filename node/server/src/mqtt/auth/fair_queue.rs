@@ -43,11 +43,16 @@ impl<T> FairQueue<T> {
         self.len += 1;
     }
 
-    pub(super) fn pop(&mut self) -> Option<(Tenant, T)> {
+    /// If a tenant's oldest job `is_late`, its newest goes first: that client is the least likely to give up.
+    pub(super) fn pop(&mut self, is_late: impl Fn(&T) -> bool) -> Option<(Tenant, T)> {
         let waiting = self.tenants.iter_mut();
         let waiting = waiting.filter(|(_, share)| !share.jobs.is_empty());
         let (tenant, share) = waiting.min_by_key(|(_, share)| share.used)?;
-        let next = (tenant.clone(), share.jobs.pop_front()?);
+        let job = match is_late(share.jobs.front()?) {
+            true => share.jobs.pop_back(),
+            false => share.jobs.pop_front(),
+        };
+        let next = (tenant.clone(), job?);
         self.len -= 1;
         self.floor = self.floor.max(share.used);
         // Usage counts only against tenants that wait at the same time.
@@ -85,7 +90,7 @@ mod tests {
 
     /// Runs one job, which is its cost in milliseconds.
     fn turn(queue: &mut FairQueue<u64>) -> u64 {
-        let (tenant, cost) = queue.pop().unwrap();
+        let (tenant, cost) = queue.pop(|_| false).unwrap();
         queue.charge(tenant, Duration::from_millis(cost), None);
         cost
     }
@@ -122,11 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn the_newest_job_goes_first_while_the_oldest_is_late() {
+        let mut queue = FairQueue::new();
+        (1..=3).for_each(|job| queue.push(None, job));
+        let order = [(); 3].map(|()| queue.pop(|job| *job == 1).unwrap().1);
+        assert_eq!(order, [3, 2, 1]);
+    }
+
+    #[test]
     fn an_unfinished_job_continues_first_and_idle_tenants_are_forgotten() {
         let mut queue = FairQueue::new();
         queue.push(None, 1);
         queue.push(None, 2);
-        let (owner, job) = queue.pop().unwrap();
+        let (owner, job) = queue.pop(|_| false).unwrap();
         queue.charge(owner, Duration::from_millis(1), Some(job));
         assert_eq!([turn(&mut queue), turn(&mut queue)], [1, 2]);
         for number in 0..100 {

@@ -38,3 +38,5 @@ pub use password::{HashError, hash_password, verify_password};
 pub use pool::HashTimeout;
 pub use refusal::{LoginRefusal, ServiceRefusal};
 pub use remembered::KnownPasswords;
+#[doc(hidden)]
+pub use remembered::SharedPasswords;

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mainstay_core::time::Moment;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::oneshot;
 
@@ -24,6 +25,8 @@ use crate::runtime::tasks::{Kind, Tasks, clock};
 /// How long a login waits for its hash before it is told that the server is unavailable: below the CONNECT
 /// time-out, so that the client gets an answer.
 const MAX_WAIT: Duration = Duration::from_secs(8);
+/// Newer logins overtake one that has waited this long.
+const LATE: Duration = Duration::from_secs(2);
 /// One core stays free of hashes: a thread that hashes does not always give way at once, whatever its priority, and
 /// messages would wait for it. No more threads than this: each needs 8 MiB, and eight hash about a thousand logins
 /// with different passwords a second.
@@ -66,6 +69,7 @@ enum Work {
         hashes: Vec<Arc<str>>,
         /// The index of the hash to compare with in the next turn.
         next: usize,
+        since: Moment,
         answer: oneshot::Sender<Option<usize>>,
     },
     /// A new PHC string.
@@ -121,6 +125,7 @@ impl Pool {
         let work = |answer| Work::Find {
             hashes,
             next: 0,
+            since: clock::now(),
             answer,
         };
         self.submit(tenant, password, work).await
@@ -206,7 +211,7 @@ impl Shared {
             } else if state.budget.allows(priority, now) {
                 state.budget.start(priority, now);
                 self.changed.notify_all();
-                return state.queue.pop();
+                return state.queue.pop(|job| job.is_late(now));
             } else {
                 // The hash that this thread has just finished may let another one start.
                 if !std::mem::replace(&mut has_notified, true) {
@@ -225,6 +230,12 @@ impl Shared {
 }
 
 impl Job {
+    /// Work that has begun is not overtaken, and an abandoned job leaves the queue at no cost.
+    fn is_late(&self, now: Moment) -> bool {
+        matches!(&self.work, Work::Find { next: 0, since, answer, .. }
+            if !answer.is_closed() && now.since(*since) >= LATE)
+    }
+
     /// Computes at most one whole hash, so that a user with many does not delay other tenants. Returns what is left to do.
     fn advance(self, scratch: &mut Scratch, remembered: Option<&KnownPasswords>) -> Option<Self> {
         let Self { password, work } = self;
@@ -232,6 +243,7 @@ impl Job {
             Work::Find {
                 hashes,
                 next,
+                since,
                 answer,
             } if !answer.is_closed() => {
                 let found = compare(scratch, remembered, &hashes, next, &password);
@@ -240,6 +252,7 @@ impl Job {
                     let work = Work::Find {
                         hashes,
                         next,
+                        since,
                         answer,
                     };
                     return Some(Self { password, work });

@@ -12,14 +12,13 @@ use super::context::{ClientListener, ListenerContext, Options};
 use super::{
     admission,
     backlog::Backlog,
-    bounds::QUEUE_TIMEOUT,
     metrics, pipe,
-    refusal_report::{NO_FILE, Refusal, TOO_MANY_LOGINS},
+    refusal_report::{NO_FILE, Refusal},
 };
 use crate::{
     mqtt::listener::reject::Reject,
     runtime::{
-        logging, overload, sockets,
+        logging, sockets,
         tasks::{Kind, clock},
     },
 };
@@ -41,6 +40,11 @@ impl ClientListener {
     ) -> io::Result<()> {
         let listener = Arc::new(Self::new(options, context));
         metrics::limit(listener.kind(), &listener.context.gate.bounds);
+        let logins = listener.context.gate.logins.clone();
+        listener.context.tasks.spawn(Kind::Acceptor, async move {
+            logins.serve().await;
+            Ok::<(), Infallible>(())
+        });
         for socket in sockets {
             socket.set_nonblocking(true)?;
             let accepting = listener.clone().accept_while_open(socket);
@@ -80,26 +84,15 @@ impl ClientListener {
                 Refusal::new(Reject::OpenFiles, NO_FILE).report(self, peer);
                 continue;
             };
-            // Shedding empties the backlog, so the next logins are those of clients that still wait.
-            let is_shed = !gate.half_open.has_free_login() && backlog.busy_for() >= QUEUE_TIMEOUT;
-            let place = if is_shed {
-                overload::note(overload::Cause::Logins);
-                if self.options.tls.is_some() {
-                    // A CONNACK would cost a handshake.
-                    Refusal::new(Reject::Busy, TOO_MANY_LOGINS).report(self, peer);
-                    continue;
-                }
-                gate.half_open.enter_to_refuse(peer.ip()).await
-            } else {
-                // While it waits no more are accepted: the backlog waits too.
-                gate.half_open.enter(peer.ip()).await
-            };
+            // While it waits no more are accepted: the backlog waits too.
+            let place = gate.half_open.enter(peer.ip()).await;
             let newcomer = admission::NewConnection {
                 peer,
                 accepted: clock::now(),
                 place,
                 file,
-                is_shed,
+                queued: Duration::ZERO,
+                applied: self.context.connected.applied(),
             };
             self.admit(stream, newcomer);
         }

@@ -8,11 +8,12 @@ use std::{
     net::{SocketAddr, TcpStream},
     pin::{Pin, pin},
     sync::Arc,
+    time::Duration,
 };
 
 use mainstay_core::{
     cluster::routing_table::RoutingTable,
-    ids::SessionKey,
+    ids::{Index, SessionKey},
     protocol::codec::{Connect, Version},
     shard::{ConnectOptions, Login},
     state::{catalog::SerialHash, replica::FeatureLevel},
@@ -22,13 +23,14 @@ use tokio::{io::AsyncReadExt, sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
     ClientListener, ListenerContext,
-    bounds::{FREE_REQUEST_BYTES, LEVEL_TIMEOUT, LOGIN_TIMEOUT, PROXY_TIMEOUT, QUEUE_TIMEOUT},
+    bounds::{FREE_REQUEST_BYTES, LEVEL_TIMEOUT, LOGIN_TIMEOUT, LONG_WAIT, PROXY_TIMEOUT},
     connect::{self, ReceivedConnect},
     half_open::Place,
     pipe::{self, Pipe},
     proxied::{self, ProxyHeader},
-    refusal_report::{NO_FILE, Refusal, RefusedLogin, TOO_MANY_LOGINS},
+    refusal_report::{NO_FILE, Refusal, RefusedLogin},
     socket::Socket,
+    turn,
 };
 use crate::{
     config::ProxyProtocol,
@@ -41,12 +43,18 @@ use crate::{
     runtime::{
         causes::WithCauses,
         open_files::ConnectionFile,
-        overload, random, sockets,
+        random, sockets,
         tasks::clock,
         tls::{self, HandshakeError, TlsSession},
     },
     storage::connection_log::LoginFailure,
 };
+
+/// The first bytes of a ClientHello.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
+const TLS_HEADER_BYTES: usize = 5;
+/// Read at once; a ClientHello with a post-quantum key share fits.
+const HELLO_BYTES: usize = 2 * 1024;
 
 /// A connection that was just accepted.
 pub(super) struct NewConnection {
@@ -54,8 +62,10 @@ pub(super) struct NewConnection {
     pub(super) accepted: Moment,
     pub(super) place: Place,
     pub(super) file: ConnectionFile,
-    /// The node is overloaded, and reads its CONNECT only to refuse it.
-    pub(super) is_shed: bool,
+    /// How long it has waited for its handshake to begin.
+    pub(super) queued: Duration,
+    /// The node's log index at the accept.
+    pub(super) applied: Index,
 }
 
 /// A connection that is not let in.
@@ -112,9 +122,13 @@ pub(super) async fn admit(
     let mut client = newcomer.peer;
     let mut proxy = ProxyHeader::default();
     let mut socket = Socket::Unregistered(stream);
-    let opened = {
+    let first = {
         let opening = pin!(open(listener, &mut socket, &mut client, &mut proxy));
         newcomer.within_deadline(listener, opening).await
+    };
+    let opened = match first {
+        Ok(first) => secure(listener, &mut socket, &mut newcomer, first).await,
+        Err(refused) => Err(refused),
     };
     let (first, incoming) = match opened {
         Ok(opened) => opened,
@@ -175,12 +189,12 @@ fn wrong_listener(kind: ListenerKind, bytes: &[u8]) -> Option<&'static str> {
 impl NewConnection {
     /// Waits for a part of what the client has to say, as long as it may take for all of it.
     async fn within_deadline<T>(
-        &self,
+        &mut self,
         listener: &ClientListener,
         part: Pin<&mut impl Future<Output = Result<T, RefusedConnection>>>,
     ) -> Result<T, RefusedConnection> {
         let passed = clock::now().since(self.accepted);
-        let left = listener.context.gate.bounds.connect_timeout;
+        let left = listener.context.gate.bounds.connect_timeout + self.queued;
         tokio::select! {
             biased;
             heard = timeout(left.saturating_sub(passed), part) => {
@@ -197,13 +211,13 @@ fn late(cause: &str) -> RefusedConnection {
     RefusedConnection::new(Reject::ConnectTimeout, cause)
 }
 
-/// PROXY header and handshake; what was read beyond them.
+/// Reads the PROXY header, and the first record of a handshake. Returns what follows the header.
 async fn open(
     listener: &ClientListener,
     socket: &mut Socket,
     client: &mut SocketAddr,
     proxy: &mut ProxyHeader,
-) -> Result<(Vec<u8>, Option<Box<tls::TlsConnection>>), RefusedConnection> {
+) -> Result<Vec<u8>, RefusedConnection> {
     let mut first = Vec::new();
     let trusted = listener
         .options
@@ -232,25 +246,72 @@ async fn open(
             *proxy = header;
         }
     }
-    if listener.options.tls.is_none() {
-        return Ok((first, None));
+    if listener.options.tls.is_some() {
+        while let Some(missing) = missing_of_hello(&first) {
+            first.reserve(missing.max(HELLO_BYTES));
+            let read = socket.registered()?.read_buf(&mut first).await;
+            match read.unwrap_or(0) {
+                0 if first.is_empty() => return Err(RefusedConnection::PROBE),
+                // The handshake reports it.
+                0 => break,
+                _ => {}
+            }
+        }
     }
-    let stream = socket.registered()?;
-    if first.is_empty() && stream.read_buf(&mut first).await.unwrap_or(0) == 0 {
-        return Err(RefusedConnection::PROBE);
-    }
+    Ok(first)
+}
+
+/// How many bytes of the first TLS record have not arrived, at least. `None` also if the bytes are no such record.
+fn missing_of_hello(bytes: &[u8]) -> Option<usize> {
+    let total = match *bytes {
+        [0x16, 0x03, _, high, low, ..] if high <= 0x40 => {
+            TLS_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]))
+        }
+        [] | [0x16, ..] => TLS_HEADER_BYTES,
+        _ => 0,
+    };
+    (total > bytes.len()).then(|| total - bytes.len())
+}
+
+/// The handshake, if the listener has TLS. Otherwise `first` is returned.
+async fn secure(
+    listener: &ClientListener,
+    socket: &mut Socket,
+    newcomer: &mut NewConnection,
+    first: Vec<u8>,
+) -> Result<(Vec<u8>, Option<Box<tls::TlsConnection>>), RefusedConnection> {
     // Chosen only now, so that a probe causes no log line.
     let Some(server) = listener.tls_server() else {
         return Ok((first, None));
     };
-    let start = clock::nanos();
     // Boxed, or the task of a plain connection would have the size of both.
-    let handshake = Box::pin(async { tls::shake_hands(stream, server, first).await.map(Box::new) });
-    match handshake.await {
+    let incoming = Box::pin(async {
+        let arrived = clock::now();
+        turn::before_handshake(listener, &mut newcomer.place, &first).await?;
+        newcomer.queued = clock::now().since(arrived);
+        // Other bytes cost no signature, and the handshake's error says what they are.
+        let is_hello = first.starts_with(TLS_HANDSHAKE) && missing_of_hello(&first).is_none();
+        if is_hello && socket.has_ended() {
+            return Err(turn::client_gone().into());
+        }
+        let mut handshake = Box::pin(shake_hands(listener, server, socket, first));
+        newcomer.within_deadline(listener, handshake.as_mut()).await
+    });
+    Ok((Vec::new(), Some(incoming.await?)))
+}
+
+async fn shake_hands(
+    listener: &ClientListener,
+    server: &tls::TlsServer,
+    socket: &mut Socket,
+    first: Vec<u8>,
+) -> Result<Box<tls::TlsConnection>, RefusedConnection> {
+    let start = clock::nanos();
+    match tls::shake_hands(socket.registered()?, server, first).await {
         Ok(incoming) => {
-            let took = std::time::Duration::from_nanos(clock::nanos().saturating_sub(start));
+            let took = Duration::from_nanos(clock::nanos().saturating_sub(start));
             tls::metrics::handshake_done(listener.kind().label(), took);
-            Ok((Vec::new(), Some(incoming)))
+            Ok(Box::new(incoming))
         }
         Err(error) => {
             tls::metrics::handshake_failed(listener.kind().label());
@@ -301,9 +362,6 @@ async fn log_in(
     if matches!(newcomer.file, ConnectionFile::Refuse(_)) {
         return Err(RefusedConnection::new(Reject::OpenFiles, NO_FILE));
     }
-    if newcomer.is_shed {
-        return Err(RefusedConnection::new(Reject::Busy, TOO_MANY_LOGINS));
-    }
     let context = &listener.context;
     let certificate = pipe.session().zip(listener.options.tls.as_ref());
     let certificate = match proxy.tls {
@@ -319,7 +377,8 @@ async fn log_in(
         certificate: certificate.as_ref(),
         chain: pipe.session().map_or(&[][..], TlsSession::peer_chain),
     };
-    let accepted = accept(listener, newcomer, (&connect, frame.len), client, &attempt);
+    let first_packet = (&connect, frame.len);
+    let accepted = accept(listener, pipe, newcomer, first_packet, client, &attempt);
     accepted.await.map_err(|mut refused| {
         if let Some(refusal) = &mut refused.refusal {
             refusal.identify(&context.shards, &attempt, connect.client_id);
@@ -331,29 +390,29 @@ async fn log_in(
 /// Checks the login and the connection limits. `used` is the length of the CONNECT.
 async fn accept(
     listener: &ClientListener,
+    pipe: &Pipe,
     newcomer: &mut NewConnection,
     (connect, used): (&Connect<'_>, usize),
     client: SocketAddr,
     attempt: &Attempt<'_>,
 ) -> Result<AcceptedLogin, RefusedConnection> {
     let context = &listener.context;
+    let arrived = clock::now();
+    let place = &mut newcomer.place;
+    let has_waited = turn::before_login(listener, place, attempt, connect.client_id).await?;
+    if has_waited && pipe.has_ended() {
+        return Err(turn::client_gone().into());
+    }
     let counted = context.gate.connections.add();
     let is_full = || RefusedConnection::new(Reject::Quota, "too many connections");
     // No password is hashed for a client that would not come in.
     if counted.is_none() && !context.may_exceed_limit(attempt, connect.client_id) {
         return Err(is_full());
     }
-    let turn = pin!(async {
-        if timeout(QUEUE_TIMEOUT, newcomer.place.connect_arrived())
-            .await
-            .is_err()
-        {
-            overload::note(overload::Cause::Logins);
-            return Err(RefusedConnection::new(Reject::Busy, TOO_MANY_LOGINS));
-        }
-        check(listener, connect, client, attempt, &mut newcomer.place).await
-    });
-    let (login, signers) = timeout(LOGIN_TIMEOUT, turn).await.unwrap_or_else(|_| {
+    let begun = clock::now();
+    let checked = pin!(check(listener, connect, client, attempt, place));
+    let left = LOGIN_TIMEOUT.saturating_sub(begun.since(arrived));
+    let (login, signers) = timeout(left, checked).await.unwrap_or_else(|_| {
         Err(RefusedConnection::new(
             Reject::Busy,
             "authentication timed out",
@@ -363,6 +422,19 @@ async fn accept(
         principal: login.principal,
         client_id: login.client_id.clone(),
     };
+    // The queues serve the newest first, so an abandoned attempt could take the session over from its own retry.
+    if has_waited || clock::now().since(begun).max(newcomer.queued) >= LONG_WAIT {
+        if pipe.has_ended() {
+            return Err(turn::client_gone().into());
+        }
+        if context
+            .connected
+            .has_connected_after(&key, newcomer.applied)
+        {
+            let cause = "the client ID has connected while this login waited";
+            return Err(RefusedConnection::new(Reject::Busy, cause));
+        }
+    }
     let replaces = || context.connected.has(&key);
     let counted = match counted {
         Some(counted) => counted,
@@ -606,9 +678,7 @@ fn hand_over(
         counted: accepted.counted,
         file,
     };
-    let place = newcomer.place.permit().split(1);
-    listener
-        .context
-        .shards
-        .hand_over_with_place(handover, accepted.seat, place);
+    let ListenerContext { gate, shards, .. } = &listener.context;
+    let place = gate.logins.begin_claim(newcomer.place.permit().split(1));
+    shards.hand_over_with_place(handover, accepted.seat, Some(Box::new(place)));
 }

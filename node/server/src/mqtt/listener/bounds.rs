@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::half_open::HalfOpen;
+use super::{half_open::HalfOpen, login_queue::LoginQueue};
 use crate::{
     config,
     mqtt::shards::{ConnectionCount, ConnectionLimits},
@@ -19,9 +19,8 @@ pub(super) const FREE_REQUEST_BYTES: usize = 8 * 1024;
 pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 /// From the whole CONNECT to the hand-over: waiting for the hash included.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may wait in the kernel's backlog, and again for a place among the logins. A client that has waited much
-/// longer is likely to give up before its CONNACK, so its login would be wasted.
-pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+/// After a wait of this length for a handshake or a check of its credentials, a client may have given up and connected again.
+pub(super) const LONG_WAIT: Duration = Duration::from_secs(2);
 /// The part of [`LOGIN_TIMEOUT`] for which a client waits for a rising feature level.
 pub(super) const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a refused client may take to read why.
@@ -79,6 +78,7 @@ impl Default for Bounds {
 pub struct Gate {
     pub(super) connections: ConnectionCount,
     pub(super) half_open: HalfOpen,
+    pub(super) logins: LoginQueue,
     /// Those of the process.
     pub(super) files: Files,
     pub(super) held_kib: Arc<Semaphore>,
@@ -93,6 +93,7 @@ impl Gate {
         Self {
             connections: ConnectionCount::new(bounds.max_connections),
             half_open: HalfOpen::new(bounds.max_half_open),
+            logins: LoginQueue::new(),
             files,
             held_kib: semaphore(bounds.max_held_bytes / 1024),
             is_open: Arc::new(watch::Sender::new(true)),

@@ -8,7 +8,10 @@ use std::{
     },
 };
 
-use mainstay_core::ids::{ClientId, SessionKey};
+use mainstay_core::{
+    ids::{ClientId, Index, SessionKey},
+    state::replica::Replica,
+};
 
 use super::Gate;
 use crate::{
@@ -37,15 +40,50 @@ pub struct Options {
 
 /// Asks which clients are connected to this node; `connected_clients` in `commands::serve` makes it. A clone asks the same.
 #[derive(Clone)]
-pub struct ConnectedClients(Arc<dyn Fn(&SessionKey) -> bool + Send + Sync>);
+pub struct ConnectedClients {
+    is_connected: Arc<dyn Fn(&SessionKey) -> bool + Send + Sync>,
+    state: Option<Arc<dyn Fn() -> Arc<Replica> + Send + Sync>>,
+}
 
 impl ConnectedClients {
     pub fn new(is_connected: impl Fn(&SessionKey) -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(is_connected))
+        Self {
+            is_connected: Arc::new(is_connected),
+            state: None,
+        }
+    }
+
+    /// Also knows the sessions of the other nodes, from the replicated state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_state(self, state: impl Fn() -> Arc<Replica> + Send + Sync + 'static) -> Self {
+        Self {
+            state: Some(Arc::new(state)),
+            ..self
+        }
+    }
+
+    pub(super) fn has_session(&self, client: &SessionKey) -> bool {
+        self.state().is_some_and(|state| {
+            state.persistent_sessions().number(client).is_some() || state.session(client).is_some()
+        })
+    }
+
+    pub(super) fn applied(&self) -> Index {
+        self.state().map_or(Index(0), |state| state.applied())
+    }
+
+    pub(super) fn has_connected_after(&self, client: &SessionKey, index: Index) -> bool {
+        let claimed = || Some(self.state()?.session(client)?.epoch.0.index());
+        claimed().is_some_and(|claimed| claimed > index)
+    }
+
+    fn state(&self) -> Option<Arc<Replica>> {
+        self.state.as_ref().map(|state| state())
     }
 
     pub(super) fn has(&self, client: &SessionKey) -> bool {
-        (self.0)(client)
+        (self.is_connected)(client)
     }
 }
 

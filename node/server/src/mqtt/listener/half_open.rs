@@ -2,8 +2,8 @@
 //!
 //! Their number is bounded, and whoever opens many and says nothing must not keep real clients out. So when all places
 //! are taken, a newcomer gets that of the oldest connection from the address that holds most, if that one had its
-//! time. Where none had, accepting waits, and the kernel's backlog holds the storm. A connection that has
-//! sent its CONNECT waits for the login check, and is never closed for a newcomer.
+//! time. Where none had, accepting waits, and the kernel's backlog holds the storm. A connection that
+//! waits in `login_queue` keeps its place, and is never closed for a newcomer.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,7 +15,7 @@ use std::{
 use mainstay_core::time::Moment;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -24,9 +24,8 @@ use crate::{config::Network, runtime::tasks::clock};
 /// What every client gets from its accept to its whole CONNECT: small devices take 3 s for a handshake, and a storm of
 /// them must come in, not put itself out.
 const KEPT_AT_LEAST: Duration = Duration::from_secs(5);
-/// Connections between their CONNECT and their CONNACK, which wait for a hash or for the log. At 10 ms each, one thread that hashes
-/// needs 10 s for so many; more would only be told that the node is busy, so nobody is accepted meanwhile.
-const LOGINS: usize = 1_000;
+/// How long a handshake keeps its place among the logins. A slower client queues again with its CONNECT.
+const HANDSHAKE_TURN: Duration = Duration::from_secs(1);
 /// Between two looks for one that had its time, while all places are taken.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -34,7 +33,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub(super) struct HalfOpen {
     room: Arc<Semaphore>,
-    logins: Arc<Semaphore>,
     silent: Arc<Mutex<SilentConnections>>,
 }
 
@@ -55,24 +53,12 @@ impl HalfOpen {
     pub(super) fn new(places: usize) -> Self {
         Self {
             room: Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))),
-            logins: Arc::new(Semaphore::new(LOGINS)),
             silent: Arc::default(),
         }
     }
 
     /// Waits for a place.
     pub(super) async fn enter(&self, client: IpAddr) -> Place {
-        // Behind those who wait for one to keep it; given back at once.
-        drop(self.logins.acquire().await);
-        self.enter_to_refuse(client).await
-    }
-
-    pub(super) fn has_free_login(&self) -> bool {
-        self.logins.available_permits() > 0
-    }
-
-    /// As [`Self::enter`], without waiting for the logins in progress.
-    pub(super) async fn enter_to_refuse(&self, client: IpAddr) -> Place {
         let permit = loop {
             if let Ok(permit) = self.room.clone().try_acquire_owned() {
                 break permit;
@@ -90,6 +76,7 @@ impl HalfOpen {
             number,
             gives_way,
             permit,
+            handshake_turn: None,
         }
     }
 
@@ -149,20 +136,40 @@ pub(super) struct Place {
     gives_way: CancellationToken,
     /// Of the kind that it has.
     permit: OwnedSemaphorePermit,
+    /// A place among the logins, and when it is given back.
+    handshake_turn: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
 impl Place {
     /// Ends when a newcomer needs the place.
-    pub(super) async fn is_wanted(&self) {
+    pub(super) async fn is_wanted(&mut self) {
+        if let Some((_, end)) = self.handshake_turn
+            && timeout_at(end, self.gives_way.cancelled()).await.is_err()
+        {
+            self.handshake_turn = None;
+        }
         self.gives_way.cancelled().await;
     }
 
-    /// The client has said all that it must: from now on it waits for us, first for one of the other places.
-    pub(super) async fn connect_arrived(&mut self) {
+    /// Returns whether `turn` gave a place among the logins. The wait is not held against the client.
+    pub(super) async fn wait_before_handshake(
+        &mut self,
+        turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
+    ) -> bool {
         self.leave_silent();
-        if let Ok(permit) = self.half_open.logins.clone().acquire_owned().await {
-            drop(std::mem::replace(&mut self.permit, permit));
-        }
+        let Some(login) = turn.await else {
+            return false;
+        };
+        self.handshake_turn = Some((login, Instant::now() + HANDSHAKE_TURN));
+        let mut silent = self.half_open.lock();
+        self.number = silent.add(self.network, clock::now(), self.gives_way.clone());
+        true
+    }
+
+    /// The client has said all that it must. Returns the place among the logins that its handshake still has.
+    pub(super) fn connect_arrived(&mut self) -> Option<OwnedSemaphorePermit> {
+        self.leave_silent();
+        self.handshake_turn.take().map(|(login, _)| login)
     }
 
     /// For a login that exchanges it for a place in another queue.
@@ -230,12 +237,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_said_its_connect_stays_and_its_place_is_free() {
+    async fn a_connection_that_has_sent_its_connect_never_gives_way() {
         let half_open = HalfOpen::new(2);
         let mut places = places(&half_open, &["192.0.2.1", "192.0.2.1"]).await;
-        places[0].connect_arrived().await;
-        let second = half_open.enter("192.0.2.1".parse().unwrap()).await;
-        assert_eq!(put_out(&places), [0; 0], "there was room");
+        assert!(places[0].connect_arrived().is_none());
         let third = half_open.enter("192.0.2.1".parse().unwrap());
         let leaving = async {
             places[1].is_wanted().await;
@@ -243,24 +248,21 @@ mod tests {
         };
         let (third, ()) = tokio::join!(third, leaving);
         assert_eq!(put_out(&places), [0; 0]);
-        drop((second, third, places));
+        drop((third, places));
         assert!(half_open.lock().networks.is_empty());
         assert_eq!(half_open.room.available_permits(), 2);
-        assert_eq!(half_open.logins.available_permits(), LOGINS);
     }
 
-    #[tokio::test]
-    async fn nobody_comes_in_while_too_many_wait_for_us() {
-        let half_open = HalfOpen::new(LOGINS + 10);
-        let client = "192.0.2.1".parse().unwrap();
-        let mut places = Vec::new();
-        for _ in 0..LOGINS {
-            let mut place = half_open.enter(client).await;
-            place.connect_arrived().await;
-            places.push(place);
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_handshake_gives_its_turn_back() {
+        let (half_open, logins) = (HalfOpen::new(1), Arc::new(Semaphore::new(1)));
+        for (time, keeps_turn) in [(HANDSHAKE_TURN / 2, true), (HANDSHAKE_TURN * 2, false)] {
+            let mut place = half_open.enter("192.0.2.1".parse().unwrap()).await;
+            let turn = logins.clone().acquire_owned().map(Result::ok);
+            assert!(place.wait_before_handshake(turn).await);
+            assert!(timeout(time, place.is_wanted()).await.is_err());
+            assert_eq!(logins.available_permits() == 0, keeps_turn);
+            assert_eq!(place.connect_arrived().is_some(), keeps_turn);
         }
-        assert!(half_open.enter(client).now_or_never().is_none());
-        places.pop();
-        assert!(half_open.enter(client).now_or_never().is_some());
     }
 }

@@ -12,6 +12,7 @@ mod bounds;
 mod connect;
 mod context;
 mod half_open;
+mod login_queue;
 pub mod metrics;
 mod pipe;
 mod proxied;
@@ -19,6 +20,7 @@ mod proxy;
 mod refusal_report;
 mod reject;
 mod socket;
+mod turn;
 
 #[cfg(test)]
 mod clients_test;

@@ -71,6 +71,10 @@ impl Pipe {
         }
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.socket.has_ended()
+    }
+
     /// Reads once; false at the end of the stream.
     pub(super) async fn read_some(&mut self) -> Result<bool, HandshakeError> {
         if self.websocket.as_ref().is_some_and(|ws| ws.end().is_some()) {

@@ -3,9 +3,14 @@
 //! A CONNECT has often arrived by the time of the accept. Such a socket goes to its shard without entering and leaving the
 //! runtime's epoll set.
 
-use std::{io, net};
+use std::{io, net, os::fd::AsFd};
 
-use rustix::{buffer::spare_capacity, io::Errno, net::RecvFlags};
+use rustix::{
+    buffer::spare_capacity,
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+    net::RecvFlags,
+};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 pub(super) enum Socket {
@@ -30,6 +35,17 @@ impl Socket {
             }
         }
         self.registered()?.read_buf(bytes).await
+    }
+
+    /// Whether the client has closed or reset the connection, even behind unread bytes.
+    pub(super) fn has_ended(&self) -> bool {
+        let socket = match self {
+            Self::Unregistered(stream) => stream.as_fd(),
+            Self::Registered(stream) => stream.as_fd(),
+            Self::Closed => return true,
+        };
+        let mut polled = [PollFd::new(&socket, PollFlags::RDHUP)];
+        poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
     pub(super) fn registered(&mut self) -> io::Result<&mut TcpStream> {

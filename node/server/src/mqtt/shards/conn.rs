@@ -14,7 +14,6 @@ use mainstay_core::{
     time::Moment,
 };
 use mio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     CountedConnection, ListenerKind, layers::Layers, placement::ShardSeat, rate_window::RateWindow,
@@ -94,8 +93,7 @@ pub(super) struct ClientInfo {
 #[derive(Debug)]
 pub(super) struct PendingLogin {
     pub(super) credential: Credential,
-    /// Among the listener's logins in progress.
-    pub(super) _place: Option<OwnedSemaphorePermit>,
+    pub(super) _place: Option<super::handover::LoginPlace>,
 }
 
 /// What became of one call to the socket.

@@ -19,7 +19,7 @@ use mainstay_core::{
     time::Moment,
 };
 use mio::{Events, Interest, Poll, net::TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover,
@@ -342,7 +342,7 @@ impl Driver {
     /// Takes a connection over. One that core refuses is answered CONNACK 3 and dropped.
     fn adopt(
         &mut self,
-        (handover, seat, place): (Handover, ShardSeat, Option<OwnedSemaphorePermit>),
+        (handover, seat, place): (Handover, ShardSeat, Option<super::handover::LoginPlace>),
     ) {
         let mut stream = TcpStream::from_std(handover.stream);
         let client_id = handover.login.client_id.clone();

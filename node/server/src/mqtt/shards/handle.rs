@@ -24,7 +24,7 @@ use mainstay_core::{
     shard::{NodeUnreadBytes, Shard, Submission},
 };
 use mio::Poll;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::{
     ActivityTable, ConnectionLogSink, Handover, QuotaRates,
@@ -295,7 +295,7 @@ impl Shards {
         &self,
         handover: Handover,
         seat: ShardSeat,
-        place: Option<OwnedSemaphorePermit>,
+        place: Option<super::handover::LoginPlace>,
     ) {
         self.push(seat.shard(), Item::Login(Box::new((handover, seat, place))));
     }

@@ -9,6 +9,9 @@ use crate::{
     runtime::{open_files, tls},
 };
 
+/// What a connection holds among the listener's logins until its CONNACK.
+pub(crate) type LoginPlace = Box<dyn std::fmt::Debug + Send + Sync>;
+
 /// The kind of listener that a client came through; a label of metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ListenerKind {

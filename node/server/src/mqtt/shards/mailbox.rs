@@ -22,7 +22,7 @@ use mainstay_core::{
     state::{retained::SpaceRetained, spools::ChunkInfo},
     time::Moment,
 };
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use super::{
     Handover,
@@ -62,7 +62,7 @@ pub(super) struct ClientsToClose {
 #[derive(Debug)]
 pub(super) enum Item {
     /// A connection that has logged in.
-    Login(Box<(Handover, ShardSeat, Option<OwnedSemaphorePermit>)>),
+    Login(Box<(Handover, ShardSeat, Option<super::handover::LoginPlace>)>),
     Event(ShardEvent),
     /// The links that exist; before a table with their peers.
     Links(LinkedPeers),

@@ -1,4 +1,4 @@
-//! The table's file: a head with the key, then the buckets at their places. Never synced: what is lost costs time.
+//! The table's file: a head with the keys, then the buckets at their places. Never synced: what is lost costs time.
 //!
 //! Nothing says whether an entry is whole. One that is damaged is none: no password has its value.
 
@@ -9,12 +9,11 @@ use std::{
     path::Path,
 };
 
-use ring::rand::{SecureRandom, SystemRandom};
+use super::{
+    keys::Keys,
+    table::{BUCKETS, Bucket, Table},
+};
 
-use super::table::{BUCKETS, Bucket, Table};
-
-/// Bytes of the key.
-pub(super) const KEY: usize = 32;
 /// As long as a bucket, so that these stay within sectors.
 const HEAD: usize = size_of::<Bucket>();
 /// What a file of this form begins with.
@@ -24,19 +23,15 @@ pub(super) struct File(fs::File);
 
 impl File {
     /// Opens a file and fills the table, or makes a new one.
-    pub(super) fn open(path: &Path, table: &mut Table) -> io::Result<(Self, [u8; KEY])> {
+    pub(super) fn open(path: &Path, table: &mut Table) -> io::Result<(Self, Keys)> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let mut file = options.mode(0o600).open(path)?;
         // A copy that was put back may have other rights.
         file.set_permissions(Permissions::from_mode(0o600))?;
-        let mut key = [0; KEY];
         let mut head = [0; HEAD];
         let is_whole = file.read_exact(&mut head).is_ok() && head.starts_with(KIND);
-        if is_whole {
-            key.copy_from_slice(&head[KIND.len()..][..KEY]);
-        }
-        if key != [0; KEY] {
+        if is_whole && let Some(keys) = Keys::parse(&head[KIND.len()..]) {
             let mut reader = io::BufReader::with_capacity(256 * 1024, &file);
             let mut bytes = [0; size_of::<Bucket>()];
             for bucket in 0..BUCKETS {
@@ -46,17 +41,21 @@ impl File {
                 }
                 table.load(bucket, &bytes);
             }
-            return Ok((Self(file), key));
+            return Ok((Self(file), keys));
         }
-        SystemRandom::new()
-            .fill(&mut key)
-            .map_err(|_| io::Error::other("cannot generate a random key"))?;
+        let keys = Keys::generate();
+        let keys = keys.ok_or_else(|| io::Error::other("cannot generate a random key"))?;
         file.set_len(0)?;
-        head = [0; HEAD];
-        head[..KIND.len()].copy_from_slice(KIND);
-        head[KIND.len()..][..KEY].copy_from_slice(&key);
-        file.write_all_at(&head, 0)?;
-        Ok((Self(file), key))
+        let file = Self(file);
+        file.write_keys(&keys)?;
+        Ok((file, keys))
+    }
+
+    /// 0.4.0 reads only the first.
+    pub(super) fn write_keys(&self, keys: &Keys) -> io::Result<()> {
+        let mut head = [&KIND[..], &keys.to_bytes()].concat();
+        head.resize(HEAD, 0);
+        self.0.write_all_at(&head, 0)
     }
 
     /// Writes a bucket at its place.

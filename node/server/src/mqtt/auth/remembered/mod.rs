@@ -9,31 +9,38 @@
 //! is wiped soon after ([`KnownPasswords::keep`]). Whatever happens to the file costs time at a login and nothing else.
 
 mod file;
+mod keys;
+mod sharing;
 mod table;
 
 use std::{
     collections::HashSet,
     io,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
+use arc_swap::ArcSwap;
 use mainstay_core::state::catalog::Catalog;
 
 use self::{
     file::File,
+    keys::Keys,
     table::{Entry, Table},
 };
-use super::{
-    metrics,
-    password::Scratch,
-    tag::{Key, Tag},
-};
+use super::{metrics, password::Scratch};
+
+pub use sharing::SharedPasswords;
 
 /// Passwords that were right, on disk and in memory.
 pub struct KnownPasswords {
-    key: [u8; file::KEY],
-    names: Key,
+    keys: ArcSwap<Keys>,
+    has_unsaved_keys: AtomicBool,
+    /// Entries have arrived since the last [`Self::keep`]. Their passwords may have been deleted before it.
+    has_unchecked: AtomicBool,
     table: Mutex<Table>,
     file: File,
 }
@@ -52,10 +59,11 @@ impl KnownPasswords {
     /// A file that can be neither read nor made.
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut table = Table::default();
-        let (file, key) = File::open(path, &mut table)?;
+        let (file, keys) = File::open(path, &mut table)?;
         Ok(Self {
-            names: Key::of(&key),
-            key,
+            keys: ArcSwap::from_pointee(keys),
+            has_unsaved_keys: AtomicBool::new(false),
+            has_unchecked: AtomicBool::new(false),
             table: Mutex::new(table),
             file,
         })
@@ -105,18 +113,17 @@ impl KnownPasswords {
 
     /// Wipes the entries whose password is not in the catalog any more.
     pub fn keep(&self, catalog: &Catalog) {
-        let passwords = catalog.iter().flat_map(|resource| &resource.passwords);
-        // Only those that have an entry: they are bounded, the catalog's are not.
-        let mut live = HashSet::new();
-        for password in passwords {
-            let name = self.name(&password.phc);
-            if self.table().has_name(name) {
-                live.insert(name);
+        self.has_unchecked.store(false, Ordering::Relaxed);
+        // Before the keys and the catalog are read, so that an entry that arrives meanwhile stays.
+        let buckets = 0..table::BUCKETS;
+        let mut dead: HashSet<_> = buckets.flat_map(|one| self.table().names(one)).collect();
+        let keys = self.keys.load_full();
+        for password in catalog.iter().flat_map(|resource| &resource.passwords) {
+            for key in keys.iter() {
+                dead.remove(&key.name(&password.phc));
             }
         }
-        for bucket in 0..table::BUCKETS {
-            self.table().keep(bucket, |name| live.contains(&name));
-        }
+        dead.into_iter().for_each(|name| self.table().wipe(name));
     }
 
     /// Writes what is new; for a thread that may wait. What cannot be written stays for the next time.
@@ -125,6 +132,10 @@ impl KnownPasswords {
     ///
     /// What the disk says.
     pub fn save(&self) -> io::Result<()> {
+        if self.has_unsaved_keys.swap(false, Ordering::AcqRel) {
+            let written = self.file.write_keys(&self.keys.load());
+            written.inspect_err(|_| self.has_unsaved_keys.store(true, Ordering::Release))?;
+        }
         for bucket in 0..table::BUCKETS {
             let changed = self.table().take_changed(bucket);
             let Some(bytes) = changed else { continue };
@@ -138,7 +149,27 @@ impl KnownPasswords {
 
     /// Whether [`Self::save`] has anything to write.
     pub fn has_unsaved(&self) -> bool {
-        self.table().has_changed()
+        self.has_unsaved_keys.load(Ordering::Acquire) || self.table().has_changed()
+    }
+
+    /// Whether [`Self::keep`] may have something to wipe although the catalog has not changed.
+    #[doc(hidden)]
+    pub fn has_unchecked(&self) -> bool {
+        self.has_unchecked.load(Ordering::Relaxed)
+    }
+
+    fn add_shared(&self, keys: &[u8], entries: &[u8]) {
+        // The lock also orders changes of the keys.
+        let mut table = self.table();
+        let own = self.keys.load().to_bytes();
+        if let Some(all) = Keys::parse(&[&own, keys].concat())
+            && all.to_bytes() != own
+        {
+            self.keys.store(Arc::new(all));
+            self.has_unsaved_keys.store(true, Ordering::Release);
+        }
+        let has_added = table.add_shared(entries);
+        self.has_unchecked.fetch_or(has_added, Ordering::Relaxed);
     }
 
     /// The entry that the password would have with each of the hashes.
@@ -148,9 +179,13 @@ impl KnownPasswords {
         hashes: &[T],
         password: &[u8],
     ) -> Vec<Option<Entry>> {
+        let keys = self.keys.load_full();
         let entry = |phc: &T| {
-            let name = self.name(phc.as_ref());
-            let value = scratch.shorten(&self.key, &name.0, password)?;
+            let mut names = keys.iter().map(|key| (key, key.name(phc.as_ref())));
+            let known = names.find(|(_, name)| self.table().has_name(*name));
+            let oldest = keys.oldest();
+            let (key, name) = known.unwrap_or_else(|| (oldest, oldest.name(phc.as_ref())));
+            let value = scratch.shorten(&key.secret, &name.0, password)?;
             Some(Entry { name, value })
         };
         hashes.iter().map(entry).collect()
@@ -161,11 +196,6 @@ impl KnownPasswords {
         let place = entries.iter().position(known)?;
         metrics::remembered();
         Some(place)
-    }
-
-    /// An entry's name: the stored hash has a salt of its own, so no other password ever has it.
-    fn name(&self, phc: &str) -> Tag {
-        self.names.tag([phc.as_bytes()])
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {

@@ -8,7 +8,10 @@ use mainstay_core::{
 };
 
 use super::*;
-use crate::mqtt::auth::password::{hash_password, unmatched};
+use crate::mqtt::auth::{
+    password::{hash_password, unmatched},
+    tag::Tag,
+};
 use tempfile::TempDir;
 
 const SECRET: &[u8] = b"Some-Passw0rd-77";
@@ -17,12 +20,24 @@ fn id(number: u8) -> ResourceId {
     ResourceId::from_random([number; 17])
 }
 
+impl KnownPasswords {
+    fn name(&self, phc: &str) -> Tag {
+        self.keys.load().oldest().name(phc)
+    }
+
+    fn share_with(&self, other: &Self) {
+        let entries = self.table().newer_than(None, 0..table::BUCKETS);
+        other.add_shared(&self.keys.load().to_bytes(), &entries);
+    }
+}
+
 /// Remembers a password for a hash that no password has: it is found by its entry or not at all.
 fn learn(remembered: &KnownPasswords, scratch: &mut Scratch) -> String {
     let phc = unmatched().unwrap();
     assert_eq!(remembered.find(scratch, &[&phc], SECRET), None);
     let name = remembered.name(&phc);
-    let value = scratch.shorten(&remembered.key, &name.0, SECRET).unwrap();
+    let secret = remembered.keys.load().oldest().secret;
+    let value = scratch.shorten(&secret, &name.0, SECRET).unwrap();
     remembered.table().put(&Entry { name, value });
     phc
 }
@@ -88,6 +103,53 @@ fn entries_go_with_their_credentials_from_the_file_too() {
     let name = again.name(&gone).0;
     let has = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name);
     assert!(has(&full) && !has(&left));
+}
+
+#[test]
+fn shared_entries_outlive_restarts_and_any_number_of_replaced_nodes() {
+    let folder = TempDir::new().unwrap();
+    let mut scratch = Scratch::new();
+    let open = |node: usize| KnownPasswords::open(&folder.path().join(node.to_string())).unwrap();
+    // As 0.4.0 wrote it.
+    let head = [
+        &b"mainstay remembered passwords 1\n"[..],
+        &[0xfe; 32],
+        &[0; 448],
+    ];
+    fs::write(folder.path().join("0"), head.concat()).unwrap();
+    let mut previous = open(0);
+    let first = learn(&previous, &mut scratch);
+    for node in 1..2 * keys::MAX_KEYS {
+        let new = open(node);
+        previous.share_with(&new);
+        assert!(new.has_unchecked());
+        let own = learn(&new, &mut scratch);
+        new.save().unwrap();
+        previous = open(node);
+        for phc in [&first, &own] {
+            assert_eq!(previous.recall(&mut scratch, &[phc], SECRET), Some(0));
+            assert_eq!(previous.recall(&mut scratch, &[phc], b"wrong"), None);
+        }
+    }
+}
+
+#[test]
+fn entries_of_two_keys_are_found_and_wiped_alike() {
+    let folder = TempDir::new().unwrap();
+    let mut scratch = Scratch::new();
+    let nodes = ["a", "b"].map(|name| KnownPasswords::open(&folder.path().join(name)).unwrap());
+    let hashes = nodes.each_ref().map(|node| learn(node, &mut scratch));
+    nodes[0].share_with(&nodes[1]);
+    nodes[1].share_with(&nodes[0]);
+    for (node, kept) in nodes.iter().zip(hashes.iter().rev()) {
+        let mut known = |phc| node.recall(&mut scratch, &[phc], SECRET).is_some();
+        assert!(hashes.iter().all(&mut known));
+        let (mut catalog, password) = (Catalog::default(), Password::new(id(3), kept));
+        let owner = Resource::registry(id(1), id(2).into(), "r").with_password(password);
+        catalog.create(owner).unwrap();
+        node.keep(&catalog);
+        assert!(hashes.iter().all(|phc| known(phc) == (phc == kept)));
+    }
 }
 
 #[test]

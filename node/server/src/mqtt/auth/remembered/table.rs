@@ -3,6 +3,8 @@
 //! An entry's name says its bucket. A bucket holds the newest that belong there, so the table is bounded without a list
 //! of what is old, and each change is one small write at its own place.
 
+use std::ops::Range;
+
 use argon2::password_hash::Output;
 
 use crate::mqtt::auth::tag::Tag;
@@ -30,6 +32,9 @@ pub(super) struct Table {
     entries: Vec<u8>,
     /// A bit for each bucket that is not in the file yet.
     changed: Vec<u64>,
+    /// For each bucket, the `version` at which it last got an entry from this node.
+    versions: Vec<u64>,
+    version: u64,
 }
 
 impl Default for Table {
@@ -38,6 +43,8 @@ impl Default for Table {
             // Zeros from the system take no memory before they are used. A vector of arrays would be filled instead.
             entries: vec![0; BUCKETS * WAYS * ENTRY],
             changed: vec![0; BUCKETS / 64],
+            versions: vec![0; BUCKETS],
+            version: 0,
         }
     }
 }
@@ -62,26 +69,62 @@ impl Table {
         let bucket = bucket_of(entry.name);
         let ways = self.ways(bucket);
         let before = ways.iter().position(|way| way[..HALF] == entry.name.0);
-        ways[..=before.unwrap_or(WAYS - 1)].rotate_right(1);
+        let replaced = before.or_else(|| ways.iter().position(is_free));
+        ways[..=replaced.unwrap_or(WAYS - 1)].rotate_right(1);
         ways[0][..HALF].copy_from_slice(&entry.name.0);
         ways[0][HALF..].copy_from_slice(&entry.value);
         self.set_changed(bucket);
+        self.version += 1;
+        self.versions[bucket] = self.version;
     }
 
-    /// Wipes what is not wanted in a bucket.
-    pub(super) fn keep(&mut self, bucket: usize, wanted: impl Fn(Tag) -> bool) {
-        let mut wiped = false;
-        for way in self.ways(bucket) {
-            let mut name = Tag([0; HALF]);
-            name.0.copy_from_slice(&way[..HALF]);
-            if *way != [0; ENTRY] && !wanted(name) {
-                *way = [0; ENTRY];
-                wiped = true;
+    /// Adds entries of another node where there is room: those of this node's own clients are worth more. Returns whether any
+    /// was new.
+    pub(super) fn add_shared(&mut self, entries: &[u8]) -> bool {
+        let mut has_added = false;
+        for entry in entries.as_chunks::<ENTRY>().0 {
+            let bucket = bucket_of(name_of(entry));
+            let ways = self.ways(bucket);
+            if ways.iter().all(|way| way[..HALF] != entry[..HALF])
+                && let Some(free) = ways.iter().position(is_free)
+            {
+                ways[free] = *entry;
+                self.set_changed(bucket);
+                has_added = true;
             }
         }
-        if wiped {
-            self.set_changed(bucket);
+        has_added
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The entries of those of `buckets` that have a newer version; without a `version`, all.
+    pub(super) fn newer_than(&mut self, version: Option<u64>, buckets: Range<usize>) -> Vec<u8> {
+        let mut entries = Vec::new();
+        for bucket in buckets {
+            if Some(self.versions[bucket]) > version {
+                let used = self.ways(bucket).iter().filter(|way| !is_free(way));
+                entries.extend(used.flatten());
+            }
         }
+        entries
+    }
+
+    pub(super) fn names(&mut self, bucket: usize) -> Vec<Tag> {
+        let used = self.ways(bucket).iter().filter(|way| !is_free(way));
+        used.map(name_of).collect()
+    }
+
+    pub(super) fn wipe(&mut self, name: Tag) {
+        let bucket = bucket_of(name);
+        for way in self.ways(bucket) {
+            if way[..HALF] == name.0 {
+                *way = [0; ENTRY];
+            }
+        }
+        self.set_changed(bucket);
     }
 
     /// A bucket that is not in the file yet; it counts as written from now on.
@@ -110,12 +153,26 @@ impl Table {
         // Untouched memory stays untouched.
         if *bytes != [0; WAYS * ENTRY] {
             self.ways(bucket).as_flattened_mut().copy_from_slice(bytes);
+            // A damaged entry has a name by which it would never be found or wiped.
+            for way in self.ways(bucket) {
+                if bucket_of(name_of(way)) != bucket {
+                    *way = [0; ENTRY];
+                }
+            }
         }
     }
 
     fn ways(&mut self, bucket: usize) -> &mut [[u8; ENTRY]] {
         &mut self.entries.as_chunks_mut().0[bucket * WAYS..][..WAYS]
     }
+}
+
+fn is_free(way: &[u8; ENTRY]) -> bool {
+    *way == [0; ENTRY]
+}
+
+fn name_of(way: &[u8; ENTRY]) -> Tag {
+    Tag(std::array::from_fn(|index| way[index]))
 }
 
 fn bucket_of(name: Tag) -> usize {
@@ -150,6 +207,18 @@ mod tests {
     }
 
     #[test]
+    fn shared_entries_evict_nothing_and_are_not_passed_on() {
+        let [mut own, mut other] = [(); 2].map(|()| Table::default());
+        (0..10).for_each(|number| own.put(&entry(number, 1)));
+        (10..20).for_each(|number| other.put(&entry(number, 1)));
+        let version = own.version();
+        assert!(own.add_shared(&other.newer_than(None, 0..BUCKETS)));
+        assert!(!own.add_shared(&other.newer_than(None, 0..BUCKETS)));
+        assert!((0..10).chain(14..20).all(|n| own.has(&entry(n, 1))));
+        assert_eq!(own.newer_than(Some(version), 0..BUCKETS), [0; 0]);
+    }
+
+    #[test]
     fn what_changed_is_taken_once_and_loads_as_it_was() {
         let mut table = Table::default();
         assert!((0..BUCKETS).all(|bucket| table.take_changed(bucket).is_none()));
@@ -160,7 +229,7 @@ mod tests {
         let mut other = Table::default();
         other.load(bucket, &bytes);
         assert!(other.has(&entry(1, 1)));
-        other.keep(bucket, |name| name != entry(1, 1).name);
+        other.wipe(entry(1, 1).name);
         assert!(!other.has_name(entry(1, 1).name));
         assert_eq!(other.take_changed(bucket), Some([0; WAYS * ENTRY]));
     }

@@ -1,0 +1,123 @@
+//! Sends new entries to the other nodes, so that they need not verify a failed node's passwords again.
+//!
+//! Entries travel over the cluster's TLS connections, never through the log, so no snapshot or backup has them. An idle node
+//! sends nothing and keeps no connection for this.
+
+use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use mainstay_core::ids::Incarnation;
+use mainstay_proto::internal::v1::{
+    SharePasswordsRequest, SharePasswordsResponse, password_cache_server::PasswordCache,
+};
+use tokio::{task::spawn_blocking, time::timeout};
+use tonic::{Code, Request, Response, Status};
+
+use super::{KnownPasswords, table::BUCKETS};
+use crate::{
+    cluster::{
+        control,
+        transport::{CallingNode, Channels, Endpoint},
+    },
+    runtime::tasks::sleep_aligned,
+};
+
+/// A failed node has shared all but what it learned in this time.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// At most 512 KiB.
+const BUCKETS_PER_REQUEST: usize = 1_024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl KnownPasswords {
+    /// Shares entries until it is dropped. A node that starts gets all of them.
+    #[doc(hidden)]
+    pub async fn share(
+        self: Arc<Self>,
+        control: control::Handle,
+        channels: Arc<Channels>,
+    ) -> Result<(), Infallible> {
+        // The version of the table that each peer has.
+        let mut sent: HashMap<Incarnation, Option<u64>> = HashMap::new();
+        loop {
+            sleep_aligned(INTERVAL).await;
+            let version = Some(self.table().version());
+            let (cache, channels, before) = (&*self, &*channels, &sent);
+            let sends = serving_peers(&control).into_iter();
+            let sends = sends.map(|(incarnation, peer)| async move {
+                let since = before.get(&incarnation).copied().flatten();
+                if since == version {
+                    return (incarnation, version);
+                }
+                match cache.send(channels, &peer, since).await {
+                    // Unimplemented: an earlier release, or a node without a cache.
+                    Err(status) if status.code() != Code::Unimplemented => {
+                        tracing::debug!(node = peer.name, %status, "cannot share the password cache");
+                        (incarnation, since)
+                    }
+                    _ => (incarnation, version),
+                }
+            });
+            sent = join_all(sends).await.into_iter().collect();
+        }
+    }
+
+    async fn send(
+        &self,
+        channels: &Channels,
+        peer: &Endpoint,
+        since: Option<u64>,
+    ) -> Result<(), Status> {
+        let client = channels.password_cache(peer);
+        let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
+        for first in (0..BUCKETS).step_by(BUCKETS_PER_REQUEST) {
+            let buckets = first..first + BUCKETS_PER_REQUEST;
+            let entries = self.table().newer_than(since, buckets);
+            if entries.is_empty() {
+                continue;
+            }
+            let request = SharePasswordsRequest {
+                keys: self.keys.load().to_bytes().into(),
+                entries: entries.into(),
+            };
+            let response = timeout(REQUEST_TIMEOUT, client.share_passwords(request)).await;
+            response.map_err(|_| Status::deadline_exceeded("no response"))??;
+        }
+        Ok(())
+    }
+}
+
+fn serving_peers(control: &control::Handle) -> Vec<(Incarnation, Endpoint)> {
+    let (raft, state) = (control.raft(), control.state());
+    let members = raft.members().into_iter();
+    let peers = members.filter(|member| member.node != raft.node());
+    let serving = peers.filter_map(|member| {
+        let endpoint = Endpoint {
+            name: member.name,
+            address: member.address,
+        };
+        Some((state.node(member.node)?.incarnation?, endpoint))
+    });
+    serving.collect()
+}
+
+/// Takes the entries that other nodes share.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SharedPasswords(pub Arc<KnownPasswords>);
+
+#[tonic::async_trait]
+impl PasswordCache for SharedPasswords {
+    async fn share_passwords(
+        &self,
+        request: Request<SharePasswordsRequest>,
+    ) -> Result<Response<SharePasswordsResponse>, Status> {
+        if CallingNode::of(&request)?.cluster.is_none() {
+            return Err(Status::failed_precondition("the caller is not a member"));
+        }
+        let (cache, shared) = (Arc::clone(&self.0), request.into_inner());
+        // Off the threads of Raft, which serve this port.
+        let added = spawn_blocking(move || cache.add_shared(&shared.keys, &shared.entries)).await;
+        added.map_err(|_| Status::unavailable("the node is stopping"))?;
+        Ok(Response::new(SharePasswordsResponse {}))
+    }
+}
