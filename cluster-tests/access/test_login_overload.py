@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import resource
+import socketserver
 import threading
 import time
 
@@ -13,7 +14,7 @@ from login_service import ACCEPTED, BAD_CREDENTIAL, UNAVAILABLE, Reply, allow, b
 from support import admin, packets
 from support.cluster import LONG
 from support.polling import until
-from support.spaces import unique
+from support.spaces import PASSWORD, unique
 
 REQUESTS = "mainstay_login_requests_total"
 
@@ -76,6 +77,39 @@ def test_a_storm_wastes_no_request_to_a_slow_service_and_is_reported(cluster, br
         paced = log_in_with_retries(broker, clients, 100)
         print(f"100 at once: {paced:.1f} s")
         assert took <= 1.3 * paced
+
+
+class SlowOldBroker(socketserver.ThreadingTCPServer):
+    """Takes 150 ms for a login, and accepts `PASSWORD`."""
+
+    request_queue_size = 128
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), None)
+        self.lock, self.logins, self.running, self.most = threading.Lock(), 0, 0, 0
+
+    def finish_request(self, request, _):
+        connect = request.recv(4_096)
+        with self.lock:
+            self.logins, self.running = self.logins + 1, self.running + 1
+            self.most = max(self.most, self.running)
+        time.sleep(0.15)
+        with self.lock:
+            self.running -= 1
+        request.send(bytes([packets.CONNACK, 2, 0, ACCEPTED if connect.endswith(PASSWORD.encode()) else BAD_CREDENTIAL]))
+        request.recv(4_096)
+
+
+@pytest.mark.long
+def test_a_storm_wastes_no_login_at_a_slow_old_broker(broker):
+    with SlowOldBroker() as old:
+        threading.Thread(target=old.serve_forever, daemon=True).start()
+        broker.cli("issuer", "set", "old", "--mqtt", f"mqtt://127.0.0.1:{old.server_address[1]}", "--create")
+        took, logins = log_in_with_retries(broker, 2_000, 2_000), old.logins
+        paced = log_in_with_retries(broker, 2_000, 100)
+        old.shutdown()
+    print(f"all at once: {took:.1f} s, {logins} logins, at most {old.most} at a time; 100 at once: {paced:.1f} s")
+    assert old.most <= 8 and took <= 1.3 * paced
 
 
 def test_a_late_acceptance_serves_the_next_attempt_once(cluster, broker, service):

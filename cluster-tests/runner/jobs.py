@@ -64,7 +64,8 @@ RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
 SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
-BENCH = 'FLEET_BIN="$TARGET/release/fleet" MQLOAD="$TARGET/bench/release/mqload" "$PYTHON" cluster-tests/bench/run --check'
+USE_MQLOAD = 'MQLOAD="$TARGET/bench/release/mqload"'
+BENCH = f'FLEET_BIN="$TARGET/release/fleet" {USE_MQLOAD} "$PYTHON" cluster-tests/bench/run --check'
 BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
 RUST_ITEMS = "cluster-tests/released/check_rust_items.py"
 CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
@@ -215,6 +216,7 @@ def suites(is_long: bool) -> list[Job]:
     descriptors = '"$TARGET/ci/release/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     semver = ["cargo-semver-checks"] if is_long else []
+    mqload = ["scale-build"] if is_long else []
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
     access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
@@ -240,7 +242,7 @@ def suites(is_long: bool) -> list[Job]:
           for name, command in released_data().items()),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
         suite("released-interface", "released", interface, LIGHT),
-        suite("reconnect", "process", f"{PYTEST} -s cluster-tests/reconnect", EXCLUSIVE),
+        suite("reconnect", "process", f"{USE_MQLOAD} {PYTEST} -s cluster-tests/reconnect", EXCLUSIVE, *mqload),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
     ]

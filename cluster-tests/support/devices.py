@@ -14,12 +14,13 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
-from typing import Self
+from typing import NamedTuple, Self
 
 from support import packets
+from support.cores import DEVICE_CORE, pin
 from support.packets import CONNACK, PUBACK, PUBLISH, SUBACK, Login, Message, Will
 from support.polling import until
 
@@ -31,6 +32,15 @@ CONNECTS_PER_TURN = 500
 IP_BIND_ADDRESS_NO_PORT = 24
 # What a device waits for, besides the types of packets.
 ESTABLISHED, NOTHING = -1, -2
+# A device answers this command with `REPORTS` retained messages at once.
+REPORT, REPORTS = b"report", 10
+
+
+class Firmware(NamedTuple):
+    """`login` gives that of a device by its name."""
+
+    login: Callable[[str], Login | None]
+    is_clean: bool = False
 
 
 @dataclass(eq=False)
@@ -43,11 +53,11 @@ class Device:
 
 
 class Generator:
-    """One process. `counts` has online, attempts, lost (connections that had their CONNACK) and received."""
+    """One process. `counts` has online, attempts, lost (connections that had their CONNACK), received and reported."""
 
-    def __init__(self, names: Sequence[str], addresses: Sequence[str], login: Login, source: str) -> None:
+    def __init__(self, names: Sequence[str], addresses: Sequence[str], firmware: Firmware, source: str) -> None:
         self.addresses = [(host, int(port)) for host, port in (address.rsplit(":", 1) for address in addresses)]
-        self.devices, self.login, self.source = [Device(name) for name in names], login, source
+        self.devices, self.firmware, self.source = [Device(name) for name in names], firmware, source
         self.ready: collections.deque[Device] = collections.deque()
         self.deadlines: collections.deque[tuple[float, Device]] = collections.deque()
         self.retries: list[tuple[float, str, Device]] = []
@@ -105,8 +115,8 @@ class Generator:
         assert connection
         try:
             if device.awaits == ESTABLISHED:
-                will = Will(f"status/{device.name}", "offline", 1, True)
-                connection.send(packets.connect(device.name, self.login, clean=False, keep_alive=0, will=will))
+                will, login = Will(f"status/{device.name}", "offline", 1, True), self.firmware.login(device.name)
+                connection.send(packets.connect(device.name, login, clean=self.firmware.is_clean, keep_alive=0, will=will))
                 self.epoll.modify(connection, select.EPOLLIN)
                 return self.expect(device, CONNACK)
             data = connection.recv(4_096)
@@ -114,7 +124,8 @@ class Generator:
             while packet := packets.take(device.buffer):
                 if packet[0] == CONNACK and packet[1][1] != 0:
                     return self.fail(device, "refusals")
-                connection.send(self.respond(device, *packet))
+                if response := self.respond(device, *packet):
+                    connection.send(response)
         except BlockingIOError:
             return None
         except OSError:
@@ -124,7 +135,13 @@ class Generator:
     def respond(self, device: Device, first: int, body: bytes) -> bytes:
         if first & 0xF0 == PUBLISH:
             self.counts["received"] += 1
-            return packets.answer(PUBACK, Message.read(first, body).packet_id or 0)
+            message = Message.read(first, body)
+            reports = (packets.publish(f"report/{device.name}", str(number), 1, 3 + number, retain=True)
+                       for number in range(REPORTS if message.payload == REPORT else 0))
+            return packets.answer(PUBACK, message.packet_id or 0) + b"".join(reports)
+        if first == PUBACK and device.awaits == NOTHING:
+            self.counts["reported"] += 1
+            return b""
         assert first == device.awaits, f"{device.name} received {first:#04x}"
         if first == CONNACK:
             self.expect(device, SUBACK)
@@ -158,17 +175,22 @@ class Generator:
         device.buffer.clear()
 
 
+def device_names(count: int) -> list[str]:
+    return [f"device-{number}" for number in range(count)]
+
+
 class Fleet:
-    def __init__(self, count: int, addresses: Sequence[str], login: Login) -> None:
-        self.names = [f"device-{number}" for number in range(count)]
+    def __init__(self, count: int, addresses: Sequence[str], firmware: Firmware) -> None:
+        self.names = device_names(count)
         self.pipes: list[Connection] = []
         self.processes = []
         context, processes = multiprocessing.get_context("fork"), -(-count // DEVICES_PER_PROCESS)
         for number in range(processes):
-            generator = Generator(self.names[number::processes], addresses, login, f"127.0.0.{2 + number}")
+            generator = Generator(self.names[number::processes], addresses, firmware, f"127.0.0.{2 + number}")
             own, theirs = context.Pipe()
             self.processes.append(context.Process(target=generator.run, args=(theirs,), daemon=True))
             self.processes[-1].start()
+            pin(self.processes[-1].pid or 0, DEVICE_CORE)
             theirs.close()
             self.pipes.append(own)
 

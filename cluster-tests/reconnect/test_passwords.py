@@ -1,0 +1,77 @@
+"""After a failover, the other nodes log in the failed node's devices without verifying their passwords again."""
+
+import signal
+
+import pytest
+from storm import WAIT, fleet_of, measured, small_cluster
+
+from support import admin
+from support.cluster import Cluster
+from support.devices import Firmware, device_names
+from support.polling import until
+from support.spaces import Space
+
+DEVICES = 10_000
+REMEMBERED = "mainstay_passwords_remembered_total"
+
+
+def cached(cluster, node):
+    """The number of entries in the node's file."""
+    file = cluster.data / f"n{node}" / "remembered-passwords"
+    entries = file.read_bytes()[512:]
+    return sum(any(entries[at:at + 32]) for at in range(0, len(entries), 32))
+
+
+def wait_cached(cluster, nodes, count):
+    """A password that several nodes verify before they have shared their keys has an entry of each."""
+    until(lambda: f"{count} entries: {[cached(cluster, node) for node in nodes]}",
+          lambda: all(count <= cached(cluster, node) <= 3 * count for node in nodes), 60, 0.5)
+
+
+def test_a_verified_password_is_shared_until_it_is_deleted():
+    with Cluster(3) as cluster, Space(cluster) as space:
+        login = space.user("meter", "--role", "readwrite")
+        space.client(login, node=0)
+        wait_cached(cluster, range(3), 1)
+        space.client(login, node=1)
+        assert admin.number_of(cluster.nodes[1], REMEMBERED) == 1
+        assert space.connect(login._replace(password="Wrong-password-1"), node=2).code == 4
+
+        cluster.end_node(2, signal.SIGTERM)
+        (cluster.data / "n2" / "remembered-passwords").unlink()
+        cluster.start_node(2)
+        cluster.wait_ready(2)
+        wait_cached(cluster, [2], 1)
+
+        space.cli("user", "passwd", "meter", "--password", "Another-password-2")
+        assert [space.connect(login, node=node).code for node in range(3)] == [4, 4, 4]
+        wait_cached(cluster, range(3), 0)
+
+
+def failover_seconds(space, firmware, passwords):
+    cluster, what = space.cluster, f"{passwords} passwords"
+    with fleet_of(space, DEVICES, firmware) as fleet:
+        with measured(f"the first connect, {what}", fleet):
+            fleet.reconnect(WAIT)
+        wait_cached(cluster, range(3), passwords)
+        leader = cluster.wait_leader()
+        count = sum(admin.counted(cluster.nodes[leader], "mainstay_connections", "listener").values())
+        with measured(f"the failover, {what}", fleet) as timing:
+            cluster.end_node(leader, signal.SIGKILL)
+            fleet.wait_for("lost", count, WAIT)
+            fleet.wait_for("online", DEVICES, WAIT)
+        assert fleet.counts()["lost"] == count
+    return timing.seconds
+
+
+@pytest.mark.long
+def test_a_failover_with_a_password_for_each_device_takes_little_longer(tmp_path):
+    with small_cluster() as cluster, Space(cluster) as space:
+        shared = failover_seconds(space, Firmware(lambda _: space.own), 1)
+    with small_cluster() as cluster, Space(cluster) as space:
+        users = "".join(f'[[broker.user]]\nname = "{name}"\npassword = "Password-{name}"\nroles = ["readwrite"]\n'
+                        for name in device_names(DEVICES))
+        (seed := tmp_path / "seed.toml").write_text(f'[[broker]]\nid = "{space.id}"\nname = "{space.name}"\n{users}')
+        cluster.local("node", "seed", "--file", seed, seconds=WAIT)
+        own = failover_seconds(space, Firmware(lambda name: space.login(name, f"Password-{name}")), DEVICES)
+    assert own <= 1.5 * shared
