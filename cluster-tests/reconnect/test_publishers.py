@@ -1,5 +1,6 @@
 """Publishers send far more than the log takes at a time. They wait, and lose neither a message nor their connection."""
 
+import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,6 +11,7 @@ from support import admin, packets
 from support.client import Client
 from support.packets import PUBACK, Will
 from support.polling import until
+from support.processes import has_ended
 from support.spaces import Space
 
 
@@ -71,3 +73,27 @@ def test_the_last_packets_of_a_rate_limited_publisher_that_closes_at_once():
         client.send(*(packets.publish("events", payload) for payload in payloads), packets.packet(packets.DISCONNECT, b""))
         client.socket.shutdown(socket.SHUT_WR)
         assert [message.payload for message in observer.receive(len(payloads))] == payloads
+
+
+def test_a_drain_reads_the_last_packets_of_waiting_publishers():
+    with small_cluster() as cluster, Space(cluster) as space:
+        leader = cluster.wait_leader()
+        drained, other = (leader + 1) % 3, (leader + 2) % 3
+        observer = space.client(space.own, node=other)
+        observer.subscribe("wills")
+        clients = [space.client(space.own, node=drained, will=Will("wills", "lost")) for _ in range(80)]
+        cluster.signal(leader, signal.SIGSTOP)
+        try:
+            for number, client in enumerate(clients):
+                client.send(*(packets.publish(f"last/{number}", str(value), retain=True) for value in range(400)),
+                            packets.packet(packets.DISCONNECT, b""))
+                client.socket.shutdown(socket.SHUT_WR)
+            cluster.signal(drained, signal.SIGTERM)
+            until("the drain has begun", lambda: not admin.is_ready(cluster.nodes[drained]), WAIT)
+        finally:
+            cluster.signal(leader, signal.SIGCONT)
+        until("the node has stopped", lambda: has_ended(cluster.nodes[drained]["pid"]), WAIT)
+        observer.publish("wills", "end", retain=True)
+        assert [message.payload for message in observer.receive_until("end")] == [b"end"]
+        observer.subscribe("last/#", qos=0)
+        assert {message.payload for message in observer.receive(len(clients))} == {b"399"}

@@ -11,7 +11,7 @@ use crate::{
     shard::{
         Quota, Shard,
         close_reasons::connect_refusal,
-        connection::{ConnectionQuota, Phase, ReadPause},
+        connection::{ConnectionQuota, Flag, Phase, ReadPause},
         pending_requests::PendingRequest,
     },
     state::replica::{ReleaseTerms, SessionUpdate},
@@ -29,6 +29,9 @@ impl Shard {
     /// Handles that the client has closed its side while it is not read: one that waits for its quota or for credit is read
     /// to the end, where it may have sent DISCONNECT.
     pub fn handle_peer_closed(&mut self, now: Moment, slot: u32) {
+        if let Some(connection) = self.connections.get_mut(slot) {
+            connection.set(Flag::PeerClosed, true);
+        }
         if let Some(connection) = self.connections.get_mut(slot)
             && connection.pause == ReadPause::Rate
             && let Some(quota) = &mut connection.quota

@@ -279,6 +279,26 @@ mod tests {
     }
 
     #[test]
+    fn a_drain_reads_on_a_waiting_client_only_if_it_has_closed() {
+        let (mut rig, clients) = publishers(CREDIT + 2);
+        for client in &clients {
+            offer(&mut rig, *client, 1);
+            rig.shard.handle_peer_closed(rig.now, client.slot);
+            offer(&mut rig, *client, 0);
+        }
+        let (closed, open) = (clients[CREDIT + 1], rig.client(broker(), "open"));
+        assert_eq!([closed, open].map(|one| offer(&mut rig, one, 1)), [0, 0]);
+        rig.shard.drain(rig.now);
+        assert_eq!(
+            [closed, open].map(|one| rig.is_closed(one).is_some()),
+            [false, true]
+        );
+        rig.event(ShardEvent::Credit(MAX_CREDIT));
+        rig.event(ShardEvent::Credit(MAX_CREDIT));
+        assert!(offer(&mut rig, closed, 1) > 0);
+    }
+
+    #[test]
     fn large_messages_spend_credit_by_their_size_and_others_spend_none() {
         let (mut rig, clients) = publishers(3);
         let bytes = CREDIT * CREDIT_BYTES / 2;

@@ -9,7 +9,7 @@ use crate::{
     protocol::reason::CloseReason,
     shard::{
         Shard,
-        connection::{Connection, Phase, ReadPause},
+        connection::{Connection, Flag, Phase, ReadPause},
     },
     state::catalog::{Catalog, RevokedAccess},
     time::Moment,
@@ -149,6 +149,13 @@ impl Shard {
             return false;
         };
         match connection.phase {
+            // It ends by itself once it is read to its end, where a DISCONNECT may cancel its will.
+            Phase::Live
+                if connection.has(Flag::PeerClosed)
+                    && matches!(connection.pause, ReadPause::Credit | ReadPause::None) =>
+            {
+                return false;
+            }
             Phase::Live => {
                 connection.phase = match why {
                     CloseReason::Rebalance => Phase::Rebalancing,

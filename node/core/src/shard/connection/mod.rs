@@ -94,6 +94,8 @@ pub(super) enum Flag {
     SkipsPublishes = 16,
     /// Its [`ReadPause::Link`] lasts until a full spool has room.
     HeldBySpool = 32,
+    /// Its client has closed while it was not read.
+    PeerClosed = 64,
 }
 
 /// One connection and its session.
