@@ -138,6 +138,40 @@ def test_a_late_acceptance_serves_the_next_attempt_once(cluster, broker, service
     assert [broker.connect(broker.login("late"), "late").code for _ in range(2)] == [ACCEPTED, UNAVAILABLE]
 
 
+def test_no_request_begins_for_a_client_that_has_closed_and_a_running_one_serves_its_retry(cluster, broker, service):
+    def dropped():
+        return admin.counted(cluster.nodes[0], "mainstay_connection_rejected_total", "reason").get("io_error", 0)
+
+    def accepted():
+        return admin.counted(cluster.nodes[0], REQUESTS, "result").get("accepted", 0)
+
+    set_issuer(broker, service, "--cache", "0s", "--timeout", "8s")
+    service.reply, before, names = allow(), (dropped(), accepted()), [f"gone-{number}" for number in range(100)]
+    service.is_open.clear()
+    clients = begin_logins(broker, [broker.login(name) for name in names], names)
+    until("all turns are taken", lambda: len(service.requests) == 64, 60)
+    for client in clients:
+        client.drop()
+    until("their logins are dropped", lambda: dropped() >= before[0] + len(names), 60)
+    service.is_open.set()
+    until("the running requests end", lambda: accepted() >= before[1] + 64, 60)
+    name = service.requests[0].fields["username"]
+    assert broker.connect(broker.login(name), name).code == ACCEPTED and len(service.requests) == 64
+
+
+def test_an_edit_of_the_issuer_does_not_double_its_requests(broker, service):
+    set_issuer(broker, service, "--timeout", "8s")
+    service.reply = allow()
+    service.is_open.clear()
+    clients = begin_logins(broker, [broker.login(f"before-{number}") for number in range(64)])
+    until("all turns are taken", lambda: len(service.requests) == 64, 60)
+    set_issuer(broker, service, "--timeout", "8s", "--cache", "5m")
+    clients += begin_logins(broker, [broker.login("after")])
+    assert not clients[-1].fill(time.monotonic() + 1) and len(service.requests) == 64
+    service.is_open.set()
+    assert set(codes_of(clients)) == {ACCEPTED}
+
+
 def test_banned_devices_do_not_lock_out_the_known_ones_of_their_fleet(broker, service):
     def code(client_id):
         return broker.connect(broker.login("fleet", f"password of {client_id}"), client_id).code

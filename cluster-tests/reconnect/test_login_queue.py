@@ -58,3 +58,24 @@ def test_a_connection_that_gets_no_turn_or_has_gone_takes_no_handshake_or_sessio
         until("the logins have ended", lambda: space.connect(space.own, node=leader).code == 0, 60)
         assert not Client(node["mqtt"], space.own, seconds=60).connect("gone", clean=False)
         assert admin.counted(node, "mainstay_overloaded", "cause")["logins"] == 1
+
+
+def test_an_abandoned_connect_in_the_kernels_backlog_takes_no_session():
+    environment = {**os.environ, "MAINSTAY_LOGIN_MAX_HALF_OPEN": "10"}
+    with Cluster(3, environment=environment) as cluster, Space(cluster) as space:
+        node = cluster.nodes[0]
+        space.client(space.own)
+        logins = admin.counted(node, "mainstay_authentications_total", "result")["ok"]
+        silent = [Client(node["mqtt"]) for _ in range(12)]
+        abandoned = Client(node["mqtt"])
+        abandoned.send(packets.connect("device", space.own))
+        abandoned.drop()
+        retry = space.client(space.own, "device", node=1)
+        # The read waits until the first node has applied that connect.
+        cluster.apis[0].get(f"/mainstay/v1/spaces/{space.id}/groups")
+        for client in silent:
+            client.drop()
+        until("the abandoned login is checked",
+              lambda: admin.counted(node, "mainstay_authentications_total", "result")["ok"] > logins, 60)
+        space.client(space.own)
+        retry.ping()

@@ -199,6 +199,19 @@ async fn one_wrong_password_again_and_again_keeps_nobody_out() {
 }
 
 #[tokio::test]
+async fn a_password_whose_clients_leave_during_its_check_counts_as_one_guess() {
+    let tasks = Tasks::new(Handle::current());
+    let auth = Authenticator::spawn(&tasks, None).unwrap();
+    let (catalog, device) = (catalog(), id(3));
+    let attempt = |password| with(Some(device.as_str()), Some(password));
+    for _ in 0..2 * FAILURES {
+        let _ = auth.check(&catalog, attempt(b"dev")).now_or_never();
+    }
+    let login = auth.check(&catalog, attempt(b"mistyped")).await;
+    assert_eq!(login, Err(LoginRefusal::WrongPassword(device)));
+}
+
+#[tokio::test]
 async fn a_removed_credential_is_denied_although_it_was_verified_before() {
     let tasks = Tasks::new(Handle::current());
     let auth = Authenticator::spawn(&tasks, None).unwrap();

@@ -20,7 +20,10 @@ use super::{
     password::{HashError, Scratch},
     remembered::KnownPasswords,
 };
-use crate::runtime::tasks::{Kind, Tasks, clock};
+use crate::runtime::{
+    overload,
+    tasks::{Kind, Tasks, clock},
+};
 
 /// How long a login waits for its hash before it is told that the server is unavailable: below the CONNECT
 /// time-out, so that the client gets an answer.
@@ -153,6 +156,9 @@ impl Pool {
         };
         self.shared.push(tenant, job);
         let answered = tokio::time::timeout(MAX_WAIT, answered).await;
+        if answered.is_err() {
+            overload::note(overload::Cause::Logins);
+        }
         answered.ok().and_then(Result::ok).ok_or(HashTimeout)
     }
 }

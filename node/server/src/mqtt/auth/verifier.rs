@@ -53,6 +53,8 @@ pub(super) struct Verifier {
     right: Cache,
     /// Attempts whose password is none of the user's.
     wrong: Cache,
+    /// Attempts whose client left during the check. They stay counted as wrong, so their repeats are not counted again.
+    abandoned: Cache,
     guesses: FailedLogins,
     /// Attempts under way: whoever comes with the same one waits for the one answer. Bounded by the connections
     /// before login.
@@ -73,6 +75,7 @@ impl Verifier {
             key: Key::new().ok_or(HashError::Randomness)?,
             right: Cache::new(RIGHT),
             wrong: Cache::new(WRONG),
+            abandoned: Cache::new(WRONG),
             guesses: FailedLogins::default(),
             running: Mutex::default(),
             dummy: unmatched()?.into(),
@@ -140,11 +143,14 @@ impl Verifier {
             let mut answered = match self.join(attempt) {
                 SharedCheck::Waiting(answered) => answered,
                 SharedCheck::First(answer) => {
-                    let _entry = Entry {
+                    let mut entry = Entry {
                         verifier: self,
                         attempt,
+                        is_answered: false,
                     };
+                    let source = Some(source).filter(|_| !self.abandoned.contains(attempt));
                     let found = self.look(source, tenant, hashes, password).await;
+                    entry.is_answered = true;
                     if found == PasswordCheck::Wrong {
                         self.wrong.insert(attempt);
                     }
@@ -161,18 +167,20 @@ impl Verifier {
         }
     }
 
-    /// Compares a password with all hashes, on the threads for that.
+    /// Compares a password with all hashes, on the threads for that. It counts as a guess of the `source`.
     async fn look(
         &self,
-        source: Tag,
+        source: Option<Tag>,
         tenant: Tenant,
         hashes: &[Arc<str>],
         password: &[u8],
     ) -> PasswordCheck {
-        let check = self.guesses.begin(source, clock::now());
+        let check = source.map(|source| self.guesses.begin(source, clock::now()));
         match self.pool.find(tenant, hashes.to_vec(), password).await {
             Ok(Some(place)) => {
-                check.succeed();
+                if let Some(check) = check {
+                    check.succeed();
+                }
                 self.right.insert(self.pair(&hashes[place], password));
                 PasswordCheck::Right(place)
             }
@@ -222,10 +230,14 @@ enum SharedCheck {
 struct Entry<'a> {
     verifier: &'a Verifier,
     attempt: Tag,
+    is_answered: bool,
 }
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
+        if !self.is_answered {
+            self.verifier.abandoned.insert(self.attempt);
+        }
         self.verifier.running().remove(&self.attempt);
     }
 }

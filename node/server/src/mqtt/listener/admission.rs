@@ -414,7 +414,12 @@ async fn accept(
     let begun = clock::now();
     let checked = pin!(check(listener, connect, client, attempt, place));
     let left = LOGIN_TIMEOUT.saturating_sub(begun.since(arrived));
-    let (login, signers, grant) = timeout(left, checked).await.unwrap_or_else(|_| {
+    let checked = tokio::select! {
+        biased;
+        checked = timeout(left, checked) => checked,
+        gone = turn::client_closes(pipe, used) => return Err(gone.into()),
+    };
+    let (login, signers, grant) = checked.unwrap_or_else(|_| {
         Err(RefusedConnection::new(
             Reject::Busy,
             "authentication timed out",
@@ -436,6 +441,10 @@ async fn accept(
             let cause = "the client ID has connected while this login waited";
             return Err(RefusedConnection::new(Reject::Busy, cause));
         }
+    }
+    // It may also have waited in the kernel's backlog, for an unknown time.
+    if context.connected.has_connected_after(&key, Index(0)) && pipe.has_ended_after(used) {
+        return Err(turn::client_gone().into());
     }
     let replaces = || context.connected.has(&key);
     let counted = match counted {

@@ -21,6 +21,8 @@ pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a wait of this length for a handshake or a check of its credentials, a client may have given up and connected again.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(2);
+/// Between two checks whether the client of a waiting login has closed.
+pub(super) const CLOSE_CHECK: Duration = Duration::from_millis(500);
 /// The part of [`LOGIN_TIMEOUT`] for which a client waits for a rising feature level.
 pub(super) const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a refused client may take to read why.

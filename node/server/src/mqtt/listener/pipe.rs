@@ -75,6 +75,13 @@ impl Pipe {
         self.socket.has_ended()
     }
 
+    /// Whether the client has closed, and certainly sent nothing after the first `used` bytes.
+    pub(super) fn has_ended_after(&self, used: usize) -> bool {
+        matches!(&self.layer, Layer::Plain(bytes) if bytes.len() == used)
+            && self.socket.has_ended()
+            && !self.socket.has_unread_bytes()
+    }
+
     /// Reads once; false at the end of the stream.
     pub(super) async fn read_some(&mut self) -> Result<bool, HandshakeError> {
         if self.websocket.as_ref().is_some_and(|ws| ws.end().is_some()) {

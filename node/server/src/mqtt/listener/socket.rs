@@ -3,12 +3,15 @@
 //! A CONNECT has often arrived by the time of the accept. Such a socket goes to its shard without entering and leaving the
 //! runtime's epoll set.
 
-use std::{io, net, os::fd::AsFd};
+use std::{
+    io, net,
+    os::fd::{AsFd, BorrowedFd},
+};
 
 use rustix::{
     buffer::spare_capacity,
     event::{PollFd, PollFlags, Timespec, poll},
-    io::Errno,
+    io::{Errno, ioctl_fionread},
     net::RecvFlags,
 };
 use tokio::{io::AsyncReadExt, net::TcpStream};
@@ -39,13 +42,24 @@ impl Socket {
 
     /// Whether the client has closed or reset the connection, even behind unread bytes.
     pub(super) fn has_ended(&self) -> bool {
-        let socket = match self {
-            Self::Unregistered(stream) => stream.as_fd(),
-            Self::Registered(stream) => stream.as_fd(),
-            Self::Closed => return true,
+        let Some(socket) = self.fd() else {
+            return true;
         };
         let mut polled = [PollFd::new(&socket, PollFlags::RDHUP)];
         poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+    }
+
+    pub(super) fn has_unread_bytes(&self) -> bool {
+        self.fd()
+            .is_some_and(|socket| ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0))
+    }
+
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            Self::Unregistered(stream) => Some(stream.as_fd()),
+            Self::Registered(stream) => Some(stream.as_fd()),
+            Self::Closed => None,
+        }
     }
 
     pub(super) fn registered(&mut self) -> io::Result<&mut TcpStream> {

@@ -1,15 +1,20 @@
 //! A connection's wait for its turn to log in: where it queues, and why it may be refused instead.
 
+use std::time::Duration;
+
 use mainstay_core::{
     ids::{ClientId, SessionKey, SpaceId},
     state::catalog::Catalog,
 };
 use rustls::server::Acceptor;
+use tokio::time::sleep;
 
 use super::{
     ClientListener,
+    bounds::{CLOSE_CHECK, LONG_WAIT},
     half_open::Place,
     login_queue::{Class, Tenant},
+    pipe::Pipe,
     refusal_report::{Refusal, TOO_MANY_LOGINS},
     reject::Reject,
 };
@@ -49,6 +54,19 @@ pub(super) async fn before_login(
     let (tenant, class) = classify(listener, attempt, client_id);
     *place.permit() = logins.wait(tenant, class).await.ok_or_else(busy)?;
     Ok(true)
+}
+
+/// Returns when the client has closed, so that no hash or request begins for it. One that has sent more than the `used`
+/// bytes of its CONNECT may not be waiting for a CONNACK, and gets [`LONG_WAIT`].
+pub(super) async fn client_closes(pipe: &Pipe, used: usize) -> Refusal {
+    let mut waited = Duration::ZERO;
+    loop {
+        sleep(CLOSE_CHECK).await;
+        waited += CLOSE_CHECK;
+        if pipe.has_ended_after(used) || waited >= LONG_WAIT && pipe.has_ended() {
+            return client_gone();
+        }
+    }
 }
 
 pub(super) fn client_gone() -> Refusal {

@@ -282,15 +282,25 @@ impl LoginServices {
         if let Some(known) = known.filter(|known| known.issuer.version == login.issuer.version) {
             return Arc::clone(known);
         }
+        let same_kind = known.filter(|known| {
+            known
+                .issuer
+                .settings
+                .service()
+                .is_some_and(|one| one.kind == login.trust.kind)
+        });
+        let turns = same_kind.map(|known| known.turns.renewed());
         services.retain(|id, service| catalog.issuer(&service.space, id).is_some());
         let service = Arc::new(Service {
             space: login.space,
             issuer: Arc::clone(login.issuer),
             settings: ServiceSettings::decode(login.trust),
             is_trusted: login.trust.is_trusted,
-            turns: Turns::new(match login.trust.kind {
-                ServiceKind::Http => HTTP_REQUESTS,
-                ServiceKind::Mqtt => MQTT_REQUESTS,
+            turns: turns.unwrap_or_else(|| {
+                Turns::new(match login.trust.kind {
+                    ServiceKind::Http => HTTP_REQUESTS,
+                    ServiceKind::Mqtt => MQTT_REQUESTS,
+                })
             }),
             waiting: Arc::new(Semaphore::new(WAITING)),
             checker: tokio::sync::Mutex::default(),
@@ -337,7 +347,7 @@ impl LoginServices {
     ) -> Outcome {
         let turn = service
             .turns
-            .take(deadline)
+            .take(deadline, login.user.is_some())
             .await
             .map_err(|why| match why {
                 NoTurn::Hanging => self.abandon(

@@ -15,9 +15,13 @@ use tokio::{
 
 /// A longer estimate would refuse every login that waits. The results of slower requests serve the next attempt.
 const MAX_EXPECTED: Duration = Duration::from_secs(4);
+/// Returning users get two turns for each turn of a new one, as in the login queue.
+const GATE_PLACES: [usize; 2] = [16, 32];
 
 pub(super) struct Turns {
     permits: Arc<Semaphore>,
+    /// Places in the queue of `permits`, for new and for returning users. Their numbers divide the turns between them.
+    gates: [Semaphore; 2],
     /// A request timed out, and no other ended in time meanwhile. No login waits for a turn until one does.
     is_hanging: AtomicBool,
     ended_in_time: AtomicU64,
@@ -40,8 +44,18 @@ pub(super) struct Turn {
 
 impl Turns {
     pub(super) fn new(requests: usize) -> Self {
+        Self::sharing(Arc::new(Semaphore::new(requests)))
+    }
+
+    /// For the next version of the issuer. The requests that are running still count.
+    pub(super) fn renewed(&self) -> Self {
+        Self::sharing(Arc::clone(&self.permits))
+    }
+
+    fn sharing(permits: Arc<Semaphore>) -> Self {
         Self {
-            permits: Arc::new(Semaphore::new(requests)),
+            permits,
+            gates: GATE_PLACES.map(Semaphore::new),
             is_hanging: AtomicBool::new(false),
             ended_in_time: AtomicU64::new(0),
             recent_ms: AtomicU64::new(0),
@@ -49,10 +63,12 @@ impl Turns {
     }
 
     /// A free turn is always taken, so that a service that has recovered is noticed.
-    pub(super) async fn take(&self, deadline: Instant) -> Result<Turn, NoTurn> {
+    pub(super) async fn take(&self, deadline: Instant, is_returning: bool) -> Result<Turn, NoTurn> {
         let permit = match Arc::clone(&self.permits).try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
+                self.check(deadline)?;
+                let _place = self.gates[usize::from(is_returning)].acquire().await;
                 self.check(deadline)?;
                 let permit = Arc::clone(&self.permits).acquire_owned().await;
                 self.check(deadline)?;
@@ -111,7 +127,7 @@ mod tests {
     async fn no_request_begins_that_would_end_after_its_deadline() {
         let (turns, deadline) = (Turns::new(2), Instant::now() + Duration::from_secs(7));
         let login = async || {
-            let turn = turns.take(deadline).await?;
+            let turn = turns.take(deadline, false).await?;
             sleep(Duration::from_secs(2)).await;
             turns.handle_end(&turn, None);
             Ok(Instant::now() <= deadline)
@@ -119,5 +135,22 @@ mod tests {
         let results = join_all((0..10).map(|_| login())).await;
         assert_eq!(results[..6], [Ok(true); 6]);
         assert_eq!(results[6..], [Err(NoTurn::TooLate); 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn returning_users_pass_most_of_the_new_ones() {
+        let (turns, deadline) = (Turns::new(1), Instant::now() + Duration::from_secs(1_000));
+        let order = std::cell::RefCell::new(Vec::new());
+        let login = async |is_returning| {
+            let _turn = turns.take(deadline, is_returning).await.unwrap();
+            order.borrow_mut().push(is_returning);
+            sleep(Duration::from_secs(1)).await;
+        };
+        join_all([false; 100].into_iter().chain([true; 100]).map(login)).await;
+        let order = order.into_inner();
+        let returning = order[1..][..96]
+            .iter()
+            .filter(|is_returning| **is_returning);
+        assert_eq!(returning.count(), 64);
     }
 }
