@@ -31,7 +31,11 @@ def small_cluster(data_groups: int = 0, **settings: str) -> Iterator[Cluster]:
     with contextlib.ExitStack() as stack:
         with server_core():
             cluster = stack.enter_context(Cluster(nodes, data_groups=data_groups, environment={**os.environ, **settings}))
-        yield cluster
+        try:
+            yield cluster
+        except BaseException:
+            print(*[line for line in cluster.output().splitlines() if '"WARN"' in line or '"ERROR"' in line][-60:], sep="\n")
+            raise
         assert not cluster.panics()
 
 
