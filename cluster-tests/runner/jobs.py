@@ -30,7 +30,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
-    "transforms": BUSY, "transform_faults": BUSY,
+    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY,
 }
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
@@ -95,7 +95,7 @@ else echo 'SKIPPED: advisories: the RustSec database is not reachable'; fi
 
 def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
     """The variables that the commands and the tests use."""
-    tools = [f"{target}/tools{suffix}/bin" for suffix in ("", "-actionlint", "-mdbook", "-node", "-semver")]
+    tools = [f"{target}/tools{suffix}/bin" for suffix in ("", "-actionlint", "-mdbook", "-jq", "-node", "-semver")]
     return {
         "PATH": ":".join([*tools, os.environ["PATH"], "/usr/sbin", "/sbin"]),
         "TARGET": str(target),
@@ -162,7 +162,7 @@ def builds(is_long: bool) -> list[Job]:
 
     older = ["0.3.0", "0.2.0", "0.1.0"] if is_long else []
     releases = "\n".join(map(RELEASED_BINARY.format, ["--require-reuse", *older]))
-    tools = ["packages", "python", "npm", "actionlint", "mdbook"]
+    tools = ["packages", "python", "npm", "actionlint", "mdbook", "jq"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
     test_build = f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"'
     return [
@@ -256,6 +256,7 @@ def integration_tests(is_long: bool) -> list[Job]:
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
         load, job = INTEGRATION_LOADS.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
         needs = ("build", "python", *(["released-binary"] if is_long and name == "secrets" else []))
+        needs += ("jq",) if name == "jq" else ()
         jobs.append(Job(job, "integrations", command, load, needs, after=("packages",)))
     return jobs
 

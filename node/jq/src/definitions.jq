@@ -1,4 +1,11 @@
-# What jq has and the library does not, or not in the same way. A later definition counts more than an earlier one.
+# The functions of jq that the library lacks or defines differently, and some that only Mainstay has. A definition replaces an
+# earlier one, so `def _name: name;` keeps the library's function for its replacement.
+
+# For rewrite.rs
+def _if_true: if . then . else empty end;
+def _last_or_null(f): last(null, f);
+def _first_step: [., true];
+def _step_value: .[:1][];
 
 def env: $ENV;
 def halt_error: error;
@@ -9,108 +16,154 @@ def inputs: empty;
 
 # Types
 def toarray: if isarray then . else [.] end;
-def have_decnum: false;
+def toboolean:
+  if . == "true" or . == true then true
+  elif . == "false" or . == false then false
+  else error("\(tojson) cannot be parsed as a boolean") end;
+def have_decnum: true;
 def have_literal_numbers: true;
 def recurse_down: recurse;
 def scalars_or_empty: scalars;
 
+# Numbers
+def gamma: lgamma;
+
+# Generators
+def _number: if isnumber then . else error("\(tojson) is not a number") end;
+def _range($from; $to; $step): range($from; $to; $step);
+def range($from; $to; $step): if $step == 0 then empty else _range($from; $to; $step) end;
+def range($from; $to): _range($from | _number; $to | _number; 1);
+def range($to): range(0; $to);
+def _count: if . < 0 then error("the count \(tojson) is negative") end;
+def _limit($count; f): limit($count; f);
+def limit($count; f): _limit($count | _count; f);
+def _skip($count; f): skip($count; f);
+def skip($count; f): _skip($count | _count | if isnumber then floor end; f);
+def nth($index; f): first(skip($index; f));
+
+# Paths
+def setpath(path; value): value as $value | _set_path(path; $value);
+def del(f): delpaths([path(f)]);
+def paths(f): path(.. | select(f)) | select(. != []);
+def pick(f): . as $all | reduce path(f) as $path (null; setpath($path; $all | getpath($path)));
+def leaf_paths: paths(scalars);
+
 # Objects
 def from_entries:
-  def text: if isstring then . else tojson end;
   reduce .[] as $entry ({};
-    ($entry | [.key, .k, .name, .Name, .Key, .K | values][0] | text) as $key
-    | . + {($key): ($entry | if has("value") then .value elif has("v") then .v else .Value end)});
+    . + ($entry | {(.key // .Key // .name // .Name): (if has("value") then .value else .Value end)}));
 def with_entries(f): to_entries | map(f) | from_entries;
+def map_values(f): .[] |= f;
+def walk(f): def visit: if isobject then .[] |= visit elif isarray then map(visit) end | f; visit;
+
+# Arrays
+# The library computes no key for a single item, and so misses its error.
+def _sort_by(f): sort_by(f);
+def sort_by(f): if isarray and length == 1 then map(f) as $_ | . else _sort_by(f) end;
+def _reverse: reverse;
+def reverse: if isarray or length > 0 then _reverse else [] end;
+def flatten($depth):
+  def items($left): .[] | if isarray and $left != 0 then items($left - 1) end;
+  [items($depth | _count)];
+def flatten: flatten(infinite);
+def transpose: . as $rows | [range([0, (.[] | length)] | max) as $column | $rows | map(.[$column])];
+def combinations:
+  def from($at): if $at < length then [.[$at][]][] as $item | [$item] + from($at + 1) else [] end;
+  from(0);
+def combinations(count): [range(count) as $_ | .] | combinations;
 
 # Strings
-def match($re): if $re | isarray then match($re[0]; $re[1] // "") else match($re; "") end;
-def test($re): if $re | isarray then test($re[0]; $re[1] // "") else test($re; "") end;
-def capture($re): if $re | isarray then capture($re[0]; $re[1] // "") else capture($re; "") end;
-def _ltrimstr($part): ltrimstr($part);
-def ltrimstr($part): if isstring and ($part | isstring) then _ltrimstr($part) end;
-def _rtrimstr($part): rtrimstr($part);
-def rtrimstr($part): if isstring and ($part | isstring) then _rtrimstr($part) end;
-def _indices($part): indices($part);
-def indices($part): if . != null then _indices($part) end;
+def _string_indices($part): indices($part);
+def indices($part):
+  if isstring and ($part | isstring) then _string_indices($part)
+  elif isarray then .[$part | toarray]
+  else .[$part] end;
 def index($part): indices($part)[0];
-def rindex($part): indices($part)[-1];
+def rindex($part): indices($part)[-1:][0];
 def trimstr($part): ltrimstr($part) | rtrimstr($part);
 def ascii: [.] | implode;
 def join($separator):
-  [.[] | if . == null then "" else tostring end]
-  | if . == [] then "" else .[0] + ([.[1:][] | $separator + .] | add // "") end;
+  def item: if isboolean or isnumber then tojson else . // "" end;
+  reduce (.[] | item) as $item (null; if . == null then "" else . + $separator end + $item) // "";
+
+# Regular expressions
+def _arguments: if isarray then [.[0], .[1]] else [., null] end;
+def _captured: reduce (.captures[] | select(.name)) as $group ({}; .[$group.name] = $group.string);
+def test(re; flags): flags as $flags | _test(re; $flags);
+def test($re): ($re | _arguments) as [$re, $flags] | _test($re; $flags);
+def match(re; flags): flags as $flags | _search(re; $flags) | .[0][];
+def match($re): ($re | _arguments) as [$re, $flags] | match($re; $flags);
+def capture(re; flags): match(re; flags) | _captured;
+def capture($re): match($re) | _captured;
+def scan($re; $flags): match($re; "g" + $flags) | if .captures == [] then .string else [.captures[].string] end;
+def scan($re): scan($re; null);
+def split($re; $flags): _search($re; "g" + $flags)[1];
+def splits($re; $flags): split($re; $flags)[];
+def splits($re): splits($re; null);
+# The first results of `replacement` make the first string, the second ones the second, and so on.
+def sub($re; replacement; $flags):
+  . as $text | _search($re; $flags) as [$matches, $gaps]
+  | reduce ($matches | keys_unsorted[]) as $at ([];
+      reduce ([$matches[$at] | _captured | replacement] | to_entries[]) as {$key, $value} (.; .[$key] += $gaps[$at] + $value))
+  | if . == [] then $text else .[] + $gaps[-1] end;
+def sub($re; replacement): sub($re; replacement; null);
+def gsub($re; replacement; flags): sub($re; replacement; flags + "g");
+def gsub($re; replacement): sub($re; replacement; "g");
 
 # Times
+def _mktime: mktime;
+# Parts beyond their range carry over, and missing ones are those of a zeroed `struct tm`.
+def mktime:
+  if isarray and all(.[:8][]; isnumber and (isnan | not)) then . else error("\(tojson) is not a broken-down time") end
+  | (. + [1900, 0, 0, 0, 0, 0][length:] | .[:6] | map(trunc)) as [$year, $month, $day, $hour, $minute, $second]
+  | ([$year + ($month / 12 | floor), ($month % 12 + 12) % 12, 1, 0, 0, 0] | _mktime)
+    + ((($day - 1) * 24 + $hour) * 60 + $minute) * 60 + $second;
+def _broken_down(f): (. - floor) as $fraction | trunc | f | .[5] += $fraction;
+def _gmtime: gmtime;
+def gmtime: _broken_down(_gmtime);
+# The library's formats for a locale, and its name of the zone, are not those of the C library.
+def _posix_format:
+  gsub("%(?<letter>.)"; {c: "%a %b %e %T %Y", x: "%D", X: "%T", r: "%I:%M:%S %p", Z: "GMT"}[.letter] // "%" + .letter);
+def _strftime($format): strftime($format);
+def strftime($format): if isnumber | not then mktime elif . < 0 then trunc end | _strftime($format | _posix_format);
+def todateiso8601: if isnumber then trunc else mktime end | _strftime("%Y-%m-%dT%H:%M:%SZ");
+def todate: todateiso8601;
 def date: todate;
 def dateadd(unit; $seconds): . + $seconds;
 def datesub(unit; $seconds): . - $seconds;
 
 # Formats
-def row_of(what; cell):
-  if isarray then . else error("\(tojson) cannot be a row of \(what): an array can") end
+def _replace($character; $by): split($character) | join($by);
+def _escape(f): f | _replace("\u0000"; "\\0");
+def _row($format; quote):
+  if isarray then . else error("\(tojson) cannot be a row of \($format): an array can") end
   | map(
-      if . == null then ""
-      elif isarray or isobject then error("\(tojson) cannot be in a row of \(what)")
-      else cell end);
-def @csv: row_of("CSV"; if isstring then "\"" + (split("\"") | join("\"\"")) + "\"" else tostring end) | join(",");
+      if . == null or isnan then ""
+      elif isarray or isobject then error("\(tojson) cannot be in a row of \($format)")
+      elif isstring then _escape(quote)
+      else tojson end);
+def @csv: _row("CSV"; "\"" + _replace("\""; "\"\"") + "\"") | join(",");
 def @tsv:
-  def escaped($character; $by): split($character) | join($by);
-  row_of("TSV"; tostring | escaped("\\"; "\\\\") | escaped("\t"; "\\t") | escaped("\n"; "\\n") | escaped("\r"; "\\r"))
-  | join("\t");
+  _row("TSV"; _replace("\\"; "\\\\") | _replace("\t"; "\\t") | _replace("\n"; "\\n") | _replace("\r"; "\\r")) | join("\t");
+def @html: tostring | _escape(escape_html);
+def @sh:
+  toarray
+  | map(
+      if isstring then "'" + _escape(escape_sh) + "'"
+      elif isarray or isobject then error("\(tojson) cannot be escaped for a shell")
+      else tojson end)
+  | join(" ");
 def format($name):
   if $name == "text" then @text elif $name == "json" then @json elif $name == "csv" then @csv
   elif $name == "tsv" then @tsv elif $name == "html" then @html elif $name == "uri" then @uri
-  elif $name == "sh" then @sh elif $name == "base64" then @base64 elif $name == "base64d" then @base64d
+  elif $name == "urid" then @urid elif $name == "sh" then @sh elif $name == "base64" then @base64
+  elif $name == "base64d" then @base64d
   else error("\($name) is not a valid format") end;
 
-# Paths
-def setpath($path; $value):
-  if $path == [] then $value
-  else
-    $path[0] as $key
-    | if . == null then if $key | isstring then {} else [] end end
-    | if isarray and ($key | isnumber) and $key >= length then
-        if $key - length >= 1e6 then
-          error("the index \($key) is too large: an array of \(length) items can grow by 1000000 at once")
-        end
-        | . + [range($key - length + 1) | null] end
-    | .[$key] |= setpath($path[1:]; $value)
-  end;
-def delpaths($paths):
-  # A part of an array is all its places, since other places count from the same beginning.
-  def places($all):
-    if .[-1] | isobject then
-      .[:-1] as $holder | .[-1] as $part
-      | [range($all | getpath($holder) | length)][$part.start:$part.end][] | $holder + [.]
-    end;
-  . as $all
-  | reduce ([$paths[] | places($all)] | unique | reverse[]) as $path (.;
-    getpath($path[:-1]) as $holder
-    | if $path == [] then null
-      elif $holder == null or ($holder | isarray and ($path[-1] | isnumber and . >= ($holder | length))) then .
-      else getpath($path) |= empty end);
-def del(f): delpaths([path(f)]);
-def pick(f): . as $all | reduce path(f) as $path (null; setpath($path; $all | getpath($path)));
-def leaf_paths: paths(scalars);
-
-
-# Operators, see rewrite.rs
-def _assign(f; $value): reduce path(f) as $path (.; setpath($path; $value));
-def _update(f; new):
-  reduce path(f) as $path ({all: ., gone: []};
-    [.all | getpath($path) | first(new)] as $new
-    | if $new == [] then .gone += [$path] else .all |= setpath($path; $new[0]) end)
-  | .gone as $gone | .all | delpaths($gone);
-def _first(f): first(f);
-def _is_null: . == null;
-def _part_of_null($start; $end): .[{$start, $end}];
-def _floor: if isnumber and (isinfinite or isnan | not) then floor end;
-def _ceil: if isnumber and (isinfinite or isnan | not) then ceil end;
-def _truncate: if isnumber and . < 0 then _ceil else _floor end;
-def _quotient:
-  if isnumber | not then .
-  elif isinfinite or isnan then error("the divisor is zero")
-  elif . == floor and -1e17 < . and . < 1e17 then floor end;
+# InfluxDB
+def influx_line($measurement; $tags; $fields; $time):
+  _influx_line($measurement; $tags; $fields; $time | if isstring then fromdate end);
+def influx_line($measurement; $tags; $fields): influx_line($measurement; $tags; $fields; .timestamp_ns);
 
 # Streams
 def tostream:
@@ -130,10 +183,10 @@ def fromstream(events):
 def truncate_stream(events): . as $depth | null | events | select(.[0] | length > $depth) | .[0] |= .[$depth:];
 
 # Tables
-def INDEX(rows; key): reduce rows as $row ({}; . + {($row | key | tostring): $row});
+def INDEX(rows; key): reduce rows as $row ({}; .[$row | key | tostring] = $row);
 def INDEX(key): INDEX(.[]; key);
 def IN(values): . as $value | any(values; . == $value);
-def IN(some; values): any(some; IN(values));
+def IN(some; values): any(values as $value | some == $value; .);
 def JOIN($index; key): [.[] | [., $index[key]]];
 def JOIN($index; rows; key): rows | [., $index[key]];
 def JOIN($index; rows; key; joined): rows | [., $index[key]] | joined;

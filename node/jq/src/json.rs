@@ -1,70 +1,287 @@
-//! Converts between values and standard JSON. The library reads and writes a superset.
+//! Reads and writes JSON as jq does.
 
-use jaq_json::{Num, Val, read};
-use serde_json::value::RawValue;
+use std::io::Write;
 
-/// As in jq 1.6. The library's parser is recursive.
-const MAX_DEPTH: usize = 256;
+use bytes::Bytes;
+use jaq_json::{Map, Num, Rc, Val};
 
-/// `None` unless the text is one JSON value, nested at most 256 levels deep.
+use crate::number;
+
+const MAX_DEPTH: usize = 10_000;
+/// Of a value in an error.
+const EXCERPT_BYTES: usize = 60;
+
+/// `None` unless jq reads the text as one value.
 pub fn parse_json(text: &str) -> Option<Val> {
-    serde_json::from_str::<&RawValue>(text).ok()?;
-    if text.len() > 2 * MAX_DEPTH && depth(text) > MAX_DEPTH {
-        return None;
-    }
-    read::parse_single(text.as_bytes()).ok()
+    parse_json_bytes(&Bytes::copy_from_slice(text.as_bytes()))
+}
+
+/// As [`parse_json`]. In a string, U+FFFD replaces what is not UTF-8. Strings share the allocation of `bytes`.
+pub fn parse_json_bytes(bytes: &Bytes) -> Option<Val> {
+    let mut reader = Reader {
+        whole: bytes,
+        rest: bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes),
+        entries: Vec::new(),
+    };
+    let value = reader.value(0)?;
+    reader.peek().is_none().then_some(value)
 }
 
 /// Compact, as jq prints it.
 ///
 /// # Errors
 /// An object has a key that is not a string.
+#[expect(clippy::needless_pass_by_value, reason = "the released signature")]
 pub fn to_json(value: Val) -> Result<String, String> {
-    Ok(standard(value)?.to_string())
-}
-
-fn depth(json: &str) -> usize {
-    let (mut depth, mut deepest, mut is_in_string) = (0, 0, false);
-    let mut bytes = json.bytes();
-    while let Some(byte) = bytes.next() {
-        match (byte, is_in_string) {
-            (b'"', _) => is_in_string = !is_in_string,
-            (b'\\', true) => drop(bytes.next()),
-            (b'[' | b'{', false) => depth += 1,
-            (b']' | b'}', false) => depth -= 1,
-            _ => {}
-        }
-        deepest = deepest.max(depth);
+    if let Some(key) = invalid_key(&value) {
+        return Err(format!(
+            "the key {} of an object is not a string",
+            excerpt(key)
+        ));
     }
-    deepest
+    Ok(text(&value))
 }
 
-fn standard(value: Val) -> Result<Val, String> {
-    Ok(match value {
-        Val::Num(Num::Float(number)) if number.is_nan() => Val::Null,
-        Val::Num(Num::Float(number)) if number.is_infinite() => {
-            Val::Num(Num::Float(f64::MAX.copysign(number)))
+/// Stricter than equality: `21` is not `21.0`, and the order of keys counts.
+pub fn is_same_json(left: &Val, right: &Val) -> bool {
+    match (left, right) {
+        (Val::Num(x), Val::Num(y)) if !is_nan(x) && !is_nan(y) => text(left) == text(right),
+        (Val::Num(x), Val::Num(y)) => is_nan(x) && is_nan(y),
+        (Val::Arr(x), Val::Arr(y)) => {
+            Rc::ptr_eq(x, y)
+                || x.len() == y.len() && x.iter().zip(&**y).all(|(x, y)| is_same_json(x, y))
         }
-        Val::Num(Num::Float(number)) if number.fract() == 0.0 && number.abs() < 1e17 => {
-            Val::Num(Num::from_integral(number as i64))
+        (Val::Obj(x), Val::Obj(y)) => {
+            let mut entries = x.iter().zip(&**y);
+            Rc::ptr_eq(x, y)
+                || x.len() == y.len() && entries.all(|(x, y)| x.0 == y.0 && is_same_json(x.1, y.1))
         }
-        // `"+01.5" | tonumber` keeps its text.
-        Val::Num(Num::Dec(text)) if serde_json::from_str::<&RawValue>(&text).is_err() => {
-            standard(Val::Num(Num::from_dec_str(&text)))?
+        // Each of a message's results has its base64, which may be long.
+        (Val::TStr(x), Val::TStr(y)) => std::ptr::eq(&x[..], &y[..]) || x == y,
+        _ => left == right,
+    }
+}
+
+pub(crate) fn text(value: &Val) -> String {
+    let mut out = Vec::new();
+    write(&mut out, value, usize::MAX);
+    String::from_utf8(out).unwrap_or_default()
+}
+
+/// The beginning of a value, for an error.
+pub(crate) fn excerpt(value: &Val) -> String {
+    let mut out = Vec::new();
+    write(&mut out, value, EXCERPT_BYTES);
+    let text = String::from_utf8_lossy(&out);
+    match text.len() > EXCERPT_BYTES {
+        true => format!("{}...", &text[..text.floor_char_boundary(EXCERPT_BYTES)]),
+        false => text.into_owned(),
+    }
+}
+
+pub(crate) fn type_name(value: &Val) -> &'static str {
+    match value {
+        Val::Null => "null",
+        Val::Bool(_) => "boolean",
+        Val::Num(_) => "number",
+        Val::TStr(_) | Val::BStr(_) => "string",
+        Val::Arr(_) => "array",
+        Val::Obj(_) => "object",
+    }
+}
+
+/// Such as `string ("on")`, for an error.
+pub(crate) fn describe(value: &Val) -> String {
+    format!("{} ({})", type_name(value), excerpt(value))
+}
+
+fn is_nan(number: &Num) -> bool {
+    matches!(number, Num::Float(double) if double.is_nan())
+}
+
+fn invalid_key(value: &Val) -> Option<&Val> {
+    match value {
+        Val::Arr(items) => items.iter().find_map(invalid_key),
+        Val::Obj(entries) => entries.iter().find_map(|(key, value)| match key {
+            Val::TStr(_) => invalid_key(value),
+            other => Some(other),
+        }),
+        _ => None,
+    }
+}
+
+/// What follows the first `limit` bytes may be left out.
+fn write(out: &mut Vec<u8>, value: &Val, limit: usize) {
+    match value {
+        Val::Null => out.extend(b"null"),
+        Val::Bool(true) => out.extend(b"true"),
+        Val::Bool(false) => out.extend(b"false"),
+        Val::Num(number) => number::write(out, number),
+        Val::TStr(bytes) | Val::BStr(bytes) => write_string(out, &bytes[..limit.min(bytes.len())]),
+        Val::Arr(items) => {
+            out.push(b'[');
+            for (at, item) in items.iter().enumerate() {
+                if out.len() > limit {
+                    break;
+                }
+                out.extend((at > 0).then_some(b','));
+                write(out, item, limit);
+            }
+            out.push(b']');
         }
-        Val::BStr(bytes) => Val::TStr(bytes),
-        Val::Arr(items) => items
-            .iter()
-            .cloned()
-            .map(standard)
-            .collect::<Result<_, _>>()?,
         Val::Obj(entries) => {
-            let entries = entries.iter().map(|(key, value)| match key {
-                Val::TStr(_) => Ok((key.clone(), standard(value.clone())?)),
-                other => Err(format!("the key {other} of an object is not a string")),
-            });
-            Val::obj(entries.collect::<Result<_, _>>()?)
+            out.push(b'{');
+            for (at, (key, item)) in entries.iter().enumerate() {
+                if out.len() > limit {
+                    break;
+                }
+                out.extend((at > 0).then_some(b','));
+                write(out, key, limit);
+                out.push(b':');
+                write(out, item, limit);
+            }
+            out.push(b'}');
         }
-        other => other,
-    })
+    }
+}
+
+fn write_string(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
+    for byte in String::from_utf8_lossy(bytes).bytes() {
+        match byte {
+            b'"' | b'\\' => out.extend([b'\\', byte]),
+            b'\n' => out.extend(br"\n"),
+            b'\r' => out.extend(br"\r"),
+            b'\t' => out.extend(br"\t"),
+            0x08 => out.extend(br"\b"),
+            0x0c => out.extend(br"\f"),
+            ..0x20 | 0x7f => write!(out, "\\u{byte:04x}").expect("a Vec takes all bytes"),
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'"');
+}
+
+struct Reader<'a> {
+    whole: &'a Bytes,
+    rest: &'a [u8],
+    /// Of the objects that are being read. Each is allocated at its final size, which halves the memory of small ones.
+    entries: Vec<(Val, Val)>,
+}
+
+impl Reader<'_> {
+    fn value(&mut self, depth: usize) -> Option<Val> {
+        match self.peek()? {
+            b'[' | b'{' if depth >= MAX_DEPTH => None,
+            b'[' => self.array(depth + 1),
+            b'{' => self.object(depth + 1),
+            b'"' => self.string(),
+            _ => self.literal(),
+        }
+    }
+
+    fn array(&mut self, depth: usize) -> Option<Val> {
+        self.expect(b'[')?;
+        let mut items = Vec::new();
+        while self.expect(b']').is_none() {
+            if !items.is_empty() {
+                self.expect(b',')?;
+            }
+            items.push(self.value(depth)?);
+        }
+        Some(Val::Arr(Rc::new(items)))
+    }
+
+    fn object(&mut self, depth: usize) -> Option<Val> {
+        self.expect(b'{')?;
+        let first = self.entries.len();
+        while self.expect(b'}').is_none() {
+            if self.entries.len() > first {
+                self.expect(b',')?;
+            }
+            let key = self.string()?;
+            self.expect(b':')?;
+            let value = self.value(depth)?;
+            self.entries.push((key, value));
+        }
+        Some(Val::obj(self.entries.drain(first..).collect::<Map>()))
+    }
+
+    #[inline(never)]
+    fn literal(&mut self) -> Option<Val> {
+        let end = self
+            .rest
+            .iter()
+            .position(|b| b" \t\r\n\"[]{},:".contains(b));
+        match self.rest.split_off(..end.unwrap_or(self.rest.len()))? {
+            b"null" => Some(Val::Null),
+            b"true" => Some(Val::Bool(true)),
+            b"false" => Some(Val::Bool(false)),
+            other => number::parse(std::str::from_utf8(other).ok()?).map(Val::Num),
+        }
+    }
+
+    #[inline(never)]
+    fn string(&mut self) -> Option<Val> {
+        self.expect(b'"')?;
+        let mut unescaped = Vec::new();
+        loop {
+            let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | ..0x20);
+            let end = self.rest.iter().position(is_special)?;
+            let part = self.rest.split_off(..end)?;
+            match self.rest.split_off_first()? {
+                b'"' if unescaped.is_empty() && std::str::from_utf8(part).is_ok() => {
+                    return Some(Val::utf8_str(self.whole.slice_ref(part)));
+                }
+                b'"' => {
+                    unescaped.extend(part);
+                    let text = String::from_utf8_lossy(&unescaped);
+                    return Some(Val::utf8_str(text.into_owned()));
+                }
+                b'\\' => {
+                    unescaped.extend(part);
+                    unescaped.extend(self.escaped()?.encode_utf8(&mut [0; 4]).bytes());
+                }
+                _ => return None,
+            }
+        }
+    }
+
+    fn escaped(&mut self) -> Option<char> {
+        Some(match *self.rest.split_off_first()? {
+            byte @ (b'"' | b'\\' | b'/') => byte.into(),
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            b'n' => '\n',
+            b'r' => '\r',
+            b't' => '\t',
+            b'u' => match self.code_unit()? {
+                high @ 0xd800..0xdc00 => {
+                    self.rest = self.rest.strip_prefix(br"\u")?;
+                    char::decode_utf16([high, self.code_unit()?]).next()?.ok()?
+                }
+                unit => char::from_u32(unit.into()).unwrap_or(char::REPLACEMENT_CHARACTER),
+            },
+            _ => return None,
+        })
+    }
+
+    fn code_unit(&mut self) -> Option<u16> {
+        let mut digits = self.rest.split_off(..4)?.iter();
+        digits.try_fold(0, |unit, digit| {
+            Some(unit << 4 | char::from(*digit).to_digit(16)? as u16)
+        })
+    }
+
+    /// Skips white space.
+    fn peek(&mut self) -> Option<u8> {
+        while let [b' ' | b'\t' | b'\r' | b'\n', rest @ ..] = self.rest {
+            self.rest = rest;
+        }
+        self.rest.first().copied()
+    }
+
+    fn expect(&mut self, byte: u8) -> Option<()> {
+        (self.peek()? == byte).then(|| self.rest = &self.rest[1..])
+    }
 }

@@ -1,12 +1,35 @@
-//! Runs jq programs with the jaq library, corrected where that differs from jq.
+//! Runs jq programs with the semantics of jq 1.8. The jaq library parses and evaluates them; this crate supplies the values
+//! and most functions, and rewrites what the library evaluates differently.
 //!
 //! A program can loop, overflow the stack or exhaust the memory, so a node runs it only in a worker process.
 
+mod number;
+
 mod json;
+
+mod deleted_payload;
+
+mod arithmetic;
+mod line_protocol;
+mod paths;
+mod regex;
+mod strings;
+
+mod value;
+
+mod functions;
+
+mod syntax;
+
+mod field_use;
 mod rewrite;
 
 mod program;
 
+#[doc(hidden)]
+pub use deleted_payload::has_lost_payload;
 pub use jaq_json::{Map, Rc, Val};
+#[doc(hidden)]
+pub use json::{is_same_json, parse_json_bytes};
 pub use json::{parse_json, to_json};
 pub use program::{Environment, Program};

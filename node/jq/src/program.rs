@@ -3,12 +3,19 @@
 use std::fmt;
 
 use jaq_core::{
-    Compiler, Ctx, Filter, Vars, data,
+    Compiler, Ctx, Filter, Vars,
     load::{self, Arena, File, Loader, parse},
 };
 use jaq_json::Val;
 
-use crate::rewrite::rewritten;
+use crate::{
+    field_use,
+    functions::{self, Data},
+    json,
+    rewrite::Rewriter,
+    syntax,
+    value::Value,
+};
 
 /// What jq has beside the library's own definitions.
 const DEFINITIONS: &str = include_str!("definitions.jq");
@@ -34,8 +41,8 @@ const IMPURE: [&str; 14] = [
 ];
 /// Of the program, in an error.
 const QUOTED_CHARS: usize = 20;
-
-type Data = data::JustLut<Val>;
+const UNPARSABLE: &str = "the program cannot be parsed";
+const PAYLOAD_FIELDS: [&str; 2] = ["payload", "payload_base64"];
 
 /// What a program can use beside its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +55,9 @@ pub enum Environment {
 
 pub struct Program {
     filter: Filter<Data>,
-    variables: Option<Val>,
+    variables: Option<Value>,
+    reads_payload: bool,
+    writes_null_payload: bool,
 }
 
 impl Program {
@@ -57,44 +66,51 @@ impl Program {
     pub fn compile(text: &str, environment: Environment) -> Result<Self, String> {
         let is_available =
             |name: &str| environment == Environment::Process || !IMPURE.contains(&name);
-        let definitions = jaq_core::defs()
+        let program = syntax::parse(text).map_err(|error| match module_keyword(text) {
+            Some(word) => at(
+                text,
+                word,
+                format_args!("import, include and module cannot be used here"),
+            ),
+            None => syntax_error(text, &error).unwrap_or_else(|| UNPARSABLE.to_owned()),
+        })?;
+        let reads_payload = field_use::may_read(&program, &PAYLOAD_FIELDS);
+        let own: Vec<_> = functions::all().collect();
+        let is_replaced = |definition: &parse::Def| {
+            own.iter().any(|(name, arguments, _)| {
+                (*name, arguments.len()) == (definition.name, definition.args.len())
+            })
+        };
+        let mut rewriter = Rewriter::default();
+        let library = jaq_core::defs()
             .chain(jaq_std::defs())
-            .chain(jaq_json::defs())
-            .chain(parse(DEFINITIONS, |parser| parser.defs()).unwrap_or_default())
-            .filter(|definition| is_available(definition.name));
-        let functions = jaq_core::funs()
-            .chain(jaq_std::funs())
-            .chain(jaq_json::funs())
-            .filter(|(name, ..)| is_available(name));
-        // The loader reports what cannot be parsed.
-        let program = parse(text, |parser| parser.term()).map(|term| parse::Def {
+            .chain(jaq_json::defs());
+        let mut definitions: Vec<parse::Def<&str>> =
+            library.filter(|one| !is_replaced(one)).collect();
+        let replacements = parse(DEFINITIONS, |parser| parser.defs()).unwrap_or_default();
+        definitions.extend(replacements.into_iter().map(|one| rewriter.definition(one)));
+        definitions.retain(|definition| is_available(definition.name));
+        definitions.push(parse::Def {
             name: PROGRAM,
             args: Vec::new(),
-            body: rewritten(term),
+            body: rewriter.term(program),
         });
-        let code = match program {
-            Some(_) => PROGRAM,
-            None if text.trim().is_empty() => ".",
-            None => match module_keyword(text) {
-                Some(word) => {
-                    let problem = format_args!("import, include and module cannot be used here");
-                    return Err(at(text, word, problem));
-                }
-                None => text,
-            },
-        };
+        // The first function of a name counts.
+        let functions = own
+            .into_iter()
+            .chain(jaq_core::funs())
+            .chain(jaq_std::funs());
+        let functions = functions.filter(|(name, ..)| is_available(name));
         let arena = Arena::default();
-        let definitions: Vec<parse::Def<&'static str>> = definitions.collect();
-        let mut all: Vec<parse::Def<&str>> = definitions;
-        all.extend(program);
-        let modules = Loader::new(all)
-            .load(&arena, File { code, path: () })
-            .map_err(|errors| {
-                let first = errors
-                    .first()
-                    .and_then(|(_, error)| syntax_error(text, error));
-                first.unwrap_or_else(|| "the program cannot be parsed".to_owned())
-            })?;
+        let modules = Loader::new(definitions)
+            .load(
+                &arena,
+                File {
+                    code: PROGRAM,
+                    path: (),
+                },
+            )
+            .map_err(|_| UNPARSABLE)?;
         let filter = Compiler::default()
             .with_funs(functions)
             .with_global_vars(is_available(ENV).then_some(ENV))
@@ -122,7 +138,24 @@ impl Program {
                 unknown.join("; ")
             })?;
         let variables = is_available(ENV).then(variables);
-        Ok(Self { filter, variables })
+        Ok(Self {
+            filter,
+            variables,
+            reads_payload,
+            writes_null_payload: field_use::writes_null_payload(text),
+        })
+    }
+
+    /// `false` only if no result depends on `.payload` or `.payload_base64`, and one that is the input has both unchanged.
+    #[doc(hidden)]
+    pub fn reads_payload(&self) -> bool {
+        self.reads_payload
+    }
+
+    /// Whether its text has `payload: null` or `.payload = null`.
+    #[doc(hidden)]
+    pub fn writes_null_payload(&self) -> bool {
+        self.writes_null_payload
     }
 
     /// Passes each result to `receive`, also those before an error.
@@ -135,13 +168,13 @@ impl Program {
         receive: &mut dyn FnMut(Val) -> Result<(), String>,
     ) -> Result<(), String> {
         let context = Ctx::<Data>::new(&self.filter.lut, Vars::new(self.variables.clone()));
-        for result in self.filter.id.run((context, input)) {
+        for result in self.filter.id.run((context, Value(input))) {
             match result.map_err(|exception| exception.get_err()) {
-                Ok(value) => receive(value)?,
+                Ok(Value(value)) => receive(value)?,
                 Err(Ok(error)) => {
-                    return Err(match error.into_val() {
+                    return Err(match error.into_val().0 {
                         Val::TStr(text) => String::from_utf8_lossy(&text).into_owned(),
-                        other => other.to_string(),
+                        other => json::text(&other),
                     });
                 }
                 Err(Err(exception)) => match exception.get_halt() {
@@ -160,7 +193,6 @@ impl fmt::Debug for Program {
     }
 }
 
-/// The library panics at some of these.
 fn module_keyword(text: &str) -> Option<&str> {
     let mut code = text.lines().map(str::trim_start);
     let first = code.find(|line| !line.is_empty() && !line.starts_with('#'));
@@ -195,8 +227,8 @@ fn at(text: &str, part: &str, problem: fmt::Arguments<'_>) -> String {
     format!("line {line}, column {column}: {problem}")
 }
 
-fn variables() -> Val {
+fn variables() -> Value {
     let text = |text: std::ffi::OsString| Val::from(text.to_string_lossy().into_owned());
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    Val::obj(variables.collect())
+    Value(Val::obj(variables.collect()))
 }

@@ -1,11 +1,11 @@
-//! Rewrites a program of jq where the library means something else: assignments to what is not there, parts of null,
-//! places with a fraction, and division.
+//! Rewrites the terms that the library evaluates differently from jq.
 //!
-//! `.labels.site = "a"` makes the labels in jq, and is an error in the library. So an assignment that fails is done
-//! again by the definitions `_assign` and `_update`, path by path. It yields one result at most, so none comes twice.
+//! - jq assigns path by path, and creates what is missing.
+//! - It evaluates the right operand, the last interpolation and an index first. That orders the results of generators, and
+//!   decides between an error and no result.
+//! - `reduce` and `foreach` continue from the last result of their update, or from null.
 //!
-//! `null | .[:2]` is null in jq, and `.[length / 2]` is an item if the length is odd too; both are errors in the library.
-//! `6 / 2` is 3 in jq, and 3.0 in the library; `5.5 % 2` is 1, and 1.5 in the library.
+//! Rewritten terms cost more, so a term stays as it is if it has exactly one result.
 
 use jaq_core::{
     load::{
@@ -16,178 +16,346 @@ use jaq_core::{
     path::{Opt, Part, Path},
 };
 
-type Code<'s> = Term<&'s str>;
+use crate::syntax::{Code, alternatives, binary, regrouped};
 
-/// The input of an assignment.
-const INPUT: &str = "$__input";
-/// What stands on the right of `=`, `+=` and their like.
+/// Each is read only by the term that binds it, so a nested term can use the same name.
 const OPERAND: &str = "$__operand";
-/// The bounds of `.[1:2]`.
 const FROM: &str = "$__from";
-const TO: &str = "$__to";
+const INPUT: &str = "$__input";
 
-pub(super) fn rewritten(term: Code<'_>) -> Code<'_> {
-    match term {
-        Term::Id | Term::Recurse | Term::Num(_) | Term::Break(_) | Term::Var(_) => term,
-        Term::Str(format, parts) => {
-            let parts = parts.into_iter().map(|part| match part {
-                StrPart::Term(term) => StrPart::Term(rewritten(term)),
-                other => other,
+#[derive(Default)]
+pub(crate) struct Rewriter<'s> {
+    /// The functions that the terms so far call.
+    called: Vec<&'s str>,
+}
+
+impl<'s> Rewriter<'s> {
+    pub(crate) fn definition(&mut self, definition: Def<&'s str>) -> Def<&'s str> {
+        let Def { name, args, body } = definition;
+        let before = self.called.len();
+        let body = self.term(body);
+        // In jq, the parameter `$a` also defines the function `a`.
+        let function = |name: &'s str| name.strip_prefix('$');
+        let mut functions = args.iter().copied().filter_map(function);
+        if !functions.any(|name| self.called[before..].contains(&name)) {
+            return Def { name, args, body };
+        }
+        let body = args
+            .iter()
+            .rev()
+            .fold(body, |body, variable| match function(variable) {
+                Some(name) => bound(call(name, []), variable, body),
+                None => body,
             });
-            Term::Str(format, parts.collect())
-        }
-        Term::Arr(items) => Term::Arr(items.map(boxed)),
-        Term::Obj(entries) => {
-            let entries = entries.into_iter();
-            let entries = entries.map(|(key, value)| (rewritten(key), value.map(rewritten)));
-            Term::Obj(entries.collect())
-        }
-        Term::Neg(term) => Term::Neg(boxed(term)),
-        Term::BinOp(left, operator, right) => {
-            operation(rewritten(*left), operator, rewritten(*right))
-        }
-        Term::Label(name, term) => Term::Label(name, boxed(term)),
-        Term::Fold(name, over, pattern, parts) => {
-            let parts = parts.into_iter().map(rewritten);
-            Term::Fold(name, boxed(over), pattern, parts.collect())
-        }
-        Term::TryCatch(tried, caught) => Term::TryCatch(boxed(tried), caught.map(boxed)),
-        Term::IfThenElse(branches, last) => {
-            let branches = branches.into_iter();
-            let branches = branches.map(|(if_, then)| (rewritten(if_), rewritten(then)));
-            Term::IfThenElse(branches.collect(), last.map(boxed))
-        }
-        Term::Def(definitions, term) => {
-            let definitions = definitions.into_iter().map(|definition| Def {
-                body: rewritten(definition.body),
-                ..definition
-            });
-            Term::Def(definitions.collect(), boxed(term))
-        }
-        Term::Call(name, arguments) => {
-            Term::Call(name, arguments.into_iter().map(rewritten).collect())
-        }
-        Term::Path(term, path) => {
-            let parts = path.0.into_iter();
-            parts.fold(rewritten(*term), |term, (part, optional)| match part {
-                Part::Index(index) => item(term, rewritten(index), optional),
-                Part::Range(None, None) => Term::Path(Box::new(term), Path(vec![(part, optional)])),
-                Part::Range(from, to) => {
-                    slice(term, from.map(rewritten), to.map(rewritten), optional)
-                }
-            })
+        let args = args
+            .iter()
+            .map(|name| function(name).unwrap_or(name))
+            .collect();
+        Def { name, args, body }
+    }
+
+    pub(crate) fn term(&mut self, term: Code<'s>) -> Code<'s> {
+        match regrouped(term) {
+            term @ (Term::Id | Term::Recurse | Term::Num(_) | Term::Break(_) | Term::Var(_)) => {
+                term
+            }
+            Term::Str(format, parts) => self.string(format, parts),
+            Term::Arr(items) => Term::Arr(items.map(|items| self.boxed(*items))),
+            Term::Obj(entries) => self.object(entries),
+            Term::Neg(term) => Term::Neg(self.boxed(*term)),
+            Term::BinOp(left, BinaryOp::Pipe(Some(pattern)), body) => {
+                let (source, pattern, body) =
+                    (self.term(*left), self.pattern(pattern), self.term(*body));
+                destructure(source, pattern, body)
+            }
+            Term::BinOp(left, operator, right) => {
+                operation(self.term(*left), operator, self.term(*right))
+            }
+            Term::Label(name, term) => Term::Label(name, self.boxed(*term)),
+            Term::Fold(name, source, pattern, parts) => {
+                let parts = parts.into_iter().map(|part| self.term(part)).collect();
+                Term::Fold(
+                    name,
+                    self.boxed(*source),
+                    self.pattern(pattern),
+                    fold(name, parts),
+                )
+            }
+            Term::TryCatch(tried, caught) => {
+                Term::TryCatch(self.boxed(*tried), caught.map(|caught| self.boxed(*caught)))
+            }
+            Term::IfThenElse(branches, last) => {
+                let branches = branches
+                    .into_iter()
+                    .map(|(test, then)| (self.term(test), self.term(then)));
+                Term::IfThenElse(branches.collect(), last.map(|last| self.boxed(*last)))
+            }
+            Term::Def(definitions, term) => {
+                let definitions = definitions.into_iter().map(|one| self.definition(one));
+                Term::Def(definitions.collect(), self.boxed(*term))
+            }
+            Term::Call(name, arguments) => {
+                self.called.extend(arguments.is_empty().then_some(name));
+                Term::Call(
+                    name,
+                    arguments.into_iter().map(|one| self.term(one)).collect(),
+                )
+            }
+            Term::Path(term, path) => {
+                let start = self.term(*term);
+                let parts = path.0.into_iter();
+                parts.fold(start, |term, (part, optional)| {
+                    self.step(term, part, optional)
+                })
+            }
         }
     }
-}
 
-/// `TERM[INDEX]`
-fn item<'s>(term: Code<'s>, index: Code<'s>, optional: Opt) -> Code<'s> {
-    let index = match index {
-        Term::Str(..) => index,
-        // Rounding costs more than the rest of a typical program.
-        Term::Num(text) if text.bytes().all(|byte| byte.is_ascii_digit()) => index,
-        other => piped(other, "_floor"),
-    };
-    let (term, mut path) = match term {
-        Term::Path(term, path) => (term, path),
-        other => (Box::new(other), Path(Vec::new())),
-    };
-    path.0.push((Part::Index(index), optional));
-    Term::Path(term, path)
-}
+    fn boxed(&mut self, term: Code<'s>) -> Box<Code<'s>> {
+        Box::new(self.term(term))
+    }
 
-/// `FROM as $__from | TO as $__to | TERM | if _is_null then _part_of_null($__from; $__to) else .[$__from:$__to] end`
-fn slice<'s>(
-    term: Code<'s>,
-    from: Option<Code<'s>>,
-    to: Option<Code<'s>>,
-    optional: Opt,
-) -> Code<'s> {
-    let start = from.is_some().then_some(Term::Var(FROM));
-    let end = to.is_some().then_some(Term::Var(TO));
-    let of_null = [&start, &end].map(|bound| {
-        let null = || Term::Call("null", Vec::new());
-        bound.clone().unwrap_or_else(null)
-    });
-    let of_null = Term::Call("_part_of_null", of_null.into());
-    let part = Path(vec![(Part::Range(start, end), optional)]);
-    let part = Term::Path(Box::new(Term::Id), part);
-    let is_null = Term::Call("_is_null", Vec::new());
-    let part = Term::IfThenElse(vec![(is_null, of_null)], Some(Box::new(part)));
-    let part = binary(term, BinaryOp::Pipe(None), part);
-    let part = bound(to.map(|to| piped(to, "_ceil")), TO, part);
-    bound(from.map(|from| piped(from, "_floor")), FROM, part)
-}
+    fn pattern(&mut self, pattern: Pattern<&'s str>) -> Pattern<&'s str> {
+        match pattern {
+            Pattern::Var(_) => pattern,
+            Pattern::Arr(items) => {
+                Pattern::Arr(items.into_iter().map(|one| self.pattern(one)).collect())
+            }
+            Pattern::Obj(entries) => {
+                let entries = entries
+                    .into_iter()
+                    .map(|(key, one)| (self.term(key), self.pattern(one)));
+                Pattern::Obj(entries.collect())
+            }
+        }
+    }
 
-// The box is the library's.
-#[expect(clippy::boxed_local)]
-fn boxed(term: Box<Code<'_>>) -> Box<Code<'_>> {
-    Box::new(rewritten(*term))
+    fn string(
+        &mut self,
+        format: Option<&'s str>,
+        parts: Vec<StrPart<&'s str, Code<'s>>>,
+    ) -> Code<'s> {
+        let parts = parts.into_iter().map(|part| match part {
+            StrPart::Term(term) => StrPart::Term(self.term(term)),
+            other => other,
+        });
+        let parts: Vec<_> = parts.collect();
+        if interpolations(&parts).rev().skip(1).all(has_one_result) {
+            return Term::Str(format, parts);
+        }
+        let parts = parts.into_iter().map(|part| Term::Str(format, vec![part]));
+        let sum = parts.reduce(|left, right| operation(left, BinaryOp::Math(Math::Add), right));
+        sum.unwrap_or_default()
+    }
+
+    /// The library loses the error of a key or an entry if a later one has no result.
+    fn object(&mut self, entries: Vec<(Code<'s>, Option<Code<'s>>)>) -> Code<'s> {
+        let entries = entries
+            .into_iter()
+            .map(|(key, value)| (self.term(key), value.map(|value| self.term(value))));
+        let entries: Vec<_> = entries.collect();
+        if entries.iter().all(has_one_entry) {
+            return Term::Obj(entries);
+        }
+        let objects = entries.into_iter().map(|(key, value)| match value {
+            _ if is_constant(&key) => Term::Obj(vec![(key, value)]),
+            _ => bound(
+                key,
+                OPERAND,
+                match value {
+                    Some(value) => Term::Obj(vec![(Term::Var(OPERAND), Some(value))]),
+                    None => Term::Obj(vec![(
+                        Term::Var(OPERAND),
+                        Some(index(Term::Id, Term::Var(OPERAND))),
+                    )]),
+                },
+            ),
+        });
+        let sum = objects.reduce(|left, right| {
+            bound(
+                left,
+                OPERAND,
+                binary(Term::Var(OPERAND), BinaryOp::Math(Math::Add), right),
+            )
+        });
+        sum.unwrap_or_default()
+    }
+
+    /// `TERM[INDEX]`, `TERM[FROM:TO]` or `TERM[]`
+    fn step(&mut self, term: Code<'s>, part: Part<Code<'s>>, optional: Opt) -> Code<'s> {
+        let mut bindings = Vec::new();
+        let mut operand = |key: Code<'s>, name: &'s str| match self.term(key) {
+            key if is_constant(&key) => key,
+            key => {
+                bindings.push((key, name));
+                Term::Var(name)
+            }
+        };
+        let part = match part {
+            Part::Index(key) => Part::Index(operand(key, OPERAND)),
+            Part::Range(from, to) => Part::Range(
+                from.map(|from| operand(from, FROM)),
+                to.map(|to| operand(to, OPERAND)),
+            ),
+        };
+        let (term, mut path) = match term {
+            Term::Path(term, path) => (term, path),
+            other => (Box::new(other), Path(Vec::new())),
+        };
+        path.0.push((part, optional));
+        let bindings = bindings.into_iter().rev();
+        bindings.fold(Term::Path(term, path), |term, (key, name)| {
+            bound(key, name, term)
+        })
+    }
 }
 
 fn operation<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -> Code<'s> {
     let operand = Term::Var(OPERAND);
     match operator {
-        BinaryOp::Math(Math::Div) => piped(binary(left, operator, right), "_quotient"),
-        BinaryOp::Math(Math::Rem) => {
-            let [left, right] = [left, right].map(|term| piped(term, "_truncate"));
-            binary(left, operator, right)
+        BinaryOp::Pipe(None) if matches!(left, Term::Id) => right,
+        BinaryOp::Math(_) | BinaryOp::Cmp(_) if !has_one_result(&left) && !is_constant(&right) => {
+            bound(right, OPERAND, binary(left, operator, operand))
         }
-        BinaryOp::Assign => {
-            let by_path = Term::Call("_assign", vec![left.clone(), operand.clone()]);
-            let is_direct = is_field(&left);
-            let tried = binary(left, operator, operand);
-            let assigned = match is_direct {
-                // Only null needs the retry, and a condition costs less than `try`.
-                true => Term::IfThenElse(vec![(Term::Id, tried)], Some(Box::new(by_path))),
-                false => or_by_path(tried, by_path),
-            };
-            bound(Some(right), OPERAND, assigned)
+        // The library would also follow the paths of null and false.
+        BinaryOp::Alt if !has_one_result(&left) => {
+            binary(piped(left, call("_if_true", [])), operator, right)
         }
-        BinaryOp::Update => update(left, Term::Call("_first", vec![right])),
+        BinaryOp::Assign => call("_assign", [left, right]),
+        BinaryOp::Update => call("_update", [left, right]),
         BinaryOp::UpdateMath(math) => {
-            let new = operation(Term::Id, BinaryOp::Math(math), operand);
-            bound(Some(right), OPERAND, update(left, new))
+            let new = binary(Term::Id, BinaryOp::Math(math), operand);
+            bound(right, OPERAND, call("_update", [left, new]))
         }
         BinaryOp::UpdateAlt => {
             let new = binary(Term::Id, BinaryOp::Alt, operand);
-            bound(Some(right), OPERAND, update(left, new))
+            bound(right, OPERAND, call("_update", [left, new]))
         }
         _ => binary(left, operator, right),
     }
 }
 
-/// Whether the term is `.NAME`.
-fn is_field(term: &Code<'_>) -> bool {
-    matches!(term, Term::Path(of, path)
-        if matches!((&**of, &path.0[..]), (Term::Id, [(Part::Index(Term::Str(..)), _)])))
+/// `parts`: the start, the update and, of `foreach`, the extraction.
+fn fold<'s>(name: &str, parts: Vec<Code<'s>>) -> Vec<Code<'s>> {
+    if parts.get(1).is_none_or(has_one_result) {
+        return parts;
+    }
+    let mut parts = parts.into_iter();
+    let [start, update] = [parts.next(), parts.next()].map(Option::unwrap_or_default);
+    let rewritten = match name {
+        "reduce" => vec![start, call("_last_or_null", [update])],
+        _ => vec![
+            piped(start, call("_first_step", [])),
+            call("_steps", [update]),
+            piped(call("_step_value", []), parts.next().unwrap_or_default()),
+        ],
+    };
+    rewritten.into_iter().chain(parts).collect()
 }
 
-fn update<'s>(left: Code<'s>, new: Code<'s>) -> Code<'s> {
-    let by_path = Term::Call("_update", vec![left.clone(), new.clone()]);
-    or_by_path(binary(left, BinaryOp::Update, new), by_path)
+/// With `?//`, an error in a pattern or in the body starts the next pattern. The variables of the others are null.
+fn destructure<'s>(source: Code<'s>, pattern: Pattern<&'s str>, body: Code<'s>) -> Code<'s> {
+    fn flattened(pattern: Pattern<&str>) -> Vec<Pattern<&str>> {
+        alternatives(&pattern).map_or(vec![pattern], |all| {
+            all.into_iter().flat_map(flattened).collect()
+        })
+    }
+    fn variables<'s>(pattern: &Pattern<&'s str>) -> Vec<&'s str> {
+        match pattern {
+            Pattern::Var(name) => vec![name],
+            Pattern::Arr(items) => items.iter().flat_map(variables).collect(),
+            Pattern::Obj(entries) => entries.iter().flat_map(|(_, one)| variables(one)).collect(),
+        }
+    }
+    if alternatives(&pattern).is_none() {
+        return binary(source, BinaryOp::Pipe(Some(pattern)), body);
+    }
+    let names = variables(&pattern);
+    let attempts = flattened(pattern).into_iter().rev();
+    let attempts =
+        attempts.map(|one| binary(Term::Var(OPERAND), BinaryOp::Pipe(Some(one)), body.clone()));
+    let attempts = attempts.reduce(|later, attempt| {
+        Term::TryCatch(
+            Box::new(attempt),
+            Some(Box::new(piped(Term::Var(INPUT), later))),
+        )
+    });
+    let body = names
+        .into_iter()
+        .fold(attempts.unwrap_or_default(), |body, name| {
+            bound(call("null", []), name, body)
+        });
+    bound(source, OPERAND, bound(Term::Id, INPUT, body))
 }
 
-/// `. as $__input | try TRIED catch ($__input | BY_PATH)`
-fn or_by_path<'s>(tried: Code<'s>, by_path: Code<'s>) -> Code<'s> {
-    let again = binary(Term::Var(INPUT), BinaryOp::Pipe(None), by_path);
-    let tried = Term::TryCatch(Box::new(tried), Some(Box::new(again)));
-    bound(Some(Term::Id), INPUT, tried)
-}
-
-/// `VALUE as NAME | TERM`
-fn bound<'s>(value: Option<Code<'s>>, name: &'s str, term: Code<'s>) -> Code<'s> {
-    match value {
-        Some(value) => binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), term),
-        None => term,
+/// Whether it has one result, and never fails.
+fn is_constant(term: &Code<'_>) -> bool {
+    match term {
+        Term::Id | Term::Num(_) | Term::Var(_) => true,
+        Term::Neg(term) => matches!(**term, Term::Num(_)),
+        Term::Str(_, parts) => interpolations(parts).next().is_none(),
+        _ => false,
     }
 }
 
-/// `TERM | NAME`
-fn piped<'s>(term: Code<'s>, name: &'s str) -> Code<'s> {
-    binary(term, BinaryOp::Pipe(None), Term::Call(name, Vec::new()))
+/// Whether it certainly has exactly one result, unless it fails.
+fn has_one_result(term: &Code<'_>) -> bool {
+    match term {
+        Term::Id | Term::Num(_) | Term::Var(_) | Term::Arr(_) | Term::Call("_update", _) => true,
+        Term::Call("_assign", arguments) => arguments.iter().skip(1).all(has_one_result),
+        Term::Neg(term) => has_one_result(term),
+        Term::Str(_, parts) => interpolations(parts).all(has_one_result),
+        Term::Obj(entries) => entries.iter().all(has_one_entry),
+        Term::BinOp(_, BinaryOp::Comma, _) => false,
+        Term::BinOp(_, BinaryOp::Pipe(Some(Pattern::Arr(_) | Pattern::Obj(_))), _) => false,
+        Term::BinOp(left, _, right) => has_one_result(left) && has_one_result(right),
+        Term::IfThenElse(branches, last) => {
+            let mut terms = branches
+                .iter()
+                .flat_map(|(test, then)| [test, then])
+                .chain(last.as_deref());
+            terms.all(has_one_result)
+        }
+        // `Rewriter::step` leaves only constants in a path.
+        Term::Path(term, path) => {
+            let is_single = |(part, optional): &(Part<Code<'_>>, Opt)| {
+                matches!(optional, Opt::Essential) && !matches!(part, Part::Range(None, None))
+            };
+            has_one_result(term) && path.0.iter().all(is_single)
+        }
+        _ => false,
+    }
 }
 
-fn binary<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -> Code<'s> {
-    Term::BinOp(Box::new(left), operator, Box::new(right))
+fn has_one_entry((key, value): &(Code<'_>, Option<Code<'_>>)) -> bool {
+    has_one_result(key) && value.iter().all(has_one_result)
+}
+
+fn interpolations<'a, 's>(
+    parts: &'a [StrPart<&'s str, Code<'s>>],
+) -> impl DoubleEndedIterator<Item = &'a Code<'s>> {
+    parts.iter().filter_map(|part| match part {
+        StrPart::Term(term) => Some(term),
+        _ => None,
+    })
+}
+
+/// `VALUE as NAME | TERM`
+fn bound<'s>(value: Code<'s>, name: &'s str, term: Code<'s>) -> Code<'s> {
+    binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), term)
+}
+
+fn piped<'s>(left: Code<'s>, right: Code<'s>) -> Code<'s> {
+    binary(left, BinaryOp::Pipe(None), right)
+}
+
+fn index<'s>(term: Code<'s>, key: Code<'s>) -> Code<'s> {
+    Term::Path(
+        Box::new(term),
+        Path(vec![(Part::Index(key), Opt::Essential)]),
+    )
+}
+
+fn call<'s, const N: usize>(name: &'s str, arguments: [Code<'s>; N]) -> Code<'s> {
+    Term::Call(name, arguments.into())
 }

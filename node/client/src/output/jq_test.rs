@@ -31,7 +31,7 @@ fn what_scripts_use_prints_what_jq_prints() {
         ("[.ids[] | {id: .}] | INDEX(.id) | keys", r#"["1","2","3"]"#),
         ("[.ids[] | IN(2, 3)]", "[false,true,true]"),
         (
-            r#"[{"k": "a", "v": 1}, {"name": "b", "value": null}] | from_entries"#,
+            r#"[{"key": "a", "Value": 1}, {"name": "b", "value": null}] | from_entries"#,
             r#"{"a":1,"b":null}"#,
         ),
         // Assignments below what is not there.
@@ -69,12 +69,12 @@ fn what_scripts_use_prints_what_jq_prints() {
         (".n |= (1, 2) | .n", "1"),
         // What is not there.
         (
-            r#".none | [ltrimstr("x"), rtrimstr("x"), trimstr("x"), .[0:10], .[:.n], index("x")]"#,
-            "[null,null,null,null,null,null]",
+            r#".none | [.[0:10], .[:.n], index("x")]"#,
+            "[null,null,null]",
         ),
         (
-            r#"(.n, .text) | ltrimstr("x,"), rtrimstr("z"), ltrimstr(1)"#,
-            "7\n7\n7\n\"y\"\tz\nx,\"y\"\t\nx,\"y\"\tz",
+            r#".text | ltrimstr("x,"), rtrimstr("z")"#,
+            "\"y\"\tz\nx,\"y\"\t",
         ),
         // Numbers.
         (r#".ids | add / length, "\(add / 2)""#, "2\n3"),
@@ -115,6 +115,8 @@ fn an_error_says_what_was_expected_and_what_there_is() {
         (".[1e10] = 1", "the index 10000000000 is too large"),
         ("[1] | .[1e7] |= 1", "the index 10000000 is too large"),
         ("{(1): 2}", "the key 1"),
+        (r#"ltrimstr("x")"#, "cannot use null as string"),
+        (r#""1 013" | tonumber"#, "cannot be parsed as a number"),
         ("{} | @csv", "{} cannot be a row of CSV"),
         ("[[]] | @tsv", "[] cannot be in a row of TSV"),
         (r#""why" | halt_error"#, "failed: why"),

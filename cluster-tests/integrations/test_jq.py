@@ -1,0 +1,88 @@
+"""A transform gives what a real jq 1.8 gives, or an error where that has one."""
+
+import base64
+import json
+import os
+import random
+import shutil
+import subprocess
+
+import pytest
+from jq_programs import payload, program
+from servers.received import unavailable
+from source import new_api
+
+from support.cluster import LONG
+
+CASES = 100_000 if LONG else 5_000
+PROGRAMS, PAYLOADS = 10, 10
+# Each differed in 0.4.0.
+KNOWN = [
+    ('[.[] | try tonumber catch "no"]', '["-05.3", "", "#N/A", "1 013", "2024-01-05", "192.168.1.17", "21,5", "1e3", " 1"]'),
+    ('split(",") | map(tonumber)', '"21.5,,1013"'), ("fromjson", '"1 2"'),
+    (r'"m v=1 \(. * 1000)"', "1554424254.927"), (". * 1.8 + 32 | tostring, ([.] | @csv, join(\"\"))", "20"),
+    ("., . + 0, -., abs", "1.50e-7"), ("[.[] * 1.5]", "[1e17, 1e-5, 1e308, 0.0002]"),
+    ("del(.id) | [.[]] | @csv", '{"id":1,"a":2,"b":3,"c":4}'), (".a |= empty", '{"a":1,"b":2,"c":3}'),
+    (r'capture("(?<room>\\w+)/temp").room', '"Küche/temp"'), (r'scan("(-)?(\\d+)")', '"12"'),
+    (r'capture("(?:(?<t>T\\d+)|(?<h>H\\d+)|,)+")', '"H40,T21"'), (r'[scan("(?<=-)\\p{L}+")]', '"a-été"'),
+    (r'test("^\\d+$")', r'"12\n"'), (r'[scan("[a&&b[]+")]', '"x&[a"'), ('select(contains("alarm"))', '["alarm"]'),
+    (".[] as [$a] ?// $a | $a", "[[1], 2]"), (". * .5", "3"), ("@base64d", '"QUI"'),
+    (".a = .b // 1", "{}"), (". * 3 % 4", "3"), ("[(1, 2) + (10, 20)]", "0"), (r'["\(1, 2)\(3, 4)"]', "0"),
+    ("{a: .a, b: .[]?}", '"text"'), ("reduce .[] as $x (0; select($x > 1) + $x)", "[1, 2]"),
+    ("[foreach .[] as $x (0; . + $x, . * 10)]", "[1, 2]"), ("def f($length): length; f(7)", "[]"),
+    ('todate, strftime("%c"), (gmtime | mktime)', "1554424254.927"), (r'"x" * 0, ([range(0; 3; 0)] | length)', "0"),
+    ('gsub("[^[:print:]]"; ""), gsub("[[:^alpha:]]"; ""), gsub("[[:punct:]]"; "")', r'"Küche\t21° «a»"'),
+    (r'gsub("\\W"; "_"), [scan("[\\w-.]+")], test("g{,2}")', '"µg/m³ a-b.c"'),
+    ("[.[] | type]", "[NaN, nan, 007, +5, Infinity]"),
+]
+
+
+@pytest.fixture(scope="module")
+def jq():
+    found = shutil.which("jq")
+    if not found or not subprocess.check_output([found, "--version"], text=True).startswith("jq-1.8"):
+        unavailable("jq 1.8 is not on the PATH")
+    return found
+
+
+def differences(jq, broker, programs, payloads):
+    """Runs each program on each payload. Results are compared as text, so the digits and the order of keys count."""
+    outcomes = ", ".join(f'([try (({one}) | [.]) catch "error"] | tojson)' for one in programs)
+    combined, text = f"[.[] | [{outcomes}]]", f"[{','.join(payloads)}]".encode()
+    expected = json.loads(subprocess.run([jq, combined], input=text, capture_output=True, check=True).stdout)
+    request = {"brokerId": broker.id, "topic": "t", "transform": f".payload |= {combined}"}
+    request["payload"] = base64.b64encode(text).decode()
+    response = new_api(broker.cluster).good("POST", "/mainstay/v1/integrations:tryTransform", request)
+    assert not response.get("error"), programs
+    found = json.loads(base64.b64decode(response["results"][0]["payload"]))
+    return [
+        {"program": one, "payload": given, "jq": theirs, "transform": ours}
+        for given, *rows in zip(payloads, expected, found, strict=True)
+        for one, theirs, ours in zip(programs, *rows, strict=True) if theirs != ours
+    ]
+
+
+@pytest.mark.parametrize(("known", "given"), KNOWN)
+def test_a_known_difference_is_gone(jq, broker, known, given):
+    assert differences(jq, broker, [known], [given]) == []
+
+
+def test_generated_programs(jq, broker):
+    """The short form has a fixed seed, so that a difference in a rare corner fails no unrelated change."""
+    seed = int(os.environ.get("MAINSTAY_SEED", random.randrange(2**32) if LONG else 1))
+    print(f"MAINSTAY_SEED={seed}")
+    rng, found = random.Random(seed), []
+    for _ in range(CASES // PROGRAMS // PAYLOADS):
+        found += differences(jq, broker, [program(rng) for _ in range(PROGRAMS)], [payload(rng) for _ in range(PAYLOADS)])
+    assert not found, json.dumps(list({one["program"]: one for one in found}.values())[:10], indent=1, ensure_ascii=False)
+
+
+@pytest.mark.parametrize(("extension", "result"), [
+    ("[9007199254740993 + 0, 18446744073709551615 % 10, 1700000000 * 1e9]", "[9007199254740993,5,1700000000000000000]"),
+    ('"2026-01-01T01:00:00.5+01:00" | fromdate', "1767225600.5"),
+    ('"B+g=" | @base64d | [(tobytes | .[1], length), @base64, try explode catch "refused"]', '[232,2,"B+g=","refused"]'),
+])
+def test_the_documented_extensions(broker, extension, result):
+    request = {"brokerId": broker.id, "topic": "t", "transform": f"{{payload: ({extension} | tojson)}}"}
+    (found,) = new_api(broker.cluster).good("POST", "/mainstay/v1/integrations:tryTransform", request)["results"]
+    assert base64.b64decode(found["payload"]).decode() == result
