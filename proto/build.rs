@@ -44,6 +44,7 @@ const SECRET: &[&str] = &[
     ".mainstay.v1.PostgresTarget",
     ".mainstay.v1.TargetTls",
     ".mainstay.v1.WebhookTarget",
+    ".mainstay.v1.TryTransformRequest",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -232,6 +232,10 @@ test("a transform is tried on typed and live messages, and republishes", async (
   const source = { Name: "hot", "Topic filters": "sensors/+\nmeters/#", Target: "Republish" };
   await tab.fill({ ...source, "jq program": ".\n| nope", "Sample topic": `sensors/${MARKUP}`, "Sample payload": "text" }, "Try");
   await tab.see("line 2, column 3: nope", output);
+  await tab.fill({ "jq program": '.topic = "$SYS/x"' }, "Try");
+  await tab.see("does not begin with $", output);
+  await tab.fill({ "jq program": ".celsius = 31" }, "Try");
+  await tab.see('the field "celsius" of a result is ignored', output);
   await tab.dialog.getByLabel("jq program").fill(program);
   for (const [payload, expected] of [
     ["text", "dead letter"],

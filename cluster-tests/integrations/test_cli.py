@@ -316,6 +316,32 @@ def test_try_prints_each_result_as_a_line(cluster, broker, tmp_path):
     assert json.loads(shown) == ["/w0K", "c", "u", device, 2, True, {"k": "v=w"}]
 
 
+def test_try_reports_a_filtered_message_and_ignored_fields(cluster, broker):
+    for program, flags, note in [
+        ("empty", [], "the message is filtered"), ("del(.payload)", [], "deletes its payload"),
+        (".celsius = 31", [], 'warning: the field "celsius" of a result is ignored'), (".qos = 2", [], 'field "qos"'),
+        ("{payload: {a: 1}}", ["--columns", "b"], 'the field "a" of a payload is ignored'),
+    ]:
+        done = run(cluster, *trial(broker, program, *flags))
+        assert done.returncode == 0 and note in done.stderr, program
+    assert run(cluster, *trial(broker, '.topic = "c"')).stderr == ""
+
+
+def test_try_applies_the_rules_of_a_target(cluster, broker, hook):
+    for program, flags, problem in [
+        ('.topic = "$SYS/x"', ["--republish"], "does not begin with $"),
+        (".payload = [1]", ["--columns", "a"], "not a JSON object"),
+        (r'.payload = "a\nb"', ["--webhook-body", "lines"], "newline"),
+    ]:
+        assert problem in refusal(cluster, *trial(broker, program, *flags), code=1)
+        assert run(cluster, *trial(broker, program)).returncode == 0
+    integration = broker.integration(*hook.flags(), "--webhook-body", "lines", "--transform", ".payload += .payload")
+    stored = ["try", "--integration", integration.id, "--topic", "t", "--payload"]
+    assert json.loads(text(cluster, *stored, "a"))["payload"] == "aa"
+    assert "newline" in refusal(cluster, *stored, "a\n", code=1)
+    assert json.loads(text(cluster, *stored, "a\n", "--transform", "."))["payload"] == "a\n"
+
+
 def test_try_fails_with_the_error_and_prints_no_result(cluster, broker):
     done = run(cluster, *trial(broker, '., error("too\\u001bhot")'))
     assert (done.returncode, done.stdout) == (1, "") and r"too\u{1b}hot" in done.stderr

@@ -98,6 +98,7 @@ def test_the_input_describes_the_message_and_its_publisher(cluster: Cluster, bro
 
     first, text, binary = map(json.loads, payloads(hook))
     milliseconds = first.pop("timestamp")
+    assert first.pop("timestamp_ns") // 1_000_000 == milliseconds
     assert before - WAIT < milliseconds / 1000 < time.time() + WAIT
     assert datetime.datetime.fromisoformat(first.pop("time")).timestamp() == pytest.approx(milliseconds / 1000, abs=0.002)
     assert first == {
@@ -108,8 +109,12 @@ def test_the_input_describes_the_message_and_its_publisher(cluster: Cluster, bro
     assert (text["payload"], binary["payload"], binary["payload_base64"]) == ("not json", None, "/w==")
 
 
-def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook) -> None:
-    integration = create(broker, '.topic = "new"', to(hook), batchSize=100)
+@pytest.mark.parametrize("program", [
+    '.topic = "new"', '{topic: "new"}', '{topic: "new", payload}', '{topic: "new", payload_base64}',
+    '.payload |= . | .topic = "new"',
+])
+def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook, program: str) -> None:
+    integration = create(broker, program, to(hook), batchSize=100)
     sent = [b'{ "b": 1.10, "a": 1e2 }\n', b"123456789012345678901234567890", b'"quoted"', b"text", b"\xff\0", b"", b"null",
             b"NaN", b"[NaN]", b'{"a":1,"a":2}', b"1 2", b"1e999", b'"\\ud800"', b"[" * 50_000 + b"]" * 50_000]
     broker.publish("old", sent)
@@ -117,14 +122,45 @@ def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook) -> 
     assert [(one.topic, one.payload) for one in hook.received()] == [("new", payload) for payload in sent]
 
 
+@pytest.mark.parametrize(("program", "payload", "sent"), [
+    (".payload |= (select(.temp > 30) | {temp})", b'{"temp": 20, "pin": "4711"}', []),
+    ("del(.payload, .payload_base64)", b'{"pin": "4711"}', []),
+    ('with_entries(select(.key == "topic"))', b"4711", []),
+    ("del(.[])", b"4711", []),
+    ('{topic: "a", payload} | .payload |= select(.temp > 30)', b'{"temp": 20, "pin": "4711"}', []),
+    ('{topic, payload} | del(.payload) | .topic = "a"', b"4711", []),
+    ('if .payload | type == "object" then del(.payload.pin) else .payload = null end', b"4711\xff", [b"null"]),
+    ('.payload |= if type == "object" then .temp end', b"\xff", [b"\xff"]),
+    ("select(.payload == null) | {topic, payload: null}", b"4711\xff", [b"null"]),
+    ("select(.payload == null) | {topic, payload}", b"\xff", [b"\xff"]),
+    (".payload |= tonumber", b"-05.3", [b"-5.3"]),
+    (".payload |= .[0]", b"4711\xff", [b"null"]),
+    (".payload |= {temp}", b'{"temp":007}', [b'{"temp":7}']),
+    ("del(.payload_base64)", b"4711\xff", []),
+    ("del(.payload_base64)", b'{ "a": 1 }', [b'{ "a": 1 }']),
+    ('del(.payload) | .payload_base64 = "eA=="', b"4711", [b"x"]),
+    (".payload = .payload.room", b"4711\xff", [b"null"]),
+    ("{payload: .payload.room}", b"4711\xff", [b"null"]),
+    ("{payload: null}", b"4711", [b"null"]),
+    (".payload.n |= round", b'{"n": 21.0}', [b'{"n":21}']),
+    ("del(.payload.pin)", b'{"pin": 4711, "unit": "\xb0C"}', ['{"unit":"\ufffdC"}'.encode()]),
+    ("{payload: .payload.temp}", b'\xef\xbb\xbf{"temp": 35, "a": NaN, "b": nan}', [b"35"]),
+])
+def test_nothing_is_sent_that_the_program_removed(broker, hook, program, payload, sent):
+    integration = create(broker, program, to(hook))
+    broker.publish("t", [payload])
+    status = integration.wait_drained()
+    assert (payloads(hook), status.filtered, status.dead_letters) == (sent, 1 - len(sent), 0)
+
+
 def test_a_failure_or_an_invalid_result_makes_the_original_a_dead_letter(broker: Broker, hook: Webhook) -> None:
     program = """
-        if .payload == "error" then ., error("no such sensor") elif .payload == "many" then {payload: range(101)}
-        elif .payload == "large" then {payload: ("x" * 2000000)} else .payload end
+        if .payload == "error" then ., error("no such sensor") elif .payload == "many" then {payload: range(10001)}
+        elif .payload == "large" then {payload: ("x" * 5000000)} else .payload end
     """
     integration = create(broker, program, to(hook), batchSize=100)
     bad = {
-        b"error": "no such sensor", b"many": "more than 100 results", b"large": "exceed 1 MiB", b"7": "a result is a number",
+        b"error": "no such sensor", b"many": "more than 10000 results", b"large": "exceed 4 MiB", b"7": "a result is a number",
         b'{"temp":1}': "no topic, retain, payload", b'{"topic":"a/#"}': "without wildcards", b'{"topic":1}': "expected a string",
         b'{"retain":1}': "expected true or false", b'{"payload_base64":"!"}': "not base64",
     }
@@ -470,12 +506,62 @@ def test_messages_wait_for_a_missing_table_or_column(broker: Broker, postgres: P
     assert errors(integration) == {} and postgres.sql("SELECT * FROM later") == [["1", "t"]]
 
 
-def test_a_table_named_like_a_type_works_with_its_schema(broker: Broker, postgres: Postgres) -> None:
+def test_a_number_is_not_taken_for_a_date(broker: Broker, postgres: Postgres) -> None:
+    postgres.sql(f"CREATE TABLE times (at timestamptz); GRANT INSERT ON times TO {USER}")
+    integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": "times", "columns": ["at"]}})
+    bad = [b'{"at":1767110101}', b'{"at":"1767110101"}', b'{"at":1767110101.5}', b'{"at":110101}', b'{"at":1767110101e0}']
+    broker.publish("t", [*bad, b'{"at":20260131}'])
+    assert_errors(integration, dict.fromkeys(bad, "todate"))
+    assert postgres.sql("SELECT at::date FROM times") == [["2026-01-31"]]
+
+
+def test_an_unlisted_column_needs_a_default(broker: Broker, postgres: Postgres) -> None:
+    postgres.sql(f"""
+        CREATE DOMAIN site AS text NOT NULL;
+        CREATE TABLE sites (temp numeric(4, 1), site site);
+        GRANT INSERT ON sites TO {USER}
+    """)
+    integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": "sites", "columns": ["temp"]}})
+    api = new_api(broker.cluster)
+    assert 'the column "site" is NOT NULL' in api.good("POST", f"{integration.path}:test", {})["response"]
+    postgres.sql("ALTER TABLE sites ALTER site SET DEFAULT 'north'")
+    assert api.good("POST", f"{integration.path}:test", {})["delivered"]
+    broker.publish("t", [b'{"temp":21.55}'])
+    assert errors(integration) == {} and postgres.sql("SELECT * FROM sites") == [["21.6", "north"]]
+
+
+def test_a_type_needs_no_privilege_but_a_sequence_does(broker: Broker, postgres: Postgres) -> None:
+    postgres.sql(f"""
+        CREATE SCHEMA private;
+        CREATE TYPE private.mood AS ENUM ('calm');
+        CREATE TABLE moods (id serial, mood private.mood);
+        GRANT INSERT ON moods TO {USER}
+    """)
+    integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": "moods", "columns": ["mood"]}})
+    api = new_api(broker.cluster)
+    assert 'the column "id" takes its default' in api.good("POST", f"{integration.path}:test", {})["response"]
+    postgres.sql(f"GRANT USAGE ON SEQUENCE moods_id_seq TO {USER}")
+    assert api.good("POST", f"{integration.path}:test", {})["delivered"]
+    broker.publish("t", [b'{"mood":"calm"}'])
+    assert errors(integration) == {} and postgres.sql("SELECT mood FROM moods") == [["calm"]]
+
+
+@pytest.mark.parametrize(("table", "definition", "reason"), [
+    ("unpartitioned", "(event_id uuid) PARTITION BY HASH (event_id)", "no partition"),
+    ("secured", "(event_id uuid); ALTER TABLE secured ENABLE ROW LEVEL SECURITY", "no policy"),
+    ("deferring", "(event_id uuid UNIQUE DEFERRABLE)", "deferrable"),
+    ("numbered", "(event_id bigint)", "cannot hold a UUID"),
+])
+def test_a_table_that_takes_no_row_fails_the_test(broker, postgres, table, definition, reason):
+    postgres.sql(f"CREATE TABLE {table} {definition}; GRANT INSERT ON {table} TO {USER}")
+    integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": table, "columns": ["event_id"]}})
+    assert reason in new_api(broker.cluster).good("POST", f"{integration.path}:test", {})["response"]
+
+
+def test_a_table_may_be_named_like_a_type(broker: Broker, postgres: Postgres) -> None:
     postgres.sql(f"CREATE TABLE point (x int); GRANT INSERT ON point TO {USER}")
     integration = create(broker, "", {"postgres": {"url": postgres.url(), "table": "point", "columns": ["x"]}})
     broker.publish("t", [b'{"x":1}'])
-    integration.wait_error("SCHEMA.TABLE")
-    integration.cli("update", "--table", "public.point")
     assert errors(integration) == {} and postgres.sql("SELECT * FROM point") == [["1"]]
 
 

@@ -9,7 +9,8 @@ use crate::{
     mainstay::v1::{
         ApplyRequest, CreateServiceAccountResponse, CreateTokenRequest, CreateTokenResponse,
         HttpTrust, JwtKey, JwtTrust, KafkaTarget, MqttTarget, MqttTrust, NewPassword, PasswordItem,
-        PostgresTarget, TargetTls, TestIssuerRequest, UserPassword, WebhookTarget,
+        PostgresTarget, TargetTls, TestIssuerRequest, TryTransformRequest, UserPassword,
+        WebhookTarget,
     },
     yandex::cloud::{
         iam::v1::{CreateIamTokenRequest, CreateIamTokenResponse, RevokeIamTokenRequest},
@@ -59,6 +60,7 @@ name_only!(
     SharePasswordsRequest,
     TargetTls,
     TestIssuerRequest,
+    TryTransformRequest,
     UserPassword,
     WebhookTarget,
 );

@@ -145,7 +145,7 @@ impl Simulation {
                 expiry: None,
                 is_spooled: false,
                 is_exactly_once: false,
-                key: None,
+                original: None,
             })),
         }
     }

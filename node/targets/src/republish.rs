@@ -1,6 +1,6 @@
 //! Publishes the results of a transform in the integration's own registry or broker, with the permissions of a bridge.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream};
@@ -8,9 +8,12 @@ use mainstay_core::{
     forwarding::{Message, Response, TargetFault, TargetLimits},
     ids::SpaceId,
     protocol::codec::QoS,
-    shard::ApiPublishError,
+    shard::{ApiPublishError, InboundAction, Original},
 };
-use tokio::sync::SetOnce;
+use tokio::{
+    sync::{Mutex, SetOnce},
+    time::{Instant, sleep},
+};
 
 use crate::{
     sink::{InboundMessage, LocalNode, Postponed, Sink, Unpublished},
@@ -23,12 +26,19 @@ pub(crate) const LIMITS: TargetLimits = TargetLimits {
 };
 /// Keys of one request that publish at a time. Each waits for the acknowledgement of its previous message.
 const CONCURRENT_KEYS: usize = 64;
+/// Between two attempts at a rate limit.
+const RATE_PAUSE: Duration = Duration::from_millis(50);
+/// How long a request waits for a rate limit before it reports its progress.
+const RATE_WAIT: Duration = Duration::from_secs(3);
+const RATE_LIMITED: Postponed = Postponed(InboundAction::OVER_QUOTA);
 
 #[derive(Debug)]
 pub(crate) struct Republisher {
     space: SpaceId,
     /// Set by `run`.
     node: SetOnce<Arc<dyn LocalNode>>,
+    /// Held by the one message that polls a rate limit.
+    rate_turn: Mutex<()>,
 }
 
 /// What became of the messages of one key, by index.
@@ -44,10 +54,16 @@ impl Republisher {
         Self {
             space,
             node: SetOnce::new(),
+            rate_turn: Mutex::new(()),
         }
     }
 
-    async fn publish(&self, messages: &[Message], indexes: Vec<usize>) -> Progress {
+    async fn publish(
+        &self,
+        messages: &[Message],
+        indexes: Vec<usize>,
+        deadline: Instant,
+    ) -> Progress {
         let (node, mut progress) = (self.node.wait().await, Progress::default());
         for index in indexes {
             let record = messages[index].record();
@@ -60,14 +76,20 @@ impl Republisher {
                 properties: Bytes::copy_from_slice(record.body.properties),
                 expiry: record.body.expiry,
                 is_spooled: false,
-                key: Some(messages[index].key()),
+                original: Some(Arc::new(Original {
+                    key: messages[index].key(),
+                    at: record.at,
+                    device: record.device,
+                    client_id: record.client_id.to_owned(),
+                    username: record.username.to_owned(),
+                })),
             };
-            match node.try_publish(&mut message).await {
+            match self.publish_paced(&**node, &mut message, deadline).await {
                 Ok(()) => progress.delivered.push(index),
                 Err(Unpublished::Refused(error)) => {
                     progress
                         .rejected
-                        .push((index, self.describe(record.topic, error)));
+                        .push((index, refusal(self.space, record.topic, error)));
                 }
                 Err(Unpublished::Postponed(postponed)) => {
                     progress.postponed = Some(postponed);
@@ -78,19 +100,39 @@ impl Republisher {
         progress
     }
 
-    fn describe(&self, topic: &str, error: ApiPublishError) -> String {
-        let problem = match (error, self.space) {
-            _ if topic.is_empty() => return NO_TOPIC.to_owned(),
-            (ApiPublishError::Denied, SpaceId::Broker(_)) => {
-                "expected a topic that does not begin with $".to_owned()
+    async fn publish_paced(
+        &self,
+        node: &dyn LocalNode,
+        message: &mut InboundMessage,
+        deadline: Instant,
+    ) -> Result<(), Unpublished> {
+        let mut turn = None;
+        loop {
+            let result = node.try_publish(message).await;
+            if result != Err(Unpublished::Postponed(RATE_LIMITED)) || Instant::now() >= deadline {
+                return result;
             }
-            (ApiPublishError::Denied, SpaceId::Registry(_)) => {
-                "expected a topic of this registry or of one of its enabled devices".to_owned()
+            match turn {
+                None => turn = Some(self.rate_turn.lock().await),
+                Some(_) => sleep(RATE_PAUSE).await,
             }
-            _ => error.to_string(),
-        };
-        format!("cannot republish a result: {topic:?}: {problem}")
+        }
     }
+}
+
+/// The error of a dead letter.
+pub(crate) fn refusal(space: SpaceId, topic: &str, error: ApiPublishError) -> String {
+    let problem = match (error, space) {
+        _ if topic.is_empty() => return NO_TOPIC.to_owned(),
+        (ApiPublishError::Denied, SpaceId::Broker(_)) => {
+            "expected a topic that does not begin with $".to_owned()
+        }
+        (ApiPublishError::Denied, SpaceId::Registry(_)) => {
+            "expected a topic of this registry or of one of its enabled devices".to_owned()
+        }
+        _ => error.to_string(),
+    };
+    format!("cannot republish a result: {topic:?}: {problem}")
 }
 
 impl Sink for Republisher {
@@ -100,9 +142,10 @@ impl Sink for Republisher {
             for (index, message) in messages.iter().enumerate() {
                 keys.entry(message.key()).or_default().push(index);
             }
+            let deadline = Instant::now() + RATE_WAIT;
             let publishes: Vec<_> = keys
                 .into_values()
-                .map(|indexes| self.publish(messages, indexes))
+                .map(|indexes| self.publish(messages, indexes, deadline))
                 .collect();
             let mut publishes = stream::iter(publishes).buffer_unordered(CONCURRENT_KEYS);
             let mut all = Progress::default();
@@ -111,6 +154,9 @@ impl Sink for Republisher {
                 all.rejected.extend(progress.rejected);
                 all.postponed = all.postponed.or(progress.postponed);
             }
+            // A rate limit that lets messages through is no fault, so it causes no backoff and uses up no retry.
+            all.postponed
+                .take_if(|why| *why == RATE_LIMITED && !all.delivered.is_empty());
             Response::Partial {
                 delivered: all.delivered,
                 rejected: all.rejected,

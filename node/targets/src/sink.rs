@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use mainstay_core::{
     forwarding::{Message, Response},
     protocol::codec::QoS,
-    shard::ApiPublishError,
+    shard::{ApiPublishError, Original},
     state::integrations::Integration,
 };
 use mainstay_outbound::AddressPolicy;
@@ -87,7 +87,7 @@ pub struct InboundMessage {
     pub is_spooled: bool,
     /// As in [`mainstay_core::shard::Bridged`].
     #[doc(hidden)]
-    pub key: Option<u64>,
+    pub original: Option<Arc<Original>>,
 }
 
 /// The cause, and the remedy.
@@ -111,12 +111,12 @@ pub struct Unpublishable;
 pub(crate) struct Unsendable(Vec<(usize, String)>);
 
 impl Unsendable {
-    pub(crate) fn find(
+    pub(crate) fn find<E: Into<String>>(
         messages: &[Message],
-        mut encode: impl FnMut(&Message) -> Result<(), &'static str>,
+        mut encode: impl FnMut(&Message) -> Result<(), E>,
     ) -> Result<(), Self> {
         let all = messages.iter().enumerate();
-        let failed = all.filter_map(|(at, message)| Some((at, encode(message).err()?.to_owned())));
+        let failed = all.filter_map(|(at, message)| Some((at, encode(message).err()?.into())));
         let failed: Vec<_> = failed.collect();
         if failed.is_empty() {
             Ok(())

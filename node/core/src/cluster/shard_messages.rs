@@ -108,7 +108,7 @@ pub enum ControlRequest {
         has_spools: bool,
         /// The integration that publishes it, which decides what other integrations take it.
         bridge: Option<SpoolId>,
-        /// See [`crate::shard::Bridged::key`].
+        /// Of a republished message: the hashed key of its original.
         #[doc(hidden)]
         key: Option<u64>,
         /// A bridge delivers a message even if it cannot be retained.

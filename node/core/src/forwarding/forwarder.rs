@@ -309,6 +309,10 @@ impl Forwarder {
                 let before = messages.len();
                 messages = self.settle(wall, messages, delivered, rejected);
                 let is_stuck = messages.len() == before;
+                // A target that takes some, such as one with a rate limit, must not get ever longer pauses.
+                if let Some(batch) = self.batches[index].as_mut().filter(|_| !is_stuck) {
+                    batch.failures = 0;
+                }
                 fault = why.or_else(|| {
                     is_stuck.then(|| TargetFault::new("the target confirmed no message"))
                 });

@@ -240,6 +240,25 @@ fn a_retry_continues_after_the_confirmed_results_unless_the_integration_was_edit
 }
 
 #[test]
+fn the_pause_does_not_grow_while_the_target_takes_messages() {
+    let mut rig = Rig::new(1, |settings| {
+        (settings.batch_size, settings.batch_cutoff_ms) = (4, 0)
+    });
+    rig.publish("aaaa");
+    let pauses = [(); 4].map(|()| {
+        let (pause, request) = rig.wait();
+        let throttled = Response::Partial {
+            delivered: vec![0],
+            rejected: Vec::new(),
+            fault: Some(TargetFault::new("rate limit")),
+        };
+        rig.respond(request, throttled);
+        pause
+    });
+    assert_eq!(pauses, [0, 250, 250, 250]);
+}
+
+#[test]
 fn filtered_messages_neither_end_the_probing_nor_wait_for_it() {
     let mut rig = Rig::new(1, |settings| settings.batch_size = 1);
     for key in 0..40 {

@@ -64,7 +64,12 @@ impl Reports {
             at,
             error: shorten(error),
         });
-        IntegrationRecord { failure, ..record }.encode(&mut self.dead_letters);
+        IntegrationRecord {
+            failure,
+            assigned_key: Some(message.key()),
+            ..record
+        }
+        .encode(&mut self.dead_letters);
         self.dead_count += 1;
         self.add_done(message);
     }

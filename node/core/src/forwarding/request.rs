@@ -8,7 +8,7 @@ use crate::state::integrations::{Integration, IntegrationRecord, MessageId};
 #[derive(Debug)]
 pub struct Request {
     pub(super) batch: usize,
-    /// Not empty, and in the order of their offsets.
+    /// Not empty. Those of each key are in the order of their offsets.
     pub messages: Vec<Message>,
 }
 
@@ -20,9 +20,9 @@ pub struct Message {
     /// It was read while its key caught up.
     pub(super) is_late: bool,
     /// Its place among the results of a transform. The first has the ID of the original.
-    pub(super) result: u8,
+    pub(super) result: u16,
     /// How many of its own results the target has confirmed in earlier attempts.
-    pub(super) confirmed_results: u8,
+    pub(super) confirmed_results: u16,
     /// The forwarder's count of edits when it was last sent.
     pub(super) edits: u32,
 }
@@ -72,7 +72,14 @@ impl Message {
 
     /// A result of this message. It keeps the key, whatever its topic is, so that it stays in order with the others.
     #[must_use]
-    pub fn result(&self, number: u8, mut bytes: Box<[u8]>) -> Self {
+    pub fn result(&self, number: u8, bytes: Box<[u8]>) -> Self {
+        self.nth_result(number.into(), bytes)
+    }
+
+    /// As [`Self::result`], for more results.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn nth_result(&self, number: u16, mut bytes: Box<[u8]>) -> Self {
         IntegrationRecord::set_key_hash(&mut bytes, self.key());
         Self {
             result: number,
@@ -96,7 +103,7 @@ impl Message {
     pub fn decode(&self, integration: &Integration) -> (MessageId, IntegrationRecord<'_>) {
         let record = self.record();
         let id = record.id(integration, self.offset);
-        (id.of_result(self.result), record)
+        (id.of_nth_result(self.result), record)
     }
 
     /// Messages with the same key stay in order.

@@ -256,7 +256,7 @@ impl Shard {
             id,
             has_spools: groups != GroupMatch::None,
             bridge: submission.bridge(),
-            key: submission.origin().key,
+            key: submission.origin().key(),
             must_retain: message.path == DeliveryPath::Retain && !submission.is_retain_optional(),
             message,
         });

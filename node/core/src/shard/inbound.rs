@@ -20,6 +20,13 @@ pub enum InboundAction {
     Wait(&'static str),
 }
 
+impl InboundAction {
+    /// The text of [`Self::Wait`] at a rate limit.
+    #[doc(hidden)]
+    pub const OVER_QUOTA: &str =
+        "the limit of messages or bytes per second is reached; raise it or publish less";
+}
+
 impl Submission {
     /// The only principal that may publish to a topic, if any may.
     pub fn publisher_of(space: SpaceId, topic: &str) -> Principal {
@@ -50,9 +57,7 @@ impl Submission {
             ApiPublishError::Unavailable => {
                 InboundAction::Wait("the node does not serve; see `mainstay cluster status`")
             }
-            ApiPublishError::OverQuota => InboundAction::Wait(
-                "the limit of messages or bytes per second is reached; raise it or publish less",
-            ),
+            ApiPublishError::OverQuota => InboundAction::Wait(InboundAction::OVER_QUOTA),
             ApiPublishError::Overloaded => InboundAction::Wait(
                 "a full session queue, group or integration holds publishers, or the cluster is overloaded; \
                  consume or delete that backlog, or remove its `hold`",

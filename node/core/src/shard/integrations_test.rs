@@ -107,7 +107,7 @@ fn a_full_backlog_holds_clients_but_not_its_own_bridge() {
         expiry: None,
         is_spooled: false,
         is_exactly_once: false,
-        key: None,
+        original: None,
     };
     let mut submission = Submission {
         principal: device(),
@@ -146,7 +146,7 @@ fn an_admission_names_the_integration_that_publishes() {
         expiry: None,
         is_spooled: false,
         is_exactly_once: false,
-        key: None,
+        original: None,
     };
     let submission = Submission {
         principal: device(),

@@ -127,6 +127,8 @@ use crate::{
 };
 
 pub use api_publish::ApiPublishError;
+#[doc(hidden)]
+pub use appends::Original;
 pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;

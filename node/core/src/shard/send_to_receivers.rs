@@ -32,7 +32,7 @@ pub(super) struct LinkPublish<'a> {
     /// The payload, if it is in shared memory already.
     pub(super) payload: Option<&'a Bytes>,
     pub(super) publisher: Publisher,
-    pub(super) origin: super::appends::Origin,
+    pub(super) origin: super::appends::Origin<'a>,
     /// Who waits for the confirmation of a message at QoS 1 or 2.
     pub(super) requester: Requester,
     /// At QoS 1 and 2 none of them is congested.
@@ -153,7 +153,7 @@ impl Shard {
         &mut self,
         now: Moment,
         id: RequestId,
-        (source, groups): (PublishSource, GroupMatch),
+        (source, groups): (PublishSource<'_>, GroupMatch),
         message: LoggedPublish,
     ) {
         if groups != GroupMatch::None {

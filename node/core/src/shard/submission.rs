@@ -1,11 +1,16 @@
 //! What the API and bridges hand to a shard to publish; [`super::api_publish`] handles it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::{
     ids::Principal,
     protocol::body::BodyRef,
-    shard::{Quota, appends::Origin},
+    shard::{
+        Quota,
+        appends::{Origin, Original},
+    },
     state::spools::SpoolId,
 };
 
@@ -36,9 +41,9 @@ pub struct Bridged {
     /// It has QoS 2, and must be confirmed.
     #[doc(hidden)]
     pub is_exactly_once: bool,
-    /// Of a republished message: the hashed key of its original, which it keeps in groups and integrations.
+    /// Of a republished message.
     #[doc(hidden)]
-    pub key: Option<u64>,
+    pub original: Option<Arc<Original>>,
 }
 
 impl Submission {
@@ -55,10 +60,13 @@ impl Submission {
         self.bridged.as_ref()?.spool
     }
 
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> Origin<'_> {
         Origin {
             bridge: self.bridge(),
-            key: self.bridged.as_ref().and_then(|bridged| bridged.key),
+            original: self
+                .bridged
+                .as_ref()
+                .and_then(|bridged| bridged.original.as_deref()),
         }
     }
 

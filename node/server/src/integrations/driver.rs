@@ -212,7 +212,7 @@ impl Driver {
         let Some(health) = &report.health else { return };
         let integration = self.forwarder.integration();
         let (name, integration) = (&*integration.settings.name, integration.id);
-        let error = health.last_error.as_ref().map_or("", |(_, error)| error);
+        let error = health.public_error().unwrap_or_default();
         let dead_letters = report
             .dead_letters
             .as_ref()

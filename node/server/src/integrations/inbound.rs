@@ -93,7 +93,7 @@ impl Inbound {
             expiry: message.expiry,
             is_spooled: message.is_spooled,
             is_exactly_once: false,
-            key: message.key,
+            original: message.original.clone(),
         };
         Submission {
             principal: Submission::publisher_of(self.integration.space, &message.topic),

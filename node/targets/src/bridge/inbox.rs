@@ -118,7 +118,7 @@ impl<'a> Inbox<'a> {
                 properties: Bytes::copy_from_slice(body.properties),
                 expiry: body.expiry,
                 is_spooled: false,
-                key: None,
+                original: None,
             },
             ack,
             bytes: body.bytes() + 3 * topic.len() + OVERHEAD_BYTES,

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use mainstay_outbound::ConnectError;
 use tokio::time::timeout;
 use tokio_postgres::{
-    AsyncMessage, Client,
+    AsyncMessage, Client, Row,
     error::{DbError, Severity},
     tls::MakeTlsConnect,
 };
@@ -63,8 +63,14 @@ pub(super) enum Error {
     AwaitStandby(Box<DbError>),
     #[error("PostgreSQL refused the insert: {}", describe_response(.0))]
     Statement(Box<DbError>),
-    #[error("the table has the name of a built-in type; expected it as SCHEMA.TABLE")]
-    NamedLikeType,
+    #[error("the column {0:?} is NOT NULL and has no default; expected it among the columns")]
+    UnlistedColumn(String),
+    #[error(
+        "the column {0:?} takes its default from a sequence; expected the privilege USAGE on it"
+    )]
+    SequenceDenied(String),
+    #[error("the table cannot take any row: {0}")]
+    Obstacle(String),
     #[error("the table is missing and cannot be created: {}", describe_response(.0))]
     CreateTable(Box<DbError>),
 }
@@ -102,8 +108,32 @@ impl Connection {
         statement: &str,
         parameters: &[Parameter<'_>],
     ) -> Result<u64, Error> {
-        let Ok(result) = timeout(STATEMENT_TIMEOUT, self.exchange(statement, parameters)).await
-        else {
+        let response = self.client.execute_typed(statement, parameters);
+        let exchange = exchange(&mut self.driver, &mut self.is_unreplicated, response);
+        let result = timeout(STATEMENT_TIMEOUT, exchange).await;
+        self.finish(server, result.ok()).await
+    }
+
+    /// As [`Self::execute`], but returns the rows.
+    pub(super) async fn query(
+        &mut self,
+        server: &Server,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<Vec<Row>, Error> {
+        let response = self.client.query_typed(statement, parameters);
+        let exchange = exchange(&mut self.driver, &mut self.is_unreplicated, response);
+        let result = timeout(STATEMENT_TIMEOUT, exchange).await;
+        self.finish(server, result.ok()).await
+    }
+
+    /// `result` is `None` after a timeout.
+    async fn finish<T>(
+        &mut self,
+        server: &Server,
+        result: Option<Result<T, tokio_postgres::Error>>,
+    ) -> Result<T, Error> {
+        let Some(result) = result else {
             // A backend that waits for a lock does not notice a closed socket, so each retry would occupy another one.
             let _ = timeout(CANCEL_TIMEOUT, Box::pin(self.cancel(server))).await;
             return Err(Error::StatementTimeout);
@@ -124,39 +154,40 @@ impl Connection {
         })
     }
 
-    async fn exchange(
-        &mut self,
-        statement: &str,
-        parameters: &[Parameter<'_>],
-    ) -> Result<u64, tokio_postgres::Error> {
-        let mut response = pin!(self.client.execute_typed(statement, parameters));
-        let failure = async {
-            loop {
-                // Notices are not shown: they may quote payloads.
-                match poll_fn(|cx| self.driver.poll_message(cx)).await {
-                    Some(Ok(AsyncMessage::Notice(notice))) => {
-                        self.is_unreplicated |= notice.routine() == Some("SyncRepWaitForLSN");
-                    }
-                    Some(Ok(_)) => {}
-                    Some(Err(error)) => return error,
-                    // Only after the client is dropped.
-                    None => std::future::pending().await,
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            result = &mut response => result,
-            // The server's last message says more than the closed socket.
-            error = failure => response.now_or_never().unwrap_or(Err(error)),
-        }
-    }
-
     async fn cancel(&mut self, server: &Server) {
         let token = self.client.cancel_token();
         if let Ok((stream, tls)) = connect(server).await {
             let _ = token.cancel_query_raw(stream, tls).await;
         }
+    }
+}
+
+/// Serves the socket until the response has arrived.
+async fn exchange<T>(
+    driver: &mut Driver,
+    is_unreplicated: &mut bool,
+    response: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, tokio_postgres::Error> {
+    let mut response = pin!(response);
+    let failure = async {
+        loop {
+            // Notices are not shown: they may quote payloads.
+            match poll_fn(|cx| driver.poll_message(cx)).await {
+                Some(Ok(AsyncMessage::Notice(notice))) => {
+                    *is_unreplicated |= notice.routine() == Some("SyncRepWaitForLSN");
+                }
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return error,
+                // Only after the client is dropped.
+                None => std::future::pending().await,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = &mut response => result,
+        // The server's last message says more than the closed socket.
+        error = failure => response.now_or_never().unwrap_or(Err(error)),
     }
 }
 

@@ -25,9 +25,10 @@ use tokio_postgres::{
     types::Type,
 };
 
+pub(crate) use self::own_columns::{check_row, unmatched_fields};
 use self::{
     connection::{Connection, Error},
-    own_columns::OwnColumns,
+    own_columns::{Column, OwnColumns},
     server::Server,
     table::Table,
 };
@@ -52,11 +53,8 @@ pub(crate) struct Postgres {
     idle: Mutex<Option<Connection>>,
 }
 
-/// The rows of one insert.
-enum Rows<'a> {
-    Messages(&'a [Message]),
-    Own { insert: &'a str, json: String },
-}
+/// The number of new rows, unless some messages cannot be rows.
+type Inserted = Result<u64, Unsendable>;
 
 impl Postgres {
     pub(crate) fn new(
@@ -68,7 +66,7 @@ impl Postgres {
             .map_err(|problem| InvalidTarget::new("postgres.table", problem))?;
         Ok(Self {
             server,
-            own_columns: OwnColumns::parse(&table, &target.columns)
+            own_columns: OwnColumns::parse(&target.columns)
                 .map_err(|problem| InvalidTarget::new("postgres.columns", problem))?,
             table,
             context,
@@ -76,37 +74,27 @@ impl Postgres {
         })
     }
 
-    fn rows<'a>(&'a self, messages: &'a [Message]) -> Result<Rows<'a>, Unsendable> {
-        Ok(match &self.own_columns {
-            None => Rows::Messages(messages),
-            Some(columns) => Rows::Own {
-                insert: &columns.insert,
-                json: columns.rows(&self.context.integration, messages)?,
-            },
-        })
-    }
-
-    async fn deliver(&self, rows: &Rows<'_>) -> Result<u64, Error> {
+    async fn deliver(&self, messages: &[Message]) -> Result<Inserted, Error> {
         let idle = self.idle().take();
         if let Some(connection) = idle {
-            match self.insert_and_keep(connection, rows).await {
+            match self.insert_and_keep(connection, messages).await {
                 // The server may have closed it while it was idle, which is not a fault.
                 Err(Error::Lost(_)) => {}
                 result => return result,
             }
         }
         let connection = Connection::open(&self.server).await?;
-        self.insert_and_keep(connection, rows).await
+        self.insert_and_keep(connection, messages).await
     }
 
     async fn insert_and_keep(
         &self,
         mut connection: Connection,
-        rows: &Rows<'_>,
-    ) -> Result<u64, Error> {
-        let mut result = self.insert(&mut connection, rows).await;
-        if matches!(result, Ok(0)) {
-            result = self.await_standby(&mut connection).await.map(|()| 0);
+        messages: &[Message],
+    ) -> Result<Inserted, Error> {
+        let mut result = self.insert(&mut connection, messages).await;
+        if matches!(result, Ok(Ok(0))) {
+            result = self.await_standby(&mut connection).await.map(|()| Ok(0));
         }
         // After any other error, a new connection may reach another server, such as a promoted standby.
         if result.as_ref().err().is_none_or(is_rejection) && connection.is_reusable() {
@@ -115,23 +103,61 @@ impl Postgres {
         result
     }
 
-    /// Returns the number of new rows. The table is created only after an insert has missed it, because even
-    /// `IF NOT EXISTS` needs the permission to create it.
-    async fn insert(&self, connection: &mut Connection, rows: &Rows<'_>) -> Result<u64, Error> {
-        let messages = match rows {
-            Rows::Messages(messages) => messages,
-            Rows::Own { insert, json } => {
-                let result = connection
-                    .execute(&self.server, insert, &[(json, Type::TEXT)])
-                    .await;
-                return match result {
-                    Err(Error::Statement(error)) if is_not_row_type(&error) => {
-                        Err(Error::NamedLikeType)
-                    }
-                    result => result,
-                };
+    async fn insert(
+        &self,
+        connection: &mut Connection,
+        messages: &[Message],
+    ) -> Result<Inserted, Error> {
+        match &self.own_columns {
+            Some(own) => Box::pin(self.insert_own(connection, own, messages)).await,
+            None => self.insert_messages(connection, messages).await.map(Ok),
+        }
+    }
+
+    /// It reads the columns each time, since the table can be altered at any time.
+    async fn insert_own(
+        &self,
+        connection: &mut Connection,
+        own: &OwnColumns,
+        messages: &[Message],
+    ) -> Result<Inserted, Error> {
+        let (server, table) = (&self.server, self.table.to_string());
+        let described = connection
+            .query(server, own_columns::DESCRIBE, &[(&table, Type::TEXT)])
+            .await?;
+        let columns: Vec<_> = described.iter().filter_map(Column::from_row).collect();
+        // Only for a test. Otherwise the server decides, since a rule or a view may supply the value.
+        if messages.is_empty() {
+            own.check_unlisted(&columns)?;
+            let has_event_id = own.has_event_id();
+            let found = connection
+                .query(
+                    server,
+                    own_columns::FIND_OBSTACLE,
+                    &[(&table, Type::TEXT), (&has_event_id, Type::BOOL)],
+                )
+                .await?;
+            if let Some(obstacle) = found.first().and_then(|row| row.try_get(0).ok()) {
+                return Err(Error::Obstacle(obstacle));
             }
+        }
+        let rows = match own.rows(&self.context.integration, &columns, messages) {
+            Ok(rows) => rows,
+            Err(unsendable) => return Ok(Err(unsendable)),
         };
+        let insert = own.insert(&self.table, &columns);
+        connection
+            .execute(server, &insert, &[(&rows, Type::TEXT)])
+            .await
+            .map(Ok)
+    }
+
+    /// The table is created only after an insert has missed it, because even `IF NOT EXISTS` needs the permission to create it.
+    async fn insert_messages(
+        &self,
+        connection: &mut Connection,
+        messages: &[Message],
+    ) -> Result<u64, Error> {
         let records = rows::decode(&self.context.integration, messages);
         let columns = rows::Columns::new(&self.context.integration, &records);
         let (server, parameters) = (&self.server, columns.parameters());
@@ -176,12 +202,9 @@ impl Postgres {
 impl Sink for Postgres {
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
         Box::pin(async move {
-            let rows = match self.rows(messages) {
-                Ok(rows) => rows,
-                Err(unsendable) => return unsendable.into(),
-            };
-            match self.deliver(&rows).await {
-                Ok(_) => Response::Delivered,
+            match self.deliver(messages).await {
+                Ok(Ok(_)) => Response::Delivered,
+                Ok(Err(unsendable)) => unsendable.into(),
                 Err(error) if is_rejection(&error) => Response::Rejected(error.to_string()),
                 Err(error) if may_be_of_row(&error) => Response::Deferred(error.to_string()),
                 Err(error) => TargetFault::new(error).into(),
@@ -192,18 +215,15 @@ impl Sink for Postgres {
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
             // The sample has no values for the user's columns. An insert of no rows checks them and the permission.
-            let rows = match &self.own_columns {
-                None => Rows::Messages(std::slice::from_ref(sample)),
-                Some(columns) => Rows::Own {
-                    insert: &columns.insert,
-                    json: "[]".to_owned(),
-                },
+            let messages = match &self.own_columns {
+                None => std::slice::from_ref(sample),
+                Some(_) => &[],
             };
             let inserted = async {
                 let mut connection = Connection::open(&self.server).await?;
-                self.insert(&mut connection, &rows).await
+                self.insert(&mut connection, messages).await
             };
-            match inserted.await {
+            match inserted.await.map(Result::unwrap_or_default) {
                 Ok(_) if self.own_columns.is_some() => {
                     Ok(format!("can insert these columns into {}", self.table))
                 }
@@ -243,12 +263,6 @@ fn may_be_of_row(error: &Error) -> bool {
     let class = error.code().code().get(..2);
     matches!(class, Some("09" | "27" | "2F" | "38" | "39" | "44" | "P0"))
         || error.routine() == Some("ExecWithCheckOptions")
-}
-
-/// A cast to the table's row type finds a built-in type of that name first, which lacks the columns. Another routine reports a
-/// column that the table itself lacks, and a trigger's error has a context.
-fn is_not_row_type(error: &DbError) -> bool {
-    error.routine() == Some("errorMissingColumn") && error.where_().is_none()
 }
 
 /// `IF NOT EXISTS` does not see a table whose creation is not yet committed.

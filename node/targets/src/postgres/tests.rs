@@ -200,7 +200,7 @@ async fn a_tenant_reaches_loopback_neither_by_address_nor_by_name() {
     assert_eq!(as_tenant("127.0.0.1").unwrap_err().field, "postgres.url");
     let error = as_tenant("localhost")
         .unwrap()
-        .deliver(&Rows::Messages(&batch()))
+        .deliver(&batch())
         .await
         .unwrap_err();
     assert!(
@@ -257,8 +257,7 @@ async fn an_endless_response_ends_the_connection() {
             socket.write_all(start).await.unwrap();
             while socket.write_all(&repeated).await.is_ok() {}
         };
-        let rows = Rows::Messages(&messages);
-        let error = tokio::join!(sink.deliver(&rows), server)
+        let error = tokio::join!(sink.deliver(&messages), server)
             .0
             .unwrap_err()
             .to_string();

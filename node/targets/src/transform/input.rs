@@ -7,11 +7,14 @@ use bytes::Bytes;
 use mainstay_core::{
     ids::ResourceId,
     protocol::codec::{Kind, Properties, Value},
-    state::integrations::{IntegrationRecord, MessageId},
+    state::integrations::IntegrationRecord,
 };
-use mainstay_jq::{Map, Rc, Val, parse_json};
+use mainstay_jq::{Map, Rc, Val, parse_json_bytes};
 
+use super::protocol::JobMessage;
 use crate::json;
+
+const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Serves all messages of a job, because building the keys and their table takes as long as a short program.
 #[derive(Default)]
@@ -26,31 +29,43 @@ pub(super) struct Input<'a> {
     pub(super) bytes: Bytes,
     pub(super) payload: Val,
     pub(super) payload_base64: Val,
+    /// `payload` is null because it is neither JSON nor text.
+    pub(super) is_binary: bool,
 }
 
 impl<'a> Input<'a> {
-    pub(super) fn new(encoded: &'a Bytes) -> Self {
+    /// Both fields of the payload are null unless it `is_read`: parsing can take many times its size.
+    pub(super) fn new(encoded: &'a Bytes, is_read: bool) -> Self {
         let record = IntegrationRecord::decode(encoded).unwrap_or_default();
         let bytes = match json::payload(&record) {
             Cow::Borrowed(payload) => encoded.slice_ref(payload),
             Cow::Owned(event) => event.into(),
         };
-        let payload = match std::str::from_utf8(&bytes) {
-            Ok(text) => parse_json(text).unwrap_or_else(|| Val::utf8_str(bytes.clone())),
-            Err(_) => Val::Null,
+        let text = || {
+            std::str::from_utf8(&bytes)
+                .is_ok()
+                .then(|| Val::utf8_str(bytes.clone()))
+        };
+        let (payload, payload_base64) = match is_read {
+            true => (
+                parse_json_bytes(&bytes).or_else(text),
+                Val::utf8_str(STANDARD.encode(&bytes)),
+            ),
+            false => (Some(Val::Null), Val::Null),
         };
         Self {
             encoded,
             record,
             properties: Properties::parse(record.body.properties, Kind::Publish)
                 .unwrap_or_default(),
-            payload_base64: STANDARD.encode(&bytes).into(),
             bytes,
-            payload,
+            is_binary: payload.is_none(),
+            payload: payload.unwrap_or_default(),
+            payload_base64,
         }
     }
 
-    pub(super) fn to_value(&self, id: MessageId, object: &mut InputObject) -> Val {
+    pub(super) fn to_fields(&self, message: JobMessage<'_>, object: &mut InputObject) -> Rc<Map> {
         let record = &self.record;
         let text = |text: &str| Val::utf8_str(self.encoded.slice_ref(text.as_bytes()));
         let mut time = Vec::with_capacity(32);
@@ -63,9 +78,13 @@ impl<'a> Input<'a> {
             _ => None,
         });
         let fields = [
-            ("id", Val::utf8_str(id.hyphenated().to_vec())),
+            ("id", Val::utf8_str(message.id.hyphenated().to_vec())),
             ("time", Val::utf8_str(time.slice(1..time.len() - 1))),
             ("timestamp", Val::from((record.at.0 / 1_000_000) as isize)),
+            (
+                "timestamp_ns",
+                Val::from(unique_time(record, message.offset) as isize),
+            ),
             ("event", Val::utf8_str(json::event_name(record))),
             ("topic", text(record.topic)),
             ("levels", levels.map(text).collect()),
@@ -86,6 +105,16 @@ impl<'a> Input<'a> {
                 *field = value;
             }
         }
-        Val::Obj(Rc::clone(&object.0))
+        Rc::clone(&object.0)
     }
+}
+
+/// The publish time in nanoseconds, whose last six digits count the messages of the backlog instead. A repeat or a replay
+/// gets the same.
+fn unique_time(record: &IntegrationRecord<'_>, offset: u64) -> u64 {
+    let offset = record.failure.map_or(offset, |failure| failure.offset);
+    // The high bits name the partition. The golden ratio keeps the counts of any two far apart.
+    let count = (offset & u64::MAX >> 16) + (offset >> 48) * 618_034;
+    let nanos = record.at.0.max(0).cast_unsigned();
+    nanos - nanos % NANOS_PER_MILLI + count % NANOS_PER_MILLI
 }

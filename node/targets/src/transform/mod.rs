@@ -10,7 +10,9 @@ mod input;
 mod results;
 mod worker;
 
+mod crashes;
 mod process;
+mod turns;
 
 mod pool;
 
@@ -18,6 +20,8 @@ mod transformer;
 
 pub use pool::Workers;
 pub use stored::{program, with_program};
+#[doc(hidden)]
+pub use transformer::Trial;
 pub use transformer::{Transformer, TrialError};
 pub use worker::run_if_worker;
 

@@ -3,14 +3,19 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
 };
 
 use mainstay_core::{forwarding::Message, ids::FolderId};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::{
+    sync::{Notify, Semaphore, SemaphorePermit},
+    time::Instant,
+};
 
 use super::{
     process::{JobError, Process, Replies},
     protocol::Job,
+    turns::{TenantId, Turns},
 };
 
 const WORKERS: usize = 4;
@@ -30,13 +35,16 @@ pub struct Workers(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     memory_bytes: u64,
-    slots: Semaphore,
+    turns: Mutex<Turns>,
+    /// When a job has started or ended.
+    turn_changed: Notify,
     tenants: Mutex<BTreeMap<Option<FolderId>, Weak<Tenant>>>,
 }
 
 /// What the transforms of one folder share.
 #[derive(Debug)]
 pub(super) struct Tenant {
+    id: TenantId,
     pool: Arc<Shared>,
     /// Shared by all tenants.
     idle: Arc<Mutex<Vec<Process>>>,
@@ -49,8 +57,24 @@ pub(super) struct Finished<'a> {
     pub(super) replies: Replies,
     /// [`JobError::Crashed`] is about the step after the last reply.
     pub(super) error: Option<JobError>,
+    /// How long it had a worker.
+    pub(super) took: Duration,
     /// To be kept as long as the results are.
     pub(super) permit: Option<SemaphorePermit<'a>>,
+}
+
+/// A job that waits for a worker, or has one.
+struct Turn<'a> {
+    tenant: &'a Tenant,
+    started: Option<Instant>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let Tenant { id, pool, .. } = self.tenant;
+        lock(&pool.turns).end(Instant::now(), id, self.started);
+        pool.turn_changed.notify_waiters();
+    }
 }
 
 impl Workers {
@@ -59,7 +83,8 @@ impl Workers {
         let share = memory_limit.map_or(MAX_MEMORY, |limit| limit / 4 / WORKERS as u64);
         Self(Arc::new(Shared {
             memory_bytes: share.clamp(MIN_MEMORY, MAX_MEMORY),
-            slots: Semaphore::new(WORKERS),
+            turns: Mutex::new(Turns::new(WORKERS)),
+            turn_changed: Notify::new(),
             tenants: Mutex::default(),
         }))
     }
@@ -72,6 +97,7 @@ impl Workers {
         }
         let other = tenants.values().find_map(Weak::upgrade);
         let tenant = Arc::new(Tenant {
+            id: folder.clone(),
             pool: Arc::clone(&self.0),
             idle: other
                 .map(|other| Arc::clone(&other.idle))
@@ -85,10 +111,13 @@ impl Workers {
 }
 
 impl Tenant {
-    /// Waits for a worker, in the order of the calls.
+    /// Waits for a worker.
     pub(super) async fn run(&self, job: Job<'_>, messages: &[Message]) -> Finished<'_> {
         let _own_slot = self.slots.acquire().await;
+        let turn = self.turn().await;
         let (replies, error) = self.attempt(job, messages).await;
+        let took = turn.started.map_or(Duration::ZERO, |at| at.elapsed());
+        drop(turn);
         let results = replies.transformed.iter().flatten().flatten();
         let bytes: usize = results.map(|result| result.as_bytes().len()).sum();
         let permit = self
@@ -98,13 +127,35 @@ impl Tenant {
             permit: permit.await.ok(),
             replies,
             error,
+            took,
+        }
+    }
+
+    async fn turn(&self) -> Turn<'_> {
+        let Shared {
+            turns,
+            turn_changed,
+            ..
+        } = &*self.pool;
+        lock(turns).wait(Instant::now(), &self.id);
+        let mut turn = Turn {
+            tenant: self,
+            started: None,
+        };
+        loop {
+            let changed = turn_changed.notified();
+            if lock(turns).start(Instant::now(), &self.id) {
+                turn.started = Some(Instant::now());
+                turn_changed.notify_waiters();
+                return turn;
+            }
+            changed.await;
         }
     }
 
     /// Only a new process that replies stepwise shows which message a crash is due to: one that was used before may lack
     /// memory because of another program.
     async fn attempt(&self, mut job: Job<'_>, messages: &[Message]) -> (Replies, Option<JobError>) {
-        let _slot = self.pool.slots.acquire().await;
         let mut attempts = 0;
         loop {
             // A new process replaces an idle one, which bounds their number.
@@ -134,6 +185,6 @@ impl Tenant {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -37,6 +37,7 @@ pub(super) struct Process {
 pub(super) struct Replies {
     pub(super) is_compiled: bool,
     pub(super) transformed: Vec<Transformed>,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) enum JobError {
@@ -109,6 +110,7 @@ impl Process {
             match (reply, messages.get(replies.transformed.len())) {
                 (Reply::Compiled, _) => replies.is_compiled = true,
                 (Reply::Invalid, _) => return Ok(Some(text().into_owned())),
+                (Reply::Warning, _) => replies.warnings.push(text().into_owned()),
                 (Reply::End, _) => return Ok(None),
                 (Reply::Failed, Some(_)) => replies
                     .transformed
@@ -118,7 +120,7 @@ impl Process {
                     let records = std::iter::from_fn(|| take_frame(&mut rest));
                     let results = records
                         .zip(0..)
-                        .map(|(record, number)| original.result(number, record.into()));
+                        .map(|(record, number)| original.nth_result(number, record.into()));
                     replies.transformed.push(Ok(results.collect()));
                 }
                 (Reply::Failed | Reply::Results, None) => {

@@ -21,8 +21,17 @@ pub(super) struct Job<'a> {
     pub(super) max_bytes: u32,
     /// Each reply is written at once, so that a crash can be attributed to its message.
     pub(super) is_stepwise: bool,
-    /// Encoded records.
-    pub(super) messages: Vec<(MessageId, &'a [u8])>,
+    /// The worker also replies with warnings.
+    pub(super) is_trial: bool,
+    pub(super) messages: Vec<JobMessage<'a>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct JobMessage<'a> {
+    pub(super) id: MessageId,
+    pub(super) offset: u64,
+    /// Encoded.
+    pub(super) record: &'a [u8],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,21 +43,24 @@ pub(super) enum Reply {
     Results,
     /// With the error of one message.
     Failed,
+    /// With its text.
+    Warning,
     End,
 }
 
 impl<'a> Job<'a> {
     pub(super) fn to_frame(&self) -> Vec<u8> {
-        let sizes = self.messages.iter().map(|(_, record)| record.len() + 20);
-        let mut out = Vec::with_capacity(sizes.sum::<usize>() + self.program.len() + 17);
+        let sizes = self.messages.iter().map(|one| one.record.len() + 28);
+        let mut out = Vec::with_capacity(sizes.sum::<usize>() + self.program.len() + 18);
         out.extend([0; 4]);
         out.extend(self.max_results.to_le_bytes());
         out.extend(self.max_bytes.to_le_bytes());
-        out.push(self.is_stepwise.into());
+        out.extend([self.is_stepwise, self.is_trial].map(u8::from));
         write_frame(&mut out, self.program.as_bytes());
-        for (id, record) in &self.messages {
-            out.extend(id.0);
-            write_frame(&mut out, record);
+        for message in &self.messages {
+            out.extend(message.id.0);
+            out.extend(message.offset.to_le_bytes());
+            write_frame(&mut out, message.record);
         }
         let length = out.len() as u32 - 4;
         out[..4].copy_from_slice(&length.to_le_bytes());
@@ -62,11 +74,16 @@ impl<'a> Job<'a> {
             max_results: u32::from_le_bytes(take(bytes)?),
             max_bytes: u32::from_le_bytes(take(bytes)?),
             is_stepwise: take(bytes)? == [1],
+            is_trial: take(bytes)? == [1],
             program: std::str::from_utf8(&take_frame(bytes)?[4..]).ok()?,
             messages: Vec::new(),
         };
         while let Some(id) = take(bytes) {
-            job.messages.push((MessageId(id), &take_frame(bytes)?[4..]));
+            job.messages.push(JobMessage {
+                id: MessageId(id),
+                offset: u64::from_le_bytes(take(bytes)?),
+                record: &take_frame(bytes)?[4..],
+            });
         }
         Some(job)
     }
@@ -79,6 +96,7 @@ impl Reply {
             Self::Invalid,
             Self::Results,
             Self::Failed,
+            Self::Warning,
             Self::End,
         ];
         all.into_iter().find(|reply| *reply as u8 == byte)

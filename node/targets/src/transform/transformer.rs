@@ -1,40 +1,35 @@
 //! Runs the transform of one integration in front of its target.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::{Arc, Mutex};
 
 use mainstay_core::{
     forwarding::{Message, Response, ResultBatch, TargetFault, Transformed},
     ids::FolderId,
     state::integrations::{Integration, MessageId},
 };
-use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    pool::{Finished, Tenant, Workers},
+    crashes::Crashes,
+    pool::{Finished, Tenant, Workers, lock},
     process::JobError,
-    protocol::Job,
+    protocol::{Job, JobMessage},
 };
 use crate::sink::Sink;
-
-/// After so many crashes in a row the program is taken to be at fault, and no more dead letters are made.
-const MAX_CRASHES: u32 = 10;
-/// Between two runs of such a program.
-const STALL_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Transformer {
     program: String,
     tenant: Arc<Tenant>,
-    /// Locked during a job, so that an integration uses one worker at a time.
     crashes: Mutex<Crashes>,
+    /// Each is locked during a job, so that an integration uses one worker at a time, and a second for suspect keys.
+    lanes: [tokio::sync::Mutex<()>; 2],
 }
 
-/// Of the last messages.
-#[derive(Debug, Default)]
-struct Crashes {
-    count: u32,
-    /// Until when the program is not run, and why.
-    stall: Option<(Instant, String)>,
+/// The outcome of [`Transformer::trial`].
+#[derive(Debug)]
+pub struct Trial {
+    pub transformed: Transformed,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +47,7 @@ impl Transformer {
             program,
             tenant: workers.tenant(folder),
             crashes: Mutex::default(),
+            lanes: Default::default(),
         }
     }
 
@@ -63,23 +59,40 @@ impl Transformer {
         &self,
         sample: Option<(MessageId, Message)>,
     ) -> Result<Transformed, TrialError> {
+        Ok(self.trial(sample).await?.transformed)
+    }
+
+    /// As [`Self::try_on`], with warnings.
+    #[doc(hidden)]
+    pub async fn trial(&self, sample: Option<(MessageId, Message)>) -> Result<Trial, TrialError> {
         let (id, sample) = sample.unzip();
+        let message = id
+            .zip(sample.as_ref())
+            .map(|(id, sample)| job_message(id, sample));
         let job = Job {
             program: &self.program,
             max_results: 1,
             max_bytes: 1,
             is_stepwise: false,
-            messages: Vec::from_iter(id.zip(sample.as_ref().map(Message::as_bytes))),
+            is_trial: true,
+            messages: Vec::from_iter(message),
         };
         let mut finished = self.tenant.run(job, sample.as_slice()).await;
-        Ok(match crash_of(&mut finished)? {
+        let transformed = match crash_of(&mut finished)? {
             Some(crash) => Err(format!("the transform {crash}")),
             None => finished.replies.transformed.pop().unwrap_or(Ok(Vec::new())),
+        };
+        let warnings = finished.replies.warnings;
+        Ok(Trial {
+            transformed,
+            warnings,
         })
     }
 
     /// Sends the results of the first messages, in requests of at most `request_bytes`. Returns the response about `messages`,
     /// and how many of those that it calls delivered had no result.
+    ///
+    /// It moves the messages of keys that have crashed the program to the end.
     pub async fn send(
         &self,
         sink: &dyn Sink,
@@ -87,21 +100,11 @@ impl Transformer {
         messages: &mut [Message],
     ) -> (Response, u32) {
         let size = integration.settings.batch_size.max(1);
-        let records = messages
-            .iter()
-            .map(|message| (message.decode(integration).0, message.as_bytes()));
-        let job = Job {
-            program: &self.program,
-            max_results: size,
-            max_bytes: request_bytes as u32,
-            is_stepwise: false,
-            messages: records.collect(),
-        };
         let Finished {
             replies,
             permit: _permit,
             ..
-        } = match self.transform(job, messages).await {
+        } = match self.transform((integration, request_bytes), messages).await {
             Ok(finished) => finished,
             Err(response) => return (response, 0),
         };
@@ -116,18 +119,24 @@ impl Transformer {
     /// Returns the outcome of at least one message.
     async fn transform(
         &self,
-        mut job: Job<'_>,
-        messages: &[Message],
+        (integration, request_bytes): (&Integration, usize),
+        messages: &mut [Message],
     ) -> Result<Finished<'_>, Response> {
-        let mut crashes = self.crashes.lock().await;
-        if let Some((_, error)) = crashes
-            .stall
-            .as_ref()
-            .filter(|(end, _)| Instant::now() < *end)
-        {
-            return Err(Response::Deferred(error.clone()));
-        }
-        job.is_stepwise = crashes.count > 0;
+        let (count, is_suspect) = self.choose(integration, messages)?;
+        let messages = &messages[..count];
+        let _lane = self.lanes[usize::from(is_suspect)].lock().await;
+        let job = Job {
+            program: &self.program,
+            max_results: integration.settings.batch_size.max(1),
+            max_bytes: request_bytes as u32,
+            is_stepwise: is_suspect || lock(&self.crashes).is_failing(),
+            is_trial: false,
+            messages: Vec::from_iter(
+                messages
+                    .iter()
+                    .map(|one| job_message(one.decode(integration).0, one)),
+            ),
+        };
         let mut finished = self.tenant.run(job, messages).await;
         let crash = crash_of(&mut finished).map_err(|error| match error {
             TrialError::Invalid(error) => {
@@ -135,26 +144,44 @@ impl Transformer {
             }
             lost @ TrialError::Lost(_) => TargetFault::new(lost),
         })?;
-        let transformed = &mut finished.replies.transformed;
-        if !transformed.is_empty() {
-            *crashes = Crashes::default();
-        }
-        match crash {
-            // Deferred, so that the messages of other keys get their turn and can end the stall.
-            Some(crash) if crashes.count >= MAX_CRASHES => {
-                let error = format!(
-                    "the transform {crash}, after it had crashed on {MAX_CRASHES} messages in a row; correct it"
-                );
-                crashes.stall = Some((Instant::now() + STALL_PAUSE, error.clone()));
-                return Err(Response::Deferred(error));
-            }
-            Some(crash) => {
-                crashes.count += 1;
-                transformed.push(Err(format!("the transform {crash}")));
-            }
-            None => {}
+        let (transformed, mut crashes) = (&mut finished.replies.transformed, lock(&self.crashes));
+        let (passed, rest) = messages.split_at(transformed.len());
+        crashes.pass(passed);
+        if let Some((crash, message)) = crash.zip(rest.first()) {
+            let error = crashes.add(message, &crash, finished.took);
+            transformed.push(Err(error.map_err(Response::Deferred)?));
         }
         Ok(finished)
+    }
+
+    /// How many of the first messages the next job has, and whether they are of a suspect key. Those run only when no others
+    /// are left, and after their pause.
+    fn choose(
+        &self,
+        integration: &Integration,
+        messages: &mut [Message],
+    ) -> Result<(usize, bool), Response> {
+        let mut crashes = lock(&self.crashes);
+        if crashes.is_empty() {
+            return Ok((messages.len(), false));
+        }
+        messages.sort_by_key(|message| crashes.is_suspect(message));
+        let others = messages.partition_point(|message| !crashes.is_suspect(message));
+        if others > 0 {
+            return Ok((others, false));
+        }
+        match crashes.defer(messages, integration.settings.retry_attempts.is_some()) {
+            Some(error) => Err(Response::Deferred(error)),
+            None => Ok((1, true)),
+        }
+    }
+}
+
+fn job_message(id: MessageId, message: &Message) -> JobMessage<'_> {
+    JobMessage {
+        id,
+        offset: message.offset(),
+        record: message.as_bytes(),
     }
 }
 

@@ -20,7 +20,7 @@ use rustix::{
 use super::{
     input::InputObject,
     protocol::{EXIT_PANIC, EXIT_TIME_LIMIT, Job, Reply, TIME_LIMIT, WORKER_ARGUMENT},
-    results,
+    results::{self, Warnings},
 };
 
 const STACK_BYTES: usize = 16 << 20;
@@ -155,7 +155,18 @@ impl Worker {
             }
             self.begin_step();
             records.clear();
-            match results::transform(program, *message, &mut object, &mut records) {
+            let mut warnings = job.is_trial.then(Warnings::new);
+            let transformed = results::transform(
+                program,
+                *message,
+                &mut object,
+                &mut records,
+                warnings.as_mut(),
+            );
+            for warning in warnings.iter().flatten() {
+                Reply::Warning.write(out, shortened(warning));
+            }
+            match transformed {
                 Ok(new) => {
                     let is_first = count == 0;
                     (count, bytes) = (count + new, bytes + records.len());

@@ -12,4 +12,5 @@ mod sink;
 
 pub use download::{Download, InvalidDownload};
 pub use login_caller::{HttpCall, HttpCaller};
+pub(crate) use payload_body::check_payload;
 pub(crate) use sink::{LIMITS, Webhook};

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     secrets::Scrubber,
     sink::{InvalidTarget, LocalNode, Sink, SinkContext, Unsendable},
+    transform,
 };
 
 /// With base64 and the metadata of 1,000 messages, a body stays below the 3.5 MB that a cloud function accepts.
@@ -37,6 +38,8 @@ pub(crate) const LIMITS: TargetLimits = TargetLimits {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two checks for idle connections that have expired.
 const IDLE_CHECK: Duration = Duration::from_secs(30);
+/// The ends of the paths to which InfluxDB 1, 2 and 3 take lines.
+const INFLUXDB_PATHS: [&str; 2] = ["/write", "/api/v3/write_lp"];
 
 pub(crate) struct Webhook {
     integration: Arc<Integration>,
@@ -75,6 +78,27 @@ impl Webhook {
             Format::Lines => payload_body::lines(messages),
             Format::Array => payload_body::array(messages),
         }
+    }
+
+    fn is_influxdb(&self) -> bool {
+        let path = self.endpoint.url.path.as_str();
+        INFLUXDB_PATHS.iter().any(|end| path.ends_with(end))
+    }
+
+    /// A store has its own schema, and would refuse the sample. InfluxDB gets a point, since it may refuse an empty body.
+    fn test_body(&self, sample: &Message) -> Bytes {
+        let messages = match self.format {
+            Format::Lines if self.is_influxdb() => {
+                // The URL must not ask for another precision than that of the program's lines.
+                let has_nanos =
+                    transform::program(&self.integration.settings.target).contains("influx_line");
+                let time = has_nanos.then(|| format!(" {}", sample.record().at.0));
+                return format!("mainstay_test ok=true{}\n", time.unwrap_or_default()).into();
+            }
+            Format::Lines | Format::Array => &[],
+            _ => std::slice::from_ref(sample),
+        };
+        self.encode(messages).unwrap_or_default()
     }
 
     async fn post(&self, body: Bytes) -> Result<Reply, PostError> {
@@ -146,11 +170,22 @@ impl Webhook {
 impl Sink for Webhook {
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
         Box::pin(async move {
-            let body = match self.encode(messages) {
+            let count = match self.format {
+                Format::Lines => payload_body::independent_lines(messages, self.is_influxdb()),
+                _ => messages.len(),
+            };
+            let body = match self.encode(&messages[..count]) {
                 Ok(body) => body,
                 Err(unsendable) => return unsendable.into(),
             };
             match self.post(body).await {
+                Ok(reply) if reply.status.is_success() && count < messages.len() => {
+                    Response::Partial {
+                        delivered: (0..count).collect(),
+                        rejected: Vec::new(),
+                        fault: None,
+                    }
+                }
                 Ok(reply) => reply.outcome(&self.scrubber, unix_time()),
                 Err(PostError::Connect(error)) => TargetFault::new(error).into(),
                 Err(PostError::NoResponse(error)) => Response::Deferred(error),
@@ -160,14 +195,7 @@ impl Sink for Webhook {
 
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
-            // A store has its own schema, and would refuse the sample.
-            let is_store = matches!(self.format, Format::Lines | Format::Array);
-            let messages = if is_store {
-                &[]
-            } else {
-                std::slice::from_ref(sample)
-            };
-            let reply = self.post(self.encode(messages).unwrap_or_default()).await;
+            let reply = self.post(self.test_body(sample)).await;
             let reply =
                 reply.map_err(|(PostError::Connect(text) | PostError::NoResponse(text))| text)?;
             let text = reply.describe(&self.scrubber);

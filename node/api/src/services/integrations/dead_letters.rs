@@ -305,13 +305,19 @@ fn encode_skipped(
     at: WallTime,
     out: &mut Vec<u8>,
 ) -> Result<(), ChunkReadError> {
+    let assigned_key = Some(IntegrationRecord::key_hash(record));
     let record = IntegrationRecord::decode(record).ok_or(ChunkReadError)?;
     let failure = Some(Failure {
         offset: record.failure.map_or(offset, |earlier| earlier.offset),
         at,
         error: SKIPPED,
     });
-    IntegrationRecord { failure, ..record }.encode(out);
+    IntegrationRecord {
+        failure,
+        assigned_key,
+        ..record
+    }
+    .encode(out);
     Ok(())
 }
 

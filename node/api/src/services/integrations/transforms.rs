@@ -1,7 +1,7 @@
 //! Compiles transforms and tries them on a message, in the node's worker processes.
 
 use mainstay_core::{
-    forwarding::{Message, Transformed},
+    forwarding::Message,
     ids::FolderId,
     protocol::{
         body::BodyRef,
@@ -11,7 +11,10 @@ use mainstay_core::{
     state::integrations::{EncodedTarget, IntegrationRecord, IntegrationSettings, MessageId},
 };
 use mainstay_proto::mainstay::v1::{TransformResult, TryTransformRequest, TryTransformResponse};
-use mainstay_targets::transform::{Transformer, TrialError};
+use mainstay_targets::{
+    check_result, result_warnings,
+    transform::{Transformer, Trial, TrialError},
+};
 use tonic::Status;
 
 use crate::{
@@ -21,6 +24,8 @@ use crate::{
     identity::rights::Action,
     services::integrations::{lookup, settings},
 };
+
+const MAX_WARNINGS: usize = 20;
 
 /// Refuses a program that does not compile. `folder` is the tenant whose turn it takes.
 pub(in crate::services) async fn check(
@@ -47,7 +52,24 @@ pub(super) async fn try_on_message(
         context.cluster().now(),
         settings,
     ));
-    let transformed = run(context, Some(folder), &asked.transform, Some((id, message))).await?;
+    let Trial {
+        transformed,
+        mut warnings,
+    } = run(context, Some(folder), &asked.transform, Some((id, message))).await?;
+    let transformed = transformed.and_then(|results| {
+        let check = |result| check_result(asked, space, state.catalog(), result);
+        results.iter().try_for_each(check)?;
+        Ok(results)
+    });
+    for warning in transformed
+        .iter()
+        .flatten()
+        .flat_map(|result| result_warnings(asked, result))
+    {
+        if warnings.len() < MAX_WARNINGS && !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
     let results = transformed.iter().flatten().map(|result| {
         let record = result.record();
         TransformResult {
@@ -59,6 +81,7 @@ pub(super) async fn try_on_message(
     Ok(TryTransformResponse {
         results: results.collect(),
         error: transformed.err().unwrap_or_default(),
+        warnings,
     })
 }
 
@@ -67,13 +90,13 @@ async fn run(
     folder: Option<FolderId>,
     program: &str,
     sample: Option<(MessageId, Message)>,
-) -> Result<Transformed, Status> {
+) -> Result<Trial, Status> {
     let transformer = Transformer::new(
         &context.options().targets.workers(),
         folder,
         program.to_owned(),
     );
-    Box::pin(transformer.try_on(sample))
+    Box::pin(transformer.trial(sample))
         .await
         .map_err(|error| match error {
             TrialError::Invalid(_) => Status::invalid_argument(format!("transform: {error}")),

@@ -48,7 +48,7 @@ pub(super) async fn publish(
             .filter(|seconds| *seconds > 0),
         is_spooled: false,
         is_exactly_once: request.qos == 2,
-        key: None,
+        original: None,
     };
     let principal = Submission::publisher_of(space, topic.as_str());
     let submission = Submission {

@@ -138,7 +138,7 @@ pub(super) struct CredentialFlags {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum WebhookBody {
+pub(super) enum WebhookBody {
     /// As a Yandex Cloud trigger sends it, with the payload in base64.
     Trigger,
     /// Topic, payload as JSON or text, user, client ID, QoS and retain flag.
@@ -147,6 +147,17 @@ enum WebhookBody {
     Lines,
     /// A JSON array of the payloads.
     Array,
+}
+
+impl WebhookBody {
+    pub(super) fn format(self) -> webhook_target::Format {
+        match self {
+            Self::Trigger => webhook_target::Format::Trigger,
+            Self::Plain => webhook_target::Format::Plain,
+            Self::Lines => webhook_target::Format::Lines,
+            Self::Array => webhook_target::Format::Array,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -180,12 +191,7 @@ impl TargetFlags {
                  a handler written for a trigger finds no messages in it, and they are lost if it returns normally",
             );
         }
-        let format = self.webhook_body.map(|format| match format {
-            WebhookBody::Trigger => webhook_target::Format::Trigger as i32,
-            WebhookBody::Plain => webhook_target::Format::Plain as i32,
-            WebhookBody::Lines => webhook_target::Format::Lines as i32,
-            WebhookBody::Array => webhook_target::Format::Array as i32,
-        });
+        let format = self.webhook_body.map(|body| body.format().into());
         changes.set(field::WEBHOOK_BODY, format.map(Value::EnumNumber));
         let headers = self.headers()?;
         changes.set(

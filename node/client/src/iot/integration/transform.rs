@@ -2,17 +2,23 @@
 
 use std::{fs, path::PathBuf};
 
-use clap::{ArgGroup, Args, value_parser};
+use clap::{Args, value_parser};
 use mainstay_files::text;
 use mainstay_jq::{parse_json, to_json};
-use mainstay_proto::mainstay::v1::{TransformResult, TryTransformResponse};
+use mainstay_proto::mainstay::v1::{Integration, TransformResult, TryTransformResponse, target};
 use prost_reflect::Value;
-use serde_json::json;
+use serde_json::{json, value::RawValue};
 
-use super::{changes::Changes, field, selector::Parent};
+use super::{changes::Changes, field, selector::Parent, target_flags::WebhookBody};
 use crate::{
-    iot::{Error, fields, kind::Kind, mqtt::properties::pair, session::Session},
-    output::base64,
+    iot::{
+        Error, fields,
+        kind::Kind,
+        mqtt::properties::pair,
+        reference::{Reference, ResourceArgument},
+        session::Session,
+    },
+    output::{base64, note},
 };
 
 const FILE_FLAG: &str = "transform-file";
@@ -28,10 +34,26 @@ pub(super) struct TransformFlags {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("program").args(["transform", "transform_file"]).required(true)))]
 pub struct Try {
     #[command(flatten)]
     program: TransformFlags,
+    /// An integration, whose target's rules apply; its transform is the default program.
+    #[arg(long, value_name = "NAME|ID", conflicts_with_all = ["webhook_body", "columns", "republish"])]
+    integration: Option<String>,
+    /// Apply the rules of a webhook with this body.
+    #[arg(long, value_name = "FORMAT", value_enum, conflicts_with_all = ["columns", "republish"])]
+    webhook_body: Option<WebhookBody>,
+    /// Apply the rules of a PostgreSQL table with these columns, apart from their types.
+    #[arg(
+        long,
+        value_name = "COLUMN,…",
+        value_delimiter = ',',
+        conflicts_with = "republish"
+    )]
+    columns: Vec<String>,
+    /// Apply the rules of republishing.
+    #[arg(long)]
+    republish: bool,
     /// Topic of the message.
     #[arg(long)]
     topic: String,
@@ -103,7 +125,6 @@ impl Try {
         let text = |text: Option<&str>| fields::text(text.unwrap_or_default());
         let properties = self.user_property.iter().cloned().collect();
         let mut request = vec![
-            ("transform", text(self.program.read()?.as_deref())),
             ("topic", fields::text(&self.topic)),
             ("payload", Value::Bytes(self.payload()?.into())),
             ("client_id", text(self.client_id.as_deref())),
@@ -113,17 +134,64 @@ impl Try {
             ("retain", Value::Bool(self.retain)),
             ("user_properties", fields::map(&properties)),
         ];
-        request.push(self.parent.id_field(session).await?);
+        request.extend(self.integration_fields(session).await?);
         let service = Kind::Integration.service();
         let response = session.api().call(service, "TryTransform", request).await?;
         let response: TryTransformResponse = fields::typed(&response)?;
+        for warning in &response.warnings {
+            note(&format!("warning: {warning}"));
+        }
         if !response.error.is_empty() {
             return Err(Error::Transform(response.error));
+        }
+        if response.results.is_empty() {
+            note("No result: the message is filtered.");
         }
         for result in &response.results {
             session.printer().json_line(&result_line(result))?;
         }
         Ok(())
+    }
+
+    /// The request's program, registry or broker, and target.
+    async fn integration_fields(
+        &self,
+        session: &Session<'_>,
+    ) -> Result<Vec<(&'static str, Value)>, Error> {
+        let mut program = self.program.read()?;
+        let mut format = self.webhook_body.map_or(0, |body| body.format().into());
+        let (mut columns, mut republishes) = (self.columns.clone(), self.republish);
+        let parent = if let Some(given) = &self.integration {
+            let reference =
+                Reference::new(Kind::Integration, ResourceArgument::Either(given.clone()));
+            let stored = reference.within(self.parent.given()).fetch(session).await?;
+            let stored: Integration = fields::typed(&stored)?;
+            program = program.or(Some(stored.transform).filter(|text| !text.is_empty()));
+            match stored.target.and_then(|target| target.kind) {
+                Some(target::Kind::Webhook(webhook)) => format = webhook.format,
+                Some(target::Kind::Postgres(postgres)) => columns = postgres.columns,
+                Some(target::Kind::Republish(_)) => republishes = true,
+                _ => {}
+            }
+            match stored.registry_id.is_empty() {
+                true => ("broker_id", fields::text(stored.broker_id)),
+                false => ("registry_id", fields::text(stored.registry_id)),
+            }
+        } else if program.is_none() {
+            return Err(Error::Usage(
+                "there is no program; expected --transform, --transform-file or --integration"
+                    .to_owned(),
+            ));
+        } else {
+            self.parent.id_field(session).await?
+        };
+        Ok(vec![
+            parent,
+            ("transform", fields::text(program.as_deref().unwrap_or("."))),
+            ("webhook_format", Value::EnumNumber(format)),
+            ("columns", fields::texts(&columns)),
+            ("republish", Value::Bool(republishes)),
+        ])
     }
 
     fn payload(&self) -> Result<Vec<u8>, Error> {
@@ -137,10 +205,12 @@ impl Try {
     }
 }
 
-/// The payload has the form in which a program sees it.
+/// A payload is shown as JSON only if it is standard JSON, so that `007` does not look like 7.
 fn result_line(result: &TransformResult) -> String {
     let payload = match std::str::from_utf8(&result.payload) {
-        Ok(text) => parse_json(text)
+        Ok(text) => serde_json::from_str::<&RawValue>(text)
+            .ok()
+            .and_then(|_| parse_json(text))
             .and_then(|value| to_json(value).ok())
             .unwrap_or_else(|| json!(text).to_string()),
         Err(_) => format!(r#"null,"payload_base64":"{}""#, base64(&result.payload)),

@@ -62,11 +62,13 @@ Examples:
     Test(WhichIntegration),
     /// Run a transform on one message, and print each result as a line of JSON.
     #[command(
-        after_help = "Nothing is published. A filtered message prints nothing. The exit code is 1 if the program fails.
+        after_help = "Nothing is published. Warnings, and the note that the message is filtered, go to standard error.
+The exit code is 1 if the message would become a dead letter.
 
 Examples:
   mainstay integration try --transform '.payload |= {celsius: .temp}' --topic sensors/kitchen --payload '{\"temp\": 31}'
-  mainstay integration try --transform-file alert.jq --topic sensors/kitchen --payload-file reading.json"
+  mainstay integration try --transform-file alert.jq --topic sensors/kitchen --payload-file reading.json
+  mainstay integration try --integration influx --topic sensors/kitchen --payload-file reading.json"
     )]
     Try(Box<Try>),
     /// List the first waiting message of each device or client; its later messages wait for it.

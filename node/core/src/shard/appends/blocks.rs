@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
-    ids::{Actor, Epoch, SpaceId},
+    ids::{Actor, Epoch, ResourceId, SpaceId},
     limits::BATCH_BYTES,
     protocol::{body::BodyRef, codec::QoS, reason::DropReason},
     shard::{
@@ -19,7 +19,7 @@ use crate::{
         replica::{FeatureLevel, Outcome},
         spools::{Block, PartitionId, SpoolId, SpoolRecord},
     },
-    time::{ClusterTime, Moment},
+    time::{ClusterTime, Moment, WallTime},
 };
 
 /// A block is closed at this size, and a larger record is a block of its own.
@@ -36,25 +36,56 @@ pub(in crate::shard) struct GroupPublish<'a> {
     pub(in crate::shard) body: BodyRef<'a>,
     pub(in crate::shard) qos: QoS,
     pub(in crate::shard) is_retained: bool,
-    pub(in crate::shard) source: PublishSource,
+    pub(in crate::shard) source: PublishSource<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::shard) enum PublishSource {
+pub(in crate::shard) enum PublishSource<'a> {
     /// By its slot.
     Connection(u32),
-    Api(Actor, Origin),
+    Api(Actor, Origin<'a>),
     /// The broker itself.
     Node,
 }
 
 /// Where a message without a connection comes from.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::shard) struct Origin {
+pub(in crate::shard) struct Origin<'a> {
     /// The integration by which it came in.
     pub(in crate::shard) bridge: Option<SpoolId>,
-    /// See [`crate::shard::Bridged::key`].
-    pub(in crate::shard) key: Option<u64>,
+    pub(in crate::shard) original: Option<&'a Original>,
+}
+
+/// What a republished message keeps of its original in groups and integrations.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Original {
+    /// Hashed.
+    pub key: u64,
+    pub at: WallTime,
+    pub device: Option<ResourceId>,
+    pub client_id: String,
+    pub username: String,
+}
+
+impl Origin<'_> {
+    pub(in crate::shard) fn key(self) -> Option<u64> {
+        self.original.map(|original| original.key)
+    }
+}
+
+impl Original {
+    /// A result on the topic of a device stays that device's.
+    fn apply_to<'a>(&'a self, record: IntegrationRecord<'a>) -> IntegrationRecord<'a> {
+        IntegrationRecord {
+            assigned_key: Some(record.hashed_key()),
+            at: self.at,
+            device: record.device.or(self.device),
+            client_id: &self.client_id,
+            username: &self.username,
+            ..record
+        }
+    }
 }
 
 /// Who learns the outcome for a message at QoS 1 or 2.
@@ -313,7 +344,7 @@ impl Shard {
             if count == 0 {
                 record.key = match message.source {
                     PublishSource::Connection(_) => SpoolRecord::key_of(topic, client_id),
-                    _ => SpoolRecord::key_without_client(table.level, topic, origin.key),
+                    _ => SpoolRecord::key_without_client(table.level, topic, origin.key()),
                 };
             }
             count += 1;
@@ -353,7 +384,10 @@ impl Shard {
                 assigned_key: None,
             };
             if !matches!(message.source, PublishSource::Connection(_)) {
-                record = record.or_keyed_by(table.level, origin.key);
+                record = record.or_keyed_by(table.level, origin.key());
+                record = origin
+                    .original
+                    .map_or(record, |original| original.apply_to(record));
             }
             let partition = integration.spool.partition();
             if message.body.bytes() < BLOCK_BYTES {

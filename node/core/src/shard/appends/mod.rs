@@ -3,5 +3,6 @@
 mod blocks;
 mod tracked;
 
+pub use blocks::Original;
 pub(super) use blocks::{AppendWaiter, Appends, GroupPublish, Origin, PublishSource};
 pub(super) use tracked::TrackedAppends;

@@ -44,7 +44,7 @@ pub struct IntegrationRecord<'a> {
     /// Of a dead letter, also after it was replayed.
     #[serde(borrow)]
     pub failure: Option<Failure<'a>>,
-    /// Takes the place of the hash of an empty [key](Self::key).
+    /// Takes the place of the hash of the [key](Self::key).
     #[doc(hidden)]
     #[serde(skip)]
     pub assigned_key: Option<u64>,
@@ -193,8 +193,14 @@ impl<'a> IntegrationRecord<'a> {
 impl MessageId {
     /// The ID of a transform's result, counted from 0. The other bits are a hash, so it differs from all other IDs.
     #[must_use]
-    pub fn of_result(mut self, number: u8) -> Self {
-        self.0[15] ^= number;
+    pub fn of_result(self, number: u8) -> Self {
+        self.of_nth_result(number.into())
+    }
+
+    #[must_use]
+    pub(crate) fn of_nth_result(mut self, number: u16) -> Self {
+        let [high, low] = number.to_be_bytes();
+        (self.0[14], self.0[15]) = (self.0[14] ^ high, self.0[15] ^ low);
         self
     }
 

@@ -18,8 +18,8 @@ import { TRANSFORM } from "./settings.js";
 /** @typedef {{topic?: string, payload?: string, retain?: boolean}} Result */
 
 /**
- * It reads the fields `space` and `mqttTopics` of the form that it is in.
- * @param {{transform?: string}} integration
+ * It reads the source, the topic filters and the target from the form that it is in.
+ * @param {{transform?: string, target?: object}} integration
  * @param {(spaceField: string) => Source} sourceOf
  */
 export function transformEditor(integration, sourceOf) {
@@ -105,11 +105,20 @@ export function transformEditor(integration, sourceOf) {
     const [topic, text] = [control("sampleTopic").value, control("samplePayload").value];
     if (!topic) throw new Error("Enter a sample topic, or use a live message.");
     const sample = captured?.text === text ? sampleOf(captured.message) : { payload: encodePayload(text) };
-    const request = { ...source, ...sample, topic, transform: control(TRANSFORM.path).value || "." };
-    /** @type {{results?: Result[], error?: string}} */
-    const { results, error } = await send("POST", "/mainstay/v1/integrations:tryTransform", request, signal);
+    const request = { ...source, ...sample, ...targetRules(), topic, transform: control(TRANSFORM.path).value || "." };
+    /** @type {{results?: Result[], error?: string, warnings?: string[]}} */
+    const { results, error, warnings = [] } = await send("POST", "/mainstay/v1/integrations:tryTransform", request, signal);
     if (error) return notice("error", h("strong", {}, "The message would become a dead letter."), h("div", {}, code(error)));
-    return results?.map(resultView) ?? notice("info", "No result: the message is filtered.");
+    const outcome = results?.map(resultView) ?? [notice("info", "No result: the message is filtered.")];
+    return [...warnings.map((warning) => notice("warning", "Warning: ", warning, ".")), ...outcome];
+  }
+
+  /** The settings of the target that decide which results it accepts. */
+  function targetRules() {
+    const kind = control("kind").value || Object.keys(integration.target ?? {})[0];
+    if (kind === "webhook") return { webhookFormat: control("target.webhook.format").value || undefined };
+    if (kind === "postgres") return { columns: parseLines(control("target.postgres.columns").value) };
+    return { republish: kind === "republish" };
   }
   return element;
 }
