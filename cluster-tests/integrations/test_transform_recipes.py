@@ -1,37 +1,28 @@
-"""The recipes of the manual's page on transforms, as they are written."""
+"""The manual's recipes for transforms, as they are written."""
 
 import contextlib
+import json
 import re
-import shlex
-import time
-from pathlib import Path
+from collections.abc import Iterator
 
-from integration import WAIT, Integration
-from servers.influxdb import InfluxDb
+import pytest
+from integration import Integration
+from recipes import Page
 from servers.postgres import USER, Postgres
 from source import Broker
 
-from support.spaces import cli
-
-PAGE = (Path(__file__).parents[2] / "node/docs/integrate/transforms.md").read_text()
-RECIPES = dict(re.findall(r"^### (.*?)\n(.*?)(?=^##|\Z)", PAGE.partition("\n## Recipes\n")[2], re.DOTALL | re.MULTILINE))
+PAGE = Page("transform-recipes.md")
 
 
-def block(recipe: str, language: str) -> str:
-    (text,) = re.findall(rf"^```{language}\n(.*?)^```", RECIPES[recipe], re.DOTALL | re.MULTILINE)
-    return str(text)
-
-
-def follow(broker: Broker, recipe: str, address: str = "") -> Integration:
-    """Runs the recipe's command, with `address` in place of its example host."""
-    command = re.sub(r"\w+\.example\.org(:\d+)?", address, block(recipe, "sh").replace("\\\n", " "))
-    _, *words = shlex.split(command)
-    broker.integrations.append(Integration(broker.cluster, cli(broker.cluster, *words, "--broker", broker.id)["id"]))
-    return broker.integrations[-1]
+@pytest.fixture(scope="module")
+def postgres() -> Iterator[Postgres]:
+    with contextlib.closing(Postgres()) as server:
+        server.start()
+        yield server
 
 
 def republished(broker: Broker, recipe: str, sent: dict[str, bytes], results: str, count: int) -> list[tuple[str, bytes]]:
-    integration, subscriber, publisher = follow(broker, recipe), broker.client(), broker.client()
+    integration, subscriber, publisher = PAGE.follow(broker, recipe), broker.client(), broker.client()
     subscriber.subscribe(results)
     for topic, payload in sent.items():
         publisher.publish(topic, payload)
@@ -39,8 +30,14 @@ def republished(broker: Broker, recipe: str, sent: dict[str, bytes], results: st
     return [(message.topic, message.payload) for message in subscriber.receive(count)]
 
 
+def stored(broker: Broker, postgres: Postgres, recipe: str, sql: str) -> Integration:
+    (password,) = re.findall(r"--password (\S+)", PAGE.block(recipe, "sh"))
+    postgres.sql(f"{sql}; ALTER USER {USER} PASSWORD '{password}'")
+    return PAGE.follow(broker, recipe, f"127.0.0.1:{postgres.port}")
+
+
 def test_every_recipe_has_a_test() -> None:
-    assert list(RECIPES) == ["Alert", "Renamed topic", "Split array", "InfluxDB", "Typed columns"]
+    assert PAGE.with_commands() == ["Alert", "Renamed topic", "Split array", "Binary payload", "Typed columns", "TimescaleDB"]
 
 
 def test_alert(broker: Broker) -> None:
@@ -57,33 +54,29 @@ def test_split_array(broker: Broker) -> None:
     assert found == [("readings/hall", b'{"temp":20}'), ("readings/hall", b'{"temp":21}')]
 
 
-def test_influxdb(broker: Broker) -> None:
-    with contextlib.closing(InfluxDb()) as influxdb:
-        influxdb.start()
-        integration, before = follow(broker, "InfluxDB", influxdb.address), time.time()
-        broker.publish("sensors/a b,c=d", [b'{"temp": 31.5, "is open": true, "note": "\\"x\\", y", "no": null, "list": [1]}'])
-        integration.wait_error("database not found")
-        influxdb.query("CREATE DATABASE telemetry")
-        assert integration.wait_drained().delivered == 1
-        assert broker.cluster.run("integration", "test", "influx", "--broker", broker.id)[0] == 0
-        # The field has another type.
-        broker.publish("sensors/other", [b'{"temp": "warm"}'])
-        integration.wait_drained()
-        assert ["field type conflict" in letter["error"] for letter in integration.dead_letters()] == [True]
-
-        (point,) = influxdb.query("SELECT * FROM readings", "telemetry")
-        assert before - WAIT < point.pop("time") / 1e9 < time.time() + WAIT
-        assert point == {"topic": "sensors/a b,c=d", "temp": 31.5, "is open": True, "note": '"x", y'}
+def test_binary_payload(broker: Broker) -> None:
+    sent = {"frames/warm": b"\x07\xe8\x37", "frames/cold": b"\xfd\xee\x80", "frames/digits": b"007"}
+    assert [json.loads(payload) for _, payload in republished(broker, "Binary payload", sent, "readings/#", 3)] == [
+        {"temp": 20.24, "humidity": 55}, {"temp": -5.3, "humidity": 128}, {"temp": 123.36, "humidity": 55},
+    ]
 
 
-def test_typed_columns(broker: Broker) -> None:
-    with contextlib.closing(Postgres()) as postgres:
-        postgres.start()
-        (password,) = re.findall(r"--password (\S+)", block("Typed columns", "sh"))
-        postgres.sql(block("Typed columns", "sql"))
-        postgres.sql(f"ALTER USER {USER} PASSWORD '{password}'")
-        integration = follow(broker, "Typed columns", f"127.0.0.1:{postgres.port}")
-        broker.publish("sensors/attic", [b'{"temp": 31.5}'])
-        assert integration.wait_drained().delivered == 1
-        rows = postgres.sql("SELECT sensor, temp, abs(extract(epoch FROM now() - time)) < 600 FROM readings")
-        assert rows == [["attic", "31.5", "t"]]
+def test_typed_columns(broker: Broker, postgres: Postgres) -> None:
+    integration = stored(broker, postgres, "Typed columns", PAGE.block("Typed columns", "sql"))
+    broker.publish("sensors/attic", [b'{"temp": 31.5}', b'{"temp": 35, "unit": "\xb0C"}'])
+    broker.publish("sensors/burst", [b'{"temp": %d}' % number for number in range(200)])
+    assert integration.wait_drained().delivered == 202
+    rows = postgres.sql("SELECT sensor, temp, abs(extract(epoch FROM now() - time)) < 600 FROM readings ORDER BY 1, 2")
+    assert rows == [["attic", "31.5", "t"], ["attic", "35", "t"], *(["burst", str(number), "t"] for number in range(200))]
+
+
+def test_timescaledb(broker: Broker, postgres: Postgres) -> None:
+    """A partitioned table stands in for the hypertable."""
+    partition = " PARTITION BY RANGE (time); CREATE TABLE all_samples PARTITION OF samples DEFAULT;"
+    sql, replaced = re.subn(r";\nSELECT create_hypertable.*;", partition, PAGE.block("TimescaleDB", "sql"))
+    integration = stored(broker, postgres, "TimescaleDB", sql)
+    readings = [{"sensor": f"s{number % 7}", "ts": 1_767_225_600 + number, "temp": number + 0.25} for number in range(5_000)]
+    broker.publish("gateways/north", [json.dumps(readings, separators=(",", ":"))])
+    assert replaced == 1 and integration.wait_drained().delivered == 1
+    rows = postgres.sql("SELECT sensor, extract(epoch FROM time)::bigint, temp FROM samples ORDER BY time")
+    assert rows == [[str(value) for value in reading.values()] for reading in readings]
