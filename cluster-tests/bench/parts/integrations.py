@@ -131,14 +131,18 @@ def transform(bench: Bench, row: str) -> Result:
     windows, batches = math.ceil(MESSAGES_PER_SEC * bench.secs / PUBLISHERS / WINDOW), TARGETS["integration-webhook"][1]
     with contextlib.ExitStack() as stack:
         targets = []
-        for name, flags in {"Transform": ["--transform", ALERT], "Webhook": []}.items():
-            server, node = stack.enter_context(contextlib.closing(Webhook())), stack.enter_context(Mainstay(bench.programs))
+        for name, programs in {"Transform": bench.programs, "Webhook": bench.programs, **bench.before}.items():
+            flags = [] if name == "Webhook" else ["--transform", ALERT]
+            server, node = stack.enter_context(contextlib.closing(Webhook())), stack.enter_context(Mainstay(programs))
             server.start()
             targets.append(JsonRun(name, node, integrate(node, server, *batches, *flags), windows))
             # Opens the connections, and starts the worker.
             targets[-1].run(bench.programs["mqload"], [])
         cells = rounds(bench, [], targets)
-    return compare(row, f"one node, {LOAD}, JSON", cells, "Transform", "Webhook", TRANSFORM_LIMIT)
+    found = compare(row, f"one node, {LOAD}, JSON", cells, "Transform", "Webhook", TRANSFORM_LIMIT)
+    for name in bench.before:
+        found.remark += f"; beside {name}: {compare(row, name, cells, 'Transform', name, 1).remark}"
+    return found
 
 
 def bad_targets(bench: Bench, row: str) -> list[Result]:
