@@ -16,6 +16,8 @@ from support.cluster import LONG
 
 CASES = 100_000 if LONG else 5_000
 PROGRAMS, PAYLOADS = 10, 10
+# A string times a Unix time takes gigabytes in jq too, which is beyond a transform's limit.
+JQ_MEMORY = 64 << 20
 # Each differed in 0.4.0.
 KNOWN = [
     ('[.[] | try tonumber catch "no"]', '["-05.3", "", "#N/A", "1 013", "2024-01-05", "192.168.1.17", "21,5", "1e3", " 1"]'),
@@ -49,7 +51,11 @@ def differences(jq, broker, programs, payloads):
     """Runs each program on each payload. Results are compared as text, so the digits and the order of keys count."""
     outcomes = ", ".join(f'([try (({one}) | [.]) catch "error"] | tojson)' for one in programs)
     combined, text = f"[.[] | [{outcomes}]]", f"[{','.join(payloads)}]".encode()
-    expected = json.loads(subprocess.run([jq, combined], input=text, capture_output=True, check=True).stdout)
+    done = subprocess.run(["prlimit", f"--as={JQ_MEMORY}", jq, combined], input=text, capture_output=True, check=False)
+    if done.returncode and b"cannot allocate memory" in done.stderr:
+        raise MemoryError(programs)
+    done.check_returncode()
+    expected = json.loads(done.stdout)
     request = {"brokerId": broker.id, "topic": "t", "transform": f".payload |= {combined}"}
     request["payload"] = base64.b64encode(text).decode()
     response = new_api(broker.cluster).good("POST", "/mainstay/v1/integrations:tryTransform", request)
@@ -71,9 +77,14 @@ def test_generated_programs(jq, broker):
     """The short form has a fixed seed, so that a difference in a rare corner fails no unrelated change."""
     seed = int(os.environ.get("MAINSTAY_SEED", random.randrange(2**32) if LONG else 1))
     print(f"MAINSTAY_SEED={seed}")
-    rng, found = random.Random(seed), []
-    for _ in range(CASES // PROGRAMS // PAYLOADS):
-        found += differences(jq, broker, [program(rng) for _ in range(PROGRAMS)], [payload(rng) for _ in range(PAYLOADS)])
+    rng, found, compared, too_large = random.Random(seed), [], 0, 0
+    while compared < CASES:
+        try:
+            found += differences(jq, broker, [program(rng) for _ in range(PROGRAMS)], [payload(rng) for _ in range(PAYLOADS)])
+            compared += PROGRAMS * PAYLOADS
+        except MemoryError:
+            too_large += 1
+            assert too_large < 10
     assert not found, json.dumps(list({one["program"]: one for one in found}.values())[:10], indent=1, ensure_ascii=False)
 
 
