@@ -66,8 +66,8 @@ pub struct Outbox {
     pub published: Vec<(u64, Result<(), ApiPublishError>)>,
     /// What clients did, in order. To be read before a slot is forgotten.
     pub notes: Vec<ClientActivity>,
-    /// Set when access was revoked. One of the requests says that its connections are closed, so the driver closes
-    /// their sockets before it sends any request, and then resets this.
+    /// Set when access was revoked. One of the requests says that its connections have ended, so the driver closes their
+    /// sockets, or the first batch of very many, before it sends any request, and then resets this.
     pub close_before_requests: bool,
     /// Slots that are read again. The driver first gives them the input that was left.
     pub resume: Vec<u32>,

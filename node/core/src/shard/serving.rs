@@ -48,7 +48,7 @@ impl Shard {
             !batch.is_empty() || cluster.is_running(*slot, *incarnation)
         });
         self.revoke(now, old.unwrap_or(table), table);
-        // This confirms that no connection of a revoked credential is left here.
+        // This confirms that no connection of a revoked credential is served here.
         self.request(ControlRequest::TableAdopted(table.index));
         if !ended.is_empty() {
             for requester in self.confirmations.forget_nodes(ended) {

@@ -63,7 +63,7 @@ impl Driver {
         };
         // Records that wait hold what is in core's buffer too, as long as that is to be sent at all.
         let waits = self.core.output(slot).is_some_and(|out| !out.is_empty());
-        // A revocation is complete only once the socket is closed, so its DISCONNECT gets one attempt.
+        // A revoked client must not keep its socket by not reading, so its DISCONNECT gets one attempt.
         if !waits || matches!(why, CloseReason::Fence | CloseReason::AuthRevoked) {
             self.finish(slot, why);
         } else if !conn.state.lingering {

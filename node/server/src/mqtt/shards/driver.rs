@@ -52,8 +52,9 @@ pub(super) const WAKER: mio::Token = mio::Token(usize::MAX);
 pub(super) const EVENTS: usize = 1024;
 /// Calls of epoll in a round at most. A link's event must not wait for rounds behind those of a whole fleet.
 const POLLS: usize = 256;
-/// Connections closed by their clients that a round reads, so that a mass disconnect does not delay the other clients.
-const CLOSED_PER_ROUND: usize = 128;
+/// How many ended connections a round takes from each source: new or waiting ones, closed by their clients or by core. A mass
+/// disconnect then delays neither the other clients nor the lease.
+pub(super) const CLOSED_PER_ROUND: usize = 128;
 /// Bytes of the shared read buffer: one read takes all that a client sends in a round, and the work of one read
 /// is bounded by it (64 KiB against none keeps a probe under four flooders within 0.5 ms).
 const READ_BUFFER: usize = 64 * 1024;
@@ -91,7 +92,7 @@ pub(super) struct Parts {
 /// A shard's loop. Invariants between rounds:
 ///
 /// - a connection that may have unread bytes is on `ready` or `closed`, or core will list it in `resume`, or epoll will say so
-/// - a connection with unsent bytes is on `dirty`, or blocked, and then epoll will say so
+/// - a connection with unsent bytes is on `dirty` or `closing`, or blocked, and then epoll will say so
 pub(super) struct Driver {
     pub(super) id: ShardId,
     pub(super) core: Shard,
@@ -126,6 +127,9 @@ pub(super) struct Driver {
     /// Closed by their clients, with nothing left to read; they wait for a place on `ready`. A slot may have another connection by then.
     closed: VecDeque<u32>,
     pub(super) dirty: Vec<u32>,
+    /// Closed by core, which neither reads nor serves them any more; they wait for a place on `dirty`. A slot may have another
+    /// connection by then.
+    pub(super) closing: VecDeque<u32>,
     /// To be closed once their output has left, at the latest at the moment.
     pub(super) lingering: Vec<(Moment, u32)>,
     /// To be closed at the end of the round.
@@ -170,6 +174,7 @@ impl Driver {
             ready: VecDeque::new(),
             closed: VecDeque::new(),
             dirty: Vec::new(),
+            closing: VecDeque::new(),
             lingering: Vec::new(),
             lost: Vec::new(),
             ended: Vec::new(),
@@ -240,7 +245,7 @@ impl Driver {
 
     fn timeout(&mut self) -> Option<Duration> {
         let has_input = !self.ready.is_empty() || !self.closed.is_empty();
-        if !self.lost.is_empty() || (has_input && self.may_read()) {
+        if !self.lost.is_empty() || !self.closing.is_empty() || (has_input && self.may_read()) {
             return Some(Duration::ZERO);
         }
         let waits = !self.held.is_empty()

@@ -7,7 +7,7 @@ use mio::{Interest, Registry, Token};
 
 use super::{
     conn::{Conn, SocketResult, write_bytes, write_pieces},
-    driver::Driver,
+    driver::{CLOSED_PER_ROUND, Driver},
     layers::Layers,
 };
 use crate::{mqtt::shards::scratch::Scratch, runtime::tasks::clock};
@@ -99,22 +99,43 @@ impl Driver {
     }
 
     fn collect_dirty(&mut self) {
-        let mut marked = std::mem::take(&mut self.core.outbox().dirty);
-        for slot in marked.drain(..) {
-            let Some(Some(conn)) = self.conns.get_mut(slot as usize) else {
-                continue;
+        for _ in 0..CLOSED_PER_ROUND {
+            let Some(slot) = self.closing.pop_front() else {
+                break;
             };
-            if conn.state.blocked {
-                // Its output waits for the socket, but core may have closed it. Asking for the output lets core
-                // mark it again.
-                self.core.output(slot);
-                self.ended.push(slot);
-            } else if !conn.state.dirty {
-                conn.state.dirty = true;
-                self.dirty.push(slot);
+            self.list_dirty(slot);
+        }
+        let mut marked = std::mem::take(&mut self.core.outbox().dirty);
+        let mut closes = 0;
+        for slot in marked.drain(..) {
+            let why = self.core.closing(slot);
+            // After a fence no other client is left, and a client waits for the close that follows its DISCONNECT.
+            let may_wait = why.is_some_and(|why| {
+                !matches!(why, CloseReason::Fence | CloseReason::ClientDisconnect)
+            });
+            closes += usize::from(may_wait);
+            match may_wait && closes > CLOSED_PER_ROUND {
+                true => self.closing.push_back(slot),
+                false => self.list_dirty(slot),
             }
         }
         self.core.outbox().dirty = marked;
+    }
+
+    #[inline]
+    fn list_dirty(&mut self, slot: u32) {
+        let Some(Some(conn)) = self.conns.get_mut(slot as usize) else {
+            return;
+        };
+        if conn.state.blocked {
+            // Its output waits for the socket, but core may have closed it. Asking for the output lets core
+            // mark it again.
+            self.core.output(slot);
+            self.ended.push(slot);
+        } else if !conn.state.dirty {
+            conn.state.dirty = true;
+            self.dirty.push(slot);
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Requests held back above which no socket is read: they are made by what is read.
-const HELD_REQUESTS: usize = 1024;
+pub(super) const HELD_REQUESTS: usize = 1024;
 
 /// What one read of a socket came to.
 enum ReadOutcome {
