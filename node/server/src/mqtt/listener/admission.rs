@@ -382,7 +382,9 @@ async fn log_in(
     let first_packet = (&connect, frame.len);
     let accepted = accept(listener, pipe, newcomer, first_packet, client, &attempt);
     accepted.await.map_err(|mut refused| {
-        if let Some(refusal) = &mut refused.refusal {
+        if let Some(refusal) = &mut refused.refusal
+            && refusal.why != Reject::IoError
+        {
             refusal.identify(&context.shards, &attempt, connect.client_id);
         }
         refused
@@ -401,10 +403,8 @@ async fn accept(
     let context = &listener.context;
     let arrived = clock::now();
     let place = &mut newcomer.place;
-    let has_waited = turn::before_login(listener, place, attempt, connect.client_id).await?;
-    if has_waited && pipe.has_ended() {
-        return Err(turn::client_gone().into());
-    }
+    let turn = turn::before_login(listener, place, (pipe, used), attempt, connect.client_id);
+    let has_waited = turn.await?;
     let counted = context.gate.connections.add();
     let is_full = || RefusedConnection::new(Reject::Quota, "too many connections");
     // No password is hashed for a client that would not come in.

@@ -40,9 +40,11 @@ pub(super) async fn before_handshake(
 }
 
 /// Returns whether the connection had to wait. What the client claims is not proven yet, so it only decides the order.
+/// `used` is the length of its CONNECT.
 pub(super) async fn before_login(
     listener: &ClientListener,
     place: &mut Place,
+    (pipe, used): (&Pipe, usize),
     attempt: &Attempt<'_>,
     client_id: &str,
 ) -> Result<bool, Refusal> {
@@ -51,8 +53,16 @@ pub(super) async fn before_login(
         *place.permit() = login;
         return Ok(false);
     }
+    // In a storm, many clients give up in the kernel's backlog or in the queue. They get no place and no response.
+    if pipe.has_ended_after(used) {
+        return Err(client_gone());
+    }
     let (tenant, class) = classify(listener, attempt, client_id);
-    *place.permit() = logins.wait(tenant, class).await.ok_or_else(busy)?;
+    let turn = logins.wait(tenant, class).await;
+    if pipe.has_ended() {
+        return Err(client_gone());
+    }
+    *place.permit() = turn.ok_or_else(busy)?;
     Ok(true)
 }
 
