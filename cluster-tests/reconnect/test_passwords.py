@@ -1,6 +1,7 @@
 """After a failover, the other nodes log in the failed node's devices without verifying their passwords again."""
 
 import signal
+from pathlib import Path
 
 import pytest
 from storm import WAIT, fleet_of, measured, small_cluster
@@ -30,23 +31,47 @@ def wait_cached(cluster, nodes, count):
           lambda: all(count <= cached(cluster, node) <= 3 * count for node in nodes), 60, 0.5)
 
 
+def hashing_nanoseconds(node):
+    threads = [thread for thread in Path(f"/proc/{node['pid']}/task").iterdir() if name_of(thread).startswith("password-hash")]
+    assert threads
+    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads)
+
+
+def name_of(thread):
+    try:
+        return (thread / "comm").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
 def test_a_verified_password_is_shared_until_it_is_deleted():
     with Cluster(3) as cluster, Space(cluster) as space:
         login = space.user("meter", "--role", "readwrite")
         space.client(login, node=0)
-        wait_cached(cluster, range(3), 1)
+        # A tag may be sent after the entry of its own password, but not after that of a later one.
+        later = space.user("later", "--role", "readwrite")
+        space.client(later, node=0)
+        wait_cached(cluster, range(3), 2)
+        hashing = hashing_nanoseconds(cluster.nodes[1])
         space.client(login, node=1)
         assert admin.number_of(cluster.nodes[1], REMEMBERED) == 1
+        assert hashing_nanoseconds(cluster.nodes[1]) == hashing, "not even the short hash is needed"
         assert space.connect(login._replace(password="Wrong-password-1"), node=2).code == 4
 
         cluster.end_node(2, signal.SIGTERM)
         (cluster.data / "n2" / "remembered-passwords").unlink()
         cluster.start_node(2)
         cluster.wait_ready(2)
-        wait_cached(cluster, [2], 1)
+        wait_cached(cluster, [2], 2)
 
         space.cli("user", "passwd", "meter", "--password", "Another-password-2")
         assert [space.connect(login, node=node).code for node in range(3)] == [4, 4, 4]
+
+        # No tag outlasts this, but the shared entry in the file does.
+        cluster.kill_and_start()
+        space.client(later, node=2)
+        assert admin.number_of(cluster.nodes[2], REMEMBERED) == 1
+        space.cli("user", "passwd", "later", "--password", "Another-password-2")
         wait_cached(cluster, range(3), 0)
 
 

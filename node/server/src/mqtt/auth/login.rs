@@ -119,7 +119,7 @@ impl Authenticator {
         remembered: Option<&Arc<KnownPasswords>>,
     ) -> Result<Self, LoginStartError> {
         let pool = Pool::spawn(tasks, remembered)?;
-        let verifier = Verifier::new(pool.clone())?;
+        let verifier = Verifier::new(pool.clone(), remembered)?;
         Ok(Self {
             pool,
             verifier: Arc::new(verifier),

@@ -40,7 +40,7 @@ pub fn describe() {
     describe_counter!(
         REMEMBERED,
         Unit::Count,
-        "Passwords verified without the full hash because they were remembered from before the node's restart"
+        "Passwords verified without the full hash because they were remembered from before the node's restart or shared by another node"
     );
     counter!(REMEMBERED).absolute(0);
     for method in [

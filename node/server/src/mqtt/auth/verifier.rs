@@ -17,6 +17,7 @@ use super::{
     guesses::FailedLogins,
     password::{HashError, unmatched},
     pool::{HashTimeout, Pool},
+    remembered::KnownPasswords,
     tag::{Key, Tag},
 };
 use crate::{config::Network, runtime::tasks::clock};
@@ -51,6 +52,8 @@ pub(super) struct Verifier {
     key: Key,
     /// Pairs of a hash and its password.
     right: Cache,
+    /// Has the passwords that other nodes have verified.
+    remembered: Option<Arc<KnownPasswords>>,
     /// Attempts whose password is none of the user's.
     wrong: Cache,
     /// Attempts whose client left during the check. They stay counted as wrong, so their repeats are not counted again.
@@ -69,11 +72,15 @@ impl Verifier {
     /// # Errors
     ///
     /// Without randomness.
-    pub(super) fn new(pool: Pool) -> Result<Self, HashError> {
+    pub(super) fn new(
+        pool: Pool,
+        remembered: Option<&Arc<KnownPasswords>>,
+    ) -> Result<Self, HashError> {
         Ok(Self {
             pool,
             key: Key::new().ok_or(HashError::Randomness)?,
             right: Cache::new(RIGHT),
+            remembered: remembered.cloned(),
             wrong: Cache::new(WRONG),
             abandoned: Cache::new(WRONG),
             guesses: FailedLogins::default(),
@@ -118,6 +125,12 @@ impl Verifier {
         // Known pairs of all hashes first: a second password must not cost the hash of the first each time.
         let known = |hash: &Arc<str>| self.right.contains(self.pair(hash, password));
         if let Some(place) = hashes.iter().position(known) {
+            return PasswordCheck::Right(place);
+        }
+        if let Some(remembered) = &self.remembered
+            && let Some(place) = remembered.verified_by_peer(&hashes, password)
+        {
+            self.remember(&hashes[place], password);
             return PasswordCheck::Right(place);
         }
         let found = self.verify_once(source(), attempt(), tenant(), &hashes, password);
@@ -181,11 +194,18 @@ impl Verifier {
                 if let Some(check) = check {
                     check.succeed();
                 }
-                self.right.insert(self.pair(&hashes[place], password));
+                self.remember(&hashes[place], password);
                 PasswordCheck::Right(place)
             }
             Ok(None) => PasswordCheck::Wrong,
             Err(HashTimeout) => PasswordCheck::Busy,
+        }
+    }
+
+    fn remember(&self, hash: &str, password: &[u8]) {
+        self.right.insert(self.pair(hash, password));
+        if let Some(remembered) = &self.remembered {
+            remembered.announce(hash, password);
         }
     }
 

@@ -7,11 +7,14 @@
 //!
 //! An entry is found by the stored hash that it belongs to, so that of a removed password is never looked at again; it
 //! is wiped soon after ([`KnownPasswords::keep`]). Whatever happens to the file costs time at a login and nothing else.
+//!
+//! Running nodes send each other their entries (`sharing`), and much cheaper `tags` that stay in memory.
 
 mod file;
 mod keys;
 mod sharing;
 mod table;
+mod tags;
 
 use std::{
     collections::HashSet,
@@ -30,6 +33,7 @@ use self::{
     file::File,
     keys::Keys,
     table::{Entry, Table},
+    tags::SharedTags,
 };
 use super::{metrics, password::Scratch};
 
@@ -43,6 +47,7 @@ pub struct KnownPasswords {
     has_unchecked: AtomicBool,
     table: Mutex<Table>,
     file: File,
+    tags: SharedTags,
 }
 
 impl std::fmt::Debug for KnownPasswords {
@@ -60,7 +65,9 @@ impl KnownPasswords {
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut table = Table::default();
         let (file, keys) = File::open(path, &mut table)?;
+        let tags = SharedTags::new();
         Ok(Self {
+            tags: tags.ok_or_else(|| io::Error::other("cannot generate a random key"))?,
             keys: ArcSwap::from_pointee(keys),
             has_unsaved_keys: AtomicBool::new(false),
             has_unchecked: AtomicBool::new(false),
@@ -109,6 +116,19 @@ impl KnownPasswords {
         password: &[u8],
     ) -> Option<usize> {
         self.known(&self.entries(scratch, hashes, password))
+    }
+
+    /// Which of the hashes another node has verified the password against. It needs no hash.
+    pub(super) fn verified_by_peer(&self, hashes: &[Arc<str>], password: &[u8]) -> Option<usize> {
+        let is_verified = |hash: &Arc<str>| self.tags.is_verified(hash, password);
+        let place = hashes.iter().position(is_verified)?;
+        metrics::remembered();
+        Some(place)
+    }
+
+    /// Has [`Self::share`] tell the other nodes that the password is correct.
+    pub(super) fn announce(&self, hash: &str, password: &[u8]) {
+        self.tags.add_own(hash, password);
     }
 
     /// Wipes the entries whose password is not in the catalog any more.
