@@ -1,5 +1,6 @@
-"""The rows of what a cluster costs: when idle, at 1,000 durable messages per second, on disk, and for the leader of nine."""
+"""The rows of what a cluster costs: when idle, at low rates of durable messages, on disk, and for the leader of nine."""
 
+import functools
 from collections.abc import Mapping
 
 from .bench import Bench, Result, summarize
@@ -10,11 +11,11 @@ from .machine import Failed
 from .rotation import Cells, Load, Row, Run
 from .traffic import COST, against_earlier, puback_against_earlier
 
-SESSIONS, PAYLOAD, RATE = 30, 256, 1_000
+SESSIONS, PAYLOAD, RATE, LOW_RATE = 30, 256, 1_000, 100
 DURABLE = ["--qos", "1", "--n", str(SESSIONS), "--size", str(PAYLOAD), "--sub-no-clean"]
 # For each second of --secs; 32 at a time on each node.
 CONNECTS_PER_SECOND = 3_000
-DISK, LEADER = "disk_bytes_per_message", "leader_us"
+DISK, LEADER, WAKEUPS = "disk_bytes_per_message", "leader_us", "broker_wakeups_per_dlv"
 
 
 def leader_us(run: Run, broker: Broker) -> float:
@@ -49,19 +50,22 @@ def timed(secs: float, times: int = 1) -> list[str]:
 # Some loads run twice as long, to cover several periods of the slower timers, or several windows on nine nodes.
 IDLE = {nodes: Load("idle", nodes, lambda secs: ["idle", "--bytes", "--secs", str(2 * secs)], idle_cost, 0)
         for nodes in (3, 6, 9)}
-PACED = Load("paced", 3, lambda secs: ["rate", *DURABLE, "--rate", str(RATE), *timed(secs, 2)], disk_cost, 1)
+SLOW = Load("slow", 3, lambda secs: ["rate", *DURABLE, "--rate", str(LOW_RATE), *timed(secs, 2)], disk_cost, 1)
+PACED = Load("paced", 3, lambda secs: ["rate", *DURABLE, "--rate", str(RATE), *timed(secs, 2)], disk_cost, 2)
 BULK = Load("bulk", 3, lambda secs: ["pubsub", *DURABLE, "--window", str(WINDOW), *timed(secs)], disk_cost, 9)
 MESSAGES = Load("messages", 9, lambda secs: [*SCENARIO, "--window", str(WINDOW), *timed(secs, 2)], message_cost, 9)
 CONNECTS = Load("connects", 9, lambda secs: ["connect", "--disconnect", "--hold", "0", "--concurrency", "288",
                                              "--n", str(min(9_000, round(CONNECTS_PER_SECOND * secs)))], connect_cost, 8)
 
 
-def paced(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
+def paced(rate: int, bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
     [cells] = loads
-    title = f"CPU per durable message, sum of three nodes, {RATE:,}/s of {PAYLOAD} B to {SESSIONS} sessions"
+    title = f"CPU per durable message, sum of three nodes, {rate:,}/s of {PAYLOAD} B to {SESSIONS} sessions"
     found = summarize(row, title, cells, COST, "us",
-                      {COST: "{:,.0f} us", "puback_p50_us": "PUBACK p50 {:,.0f} us", "lat_p50_us": "delivery p50 {:,.0f} us"})
-    return [found, *against_earlier(bench, row, cells, COST), *puback_against_earlier(bench, row, cells)]
+                      {COST: "{:,.0f} us", WAKEUPS: "{:.1f} wake-ups", "puback_p50_us": "PUBACK p50 {:,.0f} us",
+                       "lat_p50_us": "delivery p50 {:,.0f} us"})
+    wakeups = against_earlier(bench, f"{row} wake-ups", cells, WAKEUPS, unit="wake-ups")
+    return [found, *against_earlier(bench, row, cells, COST), *wakeups, *puback_against_earlier(bench, row, cells)]
 
 
 def disk(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
@@ -90,7 +94,8 @@ def leader(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
 
 
 ROWS = {
-    "durable-rate": Row((PACED,), paced),
+    "durable-low-rate": Row((SLOW,), functools.partial(paced, LOW_RATE)),
+    "durable-rate": Row((PACED,), functools.partial(paced, RATE)),
     "disk": Row((PACED, BULK), disk),
     "idle3": Row((IDLE[3],), idle),
     "idle9": Row((IDLE[9],), idle),

@@ -41,13 +41,17 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     if subs == 0 || subs > 1 && kind != Kind::Fanin {
         return Err("--subs is for fanin, and at least 1".into());
     }
+    let fanout_pubs: u64 = a.num("pubs", 1)?;
+    if fanout_pubs == 0 || fanout_pubs > 1 && kind != Kind::Fanout {
+        return Err("--pubs is for fanout, and at least 1".into());
+    }
     let messages: Option<u64> = a.get("messages").map(|_| a.num("messages", 0)).transpose()?;
     if is_open && messages.is_some() {
         return Err("--messages does not go with a rate".into());
     }
     let (np, ns, fan) = match kind {
         Kind::Pubsub | Kind::Rate => (n, n, 1),
-        Kind::Fanout => (1, n, n),
+        Kind::Fanout => (fanout_pubs, n, n),
         Kind::Fanin => (n, subs, 1),
         Kind::Group => (n, a.num("members", 9)?, 1),
         Kind::Publish => (n, 0, 1),
@@ -61,7 +65,6 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         (None, Kind::Fanin) if topic.contains("{i}") => return Err("fanin with --topic needs --sub-topic".into()),
         (None, Kind::Group) if topic == "b/{run}/{i}" => "$share/{run}/b/{run}/+".into(),
         (None, Kind::Group) => return Err("group with --topic needs --sub-topic".into()),
-        (None, Kind::Fanout) => fill(topic, 0, 0, "p", &run),
         (None, _) => topic.to_string(),
     };
     let sh = Shared::new(np as usize, fan, threads);
@@ -76,12 +79,16 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     let mut per = vec![0u64; threads];
     for i in 0..ns {
         let mut s = cx.spec("s", i, i)?;
+        let filters = match (a.get("sub-topic"), kind) {
+            (None, Kind::Fanout) => (0..np).map(|publisher| fill(topic, publisher, 0, "p", &run)).collect(),
+            _ => vec![fill(&filter, i, 0, "s", &run)],
+        };
         s.sub = Some(Box::new(SubState {
-            filters: vec![fill(&filter, i, 0, "s", &run)],
+            filters,
             qos: sub_qos,
             per_packet: 1,
             sub_window: 1,
-            many: matches!(kind, Kind::Fanin | Kind::Group),
+            many: matches!(kind, Kind::Fanin | Kind::Group | Kind::Fanout),
             ..Default::default()
         }));
         engines[i as usize % threads].pending.push_back(s);
@@ -155,6 +162,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
     };
     sh.phase.store(WARM, Relaxed);
     sleep(warm);
+    let wakeups = procfs::Wakeups::read(&cx.pids);
     let m0 = mark(&sh, &cx.pids);
     sh.phase.store(MEASURE, Relaxed);
     match messages {
@@ -166,6 +174,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         }
     }
     let m1 = mark(&sh, &cx.pids);
+    let wakeups = procfs::Wakeups::read(&cx.pids).since(&wakeups);
     sh.phase.store(DRAIN, Relaxed);
     let (mut last, mut lt) = (0, Instant::now());
     loop {
@@ -272,6 +281,7 @@ pub fn traffic(a: &Args, kind: Kind) -> Result<Value, String> {
         put("broker_cores", json!(r3(cpu.total() / dt)));
         put("broker_us_per_dlv", json!(r3(cpu.total() * 1e6 / dlv.max(1.0))));
         put("broker_us_per_pub", json!(r3(cpu.total() * 1e6 / pubs.max(1.0))));
+        put("broker_wakeups_per_dlv", json!(r3(wakeups as f64 / dlv.max(1.0))));
         put("rss_start_mb", json!(mb(rss0)));
         put("rss_peak_mb", json!(mb(peak)));
     }
