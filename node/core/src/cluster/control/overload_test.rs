@@ -419,6 +419,37 @@ fn a_client_that_returns_does_not_wait_behind_the_releases_of_others() {
 }
 
 #[test]
+fn waiting_releases_leave_in_the_order_of_their_sessions() {
+    let (mut world, mut claim) = with_handovers(1);
+    claim.session = SessionRequest::Persistent(SessionLimits::of(&Default::default()));
+    let claims = ["a", "b", "c", "d"].map(|name| {
+        let mut claim = claim.clone();
+        claim.key.client_id = ClientId(name.into());
+        let epoch = connect(&mut world, 0, &claim);
+        world.request(0, 1, release(&claim, epoch));
+        world.advance(10);
+        claim
+    });
+    let [d, c, b, a] = [3, 2, 1, 0].map(|n| (&claims[n], connect(&mut world, 0, &claims[n])));
+    let before = world.commands().len();
+    world.nodes[0].control.pace_cleanups_singly();
+    world.nodes[0].does.apply = false;
+    for (claim, epoch) in [c, d, b, a] {
+        world.request(0, 1, release(claim, epoch));
+    }
+    world.nodes[0].does.apply = true;
+    world.advance(100);
+    let commands = world.commands();
+    let released = commands[before..]
+        .iter()
+        .filter_map(|command| match command {
+            Command::Release { epoch, .. } | Command::ReleaseAt { epoch, .. } => Some(*epoch),
+            _ => None,
+        });
+    assert_eq!(released.collect::<Vec<_>>(), [c.1, a.1, b.1, d.1]);
+}
+
+#[test]
 fn a_filter_that_is_subscribed_again_before_its_end_is_proposed_costs_no_command() {
     let mut world = TestCluster::serving(1, None);
     world.subscribe(0, 0, 1, &["gone", "back"]);

@@ -3,6 +3,9 @@
 //! Part of a running incarnation. A load balancer that restarts ends all connections at once. In the work lane, their releases
 //! would delay every connected client, so they wait here. None is dropped, and one whose client has connected again goes first:
 //! the new connection waits for it, which keeps the will ahead of the client's next messages.
+//!
+//! The others leave in sweeps, in the order in which their sessions are stored. Apply copies each tree node that an entry
+//! changes, so neighboring sessions cost much less than scattered ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +17,7 @@ use crate::{
         control::{Context, reply_target::ReplyTarget},
         proposer::ProposerFull,
     },
-    ids::Epoch,
+    ids::{Epoch, LogPosition},
     state::replica::{Command, Lane, Replica},
     time::Moment,
 };
@@ -22,8 +25,11 @@ use crate::{
 /// Bounded by the sessions that this node owns.
 #[derive(Debug, Default)]
 pub(super) struct PendingReleases {
-    /// The connection that began first is released first, so later ones cannot keep it waiting.
     unproposed: BTreeMap<Epoch, Command>,
+    /// The rest of the current sweep, in descending order. It may list releases that were expedited.
+    sweep: Vec<(LogPosition, Epoch)>,
+    /// Those that came after it began, which therefore cannot keep it waiting.
+    next_sweep: Vec<(LogPosition, Epoch)>,
     /// When some of them are proposed at the latest; see [`first_deadline`].
     due: BTreeSet<(Moment, Epoch)>,
     proposed: usize,
@@ -44,6 +50,13 @@ impl PendingReleases {
         if let Some(after) = first_deadline(context.state, &release) {
             self.due.insert((context.now + after / 2, epoch));
         }
+        let position = session_position(context.state, &release).unwrap_or(epoch.0);
+        // Clients that return at once can leave many expedited ones behind while no sweep begins.
+        if self.next_sweep.len() > 2 * self.unproposed.len() {
+            self.next_sweep
+                .retain(|(_, epoch)| self.unproposed.contains_key(epoch));
+        }
+        self.next_sweep.push((position, epoch));
         self.unproposed.insert(epoch, release);
         Ok(())
     }
@@ -68,14 +81,23 @@ impl PendingReleases {
             self.expedite(context, epoch)?;
         }
         while self.proposed < context.cleanup_allowance()
-            && let Some((_, release)) = self.unproposed.pop_first()
+            && let Some(epoch) = self.pop_next()
         {
-            self.propose(context, release)?;
+            self.expedite(context, epoch)?;
         }
         if self.unproposed.is_empty() {
             self.due.clear();
+            (self.sweep, self.next_sweep) = (Vec::new(), Vec::new());
         }
         Ok(())
+    }
+
+    fn pop_next(&mut self) -> Option<Epoch> {
+        if self.sweep.is_empty() {
+            self.sweep = std::mem::take(&mut self.next_sweep);
+            self.sweep.sort_unstable_by(|a, b| b.cmp(a));
+        }
+        self.sweep.pop().map(|(_, epoch)| epoch)
     }
 
     pub(super) fn handle_applied(&mut self) {
@@ -91,6 +113,14 @@ impl PendingReleases {
         self.proposed += 1;
         Ok(())
     }
+}
+
+/// The number of its persistent session, if it has one.
+fn session_position(state: &Replica, release: &Command) -> Option<LogPosition> {
+    let (Command::Release { key, .. } | Command::ReleaseAt { key, .. }) = release else {
+        return None;
+    };
+    Some(state.persistent_sessions().number(key)?.0)
 }
 
 /// How long after its connection an MQTT 5 session expires, or its delayed will is due. The release must be applied by then, or
