@@ -1,7 +1,7 @@
 //! Tags of correct passwords that the nodes share in memory. Checking one takes microseconds, while the short hashes of a failed
 //! node's clients would take seconds.
 //!
-//! Whoever has a tag and its key can test guesses as quickly, so the node stores neither.
+//! An attacker with a tag and its key can test guesses as quickly, so the node stores neither.
 
 use std::{
     collections::VecDeque,
