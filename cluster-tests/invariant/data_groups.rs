@@ -263,11 +263,7 @@ impl Simulation {
                 true => IntegrationRecord::decode(record).map(|record| record.body),
                 false => SpoolRecord::decode(record).map(|record| record.body),
             };
-            // A message that was sent again may come from another connection.
-            let message = body.and_then(|body| pub_of(body.payload));
-            if let Some(message) =
-                message.filter(|no| !self.pubs[*no].is_resent && self.p.tenants.is_none())
-            {
+            if let Some(message) = body.and_then(|body| pub_of(body.payload)) {
                 self.check_precedes_release(group, message);
             }
         }
@@ -293,13 +289,15 @@ impl Simulation {
             &self.pubs[no],
             self.group_logs[&group].truth().store().relayed,
         );
-        let tenure = &self.conns[message.conn].tenure;
+        let tenure = &self.conns[message.last_conn].tenure;
         let released = tenure
             .epoch
             .and_then(|epoch| self.group_history.released.get(&(epoch, group)));
         let is_late = released.is_some_and(|end| *end <= relayed);
-        // Without a fence, which older feature levels lack, a release waits for a limited time.
+        // Without a fence, which older feature levels lack, a release waits for a limited time. It waits only for the appends of its
+        // own connection, which a message that was sent again need not be.
         let is_early = self.slept == 0
+            && !message.is_resent
             && tenure
                 .release_sent
                 .is_some_and(|at| at < message.sent_at + RELEASE_WAIT);

@@ -58,6 +58,7 @@ impl Simulation {
             fired: 0,
             acked_at: None,
             is_resent: false,
+            last_conn: conn,
             unknown_outcomes: 0,
             metadata,
             sent_at: self.awake(),
