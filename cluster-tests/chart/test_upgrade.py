@@ -380,6 +380,14 @@ def test_what_cannot_change_is_refused_and_named(cluster, installed, values, sai
     assert said in upgrade(cluster, installed, values)
 
 
+@pytest.mark.parametrize("line, has_groups", [("data_groups = 2", True), ("data_groups = 0", False), ("# data_groups = 2", False)])
+def test_data_groups_in_an_own_config_map_are_evacuated_too(cluster, line, has_groups):
+    own = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "own"}, "data": {"mainstay.toml": f"[cluster]\n{line}\n"}}
+    values = {"replicaCount": 6, "existingConfigMap": "own", "api": {"enabled": False}}
+    said = upgrade(cluster, {"replicaCount": 8}, values, more={"/api/v1/namespaces/iot/configmaps/own": own})
+    assert ("run `mainstay node evacuate mainstay-6 mainstay-7`" in said) == has_groups, said
+
+
 def test_an_earlier_release_is_upgraded_before_it_is_scaled(cluster):
     refused = "replicaCount is 5, and there are 3 pods that do not all run this release yet"
     assert refused in upgrade(cluster, {}, {"replicaCount": 5}, is_earlier=True)

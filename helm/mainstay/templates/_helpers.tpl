@@ -446,7 +446,10 @@ spec:
 {{/* Not empty if this release has data groups, or had them since this chart installed or upgraded it. */}}
 {{- define "mainstay.hadDataGroups" -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "mainstay.fullname" .) -}}
-{{- if or (include "mainstay.dataGroups" . | int) (dig "metadata" "annotations" "mainstay/had-data-groups" "" $installed) }}true{{ end -}}
+{{- $own := dict -}}
+{{- with .Values.existingConfigMap }}{{ $own = lookup "v1" "ConfigMap" $.Release.Namespace . }}{{ end -}}
+{{- $isInOwnFile := dig "data" "mainstay.toml" "" $own | regexMatch "(?m)^[^#\n]*\\bdata_groups\\s*=\\s*[1-9]" -}}
+{{- if or $isInOwnFile (include "mainstay.dataGroups" . | int) (dig "metadata" "annotations" "mainstay/had-data-groups" "" $installed) }}true{{ end -}}
 {{- end }}
 
 {{- define "mainstay.scaleInAdvice" -}}

@@ -58,7 +58,7 @@ pub(super) async fn evacuate(options: Evacuate, printer: &Printer) -> Result<(),
         request.ignore_unknown = true;
         request.wait_only = true;
         logging::plain_line(&format!(
-            "waiting for the votes of {} to move; see `mainstay cluster status`",
+            "waiting for the votes and replicas of {} to move; see `mainstay cluster status`",
             remaining.join(", ")
         ));
     }

@@ -204,7 +204,9 @@ impl<'a> Placement<'a> {
                 let (zone, number) = (in_zone(from, &others), ordinal(&from.name).0);
                 for to in self.candidates(group).filter(|to| self.load(to.id) == 0) {
                     let (to_zone, to_number) = (in_zone(to, &others), ordinal(&to.name).0);
-                    if is_doubled || (to_zone, to_number) < (zone, number) {
+                    // A node that names no zone may be in that of another replica.
+                    let is_known = to.zone.is_some() || from.zone.is_none();
+                    if is_doubled || is_known && (to_zone, to_number) < (zone, number) {
                         let spread = to_zone.cast_signed() - zone.cast_signed();
                         let rank = (!is_doubled, spread, ordinal(&to.name), age);
                         moves.push((rank, group, from.id, to.id));
@@ -267,17 +269,30 @@ impl<'a> Placement<'a> {
 
     /// The members that could take a replica of a group now.
     pub(super) fn candidates(&self, group: &'a DataGroup) -> impl Iterator<Item = &'a MemberState> {
-        let partitions = self.groups.partitions();
-        let stored = partitions.filter(|(id, _)| id.number == group.number);
-        let bytes: u64 = stored.map(|(_, one)| one.status.backlog.bytes).sum();
+        let bytes = self.bytes_of(group);
         self.remaining_members().filter(move |member| {
             let has_space = self
                 .spare_disk
                 .get(&member.id)
-                .is_some_and(|spare| *spare > bytes);
+                .is_some_and(|spare| *spare > bytes + self.promised_bytes(member.id));
             let is_host = staying(group).any(|replica| replica.node == member.id);
             member.stores() && member.is_up && has_space && !is_host
         })
+    }
+
+    fn bytes_of(&self, group: &DataGroup) -> u64 {
+        let partitions = self.groups.partitions();
+        let stored = partitions.filter(|(id, _)| id.number == group.number);
+        stored.map(|(_, one)| one.status.backlog.bytes).sum()
+    }
+
+    /// The backlogs that a node is still copying, which its free disk space does not show yet.
+    fn promised_bytes(&self, node: NodeId) -> u64 {
+        let copied = self
+            .groups
+            .iter()
+            .filter(|group| group.replicas.needs(node) && !group.replicas.is_voter(node));
+        copied.map(|group| self.bytes_of(group)).sum()
     }
 
     /// Whether a node is gone for good, as far as its replicas are concerned.

@@ -6,12 +6,14 @@ use proptest::prelude::*;
 
 use super::{GroupCount, MemberState, Placement, quorum_risks};
 use crate::{
-    ids::{Index, NodeId},
+    ids::{Index, NodeId, SpaceId},
     state::{
         data_groups::{
-            DataGroup, DataGroupEdit, GroupMembers, ReplicaEdit, ReplicaId, StoreDrops, StoreReport,
+            DataGroup, DataGroupEdit, GroupMembers, PartitionPolicy, PartitionStatus,
+            RemotePartition, ReplicaEdit, ReplicaId, StoreDrops, StoreReport,
         },
         replica::{Command, Entry, FeatureLevel, Lane, Replica},
+        spools::{PartitionId, SpoolId, SpoolLogin},
     },
 };
 
@@ -200,6 +202,61 @@ fn zones_count_before_ordinals() {
     let mut cluster = Cluster::new("abcaab", 2);
     cluster.join(6, "n6").zone = Some("c".to_owned());
     assert_eq!(cluster.settle()[1].last(), Some(&6));
+}
+
+#[test]
+fn no_replica_moves_from_a_zone_to_a_node_that_names_none() {
+    let mut cluster = Cluster::new("abcabca", 2);
+    cluster.silence(3, 30);
+    assert_eq!(cluster.settle()[1], [4, 5, 6]);
+    cluster.silence(3, 0);
+    cluster.members[3].zone = None;
+    assert!(!cluster.step());
+    cluster.members[3].zone = Some("a".to_owned());
+    assert_eq!(cluster.settle()[1], [3, 4, 5]);
+}
+
+#[test]
+fn a_copy_in_progress_counts_against_the_disk_space_of_its_node() {
+    let mut cluster = Cluster::new("-------", 2);
+    cluster.spare_disk.insert(NodeId(6), 150);
+    cluster.edit(DataGroupEdit::Replica {
+        group: cluster.groups()[0].id,
+        node: NodeId(6),
+        edit: ReplicaEdit::Add,
+    });
+    let mut groups = cluster.state.data_groups().clone();
+    for number in 0..2 {
+        let mut partition = RemotePartition {
+            policy: PartitionPolicy {
+                space: SpaceId::Broker("arebroker00000000000".parse().unwrap()),
+                tenant: None,
+                login: SpoolLogin::Space,
+                holds: false,
+                max_bytes: None,
+            },
+            created: 0,
+            status: PartitionStatus::default(),
+            health: Default::default(),
+        };
+        partition.status.backlog.bytes = 100;
+        let id = PartitionId {
+            spool: SpoolId(Default::default()),
+            generation: 1,
+            number,
+        };
+        groups.set_partition(id, Some(partition));
+    }
+    let candidates = |cluster: &Cluster| {
+        let placement = Placement {
+            groups: &groups,
+            ..cluster.placement()
+        };
+        placement.candidates(groups.iter().last().unwrap()).count()
+    };
+    assert_eq!(candidates(&cluster), 0);
+    cluster.spare_disk.insert(NodeId(6), 201);
+    assert_eq!(candidates(&cluster), 1);
 }
 
 #[test]

@@ -246,11 +246,7 @@ impl DataGroups {
     }
 
     /// `None` removes it.
-    pub(in crate::state) fn set_partition(
-        &mut self,
-        id: PartitionId,
-        partition: Option<RemotePartition>,
-    ) {
+    pub(crate) fn set_partition(&mut self, id: PartitionId, partition: Option<RemotePartition>) {
         match partition
             .as_ref()
             .is_some_and(|partition| partition.status.is_held)

@@ -2,7 +2,10 @@
 
 use mainstay_core::{
     ids::NodeId,
-    state::data_groups::{DataGroup, DataGroupId},
+    state::{
+        data_groups::{DataGroup, DataGroupId},
+        replica::FeatureLevel,
+    },
 };
 
 use super::Handle;
@@ -12,7 +15,8 @@ impl Handle {
     /// The data groups that count on a replica of this node which does not vote or has not caught up since the start. After the loss
     /// of its disk that includes the replicas of its former ID, until their votes have moved, even to another node.
     ///
-    /// A group without a running majority does not count: its other nodes may only be started once this one is ready.
+    /// An intact voter does not wait for a group without a running majority, whose other nodes may only be started once this one is
+    /// ready. A node that has lost its replica does, or a short outage would let the next replacement destroy the quorum.
     pub fn groups_catching_up(&self) -> Vec<DataGroupId> {
         let (state, me) = (self.state(), self.raft.node());
         let (former, running) = (self.former_selves(), self.raft.replica_details());
@@ -21,9 +25,15 @@ impl Handle {
             let has_caught_up = running
                 .iter()
                 .any(|own| own.group == group.id.0 && own.has_caught_up);
-            let lacks_own = replicas.needs(me) && !(replicas.is_voter(me) && has_caught_up);
+            let lacks_own = match replicas.is_voter(me) {
+                true => !has_caught_up && state.is_available(group),
+                false => replicas.needs(me),
+            };
             let lacks_former = former.iter().any(|(node, _)| replicas.needs(*node));
-            (lacks_own || lacks_former) && state.is_available(group)
+            // Waiting must not stall an upgrade, after which alone the group can be recovered.
+            let can_recover =
+                state.level() >= FeatureLevel::RELEASE_0_5 && !replicas.members.voters.is_empty();
+            (lacks_own || lacks_former) && (can_recover || state.is_available(group))
         };
         let behind = state.data_groups().iter().filter(is_behind);
         behind.map(|group| group.id).collect()
@@ -41,9 +51,17 @@ impl Handle {
             );
         }
         let group = *self.groups_catching_up().first()?;
-        Some(format!(
-            "this node's replica of data group {group} is catching up"
-        ))
+        let state = self.state();
+        let has_quorum = state
+            .data_groups()
+            .get(group)
+            .is_none_or(|one| state.is_available(one));
+        Some(match has_quorum {
+            true => format!("this node's replica of data group {group} is catching up"),
+            false => format!(
+                "this node cannot copy data group {group}, which has no quorum; see `mainstay cluster status`"
+            ),
+        })
     }
 
     /// Whether a data group still counts on a replica of this node.

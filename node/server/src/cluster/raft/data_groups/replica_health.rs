@@ -76,7 +76,7 @@ impl ReplicaHealth {
         if let Some(index) = committed_as_leader(shared) {
             self.note_commit(index);
             silent = members_as_leader(shared);
-            silent.retain(|member| member.is_voter && !member.responds);
+            silent.retain(|member| !member.responds);
         }
         let last = *self
             .last_commit
@@ -98,7 +98,7 @@ impl ReplicaHealth {
                 .first_commit
                 .get()
                 .is_some_and(|first| applied >= *first),
-            silent_voters: silent.iter().map(|voter| voter.id).collect(),
+            silent_replicas: silent.iter().map(|member| member.id).collect(),
         }
     }
 }
@@ -122,6 +122,9 @@ pub(in crate::cluster::raft) fn members_as_leader(shared: &SharedRaft) -> Vec<Gr
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     let last = metrics.last_log_index.unwrap_or(0);
+    // A whole backlog can be in few entries, so a new member must also have the entry that added it.
+    let changed = metrics.membership_config.log_id().map_or(0, |id| id.index);
+    let least = last.saturating_sub(HANDOVER_LAG).max(changed);
     let members = membership.nodes().map(|(&id, _)| {
         let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
         let stored = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
@@ -131,7 +134,7 @@ pub(in crate::cluster::raft) fn members_as_leader(shared: &SharedRaft) -> Vec<Gr
             is_voter: membership.voter_ids().any(|voter| voter == id),
             responds: is_me
                 || heard.is_some_and(|at| at.elapsed() < ELECTION.1 * shared.timing_scale),
-            is_caught_up: is_me || stored.is_some_and(|stored| stored.index + HANDOVER_LAG >= last),
+            is_caught_up: is_me || stored.is_some_and(|stored| stored.index >= least),
         }
     });
     members.collect()

@@ -69,7 +69,7 @@ impl MembershipState {
         let responding = details.iter().filter(|told| told.silent.is_none());
         let silent = responding
             .flat_map(|told| &told.replicas)
-            .flat_map(|leader| &leader.silent_voters);
+            .flat_map(|leader| &leader.silent_replicas);
         let silent: Vec<ReplicaId> = silent.copied().map(ReplicaId).collect();
         let replicas = state
             .data_groups()
