@@ -146,7 +146,11 @@ fn of_data_group(state: &Replica, spool: SpoolId) -> Remedy {
             .all
             .iter()
             .filter_map(|replica| state.node(replica.node));
-        let mut names: Vec<&str> = nodes.map(|node| &**node.name).collect();
+        let shown = nodes.map(|node| match node.incarnation {
+            Some(_) => node.name.to_string(),
+            None => format!("{} (down)", node.name),
+        });
+        let mut names: Vec<String> = shown.collect();
         names.sort_unstable();
         format!(
             "data group {}, on {}, has no quorum",

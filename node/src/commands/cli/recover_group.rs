@@ -68,6 +68,7 @@ pub(super) async fn run(options: &RecoverGroup, printer: &Printer) -> Result<(),
     let (new, node) = (response.new_group, &response.node);
     text += &match response.available {
         _ if options.dry_run => "Nothing was changed.\n".to_owned(),
+        true if new == 0 => "It was surplus and empty, and has been deleted.\n".to_owned(),
         true => format!(
             "It is data group {new} now, and takes messages again. Other nodes are copying it from {node}.\n"
         ),
@@ -77,7 +78,7 @@ pub(super) async fn run(options: &RecoverGroup, printer: &Printer) -> Result<(),
     };
     let backlogs = Value::list(
         &response.backlogs,
-        |one| record!(one => owner, kept_messages, lost_messages),
+        |one| record!(one => owner, kept_messages, lost_messages, repeated_messages, damaged_messages),
     );
     Ok(printer.report(
         record!(response => node, new_group, available, backlogs = backlogs),
@@ -100,6 +101,19 @@ fn losses(options: &RecoverGroup, response: &RecoverDataGroupResponse) -> String
             "  {} keeps {} messages and loses {}\n",
             backlog.owner, backlog.kept_messages, backlog.lost_messages
         );
+        if backlog.repeated_messages > 0 {
+            text += &format!(
+                "    up to {} of the kept ones are delivered again, after later messages of their devices\n",
+                backlog.repeated_messages
+            );
+        }
+        if backlog.damaged_messages > 0 {
+            text += &format!(
+                "    {} of the lost ones are in damaged files on {}: start another of the group's nodes instead if you can, or run \
+                 `mainstay cluster skip-damaged` afterwards\n",
+                backlog.damaged_messages, response.node
+            );
+        }
     }
     text + "It is unknown whether messages from the last second before the outage are lost too.\n"
 }

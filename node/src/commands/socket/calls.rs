@@ -90,7 +90,9 @@ pub enum Error {
 /// What to do where the node cannot say it: there it serves all, not only this command.
 fn next_step(status: &Status) -> &'static str {
     match status.code() {
-        tonic::Code::Unavailable => "; see `mainstay cluster status --data DIR` for the cause",
+        tonic::Code::Unavailable if !status.message().contains("`mainstay cluster status") => {
+            "; see `mainstay cluster status --data DIR` for the cause"
+        }
         // The answer of a release without the method, which has no words.
         tonic::Code::Unimplemented if status.message().is_empty() => {
             "the node runs an earlier release, which does not support this command"

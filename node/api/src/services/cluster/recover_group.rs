@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::future::try_join_all;
 use mainstay_core::{
     ids::NodeId,
     state::{
@@ -12,6 +13,7 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::{
     RecoverDataGroupRequest, RecoverDataGroupResponse, RecoveredBacklog,
 };
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::members::wait_until;
@@ -28,6 +30,9 @@ use crate::{
 
 /// The node reads its replica's log, and links its files.
 const AVAILABLE_WITHIN: Duration = Duration::from_secs(20);
+/// A replica reports its leader for a few seconds after the quorum was lost.
+const QUORUM_FORGOTTEN_WITHIN: Duration = Duration::from_secs(6);
+const QUORUM_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
 /// Where a group continues.
 struct Successor<'a> {
@@ -64,20 +69,31 @@ pub(super) async fn recover(
     if state.is_available(group) {
         return Err(has_quorum());
     }
-    let members = raft.patient_member_details().await;
+    let members = members_without_quorum(raft, id).await?;
     check_not_preparing(&state, group, &members)?;
-    let successor = match best_survivor(raft, &state, id, &members).await {
-        Ok(Successor { member, .. }) if request.abandon => {
+    let successor = match best_survivor(raft, &state, id, &members).await? {
+        Some(Successor { member, .. }) if request.abandon => {
             return Err(Status::failed_precondition(format!(
                 "{} has a replica of data group {id}: continue from it without --abandon, or stop that node",
                 member.name
             )));
         }
-        Err(_) if request.abandon => Successor {
+        Some(Successor { member, .. }) if !serves(&state, member) => {
+            return Err(Status::failed_precondition(format!(
+                "{} has the best replica of data group {id}, but does not serve; see `mainstay cluster status`",
+                member.name
+            )));
+        }
+        Some(survivor) => survivor,
+        None if request.abandon => Successor {
             member: least_loaded(&state, &members)?,
             source: None,
         },
-        survivor => survivor?,
+        None => {
+            return Err(Status::failed_precondition(format!(
+                "no running node has a replica of data group {id}: start one that has, or discard the group's messages with --abandon"
+            )));
+        }
     };
     let mut response = RecoverDataGroupResponse {
         node: successor.member.name.clone(),
@@ -98,6 +114,8 @@ pub(super) async fn recover(
     if request.dry_run {
         return Ok(response);
     }
+    // Reading the replicas takes time, in which nodes may have returned.
+    members_without_quorum(raft, id).await?;
     let edit = DataGroupEdit::Recover {
         group: id,
         node: successor.member.node,
@@ -118,10 +136,43 @@ pub(super) async fn recover(
         if response.new_group == 0 {
             response.new_group = recovered.map_or(0, |one| one.id.0);
         }
-        recovered.is_some_and(|one| one.id.0 == response.new_group && state.is_available(one))
+        // A surplus group is deleted as soon as it is empty.
+        let is_deleted = state
+            .data_groups()
+            .iter()
+            .all(|one| one.number != group.number);
+        is_deleted
+            || recovered
+                .is_some_and(|one| one.id.0 == response.new_group && state.is_available(one))
     })
     .await;
     Ok(response)
+}
+
+/// Nodes that have no lease can still form the group's quorum, and commit messages that the survivor would lack.
+async fn members_without_quorum(
+    raft: &RaftHandle,
+    id: DataGroupId,
+) -> Result<Vec<MemberDetails>, Status> {
+    let deadline = Instant::now() + QUORUM_FORGOTTEN_WITHIN;
+    let has_leader = |member: &&MemberDetails| {
+        let mut replicas = member.replicas.iter();
+        member.silent.is_none() && replicas.any(|own| own.group == id.0 && own.lag.is_some())
+    };
+    loop {
+        let members = raft.patient_member_details().await;
+        match members.iter().find(has_leader) {
+            None => return Ok(members),
+            Some(_) if Instant::now() < deadline => sleep(QUORUM_CHECK_PERIOD).await,
+            Some(member) => {
+                return Err(Status::failed_precondition(format!(
+                    "data group {id} has a quorum, as {} reports, but most of its nodes do not serve: repair or stop them; see \
+                     `mainstay cluster status`",
+                    member.name
+                )));
+            }
+        }
+    }
 }
 
 /// While a node prepares a recovered group, the best replica is stopped, and another recovery would pass it over.
@@ -191,47 +242,34 @@ async fn best_survivor<'a>(
     state: &Replica,
     id: DataGroupId,
     members: &'a [MemberDetails],
-) -> Result<Successor<'a>, Status> {
+) -> Result<Option<Successor<'a>>, Status> {
     // Until a recovered group has a second copy, replicas with its former IDs are kept.
     let former = state.data_groups().former_ids(id);
-    let mut found = Vec::new();
+    let mut reads = Vec::new();
     for member in members.iter().filter(|member| member.silent.is_none()) {
         let stored = member.replicas.iter().filter(|replica| replica.applied > 0);
-        for source in stored
-            .map(|replica| DataGroupId(replica.group))
-            .filter(|one| *one == id || former.contains(one))
-        {
-            let contents = raft
-                .replica_contents(member.node, source)
-                .await
-                .map_err(|error| {
-                    Status::unavailable(format!(
-                        "the replica on {} cannot be read: {}",
+        let ids = stored.map(|replica| DataGroupId(replica.group));
+        for source in ids.filter(|one| *one == id || former.contains(one)) {
+            reads.push(async move {
+                match raft.replica_contents(member.node, source).await {
+                    Ok(contents) => Ok((member, source, contents)),
+                    Err(error) => Err(Status::unavailable(format!(
+                        "the replica on {} cannot be read: {}; try again, or stop that node to continue without it",
                         member.name,
                         error.message()
-                    ))
-                })?;
-            found.push((member, source, contents));
+                    ))),
+                }
+            });
         }
     }
+    let found = try_join_all(reads).await?;
     let best = found
         .into_iter()
         .max_by_key(|(member, source, contents)| (*source, contents.last, serves(state, member)));
-    let (member, source, contents) = best.ok_or_else(|| {
-        Status::failed_precondition(format!(
-            "no running node has a replica of data group {id}: start one that has, or discard the group's messages with --abandon"
-        ))
-    })?;
-    if !serves(state, member) {
-        return Err(Status::failed_precondition(format!(
-            "{} has the best replica of data group {id}, but does not serve; see `mainstay cluster status`",
-            member.name
-        )));
-    }
-    Ok(Successor {
+    Ok(best.map(|(member, source, contents)| Successor {
         member,
         source: Some((source, contents)),
-    })
+    }))
 }
 
 fn backlogs(
@@ -239,25 +277,28 @@ fn backlogs(
     group: &DataGroup,
     copy: Option<&ReplicaContents>,
 ) -> Vec<RecoveredBacklog> {
-    let mut totals: BTreeMap<_, (u64, u64)> = BTreeMap::new();
-    for (id, known) in state
-        .data_groups()
-        .partitions()
-        .filter(|(id, _)| id.number == group.number)
-    {
-        let (found, (kept, lost)) = (
-            copy.and_then(|copy| copy.partitions.get(&id)),
-            totals.entry(id.spool).or_default(),
-        );
-        *kept += found.map_or(0, |status| status.backlog.messages);
-        *lost += known.status.missing_in(found);
-    }
-    let backlogs = totals
-        .into_iter()
-        .map(|(spool, (kept, lost))| RecoveredBacklog {
-            owner: name_of(state, spool),
-            kept_messages: signed(kept),
-            lost_messages: signed(lost),
+    let mut totals: BTreeMap<_, RecoveredBacklog> = BTreeMap::new();
+    let partitions = state.data_groups().partitions();
+    // As in `Replica::continue_as`.
+    let is_reported = state.data_groups().former_ids(group.id).is_empty();
+    for (id, known) in partitions.filter(|(id, _)| id.number == group.number) {
+        let total = totals.entry(id.spool).or_insert_with(|| RecoveredBacklog {
+            owner: name_of(state, id.spool),
+            ..RecoveredBacklog::default()
         });
-    backlogs.collect()
+        let found = copy.and_then(|copy| copy.partitions.get(&id));
+        total.lost_messages += signed(known.status.missing_in(found));
+        if let Some(found) = found.filter(|found| !(is_reported && known.status.supersedes(found)))
+        {
+            let damaged = copy
+                .and_then(|copy| copy.unreadable.get(&id).copied())
+                .unwrap_or(0);
+            let kept = found.backlog.messages.saturating_sub(damaged);
+            total.kept_messages += signed(kept);
+            total.lost_messages += signed(damaged);
+            total.damaged_messages += signed(damaged);
+            total.repeated_messages += signed(known.status.done_in(found).min(kept));
+        }
+    }
+    totals.into_values().collect()
 }

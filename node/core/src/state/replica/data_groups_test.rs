@@ -13,7 +13,8 @@ use crate::{
         },
         integrations::{EncodedTarget, IntegrationEdit, IntegrationRecord, IntegrationSettings},
         replica::{
-            Claim, Command, Effect, Entry, FeatureLevel, Outcome, Refusal, Replica, SwitchDelay,
+            Claim, Command, Effect, Entry, FeatureLevel, Outcome, Refusal, Replica, SessionEndKind,
+            SwitchDelay,
         },
         spools::{Block, Generation, SpoolId, SpoolRecord},
     },
@@ -362,6 +363,42 @@ fn a_fence_keeps_out_the_entries_that_were_proposed_before_it() {
 }
 
 #[test]
+fn a_connection_that_ends_during_its_handover_fences_the_one_before_it() {
+    for end in ["release", "administrator", "sweep", "claim"] {
+        let mut cluster = Cluster::new();
+        let other = cluster.log.up(2, 1);
+        let (_, first) = cluster.log.claim(cluster.node, claim("a", 1, None));
+        let (_, second) = cluster.log.claim(other, claim("a", 2, None));
+        if matches!(end, "sweep" | "claim") {
+            cluster.run(Command::EndNode {
+                node: NodeId(2),
+                incarnation: other,
+            });
+        }
+        assert!(cluster.log.replica.owns(cluster.node, first));
+        let (by, command) = match end {
+            "release" => (
+                other,
+                Command::release(key("a"), second, true, 0, None, None),
+            ),
+            "administrator" => (
+                cluster.node,
+                end_session("a", SessionEndKind::Delete, cluster.log.replica.applied()),
+            ),
+            "sweep" => (cluster.node, Command::Sweep { incarnation: other }),
+            _ => (cluster.node, Command::Claim(claim("a", 3, None))),
+        };
+        cluster.log.one(by, command);
+        cluster.exchange();
+        assert!(!cluster.log.replica.owns(cluster.node, first), "{end}");
+        assert!(
+            cluster.stores[0].store().fences.contains_key(&cluster.node),
+            "{end}"
+        );
+    }
+}
+
+#[test]
 fn a_backlog_of_any_age_is_switched_and_counted_when_its_surplus_group_is_deleted() {
     for (level, delay, counted) in [
         (FeatureLevel::RELEASE_0_4, SwitchDelay::OldBacklog, 0),
@@ -418,6 +455,56 @@ fn a_group_that_is_abandoned_twice_repeats_no_offset() {
         store.spools().partition(partition).unwrap().next_offset()
     });
     assert!(offsets[0] + (1 << 32) <= offsets[1] && partition.has_offset(offsets[1]));
+}
+
+#[test]
+fn a_recovery_repeats_no_consumed_backlog_and_keeps_one_that_a_failed_recovery_has_lost() {
+    let pending_after = |is_abandoned_first: bool| {
+        let mut cluster = Cluster::new();
+        let spool = cluster.create(integration_settings("hook", "#"));
+        let partition = cluster.log.replica.partitions_of(spool).last().unwrap();
+        let node = cluster.log.replica.nodes().next().unwrap().id;
+        let relay = |cluster: &mut Cluster, command| {
+            cluster.log.replica.data_groups.relay(1, command);
+            cluster.exchange();
+        };
+        let recover = |cluster: &mut Cluster, group, source| {
+            let (group, edit) = (DataGroupId(group), ReplicaEdit::Register(ReplicaId(8)));
+            cluster.edit(DataGroupEdit::Replica { group, node, edit });
+            cluster.edit(DataGroupEdit::Recover {
+                group,
+                node,
+                source,
+            });
+        };
+        relay(&mut cluster, Relayed::Append(partition, record("a", 10)));
+        let (mut survivor, first) = (cluster.stores[1].clone(), partition.first_offset());
+        assert_eq!(survivor.spools().partition(partition).unwrap().pending(), 1);
+        let last = if is_abandoned_first {
+            recover(&mut cluster, 2, None);
+            cluster.stores[1] = Replica::default();
+            cluster.stores[1].continue_as(DataGroupId(3), &cluster.log.replica);
+            cluster.exchange();
+            3
+        } else {
+            let done = std::iter::once(first..first + 1).collect();
+            relay(
+                &mut cluster,
+                Relayed::Complete {
+                    partition,
+                    done,
+                    dead: 0,
+                    filtered: 0,
+                },
+            );
+            2
+        };
+        assert_eq!(cluster.log.replica.backlog(spool).messages, 0);
+        recover(&mut cluster, last, Some(DataGroupId(2)));
+        survivor.continue_as(DataGroupId(last + 1), &cluster.log.replica);
+        survivor.spools().partition(partition).unwrap().pending()
+    };
+    assert_eq!([false, true].map(pending_after), [0, 1]);
 }
 
 /// A change of these sums changes a stored format.

@@ -35,7 +35,7 @@ pub enum StartError {
     /// A newer release has written the data directory.
     #[error(transparent)]
     TooOld(TooOld),
-    #[error("cannot list the replicas of data groups in the data directory")]
+    #[error("cannot read or write the replicas of data groups in the data directory")]
     Groups(#[source] io::Error),
     /// The path of a replica whose cluster ID is not that of the node.
     #[error(

@@ -74,11 +74,22 @@ impl Replica {
         let found: BTreeMap<_, _> = self.store.statuses(&self.spools).collect();
         self.store.dropped = self.store.dropped.at_least(group.dropped);
         let counted = self.store.dropped.damaged;
+        // After a recovery that failed, the reports count what this store still has as dropped.
+        let is_reported = metadata.data_groups.former_ids(id).len() == 1;
         for (id, known) in &own {
             self.apply_relayed(
                 &Relayed::SetPolicy(*id, known.policy.clone()),
                 &mut Vec::new(),
             );
+            // They would follow the later messages of their keys, such as a will.
+            if found
+                .get(id)
+                .is_some_and(|copy| is_reported && known.status.supersedes(copy))
+                && let Some(end) = self.spools.partition(*id).map(|copy| copy.next_offset())
+            {
+                self.spools
+                    .complete(*id, std::slice::from_ref(&(id.first_offset()..end)));
+            }
             let floor = id.first_offset() + u64::from(group.id.0 as u16) * SKIPPED_OFFSETS;
             self.spools
                 .skip_offsets(*id, |next| floor.max(next + SKIPPED_OFFSETS));

@@ -57,7 +57,11 @@ impl RaftHandle {
         lost
     }
 
-    async fn check_group(&self, node: NodeId, group: u32) -> Result<Vec<ChunkInfo>, Status> {
+    pub(in crate::cluster::raft) async fn check_group(
+        &self,
+        node: NodeId,
+        group: u32,
+    ) -> Result<Vec<ChunkInfo>, Status> {
         if node != self.shared.me {
             return ask(&self.shared, node, group).await;
         }

@@ -47,6 +47,7 @@ use crate::{
 const STATE_TIMEOUT: Duration = Duration::from_secs(8);
 /// For a response beside that wait, and for each piece.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const FILES_CHECKED_WITHIN: Duration = Duration::from_secs(15);
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 const PIECE_BYTES: usize = 256 * 1024;
 
@@ -68,6 +69,8 @@ pub struct ReplicaContents {
     /// Term and index of its last entry. As in an election, the replica with the highest has all that the others know to be committed.
     pub last: (u64, u64),
     pub partitions: BTreeMap<PartitionId, PartitionStatus>,
+    /// How many pending records of each partition are in missing or damaged files.
+    pub unreadable: BTreeMap<PartitionId, u64>,
 }
 
 impl RaftHandle {
@@ -125,7 +128,7 @@ impl RaftHandle {
             .collect()
     }
 
-    /// Asks one node what its replica of a group has.
+    /// Asks one node what its replica of a group has. It first reads its spool files.
     ///
     /// # Errors
     /// If it has none, or does not respond.
@@ -136,6 +139,12 @@ impl RaftHandle {
         group: DataGroupId,
     ) -> BoxFuture<'_, Result<ReplicaContents, Status>> {
         Box::pin(async move {
+            // The files that are not read by then count as intact: a large backlog must not prevent its recovery.
+            if let Ok(checked) =
+                timeout(FILES_CHECKED_WITHIN, self.check_group(node, group.0)).await
+            {
+                checked?;
+            }
             if let Some(own) = self
                 .shared
                 .node
@@ -276,7 +285,15 @@ async fn contents(replica: Arc<RaftGroup>) -> Result<ReplicaContents, Status> {
                 }
             }
         }
+        let mut unreadable = BTreeMap::new();
+        for file in replica.shared.chunks.lost_of(&state) {
+            let (id, offsets) = (file.info().partition, file.info().offsets());
+            let partition = state.spools().partition(id);
+            *unreadable.entry(id).or_default() +=
+                partition.map_or(0, |one| one.pending_in(&[offsets]));
+        }
         Ok::<_, io::Error>(ReplicaContents {
+            unreadable,
             last: (*last.leader_id, last.index),
             partitions: state.store().statuses(state.spools()).collect(),
         })
