@@ -1,10 +1,15 @@
 """What the tests of data groups share: the status of the groups, a partitioned backlog, and the nodes' directories."""
 
+import contextlib
+import os
 import shutil
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from integration import WAIT
+from servers.received import unavailable
 from source import Broker
 from support.client import Mqtt
 from support.cluster import Cluster
@@ -16,6 +21,28 @@ KEYS = 20
 FILTER = "$share/workers/t/#"
 # What `mainstay dev` keeps in a node's directory beside its data.
 SETTINGS = {"mainstay.toml", "peer.crt", "peer.key", "server.crt", "server.key"}
+SERVER_UNAVAILABLE = 3
+MIB = 2**20
+RESERVE = 64 * MIB
+
+
+@contextlib.contextmanager
+def two_groups(nodes: int, data: Path, small_disks: tuple[int, ...] = ()) -> Iterator[Cluster]:
+    """Group 1 is on n0 to n2, and group 2 on n3 to n5. The nodes in `small_disks` have 512 MiB."""
+    with contextlib.ExitStack() as stack:
+        for disk in (data / f"n{node}" for node in small_disks):
+            disk.mkdir(parents=True, mode=0o700)
+            mount = ["mount", "-t", "tmpfs", "-o", "size=512m,mode=0700", "tmpfs", str(disk)]
+            if error := subprocess.run(mount, capture_output=True, text=True, check=False).stderr:
+                unavailable(f"mounting a small disk needs root: {error}")
+            stack.callback(subprocess.run, ["umount", "--lazy", str(disk)], check=True)
+        settings = {"MAINSTAY_LIMITS_MIN_FREE_DISK_BYTES": str(RESERVE), "MAINSTAY_DRAIN_DELAY_SECONDS": "0"}
+        cluster = Cluster(nodes, data_groups=2, default_timing=True, data=data, environment=os.environ | settings)
+        stack.enter_context(cluster)
+        wait_for_hosts(cluster, "012", "345")
+        wait_for_groups(cluster, ["available"] * 2)
+        yield cluster
+        assert not cluster.panics()
 
 
 def groups(cluster: Cluster, field: str) -> list[Any]:
@@ -42,6 +69,18 @@ def wait_for_warning(cluster: Cluster, text: str) -> None:
         return "\n".join(cluster.status()["warnings"])
 
     until(lambda: f"a warning has {text!r}: {warnings()}", lambda: text in warnings(), WAIT, 0.2)
+
+
+def wait_until_serving(cluster: Cluster, node: int) -> None:
+    """A node that waits for a replica serves clients, but is not ready."""
+    def serves() -> bool:
+        with contextlib.suppress(OSError):
+            client = Mqtt(cluster.nodes[node], "probe", "nobody", "wrong")
+            client.drop()
+            return client.code not in (None, SERVER_UNAVAILABLE)
+        return False
+
+    until(f"n{node} serves", serves, WAIT, 0.2)
 
 
 def leave_worker(broker: Broker) -> None:
@@ -72,3 +111,15 @@ def empty(cluster: Cluster, node: int) -> None:
             shutil.rmtree(path)
         elif path.name not in SETTINGS:
             path.unlink()
+
+
+def fill(cluster: Cluster, node: int, free: int) -> Path:
+    path = directory(cluster, node) / "unrelated"
+    with path.open("wb", buffering=0) as file:
+        # The node writes meanwhile, so the last bytes are taken piece by piece.
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - max(free, 8 * MIB))
+        file.seek(0, os.SEEK_END)
+        with contextlib.suppress(OSError):
+            while shutil.disk_usage(path).free > free:
+                file.write(bytes(2**16))
+    return path

@@ -33,6 +33,10 @@ class Fleet:
     def acknowledged(self) -> int:
         return sum(publisher.acknowledged for publisher in self.publishers)
 
+    def sent(self) -> dict[str, list[bytes]]:
+        """The acknowledged payloads of each topic, in order."""
+        return {one.topic: [one.payload(*pair) for pair in enumerate(one.attempts)] for one in self.publishers}
+
     def publish(self, count: int) -> None:
         with ThreadPoolExecutor(self.size) as pool:
             list(pool.map(lambda publisher: publisher.publish(count // self.size), self.publishers))
@@ -71,8 +75,7 @@ class Fleet:
 
     def check(self) -> None:
         """Checks what each target has, once the backlogs are empty."""
-        sent = {one.topic: [one.payload(*pair) for pair in enumerate(one.attempts)] for one in self.publishers}
-        problems = []
+        sent, problems = self.sent(), []
         for name, server in self.servers.items():
             found, status = audit(sent, server.received()), self.integrations[name].status()
             print(f"{name}: {self.acknowledged():,} acknowledged, {found.distinct:,} distinct, {found.repeats:,} repeated")

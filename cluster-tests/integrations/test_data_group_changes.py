@@ -1,22 +1,18 @@
 """The number of data groups goes through 0, 2, 3 and 0 while nodes are killed, and no message is lost or reordered."""
 
 import contextlib
-import itertools
 import os
 import signal
-import threading
 import time
-from collections.abc import Iterator
 
-from audit import audit
 from fleet import Fleet
 from servers.kafka import Kafka
-from servers.received import Received, Server
+from servers.received import Server
 from servers.webhook import Webhook
 from source import Registry
-from support.client import Client, Closed
 from support.cluster import LONG, Cluster
 from support.polling import until
+from worker import Worker
 
 NODES = 9
 COUNTS = [2, 3, 0]
@@ -27,43 +23,6 @@ RATE = 1_500 if LONG else 200
 WAVES = [[0, 3, 6], [1, 4, 7], [2, 5, 8]]
 SPOOLS = 3
 WAIT = 180
-
-
-class Worker:
-    """The only member of a shared subscription. It moves to the next node when its connection ends."""
-
-    def __init__(self, registry: Registry) -> None:
-        self.registry, self.is_over = registry, threading.Event()
-        self.received: list[Received] = []
-        first = registry.client("worker", clean=False)
-        assert first.subscribe("$share/workers/$devices/+/events") == [1]
-        first.disconnect()
-        self.thread = threading.Thread(target=self._run)
-        self.thread.start()
-
-    def _run(self) -> None:
-        for node in itertools.cycle(self.registry.cluster.nodes):
-            if self.is_over.wait(0.05):
-                return
-            # A refused CONNECT and a timeout are assertion errors.
-            with contextlib.suppress(OSError, Closed, AssertionError), self._connect(node["mqtt"]) as client:
-                while not self.is_over.is_set():
-                    message = client.take_message()
-                    self.received.append(Received(None, message.topic, message.payload))
-                    client.answer(message)
-
-    @contextlib.contextmanager
-    def _connect(self, address: str) -> Iterator[Client]:
-        client = Client(address, self.registry.login, seconds=5)
-        try:
-            client.connect("worker", clean=False, keep_alive=0)
-            yield client
-        finally:
-            client.drop()
-
-    def close(self) -> None:
-        self.is_over.set()
-        self.thread.join()
 
 
 def settings(count: int) -> dict[str, str]:
@@ -123,11 +82,6 @@ def test_no_message_is_lost_or_reordered_while_the_number_of_groups_changes() ->
 
         fleet.wait_drained(WAIT)
         fleet.check()
-        sent = {one.topic: [one.payload(*pair) for pair in enumerate(one.attempts)] for one in fleet.publishers}
-
-        def problems() -> list[str]:
-            return audit(sent, list(worker.received)).problems
-
-        until(lambda: f"the worker has all messages in order: {problems()}", lambda: not problems(), WAIT, 0.5)
+        worker.wait_for_all(fleet.sent(), WAIT)
         until("the replicas are deleted", lambda: not list(cluster.data.glob("n*/groups/*")), WAIT)
         assert not cluster.panics()

@@ -1,10 +1,8 @@
 """The rules for disks, readiness and zones protect the nodes of a further data group as they do the metadata log's voters."""
 
 import contextlib
-import os
-import shutil
 import signal
-import subprocess
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,52 +11,37 @@ import pytest
 
 from data_groups import (
     KEYS,
+    MIB,
     PARTITIONED,
+    RESERVE,
     directory,
     empty,
+    fill,
+    groups,
     leave_worker,
     publish_by_all_keys,
+    shared_backlog,
+    two_groups,
+    wait_for_groups,
     wait_for_hosts,
     wait_for_warning,
+    wait_until_serving,
 )
 from integration import WAIT
-from servers.received import unavailable
 from source import Broker
-from support import packets
-from support.cluster import Cluster
+from support import admin, packets
 from support.polling import until
 
-MIB = 2**20
-RESERVE = 64 * MIB
 REPLACED_WITHIN = 30 + WAIT
 
 
 @contextlib.contextmanager
 def backlog(nodes: int, data: Path, small_disks: tuple[int, ...] = ()) -> Iterator[Broker]:
     """A cluster with one message of each key for an offline worker."""
-    with contextlib.ExitStack() as stack:
-        for disk in (data / f"n{node}" for node in small_disks):
-            disk.mkdir(parents=True, mode=0o700)
-            mount = ["mount", "-t", "tmpfs", "-o", "size=512m,mode=0700", "tmpfs", disk]
-            if error := subprocess.run(mount, capture_output=True, text=True, check=False).stderr:
-                unavailable(f"mounting a small disk needs root: {error}")
-            stack.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
-        settings = {"MAINSTAY_LIMITS_MIN_FREE_DISK_BYTES": str(RESERVE), "MAINSTAY_DRAIN_DELAY_SECONDS": "0"}
-        cluster = Cluster(nodes, data_groups=2, default_timing=True, data=data, environment=os.environ | settings)
-        stack.enter_context(cluster)
-        wait_for_hosts(cluster, "012", "345")
-        broker = stack.enter_context(Broker(cluster, labels=PARTITIONED))
+    with two_groups(nodes, data, small_disks) as cluster, Broker(cluster, labels=PARTITIONED) as broker:
         leave_worker(broker)
         publish_by_all_keys(broker)
         yield broker
-        assert not cluster.panics()
-
-
-def fill(cluster: Cluster, node: int, free: int) -> Path:
-    path = directory(cluster, node) / "unrelated"
-    with path.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - free)
-    return path
 
 
 def assert_delivered(broker: Broker, count: int) -> None:
@@ -115,13 +98,14 @@ def test_a_node_with_a_new_disk_is_unready_while_another_copies_its_replica(tmp_
         empty(cluster, 3)
         wait_for_hosts(cluster, "012", "?45?", seconds=REPLACED_WITHIN)
         cluster.start_node(3)
-
-        def serves() -> bool:
-            return any((member["name"], member["state"]) == ("n3", "up") for member in cluster.status()["members"])
-
-        until("n3 serves", serves, WAIT, 0.2)
+        wait_until_serving(cluster, 3)
         broker.client(node=3).ping()
         assert not cluster.is_ready(3) and "n6 is copying data group 2" in str(cluster.status()["under_way"])
+        cluster.signal(4, signal.SIGSTOP)
+        wait_for_groups(cluster, ["available", "unavailable"])
+        assert not cluster.is_ready(3), "a short outage of the group must not allow the next replacement"
+        cluster.signal(4, signal.SIGCONT)
+        cluster.wait_ready(4)
         obstacle.unlink()
         cluster.wait_ready(3)
         cluster.end_node(4, signal.SIGKILL)
@@ -134,7 +118,7 @@ def test_every_log_spans_the_zones_and_surplus_nodes_are_evacuated(tmp_path: Pat
         cluster, environment = broker.cluster, broker.cluster.environment or {}
         cluster.kill()
         for node, zone in enumerate("aabbcca"):
-            cluster.environment = {**environment, "MAINSTAY_POD_ZONE": zone}
+            cluster.environment = {**environment, "MAINSTAY_CLUSTER_ZONE": zone}
             cluster.start_node(node)
         for node in range(7):
             cluster.wait_ready(node)
@@ -183,3 +167,46 @@ def test_an_unfinished_evacuation_says_so_and_ends_at_a_cancel(tmp_path: Path) -
         assert code == 1 and "the evacuation of n5 was canceled" in error
         repeated = cluster.apis[0].call("POST", "/mainstay/v1/nodes:evacuate", {"nodes": ["n5"], "waitOnly": True})
         assert repeated[0] == 400 and "evacuated" not in str(cluster.status())
+
+
+@pytest.mark.long
+def test_a_vote_moves_only_once_a_backlog_of_few_entries_is_copied(tmp_path: Path) -> None:
+    def stored(node: int) -> int:
+        return sum(file.stat().st_size for file in (directory(cluster, node) / "groups/2/spools").glob("*.chunk"))
+
+    with backlog(7, tmp_path / "dev") as broker:
+        cluster = broker.cluster
+        for key, client in 25 * list(enumerate(publish_by_all_keys(broker))):
+            client.publish(f"t/{key}", bytes(500_000))
+        cluster.local("node", "evacuate", "n5", seconds=WAIT)
+        assert stored(6) > 0.9 * stored(4) > 10 * MIB
+
+
+@pytest.mark.long
+def test_a_spool_with_an_old_backlog_is_partitioned(tmp_path: Path) -> None:
+    with two_groups(6, tmp_path / "dev") as cluster, Broker(cluster) as broker:
+        leave_worker(broker)
+        publish_by_all_keys(broker)
+        time.sleep(62)  # The age at which 0.4.0 no longer switched.
+        assert cluster.run("broker", "add-labels", broker.id, "--labels", "mainstay-spools=partitioned")[0] == 0
+        until(lambda: f"the spool is partitioned: {cluster.status()}", lambda: groups(cluster, "partitions") == [1, 1], WAIT, 0.2)
+        publish_by_all_keys(broker)
+        assert shared_backlog(broker) == 2 * KEYS and sum(groups(cluster, "backlog_messages")) == KEYS
+
+
+@pytest.mark.long
+def test_the_discarded_backlog_of_surplus_groups_is_counted(tmp_path: Path) -> None:
+    def dropped() -> int:
+        return sum(sum(admin.counted(node, "mainstay_messages_dropped_total", "reason").values()) for node in cluster.nodes)
+
+    with backlog(6, tmp_path / "dev") as broker:
+        cluster = broker.cluster
+        cluster.environment = {**(cluster.environment or {}), "MAINSTAY_CLUSTER_DATA_GROUPS": "0"}
+        for node in range(6):
+            cluster.restart(node, signal.SIGTERM)
+        until("both groups are surplus", lambda: groups(cluster, "surplus") == [True, True], WAIT, 0.2)
+        assert shared_backlog(broker) == KEYS
+        before = dropped()
+        broker.client("worker").disconnect()
+        until("the groups are deleted", lambda: not groups(cluster, "id"), WAIT, 0.2)
+        until(lambda: f"{KEYS} drops are counted: {dropped() - before}", lambda: dropped() - before == KEYS, WAIT, 0.2)

@@ -30,7 +30,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
-    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY,
+    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY, "data_group_faults": HEAVY,
 }
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
@@ -252,6 +252,8 @@ def integration_tests(is_long: bool) -> list[Job]:
     jobs = []
     for path in sorted(Path("cluster-tests/integrations").glob("test_*.py")):
         name = path.stem.removeprefix("test_")
+        if name == "data_group_faults" and not is_long:
+            continue
         # Its long forms are jobs of their own.
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
         load, job = INTEGRATION_LOADS.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"

@@ -1,14 +1,15 @@
 //! Faults of the network and mistakes of operators: the cluster settles, keeps its fault tolerance and names the problem.
 
 use std::{
+    collections::BTreeSet,
     path::Path,
     process::Stdio,
     time::{Duration, Instant},
 };
 
 use cluster_tests::harness::{
-    Client, Connecting, Login, Process, ServedCluster, Status, Temporary, Wire, free_base,
-    http_get, mainstay, run_test, until,
+    BalancedClients, Client, Connecting, Login, Process, Proxy, ServedCluster, Status, Temporary,
+    Wire, free_base, http_get, mainstay, run_test, until,
 };
 use mainstay_core::state::replica::FeatureLevel;
 use rustix::process::Signal;
@@ -380,19 +381,25 @@ fn a_leader_that_nobody_can_call_hands_over() {
     });
 }
 
+/// Six nodes with two data groups, and the login of a broker whose spools are partitioned.
+async fn start_data_groups(test: &str) -> (ServedCluster, Login) {
+    let cluster = ServedCluster::start(test, 6, "data_groups = 2").await;
+    let login = Login {
+        username: "arepartitionedbroker".to_owned(),
+        ..cluster.broker()
+    };
+    cluster.seed(&format!(
+        "[[broker]]\nid = \"{}\"\nname = \"p\"\npassword = \"{}\"\nlabels = {{ mainstay-spools = \"partitioned\" }}\n",
+        login.username, login.password
+    ));
+    (cluster, login)
+}
+
 /// A node that cannot call a data group's leader has its messages forwarded, and a leader that nobody can call hands over.
 #[test]
 fn a_data_group_takes_messages_across_one_way_firewalls() {
     run_test(TEST_TIMEOUT, async {
-        let mut cluster = ServedCluster::start("group-firewall", 6, "data_groups = 2").await;
-        let login = Login {
-            username: "arepartitionedbroker".to_owned(),
-            ..cluster.broker()
-        };
-        cluster.seed(&format!(
-            "[[broker]]\nid = \"{}\"\nname = \"p\"\npassword = \"{}\"\nlabels = {{ mainstay-spools = \"partitioned\" }}\n",
-            login.username, login.password
-        ));
+        let (mut cluster, login) = start_data_groups("group-firewall").await;
         let worker = Connecting::new(&cluster.mqtt(0), &login, "worker")
             .open_within(SOON)
             .await;
@@ -447,6 +454,72 @@ fn a_data_group_takes_messages_across_one_way_firewalls() {
             cluster.proxy().drop_calls(follower, leader);
         }
         wait_for_log(&cluster, "no follower can connect to this node").await;
+    });
+}
+
+/// No one-way fault of a node in the second data group stalls a publisher, and a backlog survives all of them.
+#[test]
+#[ignore = "takes four minutes; the long form runs it"]
+fn no_one_way_fault_in_a_further_data_group_stalls_a_publisher() {
+    // A stalled publisher would wait for as long as the fault lasts.
+    const LONGEST_WAIT: Duration = Duration::from_secs(20);
+    const FAULT_LASTS: Duration = Duration::from_secs(23);
+    // Each gets the affected node, and another node of its group.
+    type Fault = fn(&Proxy, usize, usize);
+    let faults: [(&str, Fault); 4] = [
+        ("nobody can call", |proxy, node, _| {
+            proxy.drop_incoming(node)
+        }),
+        ("nobody is called by", |proxy, node, _| {
+            (0..6).for_each(|to| proxy.drop_calls(node, to));
+        }),
+        ("a peer is not called by", Proxy::drop_calls),
+        ("a peer receives nothing from", |proxy, node, peer| {
+            proxy.set(node, peer, Wire::Silent);
+        }),
+    ];
+    run_test(Duration::from_secs(900), async move {
+        let (cluster, login) = start_data_groups("group-one-way").await;
+        let worker = Connecting::new(&cluster.mqtt(0), &login, "worker").kept();
+        let offline = worker.open_within(SOON).await;
+        offline.subscribe_all(&["$share/workers/steady/#"]).await;
+        offline.disconnect().await;
+        let nodes = (0..6).map(|node| (cluster.mqtt(node), cluster.admin(node)));
+        let every = Duration::from_millis(500);
+        let clients = BalancedClients::start(nodes.collect(), &login, 60, every).await;
+        let leader_of = |status: &Status| {
+            let group = status.data_groups.get(1)?;
+            let is_whole = group["partitions"] == 1 && group["state"] == "available";
+            let name = group["leader"].as_str().filter(|_| is_whole)?;
+            name.strip_prefix('n')?.parse::<usize>().ok()
+        };
+        for (role, offset) in [("the leader", 0), ("a follower", 1)] {
+            for (what, fault) in faults {
+                let is_settled = |status: &Status| leader_of(status).is_some();
+                let status = wait_for_status(&cluster, 0, "group 2 is whole", is_settled).await;
+                let leader = leader_of(&status).unwrap();
+                let [node, peer] = [offset, offset + 1].map(|step| 3 + (leader + step) % 3);
+                clients.next_step();
+                fault(cluster.proxy(), node, peer);
+                tokio::time::sleep(FAULT_LASTS).await;
+                cluster.proxy().heal();
+                for node in 0..6 {
+                    cluster.ready(node, SOON).await;
+                }
+                // A wait is measured only when it ends.
+                tokio::time::sleep(LEADER_ROUNDS).await;
+                let (messages, longest) = clients.next_step();
+                println!("{what} {role}: {messages} messages, the longest wait {longest:.1?}");
+                assert!(messages > 0 && longest < LONGEST_WAIT, "{what} {role}");
+            }
+        }
+        let acknowledged = clients.settle().await.acknowledged;
+        let (worker, mut received) = (worker.open_within(SOON).await, BTreeSet::new());
+        while received.len() < acknowledged {
+            let message = worker.next_within(SOON).await;
+            let message = message.unwrap_or_else(|| panic!("{} of {acknowledged}", received.len()));
+            received.insert(message.payload);
+        }
     });
 }
 
