@@ -294,7 +294,10 @@ impl Shard {
             ShardEvent::AdoptTable(table) => self.adopt(now, &table),
             ShardEvent::Clock(estimate) => self.cluster.clock = estimate,
             ShardEvent::WallClock(clock) => self.cluster.wall_clock = clock,
-            ShardEvent::Serve(_) => self.cluster.serve(),
+            ShardEvent::Serve(_) => {
+                self.cluster.serve();
+                self.wake_consumers();
+            }
             ShardEvent::Fence => self.fence(now),
             ShardEvent::Drain => self.drain(now),
             ShardEvent::Claimed {

@@ -8,11 +8,12 @@ use super::{
     envelope::{self, Channel, Header, Kind, ShardAddress},
 };
 use crate::{
+    cluster::shard_messages::{ControlRequest, ShardEvent},
     ids::{ClientId, ConnId, LogPosition, NodeId, SessionKey, ShardId},
     protocol::{codec::QoS, reason::DropReason, topic::HashKey},
     shard::{
         Counters,
-        test_rig::{ME, broker, filter, incarnation},
+        test_rig::{self, ME, broker, filter, incarnation},
     },
     state::{
         catalog::TopicForm,
@@ -318,4 +319,33 @@ proptest! {
         prop_assert_eq!(acked, (0..keys.len() as u64).collect::<Vec<_>>());
         prop_assert_eq!(rig.spools.backlog(), Default::default());
     }
+}
+
+#[test]
+fn a_consumer_that_is_assigned_before_its_node_serves_starts_then() {
+    let mut state = Rig::new(false, &[1]);
+    // The consumer drops it as inherited, which shows that it runs.
+    state.publish_at(1, QoS::AtMostOnce);
+    let group = Arc::clone(state.groups.get(SPOOL).unwrap());
+    let partition = Arc::clone(state.spools.partition(SPOOL.partition()).unwrap());
+    let mut rig = test_rig::Rig::alone();
+    rig.event(ShardEvent::Fence);
+    rig.event(ShardEvent::AdoptTable(test_rig::table(
+        2,
+        Vec::new(),
+        Default::default(),
+    )));
+    let consume = ShardEvent::Consume {
+        partition: SPOOL.partition(),
+        state: Some((group, partition)),
+        switch: Default::default(),
+    };
+    let has_run = [consume, ShardEvent::Serve(incarnation(1))].map(|event| {
+        rig.event(event);
+        rig.shard.finish_round(rig.now);
+        rig.requests()
+            .iter()
+            .any(|request| matches!(request, ControlRequest::Progress { .. }))
+    });
+    assert_eq!(has_run, [false, true]);
 }

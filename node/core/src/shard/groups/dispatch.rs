@@ -73,6 +73,11 @@ impl Shard {
         self.groups.due.insert(id);
     }
 
+    /// A consumer that was assigned before its node served has sent nothing, and no further record may come to wake it.
+    pub(in crate::shard) fn wake_consumers(&mut self) {
+        self.groups.due.extend(self.groups.consumers.keys());
+    }
+
     /// Nodes have come up or ended.
     pub(in crate::shard) fn handle_group_nodes(&mut self) {
         for (id, consumer) in &mut self.groups.consumers {
@@ -114,7 +119,7 @@ impl Shard {
     fn run_groups(&mut self, now: Moment) {
         self.send_overdue_releases(now);
         if self.groups.wake_at.take_if(|at| *at <= now).is_some() {
-            self.groups.due.extend(self.groups.consumers.keys());
+            self.wake_consumers();
         }
         // This ends, since credit returns only through the log.
         while self.groups.has_work() {

@@ -77,6 +77,16 @@ impl SessionOwners {
         }
     }
 
+    /// Removes the session of the lowest epoch that an incarnation owns.
+    pub(super) fn remove_first(
+        &mut self,
+        incarnation: Incarnation,
+    ) -> Option<(Arc<SessionKey>, SessionOwner)> {
+        let key = self.first(incarnation)?.clone();
+        let session = self.remove(&key)?;
+        Some((key, session))
+    }
+
     /// Whether an incarnation owns a session.
     pub(super) fn has(&self, incarnation: Incarnation) -> bool {
         self.first(incarnation).is_some()
@@ -130,7 +140,7 @@ impl SessionOwners {
         self.by_key.len()
     }
 
-    pub(super) fn first(&self, incarnation: Incarnation) -> Option<&Arc<SessionKey>> {
+    fn first(&self, incarnation: Incarnation) -> Option<&Arc<SessionKey>> {
         let ((owner, _), key) = self.owned.range((incarnation, Epoch::default())..).next()?;
         (*owner == incarnation).then_some(key)
     }

@@ -34,7 +34,6 @@ impl Replica {
         self.integrations.set_wall_clock(end.wall_time);
         let now = self.time_of(end.at);
         if let Some(incarnation) = self.owners.get(key).map(|owner| owner.incarnation) {
-            self.fence_former_owner(step, key, now);
             self.fence_appends(step, incarnation);
         }
         if end.kind == SessionEndKind::Delete {

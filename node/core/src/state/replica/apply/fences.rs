@@ -4,14 +4,13 @@
 //! before it knew of the fence, and that node repeats them without the connection's records.
 
 use crate::{
-    ids::{Incarnation, SessionKey},
+    ids::Incarnation,
     state::{
         data_groups::Relayed,
         replica::{
             ApplyBug, Command, FeatureLevel, FencedRelease, Outcome, Replica, apply::CommandContext,
         },
     },
-    time::ClusterTime,
 };
 
 impl Replica {
@@ -40,22 +39,6 @@ impl Replica {
             self.fence_appends(step, incarnation);
         }
         self.release(step, (key, epoch), publishes_will, sent, terms, cause)
-    }
-
-    /// To be called before a session loses its owner other than by a handover. If that owner still waits for the connection before
-    /// it, nothing would keep that one's messages ahead of the owner's will and of the next connection's messages.
-    pub(super) fn fence_former_owner(
-        &mut self,
-        step: &mut CommandContext<'_>,
-        key: &SessionKey,
-        now: ClusterTime,
-    ) {
-        if self.fences_appends()
-            && let Some(incarnation) = self.former_owner(key).map(|former| former.incarnation)
-        {
-            self.fence_appends(step, incarnation);
-            self.end_handover(step, key, true, now);
-        }
     }
 
     /// To be called before a connection of this incarnation loses its session without having waited for its appends.

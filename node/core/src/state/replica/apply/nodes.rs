@@ -165,15 +165,11 @@ impl Replica {
         };
         let mut left = SWEEP_BATCH - self.sweep_former_owners(step, incarnation, SWEEP_BATCH);
         while left > 0 {
-            let Some(key) = self.owners.first(incarnation).cloned() else {
+            let Some((key, session)) = self.owners.remove_first(incarnation) else {
                 break;
             };
             // The leader steps the clock before it sweeps.
             let now = self.clock.time;
-            self.fence_former_owner(step, &key, now);
-            let Some(session) = self.owners.remove(&key) else {
-                break;
-            };
             let kept = self.disconnect_session(step, &key, None, now);
             if self.bug.has(ApplyBug::WillTwice) {
                 self.publish_or_delay_will(step, &key, &session, kept, now);

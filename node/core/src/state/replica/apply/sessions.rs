@@ -63,7 +63,6 @@ impl Replica {
             Err(refusal) => return Outcome::Refused(refusal),
         };
 
-        self.fence_former_owner(step, &key, now);
         match is_resumed {
             true => self.disconnect_from_groups(step, &key),
             false => self.leave_all_groups(step, &key),
@@ -230,9 +229,8 @@ impl Replica {
         if let Some((at, _)) = cause {
             self.integrations.set_wall_clock(at);
         }
-        let now = self.time_of(terms.map(|terms| terms.at));
-        self.fence_former_owner(step, key, now);
         let owner = self.owners.remove(key);
+        let now = self.time_of(terms.map(|terms| terms.at));
         if let Some(seconds) = terms.and_then(|terms| terms.expiry_secs)
             && let Some(number) = self.persistent_sessions.number(key)
         {
