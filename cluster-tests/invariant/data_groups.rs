@@ -18,7 +18,7 @@ use mainstay_core::{
 };
 
 use crate::{
-    conn::{PubNo, pub_of},
+    conn::{ConnNo, PubNo, pub_of},
     data_groups::{Condition, GroupLog},
     invariant::Promise,
     simulation::Simulation,
@@ -289,11 +289,21 @@ impl Simulation {
             &self.pubs[no],
             self.group_logs[&group].truth().store().relayed,
         );
-        let tenure = &self.conns[message.last_conn].tenure;
-        let released = tenure
-            .epoch
-            .and_then(|epoch| self.group_history.released.get(&(epoch, group)));
-        let is_late = released.is_some_and(|end| *end <= relayed);
+        let tenure = &self.conns[message.conn].tenure;
+        let is_released = |conn: &ConnNo| {
+            let epoch = self.conns[*conn].tenure.epoch;
+            let end = epoch.and_then(|epoch| self.group_history.released.get(&(epoch, group)));
+            end.is_some_and(|end| *end <= relayed)
+        };
+        // The record is that of one of its senders, and precedes the will of the last.
+        let senders = || std::iter::once(&message.conn).chain(&message.resent_by);
+        let has_will = |conn: &&ConnNo| {
+            self.conns[**conn]
+                .will
+                .is_some_and(|will| self.pubs[will].fired > 0)
+        };
+        let is_late = senders().all(is_released)
+            || senders().last().filter(has_will).is_some_and(is_released);
         // Without a fence, which older feature levels lack, a release waits for a limited time. It waits only for the appends of its
         // own connection, which a message that was sent again need not be.
         let is_early = self.slept == 0

@@ -53,8 +53,8 @@ pub(crate) struct Pub {
     pub(crate) acked_at: Option<u64>,
     /// A later connection of the session has sent it again.
     pub(crate) is_resent: bool,
-    /// The connection that sent it last.
-    pub(crate) last_conn: ConnNo,
+    /// The later connections that have sent it again.
+    pub(crate) resent_by: Vec<ConnNo>,
     /// How often the bridge has repeated it without knowing whether it was published.
     pub(crate) unknown_outcomes: u32,
     pub(crate) metadata: Metadata,

@@ -58,7 +58,7 @@ impl Simulation {
             fired: 0,
             acked_at: None,
             is_resent: false,
-            last_conn: conn,
+            resent_by: Vec::new(),
             unknown_outcomes: 0,
             metadata,
             sent_at: self.awake(),

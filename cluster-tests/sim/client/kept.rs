@@ -179,7 +179,8 @@ impl Simulation {
             if let Some(publish) = kept.and_then(|kept| kept.unanswered.get(&id)) {
                 resend(&mut bytes, publish, self.conns[conn].version());
                 self.conns[conn].unacked.insert(id, no);
-                (self.pubs[no].is_resent, self.pubs[no].last_conn) = (true, conn);
+                self.pubs[no].is_resent = true;
+                self.pubs[no].resent_by.push(conn);
                 self.counts
                     .add("message of QoS 2 sent again by another connection");
             }

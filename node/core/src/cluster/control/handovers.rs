@@ -41,6 +41,8 @@ pub(super) struct Handover {
     pub(super) successor: Option<ConnId>,
     /// Later claims, which are proposed again when it has ended.
     pub(super) claims: Vec<u64>,
+    /// The release of a successor that has ended meanwhile. Its will must follow the former owner's appends.
+    pub(super) release: Option<(Command, ReplyTarget)>,
     /// The former owner's shard has extended it since its deadline was set.
     is_extended: bool,
     /// [`remote_progress`] when its deadline was set.
@@ -61,6 +63,7 @@ impl Handovers {
                 key: key.clone(),
                 successor: None,
                 claims: Vec::new(),
+                release: None,
                 is_extended: false,
                 progress: remote_progress(context, key),
             }

@@ -472,7 +472,7 @@ impl Control {
                 // The new owner needs the former one's acknowledgements before it sends from the queue.
                 if running.claims.is_watching(epoch) {
                     running.changed_queues.send(&mut context);
-                    running.claims.end_handover(&mut context, epoch);
+                    running.is_broken |= running.claims.end_handover(&mut context, epoch).is_err();
                 }
             }
             Effect::DeviceOffline {

@@ -234,10 +234,29 @@ impl PendingClaims {
         self.handovers.contains(former)
     }
 
-    pub(super) fn end_handover(&mut self, context: &mut Context<'_>, former: Epoch) {
+    /// Holds the release of a former owner's successor until the handover has ended.
+    pub(super) fn release_after_handover(
+        &mut self,
+        context: &Context<'_>,
+        (key, former): (&SessionKey, Epoch),
+        release: (Command, ReplyTarget),
+    ) {
+        self.handovers.watch(context, key, former).release = Some(release);
+    }
+
+    /// # Errors
+    /// [`ProposerFull`]: a successor that has ended could not be released.
+    pub(super) fn end_handover(
+        &mut self,
+        context: &mut Context<'_>,
+        former: Epoch,
+    ) -> Result<(), ProposerFull> {
         let Some(handover) = self.handovers.remove(former) else {
-            return;
+            return Ok(());
         };
+        if let Some((release, target)) = handover.release {
+            context.propose_required(Lane::Work, release, target)?;
+        }
         if let Some(conn) = handover.successor {
             let sessions = context.state.persistent_sessions();
             let session = sessions
@@ -254,6 +273,7 @@ impl PendingClaims {
                 self.propose(context, id, waiting);
             }
         }
+        Ok(())
     }
 
     /// The node stood still: no claim fails, and no handover is ended, before `until`.

@@ -207,6 +207,10 @@ impl RunningIncarnation {
             } => {
                 self.blocked_publishes.remove_connection(context, epoch);
                 let cause = context.event_time(&key).map(|at| (at, why));
+                let former = context.state.appending_predecessor(&key, epoch);
+                let former = former
+                    .filter(|_| publishes_will)
+                    .map(|former| (key.clone(), former));
                 let mut command = Command::release(key, epoch, publishes_will, sent, terms, cause);
                 let is_abandoned = self.abandoned.remove(&epoch);
                 if is_abandoned {
@@ -216,6 +220,11 @@ impl RunningIncarnation {
                     shard,
                     id,
                 });
+                if let Some((key, former)) = former {
+                    self.claims
+                        .release_after_handover(context, (&key, former), (command, target));
+                    return;
+                }
                 // Without a handover, the client's next claim would not wait for the release. One that discards a will does not
                 // wait either, since a failure of this node would publish it; apply drops that of a revoked login anyway.
                 let may_wait = id.is_none()

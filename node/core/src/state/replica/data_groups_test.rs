@@ -13,8 +13,7 @@ use crate::{
         },
         integrations::{EncodedTarget, IntegrationEdit, IntegrationRecord, IntegrationSettings},
         replica::{
-            Claim, Command, Effect, Entry, FeatureLevel, Outcome, Refusal, Replica, SessionEndKind,
-            SwitchDelay,
+            Claim, Command, Effect, Entry, FeatureLevel, Outcome, Refusal, Replica, SwitchDelay,
         },
         spools::{Block, Generation, SpoolId, SpoolRecord},
     },
@@ -363,39 +362,17 @@ fn a_fence_keeps_out_the_entries_that_were_proposed_before_it() {
 }
 
 #[test]
-fn a_connection_that_ends_during_its_handover_fences_the_one_before_it() {
-    for end in ["release", "administrator", "sweep", "claim"] {
-        let mut cluster = Cluster::new();
-        let other = cluster.log.up(2, 1);
-        let (_, first) = cluster.log.claim(cluster.node, claim("a", 1, None));
-        let (_, second) = cluster.log.claim(other, claim("a", 2, None));
-        if matches!(end, "sweep" | "claim") {
-            cluster.run(Command::EndNode {
-                node: NodeId(2),
-                incarnation: other,
-            });
-        }
-        assert!(cluster.log.replica.owns(cluster.node, first));
-        let (by, command) = match end {
-            "release" => (
-                other,
-                Command::release(key("a"), second, true, 0, None, None),
-            ),
-            "administrator" => (
-                cluster.node,
-                end_session("a", SessionEndKind::Delete, cluster.log.replica.applied()),
-            ),
-            "sweep" => (cluster.node, Command::Sweep { incarnation: other }),
-            _ => (cluster.node, Command::Claim(claim("a", 3, None))),
-        };
-        cluster.log.one(by, command);
-        cluster.exchange();
-        assert!(!cluster.log.replica.owns(cluster.node, first), "{end}");
-        assert!(
-            cluster.stores[0].store().fences.contains_key(&cluster.node),
-            "{end}"
-        );
-    }
+fn a_claim_waits_for_a_former_owner_whose_successor_has_ended() {
+    let mut cluster = Cluster::new();
+    let (_, first) = cluster.log.claim(cluster.node, claim("a", 1, None));
+    let (_, second) = cluster.log.claim(cluster.node, claim("a", 2, None));
+    cluster.run(Command::release(key("a"), second, true, 0, None, None));
+    assert_eq!(
+        cluster.run(Command::Claim(claim("a", 3, None))),
+        Outcome::Unchanged
+    );
+    cluster.run(Command::release(key("a"), first, true, 0, None, None));
+    cluster.log.claim(cluster.node, claim("a", 3, None));
 }
 
 #[test]

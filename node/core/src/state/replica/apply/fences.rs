@@ -4,7 +4,7 @@
 //! before it knew of the fence, and that node repeats them without the connection's records.
 
 use crate::{
-    ids::Incarnation,
+    ids::{Epoch, Incarnation, SessionKey},
     state::{
         data_groups::Relayed,
         replica::{
@@ -16,6 +16,13 @@ use crate::{
 impl Replica {
     pub(crate) fn fences_appends(&self) -> bool {
         self.level >= FeatureLevel::RELEASE_0_5 && !self.data_groups.is_unused()
+    }
+
+    /// The former owner whose appends must precede the will of the session's owner, if that has this epoch.
+    pub(crate) fn appending_predecessor(&self, key: &SessionKey, epoch: Epoch) -> Option<Epoch> {
+        let former = self.fences_appends().then(|| self.former_owner(key))??;
+        let owner = self.session(key)?;
+        (owner.epoch == epoch && owner.will.is_some()).then_some(former.epoch)
     }
 
     pub(super) fn release_fenced(

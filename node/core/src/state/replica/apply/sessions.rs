@@ -39,7 +39,9 @@ impl Replica {
             return Outcome::Refused(Refusal::CredentialGone);
         }
         let needs_handover = self.needs_handover(&claim.key);
-        if needs_handover && self.former_owners.get(&claim.key).is_some() {
+        // The appends of a former owner can outlast its successor, and must precede those of this connection too.
+        if (needs_handover || self.fences_appends()) && self.former_owners.get(&claim.key).is_some()
+        {
             return Outcome::Unchanged;
         }
         let received = needs_handover.then(|| self.received_ids(&claim.key));
