@@ -93,16 +93,13 @@ fn clients_of_a_killed_node_are_back_through_haproxy_in_time() {
             addresses.push(client.local_address());
             staying.spawn(stay(connecting, client));
         }
-        let logs = cluster.logs();
-        let shown = addresses
-            .iter()
-            .filter(|address| logs.contains(&address.to_string()))
-            .count();
-        assert_eq!(
-            shown, CLIENTS,
-            "the logs show the clients' own addresses, such as {:?}",
-            addresses[0]
-        );
+        // A node writes its log after the CONNACK.
+        until("the logs show the clients' own addresses", SOON, || async {
+            let logs = cluster.logs();
+            let is_shown = |address| logs.contains(&format!("{address}"));
+            addresses.iter().all(is_shown).then_some(())
+        })
+        .await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(
             staying.try_join_next().is_none(),
