@@ -30,7 +30,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
-    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY, "data_group_faults": HEAVY,
+    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY,
 }
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
@@ -64,6 +64,7 @@ RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
 SOAK = '"$PYTHON" cluster-tests/soak/soak.py'
 INTEGRATION_FAULTS = f"{PYTEST} -s cluster-tests/integrations/test_faults.py"
+DATA_GROUP_FAULTS = f"{PYTEST} cluster-tests/integrations/test_data_group_faults.py"
 USE_MQLOAD = 'MQLOAD="$TARGET/bench/release/mqload"'
 BENCH = f'FLEET_BIN="$TARGET/release/fleet" {USE_MQLOAD} "$PYTHON" cluster-tests/bench/run --check'
 BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
@@ -252,7 +253,7 @@ def integration_tests(is_long: bool) -> list[Job]:
     jobs = []
     for path in sorted(Path("cluster-tests/integrations").glob("test_*.py")):
         name = path.stem.removeprefix("test_")
-        if name == "data_group_faults" and not is_long:
+        if name == "data_group_faults":  # Among the long checks.
             continue
         # Its long forms are jobs of their own.
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
@@ -290,6 +291,8 @@ def long_checks() -> list[Job]:
         Job("soak-long", "soak", f"{SOAK} --long", LIGHT, ("build", "python")),
         *(Job(f"integrations-{name}-long", "integrations", f"MAINSTAY_LONG=1 {INTEGRATION_FAULTS} -k {test}", EXCLUSIVE,
               ("build", "python", "packages")) for name, test in (("faults", "no_message_is_lost"), ("catch-up", "catch_up"))),
+        Job("integrations-data-group-faults", "integrations", f"MAINSTAY_LONG=1 {DATA_GROUP_FAULTS}", HEAVY,
+            ("build", "python", "packages")),
         Job("monitoring-faults-long", "monitoring", f"MAINSTAY_LONG=1 {ALERT_FAULTS}", LIGHT, ("build", "python", "packages")),
         Job("scale-build", "scale", BUILD_MQLOAD, BACKGROUND, uses_cargo=True, after=("build",)),
         *(Job(row, "scale", f"{BENCH} {row} --rounds 15 --secs 1", EXCLUSIVE, ("build", "python", "packages", "scale-build"))
