@@ -68,9 +68,21 @@ class Case:
         return client
 
     def heard(self, subscriber, publisher):
-        """What a subscriber got of all that was published and answered before."""
-        publisher.publish(self.topic("end"), b"end")
-        return subscriber.until(b"end")
+        """What a subscriber got of all that was published and answered before.
+
+        Messages arrive through the Raft log or over a link, and either can be faster, so each path gets an end marker.
+        The empty retained message passes through the log and stores nothing.
+        """
+        end, markers, found = self.topic("end"), {b"", b"end"}, []
+        publisher.publish(end, b"", retain=True)
+        publisher.publish(end, b"end")
+        while markers:
+            message = subscriber.message()
+            if message.topic == end and message.payload in markers:
+                markers.remove(message.payload)
+            else:
+                found.append(message)
+        return found
 
     def watched(self, **will):
         """A will, and a client through another node that sees it."""

@@ -43,8 +43,7 @@ def test_a_will_is_published_once(case):
     assert [watcher.message().payload, second.message().payload] == [b"will", b"will"]
     publisher = case.client(name)
     assert case.heard(watcher, publisher) == []
-    publisher.publish(case.topic("end"), b"end")
-    assert second.until(b"end") == []
+    assert case.heard(second, publisher) == []
 
 
 def test_a_disconnect_discards_the_will(case):

@@ -93,8 +93,10 @@ class Stored:
             self.assert_aged(message, {**PROPERTIES, "subscription_id": [7]})
         reader.publish("queued/own", b"own")
         publisher.publish("queued/new", b"new", retain=True)
+        message = reader.message()
+        assert (message.payload, message.retain) == (b"new", True)
         publisher.publish("end", b"end")
-        assert [(m.payload, m.retain) for m in reader.until(b"end")] == [(b"new", True)]
+        assert reader.until(b"end") == []
         assert watcher.until(b"end") == []
 
         [retained] = case.heard(case.subscriber("retained/+", far=True), publisher)

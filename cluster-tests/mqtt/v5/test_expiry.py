@@ -44,7 +44,7 @@ def test_messages_age_in_an_offline_queue(case, qos):
     publisher.publish(case.topic(), b"expired", qos, message_expiry=1)
     case.outlast(2)
     check(case.heard(case.resume(name), publisher))
-    assert [m.payload for m in case.v3.client(old, clean=False).until(b"end")] == [b"aging"]
+    assert case.payloads(case.v3.client(old, clean=False), publisher) == [b"aging"]
 
 
 @SESSIONS

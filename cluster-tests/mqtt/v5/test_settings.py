@@ -103,8 +103,7 @@ def test_expired_retained_messages_free_their_quota_without_a_subscriber(case):
     subscriber = case.subscriber("c", far=True)
     publisher.send(packets.publish("c", b"new", 2, 2, properties={}))
     publisher.complete(2)
-    # It passes through the log, so the end marker of `payloads` could overtake it on a node that lags.
-    assert subscriber.message().payload == b"new"
+    assert case.payloads(subscriber, publisher) == [b"new"]
     client.publish("b", b"m", 0, retain=True)
     case.wait_for_drops("quota", 1)
     # The gauge is sampled once a second, so its first 0 must not be taken for the removal.

@@ -89,7 +89,7 @@ def test_overlapping_subscriptions_get_one_copy_with_all_identifiers(case, qos, 
         message = client.message()
         assert (message.topic, message.qos, identifiers(message)) == (case.topic(name), min(qos, granted), expected)
     assert case.heard(client, publisher) == []
-    assert [identifiers(m) for m in other.until(b"end")] == [[2]]
+    assert [identifiers(m) for m in case.heard(other, publisher)] == [[2]]
 
 
 @SESSIONS
