@@ -344,7 +344,9 @@ impl Simulation {
     pub(crate) fn arrives_at_node(&mut self, conn: ConnNo) {
         let now = self.now;
         let record = &mut self.conns[conn];
-        if record.up.front().is_none_or(|(at, _)| *at > now) {
+        if let Some(&(at, _)) = record.up.front().filter(|(at, _)| *at > now) {
+            // The front was postponed until the login. Each packet needs an event, or all later ones lag by one.
+            self.agenda.put(at, Ev::ToNode(conn));
             return;
         }
         let Some((_, bytes)) = record.up.pop_front() else {

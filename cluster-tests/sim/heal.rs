@@ -195,10 +195,15 @@ impl Simulation {
                     self.is_done = true;
                 }
                 Some(what) if spent > QUIET + stall && !self.may_await_switch(spent - stall) => {
-                    let what = self.find_backlog().unwrap_or(what);
+                    // A ping in transit must not hide the lasting cause.
+                    let lasting = self.find_backlog().or_else(|| self.find_unsettled_spool());
+                    let what = lasting.unwrap_or(what);
                     self.violate(Promise::Progress, &what);
                 }
-                Some(_) => self.extend_while_queues_drain(),
+                Some(what) => {
+                    note!(self, "not settled: {what}");
+                    self.extend_while_queues_drain();
+                }
             },
         }
     }
@@ -228,6 +233,13 @@ impl Simulation {
                 self.client_closes(c, conn, false);
             }
         }
+    }
+
+    fn find_unsettled_spool(&self) -> Option<String> {
+        self.find_unsettled_integration()
+            .or_else(|| self.find_unsettled_group())
+            .or_else(|| self.find_backlog())
+            .or_else(|| self.find_unsettled_data_group())
     }
 
     /// Whether the members are those that are to be, and no vote moves any more.
@@ -319,29 +331,35 @@ impl Simulation {
                 return Some(format!("a link of n{n} has something to send"));
             }
         }
-        let busy = (0..self.clients.len()).find(|c| match self.clients[*c].conn {
-            Some(conn) => {
-                let record = &self.conns[conn];
-                let is_answered = record.unacked.is_empty() && record.unreleased.is_empty();
-                let is_subscribed = self.clients[*c].user.is_none_or(User::is_subscribed);
-                !is_answered || !is_subscribed || !record.is_accepted || !record.is_quiet()
-            }
-            None => !self.clients[*c].is_away,
-        });
-        if let Some(c) = busy {
-            return Some(format!("client {c} waits, conn {:?}", self.clients[c].conn));
+        for (c, client) in self.clients.iter().enumerate() {
+            let Some(conn) = client.conn else {
+                if client.is_away {
+                    continue;
+                }
+                return Some(format!("client {c} is not connected"));
+            };
+            let record = &self.conns[conn];
+            let awaited = if !record.is_accepted {
+                "its CONNACK".to_owned()
+            } else if !record.unacked.is_empty() {
+                format!("the acknowledgement of {:?}", record.unacked)
+            } else if !record.unreleased.is_empty() {
+                format!("the PUBREL of {:?}", record.unreleased)
+            } else if !client.user.is_none_or(User::is_subscribed) {
+                "its subscription".to_owned()
+            } else if !record.is_quiet() {
+                "packets in transit".to_owned()
+            } else {
+                continue;
+            };
+            return Some(format!("client {c} waits for {awaited} on conn {conn}"));
         }
         if let Some(c) =
             (0..self.clients.len()).find(|c| self.clients[*c].is_away && self.has_session(*c))
         {
             return Some(format!("the session of client {c} does not expire"));
         }
-        if let Some(what) = self
-            .find_unsettled_integration()
-            .or_else(|| self.find_unsettled_group())
-            .or_else(|| self.find_backlog())
-            .or_else(|| self.find_unsettled_data_group())
-        {
+        if let Some(what) = self.find_unsettled_spool() {
             return Some(what);
         }
         // The end of an interest waits for a second after a queue of claims or releases.
