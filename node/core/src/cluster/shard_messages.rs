@@ -148,6 +148,28 @@ pub enum ControlRequest {
     /// The response to [`ShardEvent::PortionSent`].
     #[doc(hidden)]
     PortionTaken,
+    /// Requests that only propose, and are to share a log entry.
+    #[doc(hidden)]
+    Several(Vec<ControlRequest>),
+}
+
+impl ControlRequest {
+    /// Whether it does nothing but add a command to the work lane.
+    #[doc(hidden)]
+    pub fn only_proposes(&self) -> bool {
+        matches!(
+            self,
+            Self::Claim { .. }
+                | Self::ClaimWithGrant(_)
+                | Self::Release { .. }
+                | Self::Publish { .. }
+                | Self::PublishAdmitted { .. }
+                | Self::UpdateSession { .. }
+                | Self::Append { .. }
+                | Self::Progress { .. }
+                | Self::Several(_)
+        )
+    }
 }
 
 /// Subscriptions that a persistent session keeps.

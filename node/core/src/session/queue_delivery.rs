@@ -50,6 +50,8 @@ pub struct QueueDelivery {
     is_short: bool,
     /// Whether the shard has scheduled the next `Consume` for later.
     pub(crate) is_deferred: bool,
+    /// The next `Consume` must not be deferred.
+    is_urgent: bool,
     /// Whether the queue is full.
     is_full: bool,
     /// Whether the queue was full when the client came, and has been since.
@@ -110,6 +112,7 @@ impl QueueDelivery {
             passed_over_since: None,
             is_short: backlog.is_short,
             is_deferred: false,
+            is_urgent: false,
             is_full: backlog.is_full,
             came_to_full: backlog.is_full,
             next: backlog.first,
@@ -266,7 +269,7 @@ impl QueueDelivery {
     /// The client has refused a message at QoS 2, which ends its delivery [MQTT-4.4.0-2]; whether one waited for a PUBREC.
     pub fn handle_refusal(&mut self, id: PacketId) -> bool {
         // Reported at once: a refused message must not be resent.
-        self.is_short = false;
+        self.is_urgent = true;
         self.step(id, DeliveryStep::Pubrec, DeliveryStep::Nothing)
             .is_some()
     }
@@ -281,8 +284,14 @@ impl QueueDelivery {
     pub fn may_defer_update(&self) -> bool {
         self.is_short
             && self.received.is_empty()
-            && self.consume_requested <= self.consumed
+            && !self.is_urgent
             && (self.is_deferred || self.next_consume().is_some())
+    }
+
+    /// A deferred `Consume` is due. It may still have to wait for its predecessor, but for no other interval.
+    pub(crate) fn end_deferral(&mut self) {
+        self.is_deferred = false;
+        self.is_urgent |= self.next_consume().is_some();
     }
 
     /// The next update for the log, if there is one. Only one `Receive` and one `Consume` are sent at a time, so that
@@ -308,6 +317,7 @@ impl QueueDelivery {
 
     fn poll_consume(&mut self) -> Option<SessionUpdate> {
         self.consume_requested = self.next_consume()?;
+        self.is_urgent = false;
         Some(SessionUpdate::Consume(self.consume_requested))
     }
 

@@ -246,10 +246,10 @@ impl Shard {
         let Some(persistent) = &mut connection.persistent else {
             return;
         };
-        if persistent.may_defer_update()
-            && (persistent.is_deferred || self.schedule.deferred_acks.defer(now, slot))
-        {
-            persistent.is_deferred = true;
+        if persistent.may_defer_update() {
+            if !std::mem::replace(&mut persistent.is_deferred, true) {
+                self.schedule.deferred_acks.defer(now, slot);
+            }
             return;
         }
         while let Some(update) = persistent.poll_update() {
@@ -258,11 +258,20 @@ impl Shard {
     }
 
     pub(super) fn send_deferred_acks(&mut self, now: Moment) {
-        for slot in self.schedule.deferred_acks.take_due(now) {
+        // Commands for a spool may go to the log of a data group.
+        let makes_entry = |request: &ControlRequest| {
+            request.only_proposes()
+                && !matches!(
+                    request,
+                    ControlRequest::Append { .. } | ControlRequest::Progress { .. }
+                )
+        };
+        let has_command = || self.outbox.requests.iter().any(makes_entry);
+        for slot in self.schedule.deferred_acks.take_due(now, has_command) {
             if let Some(connection) = self.connections.get_mut(slot)
                 && let Some(persistent) = &mut connection.persistent
             {
-                persistent.is_deferred = false;
+                persistent.end_deferral();
                 while let Some(update) = persistent.poll_update() {
                     self.outbox.push_session_update(connection.epoch, update);
                 }

@@ -151,8 +151,15 @@ impl Home {
         });
     }
 
-    /// Applies what the shard asked; the acts.
+    /// Applies and returns the shard's updates, deferred ones too.
     pub(super) fn apply(&mut self, rig: &mut Rig) -> Vec<SessionUpdate> {
+        if rig.shard.schedule.deferred_acks.next_deadline().is_some() {
+            rig.pass(deferred_acks::INTERVAL);
+        }
+        self.apply_requests(rig)
+    }
+
+    fn apply_requests(&mut self, rig: &mut Rig) -> Vec<SessionUpdate> {
         let mut acts = Vec::new();
         for request in rig.requests() {
             let ControlRequest::UpdateSession { id, update, .. } = request else {
@@ -238,29 +245,37 @@ fn the_queue_comes_in_order_within_a_window_that_the_log_opens() {
     );
 }
 
-/// A session whose client has acknowledged so many single messages that its shard defers the next one.
+/// Delivers the message with this packet ID, and acknowledges it.
+fn acknowledge(home: &mut Home, rig: &mut Rig, id: u16) {
+    home.push("a", Q1);
+    home.tell(rig);
+    assert_eq!(sent(rig, home.conn).len(), 1);
+    rig.send(home.conn, &puback(id));
+    rig.shard.finish_round(rig.now);
+    assert!(rig.requests().is_empty());
+}
+
 fn with_deferred_ack(rig: &mut Rig) -> (Home, u16) {
     let mut home = Home::open(rig);
-    let deferred = u16::try_from(deferred_acks::BURST + 1).unwrap();
-    for id in 1..=deferred {
-        home.push("a", Q1);
-        home.tell(rig);
-        assert_eq!(sent(rig, home.conn).len(), 1);
-        rig.send(home.conn, &puback(id));
-        assert_eq!(home.apply(rig).is_empty(), id == deferred);
-    }
-    (home, deferred)
+    acknowledge(&mut home, rig, 1);
+    (home, 1)
+}
+
+/// Lets another client log in, and returns the updates that leave with its claim.
+fn updates_beside_claim(home: &mut Home, rig: &mut Rig, client: &str) -> Vec<SessionUpdate> {
+    let login = rig.login(broker(), client);
+    rig.shard.handle_login(rig.now, login).unwrap();
+    rig.shard.finish_round(rig.now);
+    let claim = rig.shard.outbox().requests.remove(0);
+    assert!(matches!(claim, ControlRequest::Claim { .. }));
+    home.apply_requests(rig)
 }
 
 #[test]
-fn frequent_acknowledgements_are_reported_together() {
+fn acknowledgements_are_reported_together_within_the_interval() {
     let mut rig = Rig::alone();
-    let (mut home, id) = with_deferred_ack(&mut rig);
-    home.push("b", Q1);
-    home.tell(&mut rig);
-    assert_eq!(names(&sent(&mut rig, home.conn)), [("b", false)]);
-    rig.send(home.conn, &puback(id + 1));
-    assert!(home.apply(&mut rig).is_empty());
+    let (mut home, _) = with_deferred_ack(&mut rig);
+    acknowledge(&mut home, &mut rig, 2);
     rig.shard.outbox().dirty.clear();
     rig.shard.outbox().notes.clear();
     rig.resumed();
@@ -270,14 +285,43 @@ fn frequent_acknowledgements_are_reported_together() {
         "{wait:?}"
     );
     rig.pass(wait);
-    let below = u64::from(id) + 1;
-    assert_eq!(home.apply(&mut rig), [SessionUpdate::Consume(below)]);
+    assert_eq!(home.apply_requests(&mut rig), [SessionUpdate::Consume(2)]);
+}
 
-    rig.pass(deferred_acks::INTERVAL * 2);
-    home.push("c", Q1);
+#[test]
+fn an_acknowledgement_leaves_with_the_next_command_but_not_with_each() {
+    let mut rig = Rig::alone();
+    let (mut home, _) = with_deferred_ack(&mut rig);
+    assert_eq!(
+        updates_beside_claim(&mut home, &mut rig, "a"),
+        [SessionUpdate::Consume(1)]
+    );
+
+    acknowledge(&mut home, &mut rig, 2);
+    assert_eq!(updates_beside_claim(&mut home, &mut rig, "b"), []);
+    rig.pass(deferred_acks::PAUSE);
+    assert_eq!(
+        updates_beside_claim(&mut home, &mut rig, "c"),
+        [SessionUpdate::Consume(2)]
+    );
+
+    acknowledge(&mut home, &mut rig, 3);
+    rig.pass(deferred_acks::INTERVAL);
+    assert_eq!(home.apply_requests(&mut rig), [SessionUpdate::Consume(3)]);
+}
+
+#[test]
+fn an_acknowledgement_behind_a_slow_report_waits_for_no_second_interval() {
+    let mut rig = Rig::alone();
+    let (mut home, _) = with_deferred_ack(&mut rig);
+    rig.pass(deferred_acks::INTERVAL);
+    assert_eq!(rig.requests().len(), 1);
+    acknowledge(&mut home, &mut rig, 2);
+    rig.pass(deferred_acks::INTERVAL);
+    assert!(rig.requests().is_empty());
+    home.queues.consume(home.number, 1);
     home.tell(&mut rig);
-    rig.send(home.conn, &puback(id + 2));
-    assert_eq!(home.apply(&mut rig), [SessionUpdate::Consume(below + 1)]);
+    assert_eq!(home.apply_requests(&mut rig), [SessionUpdate::Consume(2)]);
 }
 
 #[test]
@@ -286,7 +330,10 @@ fn a_deferred_acknowledgement_is_reported_when_the_queue_grows() {
     let (mut home, id) = with_deferred_ack(&mut rig);
     (0..WINDOW / 2).for_each(|_| home.push("b", Q1));
     home.tell(&mut rig);
-    assert_eq!(home.apply(&mut rig), [SessionUpdate::Consume(id.into())]);
+    assert_eq!(
+        home.apply_requests(&mut rig),
+        [SessionUpdate::Consume(id.into())]
+    );
 }
 
 #[test]
@@ -354,6 +401,7 @@ fn what_is_acknowledged_right_before_the_end_does_not_come_again() {
     home.tell(&mut rig);
     assert_eq!(sent(&mut rig, home.conn).len(), 2);
     rig.send(home.conn, &puback(1));
+    rig.pass(deferred_acks::INTERVAL);
     assert!(matches!(
         rig.requests()[..],
         [ControlRequest::UpdateSession {

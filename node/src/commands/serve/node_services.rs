@@ -94,15 +94,7 @@ pub(super) fn observer(
         process,
         topics,
     } = sources;
-    let catalog = control.clone();
-    log.set_rule(Arc::new(move |id| {
-        if catalog.is_started() {
-            connection_log::verdict(catalog.state().catalog(), id)
-        } else {
-            // The catalog is not replayed yet: nothing that is missing in it counts as gone.
-            connection_log::LoggingPolicy::From(0)
-        }
-    }));
+    log.set_rule(control.connection_log_rule());
     let (members, nodes) = (raft.clone(), control.clone());
     let peers = move || {
         let state = nodes.state();

@@ -13,9 +13,9 @@ use crate::{
     storage::{queued_messages, raft_log},
 };
 
-/// Threads of the runtime for other nodes (consensus, control, calls and opening links): one keeps heartbeats and apply
-/// going while another encodes a batch.
-const RAFT_THREADS: usize = 2;
+/// Threads of the runtime for other nodes (consensus, control, calls and opening links). A second one would be woken for every
+/// log entry, several times. Long work uses `block_in_place`, so that heartbeats go on.
+const RAFT_THREADS: usize = 1;
 /// Each has a runtime of its own: the tasks of a Kafka client wake each other for every record, which costs more across threads.
 const INTEGRATION_THREADS: usize = 4;
 

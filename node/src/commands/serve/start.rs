@@ -194,7 +194,7 @@ pub(super) async fn start(
     });
     start.keep_activity(shards.activities(), &control).await?;
     let auth = start.logins(&control, &consensus.channels, forwarding.clone())?;
-    let connected = connected_clients(&control, raft.node());
+    let connected = ConnectedClients::of_node(&control);
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
     gate.set_level_rising(true);
     open_listeners(
@@ -281,18 +281,6 @@ pub(super) async fn start(
     })
 }
 
-/// Which clients are connected to this node, as the replicated state knows it.
-fn connected_clients(control: &control::Handle, me: NodeId) -> ConnectedClients {
-    let (control, sessions) = (control.clone(), control.clone());
-    ConnectedClients::new(move |client| {
-        let state = control.state();
-        let own = state.node(me).and_then(|node| node.incarnation);
-        let owner = state.session(client).map(|session| session.incarnation);
-        own.is_some() && own == owner
-    })
-    .with_state(move || sessions.state())
-}
-
 /// What the parts of a node share while they start.
 struct Start<'a> {
     config: &'a Config,
@@ -339,10 +327,7 @@ impl Start<'_> {
 
     fn links(&self, parts: links::Parts, incoming: mpsc::Receiver<IncomingLink>) -> HubHandle {
         let (hub, handle) = Hub::new(parts, incoming, self.tasks.clone());
-        self.tasks.spawn(Kind::Links, async move {
-            hub.run().await;
-            Ok::<(), Infallible>(())
-        });
+        hub.spawn();
         handle
     }
 
@@ -377,8 +362,7 @@ impl Start<'_> {
             runtime: self.raft_runtime.clone(),
         };
         let (driver, control) = Driver::new(config, random_number()?, parts);
-        self.tasks
-            .spawn_on(self.raft_runtime, Kind::Control, driver.run());
+        driver.spawn();
         Ok(control)
     }
 

@@ -11,7 +11,8 @@
 //! They wait for the end of a reconnect storm, since an unused interest only costs some traffic between nodes.
 
 use std::{
-    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    collections::{HashMap, VecDeque, hash_map::Entry},
+    hash::{BuildHasher, Hash, Hasher},
     time::Duration,
 };
 
@@ -39,9 +40,10 @@ const MAX_POSTPONED: usize = PROPOSER_QUEUE;
 const STORM_PAUSE: Duration = Duration::from_secs(1);
 
 /// The filters with a subscriber on this node. How many there are is bounded by the subscriptions of all its sessions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct LocalInterest {
-    filters: BTreeMap<FilterKey, LocalFilter>,
+    /// Never iterated, so its order decides nothing.
+    filters: HashMap<FilterKey, LocalFilter, HashKey>,
     /// The filters whose command has no response yet, in the order of the lane.
     pending: VecDeque<(InterestNumber, FilterKey)>,
     last_number: u64,
@@ -54,9 +56,8 @@ pub(super) struct LocalInterest {
     postponed_until: Moment,
 }
 
-/// Ordered by the hash first, so that a search rarely reads a text. A collision costs one more comparison, so the hash
-/// needs no secret.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// Keeps its hash, so that growing the table reads no text.
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct FilterKey {
     hash: u64,
     space: SpaceId,
@@ -85,6 +86,30 @@ pub(super) enum InterestState {
 }
 
 impl LocalInterest {
+    pub(super) fn new(hash: HashKey) -> Self {
+        Self {
+            filters: HashMap::with_hasher(hash),
+            pending: VecDeque::new(),
+            last_number: 0,
+            unproposed: VecDeque::new(),
+            proposed: 0,
+            unused: VecDeque::new(),
+            proposed_ends: 0,
+            postponed_until: Moment::default(),
+        }
+    }
+
+    fn key(&self, space: SpaceId, filter: &TopicFilter) -> FilterKey {
+        FilterKey {
+            hash: self
+                .filters
+                .hasher()
+                .hash_one((space.id().as_str(), filter)),
+            space,
+            filter: filter.clone(),
+        }
+    }
+
     /// Counts the new subscriptions of a SUBSCRIBE. Returns what it must wait for: the highest applied index and the last
     /// unapplied command, which the lane applies after all earlier ones.
     ///
@@ -100,7 +125,7 @@ impl LocalInterest {
     ) -> Result<Vec<InterestState>, ProposerFull> {
         let (mut applied, mut pending, mut proposed) = (Index(0), None, None);
         for filter in filters {
-            match self.add_one(context, routing, shard, FilterKey::new(space, filter))? {
+            match self.add_one(context, routing, shard, self.key(space, filter))? {
                 InterestState::Applied(index) => applied = applied.max(index),
                 InterestState::Pending(number) => pending = pending.max(Some(number)),
                 InterestState::Proposed(number) => proposed = Some(number),
@@ -162,7 +187,7 @@ impl LocalInterest {
         space: SpaceId,
         filter: &TopicFilter,
     ) -> Result<(), ProposerFull> {
-        let Entry::Occupied(mut known) = self.filters.entry(FilterKey::new(space, filter)) else {
+        let Entry::Occupied(mut known) = self.filters.entry(self.key(space, filter)) else {
             return Ok(());
         };
         let local = known.get_mut();
@@ -207,6 +232,9 @@ impl LocalInterest {
             self.propose_end(context, key)?;
             if self.unused.is_empty() {
                 self.unused.shrink_to(64);
+                if self.filters.len() < self.filters.capacity() / 8 {
+                    self.filters.shrink_to(2 * self.filters.len());
+                }
             }
         }
         Ok(())
@@ -282,13 +310,9 @@ impl LocalInterest {
     }
 }
 
-impl FilterKey {
-    fn new(space: SpaceId, filter: &TopicFilter) -> Self {
-        Self {
-            hash: HashKey::new(0, 0).hash(filter.as_str().as_bytes()),
-            space,
-            filter: filter.clone(),
-        }
+impl Hash for FilterKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.hash);
     }
 }
 

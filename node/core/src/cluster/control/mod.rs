@@ -92,6 +92,7 @@ use crate::{
         shard_messages::ShardEvent,
     },
     ids::{Incarnation, Index, NodeId, NodeSlot, ShardId, ShardSet},
+    protocol::topic::HashKey,
     state::{
         injected_bug::InjectedBug,
         persistent_sessions::SessionLimits,
@@ -279,6 +280,12 @@ impl Control {
         self.grantor.leads()
     }
 
+    /// Lets the driver share the state, or take it away between two inputs.
+    #[doc(hidden)]
+    pub fn state_mut(&mut self) -> &mut Arc<Replica> {
+        &mut self.state
+    }
+
     /// The replicated state after the last entry that control was given.
     pub fn state(&self) -> &Replica {
         &self.state
@@ -390,10 +397,12 @@ impl Control {
 
     /// This node's `NodeUp` was applied.
     fn start_incarnation(&mut self, incarnation: Incarnation, slot: NodeSlot) {
+        let hash = HashKey::new(self.random(), self.random());
         self.node_state = NodeState::Running(Box::new(RunningIncarnation::new(
             incarnation,
             slot,
             self.next_read_round,
+            hash,
         )));
         self.proposer.start(incarnation);
     }

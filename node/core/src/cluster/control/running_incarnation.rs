@@ -33,7 +33,7 @@ use crate::{
         shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ShardEvent},
     },
     ids::{Epoch, Incarnation, Index, LogPosition, NodeSlot, ShardId, ShardSet},
-    protocol::reason::CloseReason,
+    protocol::{reason::CloseReason, topic::HashKey},
     state::{
         persistent_sessions::SessionNumber,
         replica::{Command, Delivery, FeatureLevel, Lane, Outcome, SessionUpdate},
@@ -112,7 +112,12 @@ pub(super) struct RunningIncarnation {
 }
 
 impl RunningIncarnation {
-    pub(super) fn new(incarnation: Incarnation, slot: NodeSlot, first_read: u64) -> Self {
+    pub(super) fn new(
+        incarnation: Incarnation,
+        slot: NodeSlot,
+        first_read: u64,
+        hash: HashKey,
+    ) -> Self {
         Self {
             incarnation,
             slot,
@@ -121,7 +126,7 @@ impl RunningIncarnation {
             peers: Peers::default(),
             routing: Routing::new(),
             read_indexes: ReadIndexes::new(first_read),
-            local_interest: LocalInterest::default(),
+            local_interest: LocalInterest::new(hash),
             subscribes: PendingSubscribes::default(),
             duties: LeaderDuties::default(),
             changed_queues: ChangedQueues::default(),
@@ -355,6 +360,12 @@ impl RunningIncarnation {
             }
             ControlRequest::WaitForAllNodes { id, index } => {
                 self.wait_for_reports(index, ReportWaiter::Shard(shard, id))
+            }
+            ControlRequest::Several(requests) => {
+                for request in requests {
+                    self.handle_request(context, shard, request);
+                }
+                Ok(())
             }
             ControlRequest::ConnectionsClosed => {
                 self.handle_connections_closed(shard);

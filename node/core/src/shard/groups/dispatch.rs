@@ -25,13 +25,14 @@ use crate::{
 const DRAIN_WAIT: Duration = Duration::from_secs(2);
 
 impl Shard {
-    /// Does the work for groups that a round has collected, so that many messages share a log entry and an envelope.
+    /// Does the work that a round has collected, so that many messages share a log entry and an envelope.
     /// The driver calls it before it empties the outbox.
     #[inline]
     pub fn finish_round(&mut self, now: Moment) {
         if self.groups.next_deadline().is_some_and(|due| due <= now) {
             self.run_groups(now);
         }
+        self.send_deferred_acks(now);
     }
 
     /// Handles the result of an [`crate::shard::Outbox::chunk_reads`]; `None` if the file is missing or damaged.

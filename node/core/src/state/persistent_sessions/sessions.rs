@@ -80,17 +80,7 @@ impl PersistentSessions {
         at: LogPosition,
     ) -> Result<OpenedSession, TooManySessions> {
         if let Some(number) = self.numbers.get(key).copied() {
-            // The session still has a connection, and it is not known how much that has sent.
-            if self
-                .get(number)
-                .is_some_and(|session| session.expires_at.is_none())
-            {
-                self.disconnect(number, None);
-            }
-            self.set_expiry(number, None);
-            if let Some(queue) = self.queues.get_mut(&number) {
-                queue.own().limits = limits;
-            }
+            self.resume(number, limits);
             return Ok(OpenedSession {
                 number,
                 began: SessionStart::Before,
@@ -103,6 +93,21 @@ impl PersistentSessions {
             number: self.begin(key, limits, at),
             began: SessionStart::Now,
         })
+    }
+
+    /// Gives an existing session to a new connection.
+    pub(crate) fn resume(&mut self, number: SessionNumber, limits: SessionLimits) {
+        // The session still has a connection, and it is not known how much that has sent.
+        if self
+            .get(number)
+            .is_some_and(|session| session.expires_at.is_none())
+        {
+            self.disconnect(number, None);
+        }
+        self.set_expiry(number, None);
+        if let Some(queue) = self.queues.get_mut(&number) {
+            queue.own().limits = limits;
+        }
     }
 
     /// Begins a session whose name is not in use, even above the limit of its space.
@@ -386,6 +391,12 @@ impl PersistentSessions {
     /// The session of a name.
     pub fn number(&self, key: &SessionKey) -> Option<SessionNumber> {
         self.numbers.get(key).copied()
+    }
+
+    /// As [`Self::number`], with the name as it is stored.
+    pub(crate) fn entry(&self, key: &SessionKey) -> Option<(&Arc<SessionKey>, SessionNumber)> {
+        let (key, number) = self.numbers.get_key_value(key)?;
+        Some((key, *number))
     }
 
     /// The sessions of a space, or of one principal there, `max` at most.

@@ -41,6 +41,10 @@ impl DelayedWills {
         before
     }
 
+    pub(super) fn get(&self, session: SessionNumber) -> Option<&DelayedWill> {
+        self.by_session.get(&session)
+    }
+
     pub(super) fn remove(&mut self, session: SessionNumber) -> Option<DelayedWill> {
         let will = self.by_session.remove(&session)?;
         self.by_time.remove(&(will.due, session));

@@ -13,6 +13,7 @@ mod decode_error;
 mod delayed_wills;
 mod effect;
 mod encode;
+mod fan_out;
 mod format;
 mod former_owners;
 mod hash;

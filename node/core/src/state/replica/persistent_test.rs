@@ -352,3 +352,35 @@ fn the_newest_goes_into_a_queue_that_its_connection_let_grow() {
         (64, u64::from(TERMS.messages) + 100 - 64 + 1)
     );
 }
+
+#[test]
+fn the_copies_of_messages_wills_and_subscriptions_are_known_in_advance() {
+    let (mut log, one, subscriber, publisher) = with_subscriber();
+    let (_, mortal) = log.claim(one, claim("w", 3, Some("x/will")));
+    for number in 0..20 {
+        log.one(one, store(publisher, &format!("y/{number}"), b"v"));
+    }
+    let copies = |commands: &[Command]| log.replica.max_copies(one, commands);
+    let message = |topic, qos| publish(publisher, topic, qos, None);
+    let (taken, other) = (
+        message("x/1", QoS::AtLeastOnce),
+        message("z", QoS::AtLeastOnce),
+    );
+    assert_eq!(
+        copies(&[taken.clone(), taken, other, message("x/1", QoS::AtMostOnce)]),
+        2
+    );
+    assert_eq!(
+        copies(&[Command::release(key("w"), mortal, true, 0, None, None)]),
+        1
+    );
+    assert_eq!(copies(&[Command::Claim(claim("w", 4, None))]), 1);
+    assert_eq!(copies(&[Command::Claim(claim("p", 4, None))]), 0);
+    for (filter, expected) in [("y/#", 20), ("y/3", 1), ("z/+", 0)] {
+        assert_eq!(
+            copies(&[subscribe(subscriber, filter, QoS::AtLeastOnce)]),
+            expected,
+            "{filter}"
+        );
+    }
+}

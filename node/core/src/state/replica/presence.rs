@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{state::integrations::DisconnectReason, time::WallTime};
 
+pub(super) const TOPIC_HEAD: &str = "$presence/";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
     pub is_online: bool,

@@ -47,6 +47,10 @@ impl SessionOwners {
         known.cloned().unwrap_or_else(|| Arc::new(key.clone()))
     }
 
+    pub(super) fn entry(&self, key: &SessionKey) -> Option<(&Arc<SessionKey>, &SessionOwner)> {
+        self.by_key.get_key_value(key)
+    }
+
     /// Gives a session to a new owner. The owner before.
     pub(super) fn insert(
         &mut self,

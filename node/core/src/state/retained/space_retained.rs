@@ -62,6 +62,10 @@ impl SpaceRetained {
     /// Whether a topic may get a value of so many bytes. One that is no larger than the present value always may, so that
     /// a space above its bounds can still be used and cleared.
     pub fn has_room(&self, topic: &TopicName, bytes: usize, limits: &RetainedLimits) -> bool {
+        let most = (self.bytes + topic.as_str().len() + bytes) as u64;
+        if most <= limits.bytes && (self.messages.len() as u64) < limits.topics {
+            return true;
+        }
         let before = self.messages.get(topic).map(|value| value.bytes());
         if bytes <= before.unwrap_or_default() {
             return true;

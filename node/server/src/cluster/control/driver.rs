@@ -16,7 +16,6 @@ use mainstay_core::{
         control::{Config, Control, GroupProposal, Output},
         lease::LeaseEnd,
         proposer,
-        shard_messages::ControlRequest,
     },
     forwarding::Assignment,
     ids::{Incarnation, Index, NodeId, NodeSlot},
@@ -50,7 +49,7 @@ use crate::{
     },
     runtime::{
         overload,
-        tasks::{Kind, Tasks, clock},
+        tasks::{Kind, Tasks, block_in_place, clock},
     },
 };
 
@@ -62,6 +61,7 @@ const RUN: usize = 256;
 
 /// Runs of applied entries handled in one go; each is up to 64 entries of 512 commands.
 const APPLIED_RUNS: usize = 8;
+const MANY_EFFECTS: usize = 50_000;
 /// Commands would wait for their lane's pause anyway. So after requests that only propose, the next ones do not wake control if it
 /// has a deadline within this time.
 const REQUEST_DELAY: Duration = Duration::from_millis(3);
@@ -121,7 +121,8 @@ pub struct Driver {
     install: Option<raft::PrepareInstall>,
     forwarders: HashMap<PartitionId, watch::Sender<Assignment>>,
     next: u64,
-    state: Arc<Replica>,
+    /// Replaces the state of `control` while that is released.
+    placeholder: Arc<Replica>,
     incarnation: Option<Incarnation>,
     separated_from: BTreeSet<NodeId>,
     is_checking_separation: bool,
@@ -143,20 +144,33 @@ enum Done {
     Reader(Option<Index>, oneshot::Sender<Arc<Replica>>),
 }
 
+/// What has woken the driver.
+enum Input {
+    Applied(Vec<raft::AppliedRun>),
+    Groups(Vec<raft::GroupEvent>),
+    Result(Done),
+    GroupView,
+    Renewal(raft::IncomingRenewal),
+    Peers(Vec<PeerEvent>),
+    Install(raft::PrepareInstall),
+    Asks(Vec<HandleRequest>),
+    /// Requests of shards, or the timer.
+    Other,
+}
+
 impl Driver {
     /// Makes the driver and its handle; nothing happens before [`Driver::run`].
     pub fn new(config: Config, seed: u64, parts: Parts) -> (Self, Handle) {
         let (ask_sender, asks) = mpsc::channel(ASKS);
         let (result_sender, results) = mpsc::channel(RESULTS);
         let (drained, drained_receiver) = watch::channel(false);
-        let state = Arc::new(Replica::default());
         let shared = Arc::new(SharedControl {
             lease_end: parts.lease_end.clone(),
             timing: config.timing,
             serving: AtomicBool::new(false),
             served_once: AtomicBool::new(false),
             cluster_time: AtomicU64::new(0),
-            state: ArcSwap::new(state.clone()),
+            state: parts.raft.shared_state(),
             stalls: ArcSwap::default(),
             reports: [const { AtomicU64::new(0) }; NodeSlot::MAX as usize],
         });
@@ -183,7 +197,7 @@ impl Driver {
             install: None,
             forwarders: HashMap::new(),
             next: 0,
-            state,
+            placeholder: Arc::default(),
             incarnation: None,
             separated_from: BTreeSet::new(),
             is_checking_separation: false,
@@ -199,6 +213,13 @@ impl Driver {
     /// Boxed, because an `async fn` is compiled with its caller's optimization level.
     pub fn run(self) -> BoxFuture<'static, Result<(), EndedModule>> {
         Box::pin(self.run_loop())
+    }
+
+    /// Starts [`Self::run`] from this crate, so that no unoptimized code wraps each poll.
+    #[doc(hidden)]
+    pub fn spawn(self) {
+        let (tasks, runtime) = (self.parts.tasks.clone(), self.parts.runtime.clone());
+        tasks.spawn_on(&runtime, Kind::Control, self.run());
     }
 
     async fn run_loop(mut self) -> Result<(), EndedModule> {
@@ -227,6 +248,11 @@ impl Driver {
             }
             let delays_requests =
                 std::mem::take(&mut were_proposals) && deadline <= now + REQUEST_DELAY;
+            let is_released = has_room && self.incarnation.is_some();
+            if is_released {
+                *self.control.state_mut() = Arc::clone(&self.placeholder);
+                self.shared.state.release();
+            }
             let inbox = &mut self.parts.inbox;
             let mut applied = Vec::new();
             let mut of_groups = Vec::new();
@@ -234,54 +260,45 @@ impl Driver {
             let mut peers = Vec::new();
             let mut asks = Vec::new();
             // No branch is preferred: whichever is always ready would starve renewals, reports or a drain.
-            tokio::select! {
+            let input = tokio::select! {
                 count = inbox.applied.recv_many(&mut applied, APPLIED_RUNS), if has_room => {
                     if count == 0 { return self.ended("the consensus") }
-                    self.handle_applied(applied);
+                    Input::Applied(applied)
                 }
-                1.. = inbox.groups.recv_many(&mut of_groups, APPLIED_RUNS) => {
-                    for event in of_groups {
-                        self.handle_group_event(event);
-                    }
-                }
-                Some(result) = self.results.recv() => self.handle_result(result),
-                Some(result) = self.proposals.next() => self.handle_result(result),
+                1.. = inbox.groups.recv_many(&mut of_groups, APPLIED_RUNS) => Input::Groups(of_groups),
+                Some(result) = self.results.recv() => Input::Result(result),
+                Some(result) = self.proposals.next() => Input::Result(result),
                 changed = inbox.group_view.changed() => {
                     if changed.is_err() { return self.ended("the consensus") }
-                    self.handle_group_view();
+                    Input::GroupView
                 }
-                Some((renewal, reply)) = inbox.renewals.recv() => {
-                    let name = self.name();
-                    self.grants.insert(name, reply);
-                    self.control.handle_renewal(clock::now(), name, renewal);
-                }
+                Some(renewal) = inbox.renewals.recv() => Input::Renewal(renewal),
                 count = inbox.requests.recv_many(&mut requests, RUN), if !delays_requests && !inbox.requests.is_closed() => {
                     if count == 0 { return self.ended("a shard") }
+                    Input::Other
                 }
                 count = inbox.peers.recv_many(&mut peers, RUN) => {
                     if count == 0 { return self.ended("the link manager") }
-                    for event in peers {
-                        self.handle_peer(event);
-                    }
+                    Input::Peers(peers)
                 }
-                Some(install) = inbox.installs.recv() => {
-                    self.install = Some(install);
-                    self.control.handle_snapshot_request(clock::now());
+                Some(install) = inbox.installs.recv() => Input::Install(install),
+                1.. = self.asks.recv_many(&mut asks, RUN) => Input::Asks(asks),
+                () = &mut timer => {
+                    timer_set_to = None;
+                    Input::Other
                 }
-                1.. = self.asks.recv_many(&mut asks, RUN) => {
-                    for ask in asks {
-                        self.handle_ask(ask);
-                    }
-                }
-                () = &mut timer => timer_set_to = None,
+            };
+            if is_released && self.reacquire_state(&input).await.is_none() {
+                return self.ended("the consensus");
             }
+            self.handle_input(input);
             if delays_requests {
                 let waiting = std::iter::from_fn(|| self.parts.inbox.requests.try_recv().ok());
                 requests.extend(waiting.take(RUN));
             }
             if !requests.is_empty() {
                 were_proposals = requests.len() < RUN
-                    && requests.iter().all(|(_, request)| only_proposes(request));
+                    && requests.iter().all(|(_, request)| request.only_proposes());
                 self.control.handle_requests(clock::now(), requests);
             }
             // Leases are measured by what is committed, also where this node's own apply lags. At least each
@@ -317,6 +334,53 @@ impl Driver {
         }
     }
 
+    /// Takes back the state that was released. If apply has changed it, its run comes before `input`.
+    async fn reacquire_state(&mut self, input: &Input) -> Option<()> {
+        if let Some(state) = self.shared.state.reacquire() {
+            *self.control.state_mut() = state;
+        } else if let Input::Applied(runs) = input {
+            *self.control.state_mut() = Arc::clone(&runs[0].state);
+        } else {
+            let run = self.parts.inbox.applied.recv().await?;
+            *self.control.state_mut() = Arc::clone(&run.state);
+            self.handle_applied(vec![run]);
+        }
+        Some(())
+    }
+
+    /// Heartbeats must not wait for a new incarnation, which builds all routes, or for the effects of a broadcast.
+    fn may_take_long(&self, runs: &[raft::AppliedRun]) -> bool {
+        let entries = runs.iter().flat_map(|run| &run.applied);
+        self.incarnation.is_none()
+            || entries.map(|entry| entry.effects.len()).sum::<usize>() >= MANY_EFFECTS
+    }
+
+    fn handle_input(&mut self, input: Input) {
+        match input {
+            Input::Applied(runs) if self.may_take_long(&runs) => {
+                block_in_place(|| self.handle_applied(runs))
+            }
+            Input::Applied(runs) => self.handle_applied(runs),
+            Input::Groups(events) => events
+                .into_iter()
+                .for_each(|event| self.handle_group_event(event)),
+            Input::Result(result) => self.handle_result(result),
+            Input::GroupView => self.handle_group_view(),
+            Input::Renewal((renewal, reply)) => {
+                let name = self.name();
+                self.grants.insert(name, reply);
+                self.control.handle_renewal(clock::now(), name, renewal);
+            }
+            Input::Peers(events) => events.into_iter().for_each(|event| self.handle_peer(event)),
+            Input::Install(install) => {
+                self.install = Some(install);
+                self.control.handle_snapshot_request(clock::now());
+            }
+            Input::Asks(asks) => asks.into_iter().for_each(|ask| self.handle_ask(ask)),
+            Input::Other => {}
+        }
+    }
+
     /// A closed channel is the end of its module: expected when the node stops, a failure at any other time.
     fn ended(&self, module: &'static str) -> Result<(), EndedModule> {
         if self.parts.tasks.stop().is_cancelled() {
@@ -345,15 +409,14 @@ impl Driver {
             if run.state.applied() < run.index {
                 Arc::make_mut(&mut run.state).skip(run.index);
             }
-            self.state = Arc::clone(&run.state);
             let time = || self.control.cluster_time(clock::now()).unwrap_or_default();
             self.parts.tails.handle_applied(&run.applied, time);
             self.control
                 .handle_applied(clock::now(), run.applied, run.state);
         }
-        self.shared.state.store(self.state.clone());
-        let applied = self.state.applied();
-        let state = &self.state;
+        let state = Arc::clone(self.control.state_mut());
+        self.shared.state.set_handled(Arc::clone(&state));
+        let applied = state.applied();
         for (_, reader) in self.readers.extract_if(.., |(index, _)| *index <= applied) {
             // A reader that went away needs no answer.
             let _gone = reader.send(state.clone());
@@ -402,8 +465,8 @@ impl Driver {
                 self.control.handle_separation_checked(now, are_reachable);
             }
             Done::Reader(Some(index), reader) => {
-                if index <= self.state.applied() {
-                    let _gone = reader.send(self.state.clone());
+                if index <= self.control.state().applied() {
+                    let _gone = reader.send(Arc::clone(self.control.state_mut()));
                 } else {
                     self.readers.push((index, reader));
                 }
@@ -593,19 +656,4 @@ impl Driver {
                 Ok::<(), std::convert::Infallible>(())
             });
     }
-}
-
-/// Whether a request does nothing but add a command to the work lane.
-fn only_proposes(request: &ControlRequest) -> bool {
-    matches!(
-        request,
-        ControlRequest::Claim { .. }
-            | ControlRequest::ClaimWithGrant(_)
-            | ControlRequest::Release { .. }
-            | ControlRequest::Publish { .. }
-            | ControlRequest::PublishAdmitted { .. }
-            | ControlRequest::UpdateSession { .. }
-            | ControlRequest::Append { .. }
-            | ControlRequest::Progress { .. }
-    )
 }

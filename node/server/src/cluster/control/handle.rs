@@ -22,8 +22,12 @@ use mainstay_core::{
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    cluster::{control::inbox::HandleRequest, raft::RaftHandle},
+    cluster::{
+        control::inbox::HandleRequest,
+        raft::{RaftHandle, SharedState},
+    },
     runtime::tasks::clock,
+    storage::connection_log,
 };
 
 /// How long a command that control does not take is offered again: a mass of clients that left at once fills the
@@ -69,7 +73,7 @@ pub(super) struct SharedControl {
     pub(super) serving: AtomicBool,
     pub(super) served_once: AtomicBool,
     pub(super) cluster_time: AtomicU64,
-    pub(super) state: ArcSwap<Replica>,
+    pub(super) state: SharedState,
     pub(super) stalls: ArcSwap<Stalls>,
     /// By slot: the last index that the node there reported.
     pub(super) reports: [AtomicU64; NodeSlot::MAX as usize],
@@ -82,7 +86,7 @@ pub struct StateReader(Arc<SharedControl>);
 impl StateReader {
     /// Has every entry of which a shard was told.
     pub fn newest(&self) -> Arc<Replica> {
-        self.0.state.load_full()
+        self.0.state.handled_for_shard()
     }
 }
 
@@ -118,9 +122,20 @@ impl Handle {
         ClusterTime(self.shared.cluster_time.load(Ordering::Relaxed))
     }
 
-    /// The newest state that control has seen.
+    /// The newest state that control has seen, or is about to.
     pub fn state(&self) -> Arc<Replica> {
-        self.shared.state.load_full()
+        self.shared.state.handled()
+    }
+
+    /// Decides by the catalog which resources have a connection log.
+    #[doc(hidden)]
+    pub fn connection_log_rule(&self) -> connection_log::Rule {
+        let control = self.clone();
+        Arc::new(move |id| match control.is_started() {
+            true => connection_log::verdict(control.state().catalog(), id),
+            // The catalog is not replayed yet: nothing that is missing in it counts as gone.
+            false => connection_log::LoggingPolicy::From(0),
+        })
     }
 
     /// The groups and integrations that make no progress, up to a second old.

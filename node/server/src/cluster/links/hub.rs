@@ -145,6 +145,15 @@ impl Hub {
         Box::pin(self.run_loop())
     }
 
+    /// Starts [`Self::run`] from this crate, so that no unoptimized code wraps each poll.
+    #[doc(hidden)]
+    pub fn spawn(self) {
+        self.tasks.clone().spawn(Kind::Links, async move {
+            self.run().await;
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
+
     async fn run_loop(mut self) {
         let stop = self.tasks.stop().clone();
         loop {

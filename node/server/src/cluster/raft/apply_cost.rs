@@ -5,32 +5,74 @@ use std::{
     time::Duration,
 };
 
-use mainstay_core::state::replica::{Command, Entry, Replica, SessionUpdate};
+use mainstay_core::state::replica::{Command, Entry, Replica};
 
 /// Messages that an entry may put into queues before it counts as long.
 const LONG_ENTRY_COPIES: usize = 200_000;
+/// The same for a brief entry.
+const BRIEF_ENTRY_COPIES: usize = 20_000;
 /// A replay of this length is no reason for a snapshot.
 const REPLAY_FLOOR: Duration = Duration::from_secs(1);
 /// A snapshot is due when the replay would take this many times as long as writing the last one did, which bounds their cost.
 const REPLAY_PER_SNAPSHOT: u64 = 4;
 
-/// Whether the entry can fan out widely: a message to every session, or every retained message to a session. Finding out
-/// whether it does would cost as much as applying it.
-pub(super) fn may_take_long(state: &Replica, entry: &Entry) -> bool {
-    let Entry::Batch { commands, .. } = entry else {
-        return false;
-    };
-    let (sessions, retained) = (state.persistent_sessions().len(), state.retained_count());
-    let copies = |command: &Command| match command {
-        Command::Publish(_) => sessions,
-        Command::UpdateSession {
-            update: SessionUpdate::Subscribe(_),
+/// How long an entry may take to apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum EntryCost {
+    /// Ordinary traffic, for which readers of the state can wait.
+    Brief,
+    Other,
+    /// It could delay heartbeats, as a message to many sessions can.
+    Long,
+}
+
+impl EntryCost {
+    pub(super) fn of(state: &Replica, entry: &Entry) -> Self {
+        let Entry::Batch {
+            incarnation,
+            commands,
             ..
-        } => retained,
-        _ => 0,
-    };
-    commands.len() * sessions.max(retained) >= LONG_ENTRY_COPIES
-        && commands.iter().map(copies).sum::<usize>() >= LONG_ENTRY_COPIES
+        } = entry
+        else {
+            return Self::Other;
+        };
+        let kind = commands.iter().map(Self::of_kind).max();
+        let kind = kind.unwrap_or(Self::Other);
+        // In a small state, no lookup is needed.
+        let sessions = state.persistent_sessions().len();
+        if commands.len() * sessions.max(state.retained_count()) < BRIEF_ENTRY_COPIES {
+            return kind;
+        }
+        kind.max(match state.max_copies(*incarnation, commands) {
+            ..BRIEF_ENTRY_COPIES => Self::Brief,
+            LONG_ENTRY_COPIES.. => Self::Long,
+            _ => Self::Other,
+        })
+    }
+
+    fn of_kind(command: &Command) -> Self {
+        match command {
+            Command::Claim(_)
+            | Command::ClaimAt { .. }
+            | Command::ClaimWithGrant(_)
+            | Command::Release { .. }
+            | Command::ReleaseAt { .. }
+            | Command::DropWill { .. }
+            | Command::AddInterest { .. }
+            | Command::RemoveInterest { .. }
+            | Command::UpdateSession { .. }
+            | Command::Publish(_)
+            | Command::Append { .. }
+            | Command::Progress { .. } => Self::Brief,
+            // These end many sessions with their wills, or scan a space.
+            Command::Sweep { .. }
+            | Command::Expire { .. }
+            | Command::Change(_)
+            | Command::File(_)
+            | Command::EndSession(_) => Self::Long,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// The time that this process has spent applying entries, in nanoseconds. Connects are small in the log but slow to apply, so

@@ -36,6 +36,7 @@ use super::{
     missing_node::MissingNode,
     quorum::NoQuorum,
     shared::SharedRaft,
+    shared_state::SharedState,
     status::{Member, Status},
     wire::GROUP,
 };
@@ -283,6 +284,10 @@ impl RaftHandle {
         let (has_moved, of_groups) =
             tokio::join!(self.shared.transfer_leader(&draining), of_groups);
         has_moved || of_groups.contains(&true)
+    }
+
+    pub(crate) fn shared_state(&self) -> SharedState {
+        self.shared.newest.shared_state()
     }
 
     /// This node's replicas of data groups.

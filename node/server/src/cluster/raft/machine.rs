@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use mainstay_core::{
     ids::Index,
     state::replica::{AppliedEntry, Effect, Entry as ReplicaEntry, Replica},
@@ -22,12 +23,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 
 use super::{
-    apply_cost::{ReplayCost, may_take_long},
+    apply_cost::{EntryCost, ReplayCost},
     codec,
     compaction::SpoolSizes,
     entry_sums::EntrySums,
     markers::{MARKER, MarkedState, Markers},
     metrics,
+    shared_state::{SharedState, Version},
     snapshot::{self, SnapshotFiles, SnapshotOf},
     types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
     wire::GROUP,
@@ -86,7 +88,7 @@ pub(super) struct Machine {
     written: u64,
     /// The newest snapshot; the builder is apart from the machine and shares it.
     current: Current,
-    latest: Latest,
+    shared: SharedState,
     runs: mpsc::Sender<AppliedRun>,
     prepare: mpsc::Sender<PrepareInstall>,
     /// Whether control is told of what is applied. It begins after openraft has replayed the log, however long that
@@ -95,6 +97,10 @@ pub(super) struct Machine {
     sums: Arc<EntrySums>,
     markers: Arc<Markers>,
     data_groups_changed: Arc<Notify>,
+    /// In the state that control got last.
+    has_data_groups: bool,
+    /// Time spent applying entries.
+    since_yield: Duration,
     records_applied: ::metrics::Counter,
     replay_cost: Arc<ReplayCost>,
 }
@@ -111,19 +117,6 @@ struct Stored {
     spools: SpoolMark,
     /// It could not be read back.
     is_damaged: bool,
-}
-
-/// The state as it was last applied, for those that look at it while the machine goes on. Control holds the same one, so
-/// that it costs no memory of its own.
-type Latest = Arc<Mutex<Version>>;
-
-#[derive(Clone, Debug, Default)]
-struct Version {
-    replica: Arc<Replica>,
-    applied: Option<LogId>,
-    membership: Arc<StoredMembership>,
-    /// As in [`Machine`].
-    sealed: u64,
 }
 
 /// Bytes of spool chunks at one moment. Two marks give what was sealed and consumed between them, in constant time.
@@ -161,7 +154,7 @@ fn contents(replica: &Replica) -> ByteCount {
 #[derive(Clone, Debug)]
 pub(super) struct NewestSnapshot {
     current: Current,
-    latest: Latest,
+    shared: SharedState,
     data_groups_changed: Arc<Notify>,
     replay_cost: Arc<ReplayCost>,
 }
@@ -195,37 +188,32 @@ impl NewestSnapshot {
 
     /// Measures the state as it was last applied.
     pub(super) fn measure_state(&self, measure: impl FnOnce(&Replica) -> u64) -> u64 {
-        measure(
-            &self
-                .latest
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .replica,
-        )
+        measure(&self.latest())
+    }
+
+    pub(super) fn shared_state(&self) -> SharedState {
+        self.shared.clone()
     }
 
     /// The state as it was last applied; a clone is cheap.
     pub(super) fn state(&self) -> Replica {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        Replica::clone(&latest.replica)
+        Replica::clone(&self.latest())
     }
 
     /// The same, with the last applied entry.
     pub(super) fn state_and_id(&self) -> (Replica, Option<LogId>) {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.shared.latest();
         (Replica::clone(&latest.replica), latest.applied)
     }
 
     /// The same without a clone.
     pub(super) fn latest(&self) -> Arc<Replica> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(&latest.replica)
+        self.shared.latest().replica
     }
 
     /// The members as they were last applied.
     pub(super) fn membership(&self) -> Arc<StoredMembership> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(&latest.membership)
+        self.shared.latest().membership
     }
 
     /// Waits until the data groups or their replicas may have changed since the last call. For one caller.
@@ -235,10 +223,8 @@ impl NewestSnapshot {
 
     /// How the spools have changed since the newest snapshot.
     pub(super) fn spools(&self) -> SpoolSizes {
-        let now = {
-            let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-            SpoolMark::new(&latest.replica, latest.sealed)
-        };
+        let latest = self.shared.latest();
+        let now = SpoolMark::new(&latest.replica, latest.sealed);
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let then = current.as_ref().map(|stored| stored.spools);
         now.since(then.unwrap_or_default())
@@ -246,10 +232,7 @@ impl NewestSnapshot {
 
     /// The size of the newest snapshot, and by how much the state is smaller now at least; 0 without one.
     pub(super) fn length(&self) -> (ByteCount, ByteCount) {
-        let now = {
-            let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-            contents(&latest.replica)
-        };
+        let now = contents(&self.latest());
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(stored) = &*current else {
             return (ByteCount(0), ByteCount(0));
@@ -283,13 +266,15 @@ impl Machine {
             sealed: 0,
             written: 0,
             current: Current::default(),
-            latest: Latest::default(),
+            shared: SharedState::default(),
             runs,
             prepare,
             is_published: false,
             sums: Arc::default(),
             markers: Arc::default(),
             data_groups_changed: Arc::default(),
+            has_data_groups: false,
+            since_yield: Duration::ZERO,
             records_applied: metrics::records_applied(),
             replay_cost: Arc::default(),
         };
@@ -312,7 +297,7 @@ impl Machine {
             data_groups_changed: Arc::clone(&self.data_groups_changed),
             replay_cost: Arc::clone(&self.replay_cost),
             current: Arc::clone(&self.current),
-            latest: Arc::clone(&self.latest),
+            shared: self.shared.clone(),
         }
     }
 
@@ -330,7 +315,9 @@ impl Machine {
     /// Applies entries on a node that does not run. Blocks on the disk.
     pub(super) fn replay(&mut self, entries: Vec<LogEntry>) -> io::Result<()> {
         for entry in entries {
-            self.apply_entry(entry)?;
+            let command = decode(&entry)?;
+            self.apply_entry(entry, command.as_ref());
+            self.replica.level().check()?;
         }
         self.chunks.write_queued()?;
         Ok(self.contents.relieve_blocking()?)
@@ -378,23 +365,29 @@ impl Machine {
         });
     }
 
-    /// Makes the state the latest one, and returns it for control. Not during the replay: a shared state costs more to change.
-    fn publish(&self, applied: Vec<AppliedEntry>) -> Option<AppliedRun> {
-        if !self.is_published {
-            return None;
-        }
-        let state = Arc::new(self.replica.clone());
-        let version = Version {
-            replica: Arc::clone(&state),
+    fn version(&self) -> Version {
+        Version {
+            replica: Arc::new(self.replica.clone()),
             applied: self.applied,
             membership: Arc::clone(&self.membership),
             sealed: self.sealed,
-        };
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = std::mem::replace(&mut *latest, version);
-        drop(latest);
-        let had_groups = !before.replica.data_groups().is_unused();
-        if had_groups || !state.data_groups().is_unused() {
+        }
+    }
+
+    fn index(&self) -> Index {
+        Index(self.applied.map_or(0, |id| id.index))
+    }
+
+    /// Makes the state the latest one, and returns it for control. Not during the replay: a shared state costs more to change.
+    fn publish(&mut self, applied: Vec<AppliedEntry>) -> Option<AppliedRun> {
+        if !self.is_published {
+            return None;
+        }
+        let version = self.version();
+        let state = Arc::clone(&version.replica);
+        let before = self.shared.publish(version);
+        let has_groups = !state.data_groups().is_unused();
+        if std::mem::replace(&mut self.has_data_groups, has_groups) || has_groups {
             let mut effects = applied.iter().flat_map(|entry| &entry.effects);
             if applied.is_empty()
                 || effects.any(|effect| matches!(effect, Effect::DataGroupChanged))
@@ -407,42 +400,28 @@ impl Machine {
         Some(AppliedRun {
             applied,
             state,
-            index: Index(self.applied.map_or(0, |id| id.index)),
+            index: self.index(),
         })
     }
 
-    /// Applies one entry. An entry that cannot be decoded stops the node on purpose: to skip it would make
-    /// this state differ from the others', and nobody would notice.
-    fn apply_entry(&mut self, entry: LogEntry) -> io::Result<AppliedEntry> {
+    /// `command` is the result of [`decode`].
+    fn apply_entry(&mut self, entry: LogEntry, command: Option<&ReplicaEntry>) -> AppliedEntry {
         let index = Index(entry.log_id.index);
         self.sums.add(&entry);
-        let applied = match entry.payload {
-            EntryPayload::Blank => AppliedEntry {
+        if let EntryPayload::Membership(membership) = entry.payload {
+            self.membership = Arc::new(StoredMembership::new(Some(entry.log_id), membership));
+        }
+        let applied = match command {
+            None => AppliedEntry {
                 index,
                 effects: Vec::new(),
             },
-            EntryPayload::Membership(membership) => {
-                let membership = StoredMembership::new(Some(entry.log_id), membership);
-                self.membership = Arc::new(membership);
-                AppliedEntry {
-                    index,
-                    effects: Vec::new(),
-                }
-            }
-            EntryPayload::Normal(payload) => {
-                let command = ReplicaEntry::decode(&payload.0).map_err(|error| {
-                    tracing::error!(index = index.0, %error, "a committed entry cannot be decoded");
-                    io::Error::new(io::ErrorKind::InvalidData, error)
-                })?;
+            Some(command) => {
                 let (marker, records) = (
                     self.replica.store().marker,
                     self.replica.spools().appended(),
                 );
-                let applied = match may_take_long(&self.replica, &command) {
-                    true => block_in_place(|| self.replica.apply(index, &command)),
-                    false => self.replica.apply(index, &command),
-                };
-                self.replica.level().check()?;
+                let applied = self.replica.apply(index, command);
                 if self.is_published {
                     self.records_applied
                         .increment(self.replica.spools().appended() - records);
@@ -452,7 +431,7 @@ impl Machine {
                     Some(self.replica.store().marker).filter(|relayed| *relayed != marker);
                 // Nobody waits for the digest at a marker that is only replayed.
                 if self.is_published
-                    && let Some(index) = relayed.or((command == MARKER).then_some(index))
+                    && let Some(index) = relayed.or((*command == MARKER).then_some(index))
                 {
                     self.markers.put(MarkedState {
                         index,
@@ -474,7 +453,78 @@ impl Machine {
             }
         }
         self.applied = Some(entry.log_id);
-        Ok(applied)
+        applied
+    }
+
+    /// Leaves the last entries in `run`. One that is in place is handed over before anything that can take long.
+    async fn apply_stream(
+        &mut self,
+        mut entries: impl Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin,
+        run: &mut AppliedBatch,
+    ) -> io::Result<()> {
+        loop {
+            let next = match run.is_in_place.then(|| entries.next().now_or_never()) {
+                Some(Some(next)) => next,
+                Some(None) => {
+                    self.hand_over(run).await?;
+                    continue;
+                }
+                None => entries.next().await,
+            };
+            let Some((entry, responder)) = next.transpose()? else {
+                return Ok(());
+            };
+            let start = clock::nanos();
+            let command = decode(&entry)?;
+            let command = command.as_ref();
+            let cost = command.map_or(EntryCost::Other, |command| {
+                EntryCost::of(&self.replica, command)
+            });
+            let preparation = clock::nanos().saturating_sub(start);
+            match cost {
+                EntryCost::Brief if run.applied.is_empty() => {
+                    run.is_in_place = self.take_state().await
+                }
+                EntryCost::Other | EntryCost::Long if run.is_in_place => {
+                    self.hand_over(run).await?
+                }
+                _ => {}
+            }
+            let start = clock::nanos();
+            let applied = match cost {
+                EntryCost::Brief if run.is_in_place => self.shared.clone().change_in_place(|| {
+                    let applied = self.apply_entry(entry, command);
+                    (self.version(), applied)
+                }),
+                EntryCost::Long => block_in_place(|| self.apply_entry(entry, command)),
+                _ => self.apply_entry(entry, command),
+            };
+            run.applied.push(applied);
+            self.replica.level().check()?;
+            run.responders.extend(responder);
+            let took = preparation + clock::nanos().saturating_sub(start);
+            self.replay_cost.add(took);
+            self.since_yield += Duration::from_nanos(took);
+            if run.applied.len() >= RUN_ENTRIES || self.since_yield >= RUN_TIME {
+                self.hand_over(run).await?;
+                self.relieve().await?;
+                if self.since_yield >= RUN_TIME {
+                    self.since_yield = Duration::ZERO;
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+    }
+
+    /// See [`SharedState::take`]. Control gets one turn to handle the previous run.
+    async fn take_state(&self) -> bool {
+        if !self.is_published || self.group != GROUP {
+            return false;
+        }
+        if self.shared.is_control_behind(self.index()) {
+            tokio::task::yield_now().await;
+        }
+        self.shared.take(self.index())
     }
 
     /// Moves sealed chunks and surplus contents to the disk. Apply waits for it, which bounds the memory.
@@ -487,10 +537,18 @@ impl Machine {
     }
 
     /// Control hears of the entries before their proposers do.
-    async fn hand_over(&self, run: &mut AppliedBatch) -> io::Result<()> {
+    async fn hand_over(&mut self, run: &mut AppliedBatch) -> io::Result<()> {
         if !run.applied.is_empty() {
-            self.send(self.publish(std::mem::take(&mut run.applied)))
-                .await?;
+            let applied = self.publish(std::mem::take(&mut run.applied));
+            match applied {
+                // Control waits for it, so the channel is empty.
+                Some(applied) if std::mem::take(&mut run.is_in_place) => {
+                    self.runs
+                        .try_send(applied)
+                        .map_err(|_| control_has_ended())?;
+                }
+                applied => self.send(applied).await?,
+            }
         }
         for responder in run.responders.drain(..) {
             responder.send(());
@@ -504,6 +562,18 @@ impl Machine {
     }
 }
 
+/// An entry that cannot be decoded stops the node. Skipping it would make this replica differ from the others unnoticed.
+fn decode(entry: &LogEntry) -> io::Result<Option<ReplicaEntry>> {
+    let EntryPayload::Normal(payload) = &entry.payload else {
+        return Ok(None);
+    };
+    let command = ReplicaEntry::decode(&payload.0).map_err(|error| {
+        tracing::error!(index = entry.log_id.index, %error, "a committed entry cannot be decoded");
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    })?;
+    Ok(Some(command))
+}
+
 fn control_has_ended() -> io::Error {
     io::Error::other("the control task has stopped")
 }
@@ -512,7 +582,8 @@ fn control_has_ended() -> io::Error {
 struct AppliedBatch {
     applied: Vec<AppliedEntry>,
     responders: Vec<ApplyResponder<TypeConfig>>,
-    took: Duration,
+    /// The state is taken from control, which waits for this run.
+    is_in_place: bool,
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
@@ -523,28 +594,16 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((self.applied, (*self.membership).clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut run = AppliedBatch::default();
-        while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
-            let start = clock::nanos();
-            run.applied.push(self.apply_entry(entry)?);
-            run.responders.extend(responder);
-            let took = clock::nanos().saturating_sub(start);
-            self.replay_cost.add(took);
-            run.took += Duration::from_nanos(took);
-            if run.applied.len() >= RUN_ENTRIES || run.took >= RUN_TIME {
-                self.hand_over(&mut run).await?;
-                self.relieve().await?;
-                if std::mem::take(&mut run.took) >= RUN_TIME {
-                    tokio::task::yield_now().await;
-                }
-            }
+        let result = self.apply_stream(entries, &mut run).await;
+        if result.is_ok() || run.is_in_place {
+            self.hand_over(&mut run).await?;
         }
-        self.hand_over(&mut run).await?;
+        result?;
         self.relieve().await
     }
 
@@ -562,7 +621,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             sealed: self.sealed,
             replay_cost: (Arc::clone(&self.replay_cost), self.replay_cost.total()),
             current: Arc::clone(&self.current),
-            latest: Arc::clone(&self.latest),
+            shared: self.shared.clone(),
         }
     }
 
@@ -634,17 +693,14 @@ pub(super) struct Builder {
     /// With its total at the state of this snapshot.
     replay_cost: (Arc<ReplayCost>, u64),
     current: Current,
-    latest: Latest,
+    shared: SharedState,
 }
 
 impl Builder {
     /// Goes on with the state as it is now, if it has changed. The old one may never find room, while the new one is small
     /// because somebody has deleted much for that very reason.
     fn renew(&mut self) {
-        let latest = {
-            let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-            latest.clone()
-        };
+        let latest = self.shared.latest();
         if latest.applied > self.meta.last_log_id {
             self.replica = Arc::unwrap_or_clone(latest.replica);
             self.sealed = latest.sealed;
@@ -691,23 +747,28 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         };
         let (cost, covered) = &self.replay_cost;
         cost.handle_snapshot(*covered, clock::nanos().saturating_sub(start));
-        {
+        let replaced = {
             let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
             // One of the leader's may have been installed meanwhile.
             let is_newer = |stored: &Stored| stored.meta.last_log_id > self.meta.last_log_id;
-            if !current.as_ref().is_some_and(is_newer) {
-                *current = Some(Stored {
+            (!current.as_ref().is_some_and(is_newer)).then(|| {
+                current.replace(Stored {
                     meta: self.meta.clone(),
                     snapshot: snapshot.clone(),
                     contents: contents(&self.replica),
                     spools: SpoolMark::new(&self.replica, self.sealed),
                     is_damaged: false,
-                });
-            }
-        }
+                })
+            })
+        };
         // As often as the log is cut: so the disk holds no more for consumed messages here than there.
-        let (replica, contents) = (self.replica.clone(), self.contents.anew());
-        blocking(move || contents.tidy(replica.persistent_sessions().messages())).await??;
+        let (replica, contents) = (std::mem::take(&mut self.replica), self.contents.anew());
+        blocking(move || {
+            // The last close of a removed file frees its blocks, which takes long. So does freeing the state.
+            drop(replaced);
+            contents.tidy(replica.persistent_sessions().messages())
+        })
+        .await??;
         Ok(SnapshotOf {
             meta: self.meta.clone(),
             snapshot,

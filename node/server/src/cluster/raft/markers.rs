@@ -16,6 +16,7 @@ use mainstay_core::{
 use tokio::{sync::Notify, time::Instant};
 
 use super::types::StoredMembership;
+use crate::runtime::tasks::block_in_place;
 
 pub(super) const MARKER: Entry = Entry::MARKER;
 
@@ -59,7 +60,9 @@ impl Markers {
         }
         let skipped = slot.waiting.replace(state);
         drop(slot);
-        drop(skipped);
+        if let Some(skipped) = skipped {
+            block_in_place(|| drop(skipped));
+        }
         self.arrived.notify_one();
     }
 
@@ -90,7 +93,7 @@ impl Markers {
         let is_old = |(_, at, _): &mut (Index, Instant, Replica)| at.elapsed() > KEPT_FOR;
         // Each is dropped outside the lock, which apply takes.
         let next = || self.lock().recent.pop_front_if(is_old);
-        std::iter::from_fn(next).for_each(drop);
+        std::iter::from_fn(next).for_each(|state| block_in_place(|| drop(state)));
     }
 
     fn lock(&self) -> MutexGuard<'_, Slot> {

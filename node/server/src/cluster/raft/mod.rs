@@ -49,6 +49,7 @@ mod service;
 mod settings;
 mod shared;
 mod shared_node;
+mod shared_state;
 mod snapshot;
 mod snapshot_receiver;
 mod start;
@@ -105,6 +106,7 @@ pub use recovery::{
 pub use service::RaftService;
 pub use settings::Settings;
 pub use shared_node::{GroupEvent, IncomingRenewal};
+pub(crate) use shared_state::SharedState;
 pub use start::{ControlFeeds, Starter, feeds};
 pub use start_error::StartError;
 pub use status::{Member, Status, VotingRole};

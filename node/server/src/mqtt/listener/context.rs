@@ -15,6 +15,7 @@ use mainstay_core::{
 
 use super::Gate;
 use crate::{
+    cluster::control,
     config::{Network, ProxyProtocol},
     mqtt::{
         auth::{Attempt, Authenticator},
@@ -38,28 +39,35 @@ pub struct Options {
     pub websocket: Option<String>,
 }
 
-/// Asks which clients are connected to this node; `connected_clients` in `commands::serve` makes it. A clone asks the same.
+/// Asks which clients are connected to this node. A clone asks the same.
 #[derive(Clone)]
 pub struct ConnectedClients {
     is_connected: Arc<dyn Fn(&SessionKey) -> bool + Send + Sync>,
-    state: Option<Arc<dyn Fn() -> Arc<Replica> + Send + Sync>>,
+    control: Option<control::Handle>,
 }
 
 impl ConnectedClients {
     pub fn new(is_connected: impl Fn(&SessionKey) -> bool + Send + Sync + 'static) -> Self {
         Self {
             is_connected: Arc::new(is_connected),
-            state: None,
+            control: None,
         }
     }
 
-    /// Also knows the sessions of the other nodes, from the replicated state.
+    /// By the replicated state, which also has the sessions of the other nodes.
     #[doc(hidden)]
-    #[must_use]
-    pub fn with_state(self, state: impl Fn() -> Arc<Replica> + Send + Sync + 'static) -> Self {
+    pub fn of_node(control: &control::Handle) -> Self {
+        let reader = control.clone();
+        let is_connected = move |client: &SessionKey| {
+            let state = reader.state();
+            let own = state
+                .node(reader.raft().node())
+                .and_then(|node| node.incarnation);
+            own.is_some() && own == state.session(client).map(|session| session.incarnation)
+        };
         Self {
-            state: Some(Arc::new(state)),
-            ..self
+            control: Some(control.clone()),
+            ..Self::new(is_connected)
         }
     }
 
@@ -79,7 +87,7 @@ impl ConnectedClients {
     }
 
     fn state(&self) -> Option<Arc<Replica>> {
-        self.state.as_ref().map(|state| state())
+        self.control.as_ref().map(control::Handle::state)
     }
 
     pub(super) fn has(&self, client: &SessionKey) -> bool {

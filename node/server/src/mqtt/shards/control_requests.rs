@@ -1,11 +1,15 @@
 //! Sends a shard's requests to control: claims, subscriptions and publishes for the log.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::RangeInclusive};
 
 use mainstay_core::cluster::shard_messages::ControlRequest;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::{driver::Driver, read::HELD_REQUESTS};
+
+/// So many requests of a round travel as one. Otherwise the first wakes control, which proposes it alone. More would weaken the
+/// channel's bound, and fill entries anyway.
+const JOINED_REQUESTS: RangeInclusive<usize> = 2..=8;
 
 impl Driver {
     /// Sends requests to control, in the order of [`enqueue`]. What finds the channel full is held, and tried again each round: a
@@ -15,7 +19,16 @@ impl Driver {
         if outbox.close_before_requests {
             return;
         }
-        for request in outbox.requests.drain(..) {
+        let requests = &mut outbox.requests;
+        if self.held.is_empty()
+            && JOINED_REQUESTS.contains(&requests.len())
+            && requests.iter().all(ControlRequest::only_proposes)
+        {
+            let mut joined = Vec::with_capacity(requests.len());
+            joined.append(requests);
+            requests.push(ControlRequest::Several(joined));
+        }
+        for request in requests.drain(..) {
             enqueue(&mut self.held, request);
         }
         while let Some(request) = self.held.pop_front() {

@@ -1,8 +1,8 @@
 //! A shard's thread: the round of epoll, mailbox, reading, sending, closing.
 //!
 //! Started by [`super::Shards::spawn`], as many as `node.shards` says. It owns everything of its connections. It waits
-//! only in epoll, locks only to swap the mailbox and at logins, and lets nothing out without a look at the lease right
-//! before each write.
+//! only in epoll, locks only to swap the mailbox, at logins and for `$monitoring`, and lets nothing out without a look
+//! at the lease right before each write.
 
 use std::{
     collections::{HashMap, VecDeque},

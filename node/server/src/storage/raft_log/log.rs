@@ -25,6 +25,7 @@ use super::{
     view::{LastSync, Plan, SharedView, State},
     writer::{Command, Completion, Writer, first_segment},
 };
+use crate::runtime::tasks::block_in_place;
 use crate::storage::gauge_share::GaugeShare;
 
 /// Calls that may wait for the writer. Raft has at most a few hundred in flight; above that it is
@@ -282,7 +283,7 @@ impl Drop for RaftLog {
         self.reader.shared.close();
         if let Some(writer) = self.writer.take() {
             // A panic in there has been reported by the panic hook; there is nothing to add.
-            let _ = writer.join();
+            let _ = block_in_place(|| writer.join());
         }
     }
 }

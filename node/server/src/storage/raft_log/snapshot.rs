@@ -15,6 +15,7 @@ use super::{
     error::Error,
     units::{ByteCount, Index},
 };
+use crate::runtime::tasks::block_in_place;
 
 /// Bytes of state under one checksum; also the most that a reader holds.
 const CHUNK: usize = 1 << 20;
@@ -200,7 +201,7 @@ impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         self.part_bytes.fetch_sub(self.synced, Ordering::Relaxed);
         if !self.is_finished
-            && let Err(error) = self.folder.remove(&self.part)
+            && let Err(error) = block_in_place(|| self.folder.remove(&self.part))
         {
             tracing::warn!(
                 path = self.path,

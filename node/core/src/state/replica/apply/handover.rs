@@ -13,25 +13,23 @@ use crate::{
     state::{
         persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, Effect, FeatureLevel, Replica, SessionUpdate, apply::CommandContext,
-            former_owners::FormerOwner,
+            ApplyBug, Effect, FeatureLevel, Replica, SessionOwner, SessionUpdate,
+            apply::CommandContext, former_owners::FormerOwner,
         },
     },
     time::ClusterTime,
 };
 
 impl Replica {
-    /// Whether a claim of this session begins a handover: its owner's node can still process what it has received.
-    pub(super) fn needs_handover(&self, key: &SessionKey) -> bool {
-        let is_running = |incarnation| self.nodes.running_slot(incarnation).is_some();
+    /// Whether a claim begins a handover: the node of this owner can still process what it has received.
+    pub(super) fn needs_handover(&self, owner: &SessionOwner) -> bool {
         self.level >= FeatureLevel::RELEASE_0_4
             && !self.bug.has(ApplyBug::TakeoverAtOnce)
-            && (self.owners.get(key)).is_some_and(|owner| is_running(owner.incarnation))
+            && self.nodes.running_slot(owner.incarnation).is_some()
     }
 
     /// See [`FormerOwner::received`].
-    pub(super) fn received_ids(&self, key: &SessionKey) -> Vec<PacketId> {
-        let number = self.persistent_sessions.number(key);
+    pub(super) fn received_ids(&self, number: Option<SessionNumber>) -> Vec<PacketId> {
         let session = number.and_then(|number| self.persistent_sessions.get(number));
         let ids = session.into_iter().flat_map(|session| &session.received);
         ids.copied().collect()

@@ -18,13 +18,11 @@ use crate::{
         replica::{
             Delivery, Effect, FeatureLevel, Replica,
             apply::CommandContext,
-            presence::{PresenceChange, PresenceState},
+            presence::{PresenceChange, PresenceState, TOPIC_HEAD},
         },
     },
     time::{ClusterTime, WallTime},
 };
-
-const TOPIC_HEAD: &str = "$presence/";
 
 static PRESENCE: LazyLock<TopicFilter> = LazyLock::new(|| first_level("$presence"));
 static MONITORING: LazyLock<TopicFilter> = LazyLock::new(|| first_level("$monitoring"));

@@ -38,14 +38,17 @@ impl Replica {
         {
             return Outcome::Refused(Refusal::CredentialGone);
         }
-        let needs_handover = self.needs_handover(&claim.key);
+        let previous = self.owners.entry(&claim.key);
+        let needs_handover = previous.is_some_and(|(_, owner)| self.needs_handover(owner));
         // The appends of a former owner can outlast its successor, and must precede those of this connection too.
         if (needs_handover || self.fences_appends()) && self.former_owners.get(&claim.key).is_some()
         {
             return Outcome::Unchanged;
         }
-        let received = needs_handover.then(|| self.received_ids(&claim.key));
-        let key = self.owners.shared(&claim.key);
+        let (stored_key, existing) = self.persistent_sessions.entry(&claim.key).unzip();
+        let received = needs_handover.then(|| self.received_ids(existing));
+        let key = previous.map(|(key, _)| key).or(stored_key);
+        let key = key.map_or_else(|| Arc::new(claim.key.clone()), Arc::clone);
         let (terms, now) = match &claim.session {
             SessionRequest::Clean => (None, self.time_of(None)),
             SessionRequest::Persistent(limits) => {
@@ -60,7 +63,7 @@ impl Replica {
             }
             SessionRequest::Negotiated(terms) => (Some(**terms), self.time_of(Some(terms.at))),
         };
-        let (number, is_resumed) = match self.open_session(step, &key, terms, now) {
+        let (number, is_resumed) = match self.open_session(step, (&key, existing), terms, now) {
             Ok(opened) => opened,
             Err(refusal) => return Outcome::Refused(refusal),
         };
@@ -142,11 +145,10 @@ impl Replica {
     fn open_session(
         &mut self,
         step: &mut CommandContext<'_>,
-        key: &Arc<SessionKey>,
+        (key, existing): (&Arc<SessionKey>, Option<SessionNumber>),
         terms: Option<SessionTerms>,
         now: ClusterTime,
     ) -> Result<(Option<SessionNumber>, bool), Refusal> {
-        let existing = self.persistent_sessions.number(key);
         let may_resume = terms.is_some_and(|terms| !terms.clean_start);
         let resumed = existing.filter(|number| may_resume && !self.ends_with_connection(*number));
         if let (Some(number), None) = (existing, resumed) {
@@ -170,6 +172,10 @@ impl Replica {
         let limits = self.session_limits.current.unwrap_or(terms.limits);
         let number = match (existing, resumed) {
             (_, None) if expiry_secs == Some(0) => return Ok((None, false)),
+            (_, Some(number)) => {
+                self.persistent_sessions.resume(number, limits);
+                number
+            }
             (Some(_), None) => self.persistent_sessions.begin(key, limits, step.position),
             (None, _) if self.is_at_session_limit(&key.principal, limits.space_sessions) => {
                 return Err(Refusal::NoRoom);

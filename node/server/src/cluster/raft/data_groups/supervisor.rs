@@ -25,6 +25,7 @@ use crate::cluster::raft::{
     shared_node::RUNS,
     start_error::StartError,
 };
+use crate::runtime::tasks::block_in_place;
 use crate::{
     cluster::transport::ClusterId,
     runtime::{
@@ -182,7 +183,7 @@ impl Supervisor {
         })
         .await?;
         if let (Err(_), Some(source)) = (&written, source)
-            && self.directories.list()?.contains(&source)
+            && block_in_place(|| self.directories.list())?.contains(&source)
             && Box::pin(self.start(source)).await.is_ok()
         {
             // Another `recover-group` sees only replicas that run.

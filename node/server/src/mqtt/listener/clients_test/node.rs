@@ -392,6 +392,11 @@ impl Control {
             ControlRequest::WaitForAllNodes { id, .. } => {
                 answer(ShardEvent::AllNodesReached { id })
             }
+            ControlRequest::Several(requests) => {
+                for request in requests {
+                    self.handle(shard, request);
+                }
+            }
             ControlRequest::TableAdopted(index) => {
                 self.adopted.insert(shard, index);
                 self.answer_waiting();

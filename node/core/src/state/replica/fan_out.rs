@@ -1,0 +1,111 @@
+//! Estimates how many messages an entry will put into queues, before it is applied.
+
+use crate::{
+    ids::{Incarnation, SessionKey, SpaceId},
+    protocol::{codec::QoS, topic::TopicFilter},
+    state::{
+        persistent_sessions::PersistentSubscription,
+        replica::{Claim, Command, Replica, SessionUpdate, StoredWill, presence::TOPIC_HEAD},
+        retained::SpaceRetained,
+    },
+};
+
+/// A filter with more retained topics under its prefix is assumed to match all of its space.
+const COUNTED_TOPICS: usize = 16;
+
+impl Replica {
+    /// An upper bound for the messages, subscriptions, claims and releases among these commands, by the present state.
+    #[doc(hidden)]
+    pub fn max_copies(&self, incarnation: Incarnation, commands: &[Command]) -> usize {
+        let is_same_topic = |one: &Command, other: &Command| {
+            matches!((one, other), (Command::Publish(one), Command::Publish(other))
+                if one.topic == other.topic && (one.space, one.qos) == (other.space, other.qos))
+        };
+        let runs = commands.chunk_by(is_same_topic);
+        runs.map(|run| run.len() * self.copies_of(incarnation, &run[0]))
+            .sum()
+    }
+
+    fn copies_of(&self, incarnation: Incarnation, command: &Command) -> usize {
+        match command {
+            Command::Publish(message) => {
+                self.copies_of_message(&message.space, message.topic.as_str(), message.qos)
+            }
+            Command::Claim(claim) | Command::ClaimAt { claim, .. } => self.copies_of_claim(claim),
+            Command::ClaimWithGrant(granted) => self.copies_of_claim(&granted.claim),
+            Command::Release { key, .. } | Command::ReleaseAt { key, .. } => {
+                self.copies_at_disconnect(key)
+            }
+            Command::ReleaseFenced(release) => self.copies_at_disconnect(&release.key),
+            Command::UpdateSession {
+                epoch,
+                update: SessionUpdate::Subscribe(subscriptions),
+            } => self.owners.owned(incarnation, *epoch).map_or(0, |key| {
+                let retained = self.retained(key.principal.space);
+                subscriptions
+                    .iter()
+                    .map(|one| max_retained(&retained, one))
+                    .sum()
+            }),
+            _ => 0,
+        }
+    }
+
+    fn copies_of_message(&self, space: &SpaceId, topic: &str, qos: QoS) -> usize {
+        match qos {
+            QoS::AtMostOnce => 0,
+            _ => self.persistent_sessions.fan_out(space, topic),
+        }
+    }
+
+    /// A claim ends the previous connection, and may end the session with its delayed will.
+    fn copies_of_claim(&self, Claim { key, .. }: &Claim) -> usize {
+        let number = self
+            .delayed_wills
+            .next()
+            .and_then(|_| self.persistent_sessions.number(key));
+        let delayed = number.and_then(|number| self.delayed_wills.get(number));
+        self.copies_at_disconnect(key)
+            + delayed.map_or(0, |delayed| self.copies_of_will(key, &delayed.will))
+    }
+
+    /// Of the wills of a session's connections, and of its device's presence.
+    fn copies_at_disconnect(&self, key: &SessionKey) -> usize {
+        let owners = self.session(key).into_iter().chain(self.former_owner(key));
+        let wills = owners.filter_map(|owner| owner.will.as_ref());
+        let presence = key.principal.actor.device().map_or(0, |device| {
+            let topic = [TOPIC_HEAD, device.as_str()].concat();
+            self.persistent_sessions
+                .fan_out(&key.principal.space, &topic)
+        });
+        presence
+            + wills
+                .map(|will| self.copies_of_will(key, will))
+                .sum::<usize>()
+    }
+
+    fn copies_of_will(&self, key: &SessionKey, will: &StoredWill) -> usize {
+        self.copies_of_message(&key.principal.space, will.topic.as_str(), will.qos)
+    }
+}
+
+fn max_retained(retained: &SpaceRetained, subscription: &PersistentSubscription) -> usize {
+    let of_filter = |filter: &TopicFilter| {
+        if !filter.has_wildcard() {
+            return 1;
+        }
+        match retained
+            .under(filter.literal_prefix(), None)
+            .take(COUNTED_TOPICS)
+            .count()
+        {
+            COUNTED_TOPICS => retained.len(),
+            count => count,
+        }
+    };
+    match subscription.qos {
+        QoS::AtMostOnce => 0,
+        _ if subscription.aliased.is_empty() => subscription.canonical.iter().map(of_filter).sum(),
+        _ => retained.len() * (1 + subscription.canonical.len()),
+    }
+}
