@@ -4,6 +4,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -21,7 +22,9 @@ from .traffic import against_earlier
 
 SESSIONS, DEVICES, CONCURRENCY = 100_000, 2_000, 64
 STEP_SECONDS = 600
-CALLGRIND = ["valgrind", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no", "--toggle-collect=*::Replica>::apply"]
+CALLGRIND = [sys.executable, str(Path(__file__).with_name("without_get_auxv.py")),
+             "valgrind", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no",
+             "--toggle-collect=*::Replica>::apply", "--toggle-collect=*::Replica>::max_copies"]
 COST = "instructions"
 
 
@@ -71,7 +74,7 @@ def restart_with_callgrind(broker: Mainstay, profile: Path) -> int:
     cluster.nodes[0]["pid"] = pid
     until("the node is ready", lambda: node.poll() is not None or cluster.is_ready(0), STEP_SECONDS)
     if node.poll() is not None:
-        raise Failed(f"the node has exited under Valgrind, as it does with version 3.19; use 3.27\n{cluster.tail()}")
+        raise Failed(f"the node has exited under Valgrind\n{cluster.tail()}")
     return pid
 
 
