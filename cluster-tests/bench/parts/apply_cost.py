@@ -9,6 +9,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from support import admin
 from support.devices import Firmware, Fleet
 from support.packets import Login
 from support.polling import until
@@ -21,7 +22,7 @@ from .machine import Failed, say
 from .traffic import against_earlier
 
 SESSIONS, DEVICES, CONCURRENCY = 100_000, 2_000, 64
-STEP_SECONDS = 600
+STEP_SECONDS, QUIET_SECONDS = 600, 4
 CALLGRIND = [sys.executable, str(Path(__file__).with_name("without_get_auxv.py")),
              "valgrind", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no",
              "--toggle-collect=*::Replica>::apply", "--toggle-collect=*::Replica>::max_copies"]
@@ -48,6 +49,8 @@ def measure(programs: Mapping[str, Path]) -> float:
         made, error = run_once(programs["mqload"], make, options)
         if error or made["done"] != scaled(SESSIONS):
             raise Failed(f"cannot create the sessions: {error or made['faults']}")
+        # The expiry of these sessions starts in batches, which must not be counted.
+        wait_for_quiet_log(broker)
         profile = broker.folder / "callgrind"
         pid = restart_with_callgrind(broker, profile)
         login = Login(*broker.login[1::2])
@@ -56,7 +59,7 @@ def measure(programs: Mapping[str, Path]) -> float:
             control(pid, "--instr=on")
             fleet.reconnect(STEP_SECONDS, CONCURRENCY)
             # Work that a storm postpones counts too.
-            time.sleep(5)
+            wait_for_quiet_log(broker)
             control(pid, "--dump")
             broker.kill()
         total = re.search(r"^totals: (\d+)", Path(f"{profile}.1").read_text(), re.MULTILINE)
@@ -76,6 +79,18 @@ def restart_with_callgrind(broker: Mainstay, profile: Path) -> int:
     if node.poll() is not None:
         raise Failed(f"the node has exited under Valgrind\n{cluster.tail()}")
     return pid
+
+
+def wait_for_quiet_log(broker: Mainstay) -> None:
+    def proposals() -> int:
+        return sum(admin.counted(broker.cluster.nodes[0], "mainstay_raft_proposals_total", "result").values())
+
+    def is_quiet() -> bool:
+        before = proposals()
+        time.sleep(QUIET_SECONDS)
+        return proposals() == before
+
+    until("the log is quiet", is_quiet, STEP_SECONDS)
 
 
 def control(pid: int, option: str) -> None:
