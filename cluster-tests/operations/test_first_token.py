@@ -81,6 +81,8 @@ def test_the_token_is_committed_when_its_file_appears(node):
 def test_a_crash_before_the_commit_loses_nothing(node):
     node.start_and_kill_at(node.pending, node.file)
     node.start()
+    # If the kill came late, the file exists before the node listens again.
+    node.cluster.wait_ready(0)
     secret = node.token()
     assert node.status_with(secret) == 200
     assert node.file.stat().st_mode & 0o777 == 0o600 and not node.pending.exists()

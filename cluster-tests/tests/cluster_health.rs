@@ -415,17 +415,39 @@ fn a_data_group_takes_messages_across_one_way_firewalls() {
                 .filter(|name| group["consumer"] != *name)?;
             name.strip_prefix('n')?.parse::<usize>().ok()
         };
-        let (caller, leader) = loop {
-            let status = wait_for_status(&cluster, 0, "group 2 has a leader", |status| {
-                leader_of(status).is_some()
-            })
+        // A node that was wiped may return in the other group.
+        let replicas_of = |status: &Status, group: usize| -> Vec<usize> {
+            let replicas = status
+                .data_groups
+                .get(group)
+                .and_then(|group| group["replicas"].as_array());
+            let up = replicas
+                .into_iter()
+                .flatten()
+                .filter(|replica| replica["state"] == "up");
+            up.filter_map(|replica| replica["node"].as_str()?.strip_prefix('n')?.parse().ok())
+                .collect()
+        };
+        let (caller, leader, replicas) = loop {
+            let status = wait_for_status(
+                &cluster,
+                0,
+                "each node has one replica, and group 2 a leader",
+                |status| {
+                    let (first, second) = (replicas_of(status, 0), replicas_of(status, 1));
+                    let is_spread = (first.len(), second.len()) == (3, 3)
+                        && !first.iter().any(|node| second.contains(node));
+                    is_spread && leader_of(status).is_some()
+                },
+            )
             .await;
+            let replicas = replicas_of(&status, 1);
             let (leader, members) = (leader_of(&status).unwrap(), status.members);
             // Of two nodes, the one with the lower ID opens their link, which must stand.
             match (0..6).find(|node| {
                 members[*node].id > members[leader].id && members[*node].role != "leader"
             }) {
-                Some(caller) => break (caller, leader),
+                Some(caller) => break (caller, leader, replicas),
                 None => {
                     cluster.kill_node(leader).await;
                     cluster.wipe_node(leader);
@@ -450,7 +472,7 @@ fn a_data_group_takes_messages_across_one_way_firewalls() {
         wait_for_warning(&cluster, 0, &warning).await;
 
         cluster.proxy().heal();
-        for follower in (3..6).filter(|node| *node != leader) {
+        for follower in replicas.into_iter().filter(|node| *node != leader) {
             cluster.proxy().drop_calls(follower, leader);
         }
         wait_for_log(&cluster, "no follower can connect to this node").await;
