@@ -83,11 +83,10 @@ impl LeaderDuties {
             let command = Command::ForgetNode { node };
             self.propose(context, Duty::ForgetNode(node), command)?;
         }
-        if self.step_interval(context.state).is_zero() {
-            // Before the sweep, which dates wills by the clock.
-            self.propose_step(context)?;
-        }
-        for incarnation in context.state.ended() {
+        // A sweep dates wills by the clock, so it waits for an applied step: a proposed one may be outdated and do nothing.
+        let awaits_step =
+            self.step_interval(context.state).is_zero() && self.next_step(context.state).is_some();
+        for incarnation in context.state.ended().filter(|_| !awaits_step) {
             let command = Command::Sweep { incarnation };
             self.propose(context, Duty::Sweep(incarnation), command)?;
         }
