@@ -13,18 +13,19 @@ use crate::{
         shard_messages::{RequestId, ShardEvent},
     },
     ids::{Incarnation, SessionKey, ShardId},
-    protocol::codec::QoS,
     state::{
         injected_bug::InjectedBug,
-        replica::{Command, FeatureLevel, Lane, LoggedPublish, Outcome, Refusal, Replica},
+        replica::{
+            Command, FeatureLevel, Lane, LoggedPublish, Outcome, Refusal, Replica, SessionUpdate,
+        },
     },
     time::{Moment, WallClock, WallTime},
 };
 
 /// Putting a message into this many queues takes about as long as applying another command.
 const COPIES_PER_COMMAND: usize = 64;
-/// With fewer persistent sessions, no message is worth the lookup of its fan-out.
-const MANY_SESSIONS: usize = 1_024;
+/// With fewer persistent sessions or retained messages, no command is worth the lookup of its fan-out.
+const LARGE_STATE: usize = 1_024;
 
 /// Borrowed from [`super::Control`] while one input is handled.
 pub(super) struct Context<'a> {
@@ -92,7 +93,46 @@ impl Context<'_> {
         command: Command,
         target: ReplyTarget,
     ) -> Result<(), ProposerFull> {
-        self.proposer.submit_required(lane, command, target)
+        let weight = self.weight_of(&command);
+        self.proposer.submit_required(lane, command, target)?;
+        self.weigh_last(lane, weight);
+        Ok(())
+    }
+
+    /// Proposes a command that may be refused in the work lane.
+    ///
+    /// # Errors
+    /// [`ProposerFull`]: too many commands wait.
+    pub(super) fn propose(
+        &mut self,
+        command: Command,
+        target: ReplyTarget,
+    ) -> Result<(), ProposerFull> {
+        let weight = self.weight_of(&command);
+        self.proposer.submit(Lane::Work, command, target)?;
+        self.weigh_last(Lane::Work, weight);
+        Ok(())
+    }
+
+    /// How many ordinary commands take as long to apply as this one.
+    fn weight_of(&self, command: &Command) -> usize {
+        let size = match command {
+            Command::UpdateSession {
+                update: SessionUpdate::Subscribe(_),
+                ..
+            } => self.state.retained_count(),
+            Command::UpdateSession { .. } => 0,
+            _ => self.state.persistent_sessions().len(),
+        };
+        let incarnation = self.proposer.incarnation().filter(|_| size >= LARGE_STATE);
+        let copies = |own| self.state.max_copies(own, std::slice::from_ref(command));
+        1 + incarnation.map_or(0, copies) / COPIES_PER_COMMAND
+    }
+
+    fn weigh_last(&mut self, lane: Lane, weight: usize) {
+        if lane == Lane::Work && weight > 1 {
+            self.proposer.weigh_last(weight);
+        }
     }
 
     /// Proposes a connection's change of its persistent session, or refuses it if too many commands wait.
@@ -117,15 +157,8 @@ impl Context<'_> {
         message: LoggedPublish,
     ) {
         let target = ReplyTarget::Publish { shard, id };
-        let sessions = self.state.persistent_sessions();
-        let copies = match sessions.len() >= MANY_SESSIONS && message.qos != QoS::AtMostOnce {
-            true => sessions.fan_out(&message.space, message.topic.as_str()),
-            false => 0,
-        };
-        let command = Command::Publish(message);
-        match self.proposer.submit(Lane::Work, command, target) {
-            Ok(()) => self.proposer.weigh_last(1 + copies / COPIES_PER_COMMAND),
-            Err(ProposerFull) => self.refuse_publish(shard, id, Refusal::Overloaded),
+        if self.propose(Command::Publish(message), target).is_err() {
+            self.refuse_publish(shard, id, Refusal::Overloaded);
         }
     }
 

@@ -387,11 +387,7 @@ impl PendingClaims {
             }
             (None, None) => Command::Claim(claim),
         };
-        if context
-            .proposer
-            .submit(Lane::Work, command, ReplyTarget::Claim(id))
-            .is_ok()
-        {
+        if context.propose(command, ReplyTarget::Claim(id)).is_ok() {
             self.proposed += 1;
             waiting.answered = Some(context.proposer.answered());
             self.waiting.insert(id, waiting);

@@ -84,6 +84,10 @@ impl<T> Proposer<T> {
         self.lanes = [Queue::default(), Queue::default()];
     }
 
+    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+        self.incarnation
+    }
+
     /// Takes a command that may be refused.
     ///
     /// # Errors

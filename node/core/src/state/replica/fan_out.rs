@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A filter with more retained topics under its prefix is assumed to match all of its space.
-const COUNTED_TOPICS: usize = 16;
+const COUNTED_TOPICS: usize = 2_048;
 
 impl Replica {
     /// An upper bound for the messages, subscriptions, claims and releases among these commands, by the present state.

@@ -10,7 +10,7 @@ use crate::{
         topic::{TopicFilter, TopicName},
     },
     state::{
-        persistent_sessions::QueuedFilter,
+        persistent_sessions::{QueuedFilter, SessionLimits},
         replica::{
             Command, DeliveryPath, Effect, LoggedPublish, Outcome, Publisher, Refusal, Replica,
             SessionUpdate,
@@ -351,6 +351,32 @@ fn the_newest_goes_into_a_queue_that_its_connection_let_grow() {
         (counts.dropped, counts.present()),
         (64, u64::from(TERMS.messages) + 100 - 64 + 1)
     );
+}
+
+#[test]
+fn a_sweep_stops_when_its_wills_have_filled_many_queues() {
+    let (mut log, one) = Log::start_at_newest_level();
+    let two = log.up(2, 1);
+    let limits = SessionLimits {
+        space_sessions: 1_000,
+        space_bytes: 1 << 30,
+        ..TERMS
+    };
+    for number in 0..1_000 {
+        let mut subscriber = claim(&format!("s{number}"), number, None);
+        subscriber.session = Some(limits).into();
+        let (_, epoch) = log.claim(one, subscriber);
+        log.one(one, subscribe(epoch, "x/#", QoS::AtLeastOnce));
+    }
+    for number in 0..40 {
+        log.claim(two, claim(&format!("w{number}"), number, Some("x/will")));
+    }
+    log.one(one, end(2, two));
+    for wills in [17, 34, 40] {
+        log.one(one, Command::Sweep { incarnation: two });
+        assert_eq!(queue(&log.replica, "s7").len(), wills);
+    }
+    assert_eq!(log.replica.ended().count(), 0);
 }
 
 #[test]

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use crate::{
     ids::{Epoch, Incarnation, SessionKey},
+    limits::SWEEP_BATCH,
     protocol::{codec::PacketId, reason::CloseReason},
+    state::replica::apply::wills::WillBudget,
     state::{
         persistent_sessions::SessionNumber,
         replica::{
@@ -57,21 +59,22 @@ impl Replica {
         self.former_owners.find(incarnation, epoch).is_some()
     }
 
-    /// Ends up to `max` handovers whose former owners were on an ended incarnation; returns how many.
+    /// Ends up to [`SWEEP_BATCH`] handovers whose former owners were on an ended incarnation; returns how many.
     pub(super) fn sweep_former_owners(
         &mut self,
         step: &mut CommandContext<'_>,
         incarnation: Incarnation,
-        max: usize,
+        budget: WillBudget,
     ) -> usize {
-        for swept in 0..max {
-            let Some(former) = self.former_owners.first(incarnation) else {
+        for swept in 0..SWEEP_BATCH {
+            let first = self.former_owners.first(incarnation);
+            let Some(former) = first.filter(|_| !budget.is_spent(self)) else {
                 return swept;
             };
             let key = Arc::clone(&former.key);
             self.end_handover(step, &key, true, self.clock.time);
         }
-        max
+        SWEEP_BATCH
     }
 
     pub(super) fn end_handover(

@@ -163,8 +163,9 @@ impl Replica {
         let Some(slot) = self.nodes.ended_slot(incarnation) else {
             return Outcome::Unchanged;
         };
-        let mut left = SWEEP_BATCH - self.sweep_former_owners(step, incarnation, SWEEP_BATCH);
-        while left > 0 {
+        let budget = self.will_budget();
+        let mut left = SWEEP_BATCH - self.sweep_former_owners(step, incarnation, budget);
+        while left > 0 && !budget.is_spent(self) {
             let Some((key, session)) = self.owners.remove_first(incarnation) else {
                 break;
             };
@@ -181,7 +182,7 @@ impl Replica {
             self.remove_unused_grant(&key);
             left -= 1;
         }
-        while left > 0 {
+        while left > 0 && !budget.is_spent(self) {
             let Some((space, filter, nodes)) = self.interest.remove_first(slot, incarnation) else {
                 break;
             };

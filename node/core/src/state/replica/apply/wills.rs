@@ -18,7 +18,31 @@ use crate::{
     time::ClusterTime,
 };
 
+/// A command publishes no further will once it has put this many messages into queues.
+const QUEUED_PER_COMMAND: u64 = 16_384;
+
+/// Bounds the time of a command that publishes many wills, each of which may match thousands of persistent sessions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WillBudget {
+    /// In terms of the count of all messages that were ever queued.
+    end: u64,
+}
+
+impl WillBudget {
+    pub(super) fn is_spent(self, state: &Replica) -> bool {
+        state.persistent_sessions.counts().queued >= self.end
+    }
+}
+
 impl Replica {
+    pub(super) fn will_budget(&self) -> WillBudget {
+        let end = match self.level >= FeatureLevel::RELEASE_0_5 {
+            true => self.persistent_sessions.counts().queued + QUEUED_PER_COMMAND,
+            false => u64::MAX,
+        };
+        WillBudget { end }
+    }
+
     /// Handles the will of a connection that has ended. `kept` is its persistent session; without one, no delay applies.
     pub(super) fn publish_or_delay_will(
         &mut self,
@@ -67,9 +91,10 @@ impl Replica {
 
     /// Publishes some of the delayed wills that are due.
     pub(super) fn publish_due_wills(&mut self, step: &mut CommandContext<'_>) {
-        let now = self.clock.time;
+        let (now, budget) = (self.clock.time, self.will_budget());
         for _ in 0..SWEEP_BATCH {
-            let next = self.delayed_wills.next().filter(|(due, _)| *due <= now);
+            let next = self.delayed_wills.next();
+            let next = next.filter(|(due, _)| *due <= now && !budget.is_spent(self));
             let Some((_, number)) = next else { return };
             let key = self
                 .persistent_sessions
