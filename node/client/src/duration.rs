@@ -2,27 +2,11 @@
 
 use std::time::Duration;
 
-/// Each unit with its milliseconds, largest first.
-const UNITS: [(&str, u64); 5] = [
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-];
+use mainstay_core::time::{self, DURATION_UNITS as UNITS};
 
 /// Reads `500ms`, `90s`, `2h`, `1h30m` or `3d`.
 pub fn parse(text: &str) -> Option<Duration> {
-    let (mut millis, mut rest) = (0_u64, text);
-    while !rest.is_empty() {
-        let (count, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let next = after.find(|c: char| c.is_ascii_digit());
-        let (unit, after) = after.split_at(next.unwrap_or(after.len()));
-        let (_, unit) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        millis = millis.checked_add(count.parse::<u64>().ok()?.checked_mul(*unit)?)?;
-        rest = after;
-    }
-    (!text.is_empty()).then(|| Duration::from_millis(millis))
+    time::parse_duration(text)
 }
 
 /// As [`parse`], for whole seconds.

@@ -100,6 +100,13 @@ pub fn is_user_share_used(limit: usize, used: usize, has: impl FnOnce(usize) -> 
 }
 /// Integrations of one registry or broker, beside that of an export. Each message is compared with all of them. Never lower it.
 pub const SPACE_INTEGRATIONS: usize = 32;
+
+/// Streams of one registry or broker, for the same reason.
+#[doc(hidden)]
+pub const SPACE_STREAMS: usize = 32;
+
+/// Subscriptions to streams on one node. Each holds a part of a chunk, and looks at every record.
+pub(crate) const NODE_STREAM_READERS: usize = 1_000;
 /// Rules of one user, with those of its roles. Each message that is checked may be compared with all of them.
 pub const MAX_RULES: usize = 1_000;
 /// Roles of one user or issuer.

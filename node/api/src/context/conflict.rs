@@ -7,11 +7,15 @@ use std::fmt::Write;
 
 use mainstay_core::{
     ids::{FolderId, ResourceId, SpaceId},
-    limits::{MAX_ALIASES, MAX_CERTIFICATES, MAX_EXPORTS, MAX_PASSWORDS, SPACE_INTEGRATIONS},
+    limits::{
+        MAX_ALIASES, MAX_CERTIFICATES, MAX_EXPORTS, MAX_PASSWORDS, SPACE_INTEGRATIONS,
+        SPACE_STREAMS,
+    },
     state::{
         catalog::{Alias, Conflict, Edit, Resource, ResourceParent},
         integrations::IntegrationEdit,
         replica::Replica,
+        streams::StreamEdit,
     },
 };
 use tonic::Status;
@@ -33,6 +37,7 @@ pub(crate) fn status(
     let edit = &*edit.without_texts();
     match edit {
         Edit::Integration(edit) => return of_integration(conflict, edit),
+        Edit::Stream(edit) => return of_stream(conflict, edit),
         Edit::Access(edit) => return access_conflict::status(conflict, edit, state.catalog()),
         _ => {}
     }
@@ -96,6 +101,32 @@ fn of_integration(conflict: Conflict, edit: &IntegrationEdit) -> Status {
         }
         (Conflict::NotFound, _) => {
             Status::not_found("integration_id: the integration does not exist")
+        }
+        _ => Status::aborted(conflict.to_string()),
+    }
+}
+
+pub(crate) fn no_stream(space: SpaceId, name: &str) -> Status {
+    Status::not_found(format!("name: {space} has no stream {}", quoted(name)))
+}
+
+pub(crate) fn of_stream(conflict: Conflict, edit: &StreamEdit) -> Status {
+    use StreamEdit::{Create, Delete, Update};
+    match (conflict, edit) {
+        (Conflict::NameTaken { .. }, Create { space, name, .. }) => Status::already_exists(
+            format!("name: {space} already has a stream {}", quoted(name)),
+        ),
+        (Conflict::TooMany, Create { space, .. }) => Status::failed_precondition(format!(
+            "space_id: {space} has reached its limit: at most {SPACE_STREAMS} streams"
+        )),
+        (_, Create { space, .. }) => {
+            Status::failed_precondition(format!("space_id: {space}: {conflict}"))
+        }
+        (Conflict::NotFound, Update { space, name, .. } | Delete { space, name }) => {
+            no_stream(*space, name)
+        }
+        (Conflict::NotFound, _) => {
+            Status::not_found("integration_id: the integration or its replay does not exist")
         }
         _ => Status::aborted(conflict.to_string()),
     }
@@ -165,6 +196,7 @@ fn target(edit: &Edit) -> String {
         | Edit::RemoveCertificate { owner, .. } => owner,
         Edit::Create(resource) | Edit::CreateWithTexts { resource, .. } => &resource.id,
         Edit::Integration(_)
+        | Edit::Stream(_)
         | Edit::Access(_)
         | Edit::ReportFile(_)
         | Edit::AddToken(_)

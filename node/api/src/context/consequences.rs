@@ -44,6 +44,10 @@ pub(crate) fn warnings(
     if may_discard(edit) {
         warnings.extend(of_integrations(before, after, is_affected));
     }
+    if matches!(edit, Edit::Delete { .. } | Edit::Stream(_)) {
+        let space = resource.and_then(|resource| resource.space());
+        warnings.extend(space.map_or_else(Vec::new, |space| of_streams(before, after, &space)));
+    }
     let labelled = resource.and_then(|resource| resource.space());
     warnings.extend(
         labelled
@@ -97,6 +101,33 @@ pub(crate) fn of_integrations(
         (now.version != one.version && is_above && now.settings.at_limit == AtLimit::DropOldest).then(|| {
             let backlog = counted(pending(after, one.spool), "message");
             format!("{} is above its backlog limit: the next message drops the oldest of its {backlog}", name())
+        })
+    });
+    warning.collect()
+}
+
+/// Streams that were deleted, or that lower limits have shortened.
+fn of_streams(before: &Replica, after: &Replica, space: &SpaceId) -> Vec<String> {
+    let warning = before.streams().of_space(space).filter_map(|stream| {
+        let (id, name) = (stream.spool.partition(), name_of(before, stream.spool));
+        let had = before.spools().partition(id)?;
+        let Some((now, has)) =
+            (after.streams().get(stream.spool)).zip(after.spools().partition(id))
+        else {
+            let lost = Some(had.pending()).filter(|lost| *lost > 0)?;
+            return Some(format!(
+                "{name} was deleted with {}",
+                counted(lost, "message")
+            ));
+        };
+        let is_lower = now.settings.max_age_secs < stream.settings.max_age_secs
+            || now.settings.max_bytes < stream.settings.max_bytes;
+        let lost = had.pending_in(std::slice::from_ref(&(0..has.next_pending(0))));
+        (is_lower && lost > 0).then(|| {
+            format!(
+                "the lower limit of {name} dropped {}",
+                counted(lost, "message")
+            )
         })
     });
     warning.collect()

@@ -50,7 +50,7 @@ pub(crate) fn warnings(state: &Replica, stalls: &Stalls) -> Vec<String> {
     warnings
 }
 
-/// Names the group or integration that a spool belongs to, and its registry or broker.
+/// Names the group, integration or stream that a spool belongs to, and its registry or broker.
 pub(crate) fn name_of(state: &Replica, spool: SpoolId) -> String {
     let (name, space) = if let Some(group) = state.groups().get(spool) {
         (
@@ -62,6 +62,8 @@ pub(crate) fn name_of(state: &Replica, spool: SpoolId) -> String {
             format!("the integration {}", quoted(&integration.settings.name)),
             integration.space,
         )
+    } else if let Some(stream) = state.streams().get(spool) {
+        (format!("the stream {}", quoted(&stream.name)), stream.space)
     } else {
         return "a deleted group or integration".to_owned();
     };

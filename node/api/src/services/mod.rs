@@ -12,6 +12,7 @@ pub(crate) mod monitoring;
 pub(crate) mod operations;
 pub(crate) mod publish;
 pub mod resources;
+pub(crate) mod streams;
 pub(crate) mod tokens;
 pub(crate) mod topics;
 
@@ -21,7 +22,8 @@ use mainstay_proto::{
         client_service_server::ClientServiceServer, cluster_service_server::ClusterServiceServer,
         fleet_service_server::FleetServiceServer,
         integration_service_server::IntegrationServiceServer,
-        token_service_server::TokenServiceServer, topic_service_server::TopicServiceServer,
+        stream_service_server::StreamServiceServer, token_service_server::TokenServiceServer,
+        topic_service_server::TopicServiceServer,
     },
     yandex::cloud::{
         endpoint::api_endpoint_service_server::ApiEndpointServiceServer,
@@ -57,6 +59,7 @@ use self::{
     operations::OperationHandler,
     publish::DataServices,
     resources::ResourceService,
+    streams::StreamHandler,
     tokens::TokenHandler,
     topics::TopicHandler,
 };
@@ -124,6 +127,7 @@ impl ApiContext {
             .with(IntegrationServiceServer::new(IntegrationHandler::new(
                 context(),
             )))
+            .with(StreamServiceServer::new(StreamHandler::new(context())))
             .with(BackupServiceServer::new(Backups { context: context() }))
     }
 }

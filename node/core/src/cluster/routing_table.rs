@@ -14,6 +14,7 @@ use crate::{
         integrations::{Integration, IntegrationRoutes},
         replica::FeatureLevel,
         spools::{AtLimit, HeldPartitions, SpoolId},
+        streams::Streams,
     },
 };
 
@@ -119,6 +120,8 @@ pub struct RoutingTable {
     pub routes: Routes,
     pub groups: Groups,
     pub integrations: IntegrationRoutes,
+    #[doc(hidden)]
+    pub streams: Streams,
     pub held_partitions: HeldPartitions,
     /// Those of them that hold their own members too.
     pub overfull_partitions: HeldPartitions,

@@ -19,6 +19,7 @@ use crate::{
         replica::{Claim, Command, Delivery, LoggedPublish, Outcome, ReleaseTerms, SessionUpdate},
         retained::RetainedMatches,
         spools::{Block, Partition, PartitionId, SpoolId},
+        streams::Stream,
     },
     time::{ClockEstimate, WallClock},
 };
@@ -151,6 +152,12 @@ pub enum ControlRequest {
     /// Requests that only propose, and are to share a log entry.
     #[doc(hidden)]
     Several(Vec<ControlRequest>),
+    /// The shard has its first reader of a stream. Answered with [`ShardEvent::StreamChanged`], now and after each change.
+    #[doc(hidden)]
+    WatchStream(SpoolId),
+    /// The last one has ended. Not answered.
+    #[doc(hidden)]
+    UnwatchStream(SpoolId),
 }
 
 impl ControlRequest {
@@ -283,4 +290,10 @@ pub enum ShardEvent {
     /// Follows some [`ShardEvent::Backlog`]s of a broadcast. More come after [`ControlRequest::PortionTaken`].
     #[doc(hidden)]
     PortionSent,
+    /// The newest state of a stream that the shard watches; `None` if it was deleted.
+    #[doc(hidden)]
+    StreamChanged {
+        spool: SpoolId,
+        state: Option<(Arc<Stream>, Arc<Partition>)>,
+    },
 }

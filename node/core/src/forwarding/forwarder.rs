@@ -64,6 +64,9 @@ pub struct Assignment {
     pub share: usize,
     #[doc(hidden)]
     pub switch: SwitchRole,
+    /// The integration has a running replay, and this forwarder's node reads its batches.
+    #[doc(hidden)]
+    pub feeds_replay: bool,
 }
 
 /// What a kind of target can take.

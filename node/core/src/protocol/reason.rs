@@ -72,6 +72,9 @@ pub enum CloseReason {
     AdminAction,
     /// The rules no longer allow a shared subscription of a persistent session. From feature level 8 on.
     GroupSuspended,
+    /// The reader of a stream would have missed a message. From feature level 9 on.
+    #[doc(hidden)]
+    StreamGap,
 }
 
 impl CloseReason {
@@ -96,6 +99,7 @@ impl CloseReason {
         TokenExpired => "token_expired",
         AdminAction => "admin_action",
         GroupSuspended => "group_suspended",
+        StreamGap => "stream_gap",
     }
 
     /// Whether the will is published when the connection ends for this reason. Not asked after a takeover or a fence:

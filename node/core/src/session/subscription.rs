@@ -60,6 +60,9 @@ pub struct PendingFilter {
     pub aliased: Vec<TopicFilter>,
     /// Of a shared subscription. Its messages come from the group, so the two lists above are empty.
     pub group: Option<Arc<GroupName>>,
+    /// Of a subscription to a stream, the number of its reader. The two lists are empty then too.
+    #[doc(hidden)]
+    pub reader: Option<u64>,
     /// Its place in the SUBACK.
     pub at: usize,
     /// There was no such subscription when it was asked for.

@@ -66,6 +66,8 @@ fn disconnect_reason(why: CloseReason) -> Option<Reason<'static>> {
         }
         CloseReason::GroupSuspended => ReasonCode::NOT_AUTHORIZED
             .because("a shared subscription is suspended until the permissions allow it again"),
+        CloseReason::StreamGap => ReasonCode::IMPLEMENTATION_SPECIFIC
+            .because("the stream dropped messages before they were read"),
         CloseReason::TokenExpired => {
             ReasonCode::MAXIMUM_CONNECT_TIME.because("the token has expired")
         }

@@ -48,6 +48,9 @@ pub struct Counters {
     pub inflight_out: u64,
     /// Gauge: bytes that wait for clients which do not read, see [`crate::limits::Limits::unread_bytes`].
     pub unread_bytes: u64,
+    /// Gauge: subscriptions to streams.
+    #[doc(hidden)]
+    pub stream_readers: u64,
 }
 
 /// What one shard has counted for a space.

@@ -51,6 +51,7 @@ mod send_to_receivers;
 mod serving;
 mod settings;
 mod slab;
+mod streams;
 mod submission;
 mod subscribe;
 mod subscription_index;
@@ -141,6 +142,8 @@ pub use protocol_violation::ProtocolViolation;
 pub use publish_quota::{Buckets, Quota, Rates, Scope};
 
 pub use publisher_acks::PublishMark;
+#[doc(hidden)]
+pub use streams::NodeReaders;
 pub use submission::{Bridged, Submission};
 pub use tap::MessageTap;
 pub use topic_subscribers::TopicSubscriber;
@@ -161,6 +164,7 @@ use pending_requests::PendingRequests;
 use publish::LastPublish;
 use schedule::Schedule;
 use settings::ShardSettings;
+use streams::ShardStreams;
 use subscription_index::SubscriptionIndex;
 use subscription_lookup::SubscriptionLookup;
 use system_topics::NewSystemSubscriptions;
@@ -190,6 +194,7 @@ pub struct Shard {
     requests: PendingRequests,
     log_credit: LogCredit,
     groups: ShardGroups,
+    streams: ShardStreams,
     unread: ShardUnreadBytes,
     buffers: Pool,
     encoder: MessageEncoder,
@@ -226,6 +231,7 @@ impl Shard {
             log_credit: LogCredit::new(shards),
             requests: PendingRequests::new(hash),
             groups: ShardGroups::default(),
+            streams: ShardStreams::default(),
             unread: ShardUnreadBytes::new(id, NodeUnreadBytes::default()),
             buffers: Pool::default(),
             encoder: MessageEncoder::default(),
@@ -260,6 +266,7 @@ impl Shard {
 
     pub fn counters(&mut self) -> &mut Counters {
         self.counters.unread_bytes = self.unread.bytes() as u64;
+        self.counters.stream_readers = self.streams.readers() as u64;
         &mut self.counters
     }
 
@@ -286,7 +293,8 @@ impl Shard {
             return Some(Moment(0));
         }
         let own = self.schedule.next_deadline(!self.connections.is_empty());
-        own.into_iter().chain(self.groups.next_deadline()).min()
+        let spools = [self.groups.next_deadline(), self.streams.next_deadline()];
+        spools.into_iter().flatten().chain(own).min()
     }
 
     pub fn handle_event(&mut self, now: Moment, event: ShardEvent) {
@@ -344,6 +352,7 @@ impl Shard {
                 state,
                 switch,
             } => self.handle_consume(partition, state, switch),
+            ShardEvent::StreamChanged { spool, state } => self.handle_stream_changed(spool, state),
             ShardEvent::AllNodesReached { id } => self.handle_barrier_reached(now, id),
             ShardEvent::MessagesDropped { reason, copies } => self.counters.dropped(reason, copies),
         }

@@ -69,6 +69,9 @@ impl Shard {
         }
         let has_queue = connection.persistent.is_some() && connection.pause != ReadPause::Handover;
         let is_member = connection.is_member();
+        if connection.has(Flag::ReadsStream) {
+            self.streams.wake_connection(slot);
+        }
         if connection.slow.is_some() {
             self.update_slow(now, slot);
         }

@@ -54,6 +54,7 @@ impl Shard {
         });
         let asks = resumed.subscriptions.into_iter().enumerate();
         let asks = asks.map(|(at, kept)| PendingFilter {
+            reader: None,
             asked: kept.asked,
             form: kept.form,
             qos: kept.qos,

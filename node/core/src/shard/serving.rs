@@ -215,6 +215,7 @@ impl Shard {
             }
         }
         self.groups.clear();
+        self.streams.clear();
         self.request(ControlRequest::ConnectionsClosed);
     }
 

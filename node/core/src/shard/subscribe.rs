@@ -28,6 +28,7 @@ use crate::{
         connection::{ConnectionRef, Phase, ReadPause},
         input::PacketOutcome,
         pending_requests::PendingRequest,
+        streams::StreamRefusal,
     },
     state::{
         catalog::TopicForm,
@@ -40,6 +41,9 @@ use crate::{
 /// How many SUBSCRIBEs, or UNSUBSCRIBEs, of one client may wait for control; a client with so many is not read. With the bound
 /// on packets this bounds the memory of their filters.
 const SUBSCRIBES_IN_FLIGHT: usize = 16;
+
+const START_IS_GONE: &str =
+    "the offset is no longer in the stream; reading begins at the next message that is";
 
 /// Why a filter is refused.
 #[derive(Clone, Copy)]
@@ -55,6 +59,7 @@ enum Ungranted {
     TooMany,
     /// The queue of a persistent session cannot take the retained messages.
     NoRoom,
+    Stream(StreamRefusal),
     /// The connection has ended, or the shard has no table.
     Gone,
 }
@@ -88,6 +93,7 @@ impl Ungranted {
                 .because("subscription limit reached (limits.session_subscriptions, limits.user_subscriptions)"),
             Self::NoRoom => ReasonCode::QUOTA_EXCEEDED
                 .because("the retained messages do not fit into the session's queue"),
+            Self::Stream(refusal) => refusal.reason(),
             Self::Gone => ReasonCode::UNSPECIFIED_ERROR.because("the node is not serving"),
         }
     }
@@ -129,6 +135,10 @@ impl Shard {
             options.no_local |= is_bridge && !is_shared;
             options.retain_as_published |= is_bridge;
             let granted = match TopicFilter::new(text) {
+                Ok(asked) if self.names_stream(slot, &asked) => {
+                    let wanted = (asked, packet.user_property("stream-offset"));
+                    self.grant_stream(now, slot, (asks.len(), new, at), wanted, (qos, options))
+                }
                 Ok(asked) => self.grant(slot, (asks.len(), new), asked, (qos, options), at),
                 Err(topic::Error::TooLong { .. }) => Err(Ungranted::TooLong),
                 Err(_) if is_shared => Err(Ungranted::MalformedShare),
@@ -151,11 +161,13 @@ impl Shard {
                 Ungranted::NoRight
                 | Ungranted::ReservedGroup
                 | Ungranted::SharedUnavailable
+                | Ungranted::Stream(StreamRefusal::NoRight)
                 | Ungranted::MalformedShare => denied.push(text.to_owned()),
                 Ungranted::TooMany => beyond.push(text.to_owned()),
                 Ungranted::TooManyGroups
                 | Ungranted::TooLong
                 | Ungranted::NoRoom
+                | Ungranted::Stream(_)
                 | Ungranted::Gone => {}
             }
             codes.push(SubackCode::Refused(why.reason().code));
@@ -239,6 +251,63 @@ impl Shard {
             }
             (None, _) => {}
         }
+        let is_new = self.check_room(slot, (in_packet, new), &asked)?;
+        // A message at QoS 2 could not move to another member [MQTT-4.8.2-4].
+        let qos = if group.is_some() {
+            qos.min(QoS::AtLeastOnce)
+        } else {
+            qos
+        };
+        Ok(PendingFilter {
+            asked,
+            form: granted.form,
+            qos,
+            group,
+            reader: None,
+            options,
+            canonical: granted.canonical,
+            aliased: granted.aliased,
+            at,
+            is_new,
+            ended: false,
+        })
+    }
+
+    /// As [`Self::grant`], for a stream. `start` is the packet's.
+    fn grant_stream(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        (in_packet, new, at): (usize, usize, usize),
+        (asked, start): (TopicFilter, Option<&str>),
+        (qos, options): (QoS, SubscriptionOptions),
+    ) -> Result<PendingFilter, Ungranted> {
+        let is_new = self.check_room(slot, (in_packet, new), &asked)?;
+        let qos = qos.min(QoS::AtLeastOnce);
+        let reader = self.add_reader(now, slot, (&asked, start), (qos, options));
+        Ok(PendingFilter {
+            reader: Some(reader.map_err(Ungranted::Stream)?),
+            asked,
+            form: TopicForm::Canonical,
+            qos,
+            group: None,
+            options,
+            canonical: Vec::new(),
+            aliased: Vec::new(),
+            at,
+            is_new,
+            ended: false,
+        })
+    }
+
+    /// Checks a client's limit of subscriptions. Returns whether the filter is new to it.
+    fn check_room(
+        &mut self,
+        slot: u32,
+        (in_packet, new): (usize, usize),
+        asked: &TopicFilter,
+    ) -> Result<bool, Ungranted> {
+        let connection = self.connections.get(slot).ok_or(Ungranted::Gone)?;
         let is_new = self
             .subscription_lookup
             .position(slot, &connection.subscriptions, asked.as_str())
@@ -251,24 +320,7 @@ impl Shard {
         if in_packet >= max.max(live) || (is_new && new + live >= max) {
             return Err(Ungranted::TooMany);
         }
-        // A message at QoS 2 could not move to another member [MQTT-4.8.2-4].
-        let qos = if group.is_some() {
-            qos.min(QoS::AtLeastOnce)
-        } else {
-            qos
-        };
-        Ok(PendingFilter {
-            asked,
-            form: granted.form,
-            qos,
-            group,
-            options,
-            canonical: granted.canonical,
-            aliased: granted.aliased,
-            at,
-            is_new,
-            ended: false,
-        })
+        Ok(is_new)
     }
 
     /// Asks control for the filters of a SUBSCRIBE, or without a packet of a session that is restored or rejoins a group. Answers at once
@@ -288,7 +340,8 @@ impl Shard {
         let of = self.connections.reference(slot);
         let keep = packet_id.and_then(|_| self.subscriptions_to_keep(slot, &asks));
         let joins = self.join_groups(slot, &asks);
-        let waits = !filters.is_empty() || !joins.is_empty();
+        let has_reader = asks.iter().any(|ask| ask.reader.is_some());
+        let waits = !filters.is_empty() || !joins.is_empty() || has_reader;
         let id = if waits {
             self.requests.add(PendingRequest::Subscribe(of))
         } else {
@@ -413,6 +466,16 @@ impl Shard {
                 (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
                 self.unsubscribe_one(slot, ask.asked.as_str(), &mut released);
                 continue;
+            }
+            match ask.reader.map(|number| self.start_reader((slot, number))) {
+                Some(Ok(true)) if reason_string.is_empty() => reason_string = START_IS_GONE,
+                Some(Err(refusal)) => {
+                    let reason = refusal.reason();
+                    (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
+                    self.remove_readers(slot, |number, _| Some(number) == ask.reader);
+                    continue;
+                }
+                Some(Ok(_)) | None => {}
             }
             match self.install_subscription(slot, &ask, &mut cursors, &mut released) {
                 Some((subscription, true)) => {
@@ -626,6 +689,7 @@ impl Shard {
         released: &mut Vec<TopicFilter>,
     ) -> bool {
         self.leave_group(slot, text);
+        self.remove_readers(slot, |_, asked| asked == text);
         let Some(connection) = self.connections.get_mut(slot) else {
             return false;
         };
@@ -654,6 +718,7 @@ impl Shard {
 
     /// Ends all subscriptions of a connection, also those that wait for control.
     pub(super) fn unsubscribe_all(&mut self, slot: u32) {
+        self.remove_readers(slot, |_, _| true);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };

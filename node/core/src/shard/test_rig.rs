@@ -109,6 +109,7 @@ pub(super) fn table(index: u64, peers: Vec<Peer>, routes: Routes) -> Arc<Routing
         up,
         routes,
         groups: Default::default(),
+        streams: Default::default(),
         held_partitions: Default::default(),
         overfull_partitions: Default::default(),
         catalog: catalog(),

@@ -9,6 +9,9 @@ pub mod spools;
 
 pub mod integrations;
 
+#[doc(hidden)]
+pub mod streams;
+
 pub mod catalog;
 
 #[doc(hidden)]

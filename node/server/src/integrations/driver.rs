@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::{
     forwarding::{Assignment, Forwarder, Request, TargetLimits},
     state::{
@@ -22,6 +22,7 @@ use crate::{
     cluster::control,
     integrations::{
         connection::{Sent, TargetConnection},
+        replay,
         secret_watch::{ResolvedTarget, SecretWatch},
     },
     mqtt::shards::Publisher,
@@ -55,6 +56,8 @@ struct Driver {
     running: FuturesUnordered<BoxFuture<'static, Done>>,
     /// How many of those are requests.
     requests: usize,
+    /// Whether one of them feeds a replay.
+    is_feeding: bool,
     next_warning: Moment,
     has_warned: bool,
 }
@@ -63,13 +66,14 @@ enum Done {
     /// Without a response if it was cancelled.
     Request(Request, Option<Sent>),
     Report,
+    Fed,
     Chunk(ChunkInfo, Option<Bytes>),
 }
 
 /// Returns when the node owns the integration no longer, or when its target needs another forwarder.
 pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: NodeAccess) {
     let first = assignments.borrow_and_update().clone();
-    let limits = limits_of(&first.integration);
+    let (limits, mut feeds_replay) = (limits_of(&first.integration), first.feeds_replay);
     let mut driver = Driver {
         forwarder: Forwarder::new(first, limits, node.hash_key),
         node,
@@ -77,10 +81,14 @@ pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: Node
         secrets: None,
         running: FuturesUnordered::new(),
         requests: 0,
+        is_feeding: false,
         next_warning: Moment(0),
         has_warned: false,
     };
     loop {
+        if feeds_replay {
+            driver.feed_replay();
+        }
         let wait = driver.start_due_work();
         tokio::select! {
             changed = assignments.changed() => {
@@ -89,6 +97,7 @@ pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: Node
                 if changed.is_err() || is_edited && limits_of(&assignment.integration) != limits {
                     return;
                 }
+                feeds_replay = assignment.feeds_replay;
                 driver.forwarder.update(assignment);
             }
             Some(done) = driver.running.next() => driver.handle_done(done),
@@ -139,6 +148,13 @@ impl Driver {
             deadline => {
                 deadline.map_or(IDLE_WAIT, |at| at.since(now).max(Duration::from_millis(1)))
             }
+        }
+    }
+
+    fn feed_replay(&mut self) {
+        if !std::mem::replace(&mut self.is_feeding, true) {
+            let fed = replay::feed(self.node.control.clone(), self.forwarder.partition().spool);
+            self.running.push(Box::pin(fed.map(|()| Done::Fed)));
         }
     }
 
@@ -203,6 +219,7 @@ impl Driver {
                     None => self.forwarder.handle_cancelled(request),
                 }
             }
+            Done::Fed => self.is_feeding = false,
             Done::Report => self.forwarder.handle_reported(),
             Done::Chunk(info, data) => self.forwarder.handle_chunk(clock::now(), &info, data),
         }

@@ -128,6 +128,19 @@ fn rows() -> String {
         };
         all.insert(metric.name.to_owned(), described);
     }
+    for metric in &integrations::stream_metrics::PER_STREAM {
+        let labels = integrations::stream_metrics::LABELS;
+        let described = Described {
+            kind: metric.kind,
+            help: format!("{}; only on the node that has run the longest", metric.help),
+            labels: Some(
+                labels
+                    .map(|label| (label.to_owned(), BTreeSet::new()))
+                    .into(),
+            ),
+        };
+        all.insert(metric.name.to_owned(), described);
+    }
     let row = |(name, metric): (String, Described)| {
         assert!(!metric.help.is_empty(), "{name} has no description");
         let labels = metric.labels;

@@ -416,12 +416,9 @@ impl Start<'_> {
             let mut text = metrics.render();
             process::write_metrics(&mut text);
             of_spaces.write(&mut text);
-            integrations::metrics::write_owned(
-                &control.state(),
-                node,
-                control.cluster_time(),
-                &mut text,
-            );
+            let (state, now) = (control.state(), control.cluster_time());
+            integrations::metrics::write_owned(&state, node, now, &mut text);
+            integrations::stream_metrics::write(&state, node, now, &mut text);
             text
         });
         let slots = ConnectionSlots::new(self.files.for_probes());

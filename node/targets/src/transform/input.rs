@@ -112,7 +112,7 @@ impl<'a> Input<'a> {
 /// The publish time in nanoseconds, whose last six digits count the messages of the backlog instead. A repeat or a replay
 /// gets the same.
 fn unique_time(record: &IntegrationRecord<'_>, offset: u64) -> u64 {
-    let offset = record.failure.map_or(offset, |failure| failure.offset);
+    let offset = record.serial(offset);
     // The high bits name the partition. The golden ratio keeps the counts of any two far apart.
     let count = (offset & u64::MAX >> 16) + (offset >> 48) * 618_034;
     let nanos = record.at.0.max(0).cast_unsigned();

@@ -21,7 +21,7 @@ use crate::{
     services::integrations::messages,
 };
 
-pub(super) fn find<'a>(
+pub(in crate::services) fn find<'a>(
     caller: &AuthenticatedRequest,
     state: &'a Replica,
     action: Action,

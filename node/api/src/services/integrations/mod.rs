@@ -7,7 +7,7 @@ pub(super) mod changes;
 mod connections;
 mod dead_letters;
 mod field_mask;
-mod lookup;
+pub(super) mod lookup;
 mod messages;
 mod repeated;
 pub(super) mod settings;

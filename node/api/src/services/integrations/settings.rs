@@ -28,7 +28,7 @@ const BATCH_CUTOFF: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_s
 const RETRY_INTERVAL: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(3_600);
 /// As for `limits.spool_bytes`.
-const MIN_BACKLOG_BYTES: u64 = 1 << 20;
+pub(in crate::services) const MIN_BACKLOG_BYTES: u64 = 1 << 20;
 
 /// What depends on who sets the target, and on which node.
 #[derive(Debug)]
@@ -273,7 +273,10 @@ fn millis(
     }
 }
 
-fn filters(texts: &[String], space: SpaceId) -> Result<Vec<TopicFilter>, Status> {
+pub(in crate::services) fn filters(
+    texts: &[String],
+    space: SpaceId,
+) -> Result<Vec<TopicFilter>, Status> {
     let parse = |(at, text): (usize, &String)| {
         let invalid = |why: &str| {
             Status::invalid_argument(format!("mqtt_topics[{at}]: {}: {why}", quoted(text)))

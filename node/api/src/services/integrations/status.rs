@@ -21,6 +21,7 @@ use crate::{
         to_proto::{self, signed},
     },
     runtime::tasks::blocking,
+    services::streams::replays,
 };
 
 /// A data group that takes longer must not hold up the rest of the status.
@@ -94,6 +95,10 @@ pub(super) async fn read(
             .unwrap_or_default()
             .to_owned(),
         stall: stalls::text(state, &cluster.stalls(), spool),
+        replay: state
+            .streams()
+            .replay(spool)
+            .map(|one| replays::describe(one)),
     })
 }
 

@@ -114,7 +114,7 @@ fn integrations(state: &Replica, space: SpaceId, topic: &str) -> Entries {
         let filter = filters.find(|filter| filter.matches(topic));
         let status = state.integrations().status(integration.spool);
         let is_working = status.is_some_and(|status| !status.health.is_failing);
-        let subscriber = v1::Subscriber {
+        let mut subscriber = v1::Subscriber {
             kind: "integration".to_owned(),
             connected: is_working && !integration.is_paused,
             name: integration.settings.name.to_string(),
@@ -125,7 +125,13 @@ fn integrations(state: &Replica, space: SpaceId, topic: &str) -> Entries {
             integration_id: integration.id.to_string(),
             ..Default::default()
         };
-        (Place::Integration(integration.id), subscriber)
+        if !integration.spool.is_of_stream() {
+            return (Place::Integration(integration.id), subscriber);
+        }
+        "stream".clone_into(&mut subscriber.kind);
+        (subscriber.connected, subscriber.integration_id) = (true, String::new());
+        // Its spool sorts after those of all groups.
+        (Place::Group(integration.spool), subscriber)
     });
     entries.collect()
 }

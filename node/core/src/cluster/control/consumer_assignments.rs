@@ -6,7 +6,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     cluster::{
-        control::{Context, ControlBug, Output, reply_target::ReplyTarget},
+        control::{
+            Context, ControlBug, Output, reply_target::ReplyTarget, stream_watches::StreamWatches,
+        },
         shard_messages::ShardEvent,
     },
     forwarding::{self, Assignment},
@@ -31,6 +33,7 @@ pub(super) struct ConsumerAssignments {
     /// As the forwarders know them.
     held: HeldPartitions,
     has_proposed_limits: bool,
+    pub(super) streams: StreamWatches,
 }
 
 impl ConsumerAssignments {
@@ -60,7 +63,9 @@ impl ConsumerAssignments {
             );
         }
         while let Some(spool) = self.changed.pop_first() {
-            if spool.is_of_integration() {
+            if spool.is_of_stream() {
+                self.streams.send_change(context, spool);
+            } else if spool.is_of_integration() {
                 self.send_assignments(context, own, spool);
             } else {
                 send_undivided(context, own, spool);
@@ -148,6 +153,7 @@ impl ConsumerAssignments {
                         switch: switch_role(context, partition),
                         are_dead_letters_full: state.are_dead_letters_full(spool),
                         share: forwarding::share(self.forwarded.len()),
+                        feeds_replay: partition.number == 0 && state.streams().is_replaying(spool),
                     })
                 }
                 _ if self.forwarded.remove(&partition) => None,
@@ -163,7 +169,7 @@ impl ConsumerAssignments {
     /// Not before the first group or integration, which also shows that all nodes know the command.
     pub(super) fn propose_limits(&mut self, context: &mut Context<'_>) {
         if self.has_proposed_limits
-            || context.state.groups().is_empty() && context.state.integrations().is_empty()
+            || context.state.groups().is_empty() && context.state.integrations().routes().is_empty()
         {
             return;
         }

@@ -71,9 +71,10 @@ impl Context<'_> {
         (has_presence || self.has_integration(key)).then(|| self.wall_clock.read(self.now))
     }
 
+    /// Or a stream.
     pub(super) fn has_integration(&self, key: &SessionKey) -> bool {
-        let integrations = self.state.integrations();
-        !integrations.of_space(&key.principal.space).is_empty()
+        let routes = self.state.integrations().routes();
+        !routes.with_streams(&key.principal.space).is_empty()
     }
 
     /// How many releases, or ends of an interest, may be in the work lane. The commands of connected clients come first.

@@ -185,7 +185,7 @@ impl LeaderDuties {
         if self.proposed.insert(duty) {
             let dates_presence =
                 matches!(duty, Duty::Sweep(_)) && context.state.level() >= FeatureLevel::MQTT5;
-            if dates_presence || may_publish && !context.state.integrations().is_empty() {
+            if dates_presence || may_publish && !context.state.integrations().routes().is_empty() {
                 let clock = Command::SetWallClock(context.wall_clock.read(context.now));
                 context.propose_required(Lane::Liveness, clock, ReplyTarget::Nobody)?;
             }
@@ -219,7 +219,10 @@ impl LeaderDuties {
             Some((after, within)) if Some(after) == state.time() => within,
             // The time of a session that has lost its connection begins with the next step.
             _ if state.awaits_step() => MIN_CLOCK_STEP,
-            _ => CLOCK_STEP,
+            // Streams drop old records at each step.
+            _ => (state.streams().retention_interval()).map_or(CLOCK_STEP, |wanted| {
+                wanted.clamp(MIN_CLOCK_STEP, CLOCK_STEP)
+            }),
         }
     }
 

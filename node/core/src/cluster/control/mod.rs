@@ -37,6 +37,7 @@ mod routing;
 mod running_incarnation;
 mod separation;
 mod stores;
+mod stream_watches;
 
 #[cfg(test)]
 mod alone_test;

@@ -179,6 +179,7 @@ impl Routing {
                 routes: self.routes.clone(),
                 groups: context.state.groups().clone(),
                 integrations: context.state.integrations().routes().clone(),
+                streams: context.state.streams().clone(),
                 held_partitions: held,
                 overfull_partitions,
                 catalog: context.state.catalog().clone(),

@@ -361,6 +361,14 @@ impl RunningIncarnation {
             ControlRequest::WaitForAllNodes { id, index } => {
                 self.wait_for_reports(index, ReportWaiter::Shard(shard, id))
             }
+            ControlRequest::WatchStream(spool) => {
+                self.spools.streams.add(context, spool, shard);
+                Ok(())
+            }
+            ControlRequest::UnwatchStream(spool) => {
+                self.spools.streams.remove(spool, shard);
+                Ok(())
+            }
             ControlRequest::Several(requests) => {
                 for request in requests {
                     self.handle_request(context, shard, request);

@@ -60,6 +60,8 @@ pub struct Subscribe<'a> {
     pub packet_id: PacketId,
     version: Version,
     subscription_id: Option<NonZeroU32>,
+    /// Encoded and valid.
+    properties: &'a [u8],
     entries: &'a [u8],
     count: usize,
 }
@@ -68,12 +70,13 @@ impl<'a> Subscribe<'a> {
     pub(super) fn decode(version: Version, body: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(body);
         let packet_id = reader.packet_id(Kind::Subscribe)?;
-        let mut subscription_id = None;
+        let (mut subscription_id, mut encoded) = (None, &[][..]);
         if version == Version::V5 {
             let properties = Properties::read(&mut reader, Kind::Subscribe)?;
             subscription_id = properties
                 .number(PropertyId::SubscriptionId)
                 .and_then(NonZeroU32::new);
+            encoded = properties.as_bytes();
         }
         let entries = reader.rest();
         let mut count = 0;
@@ -90,8 +93,18 @@ impl<'a> Subscribe<'a> {
             packet_id,
             version,
             subscription_id,
+            properties: encoded,
             entries,
             count,
+        })
+    }
+
+    /// The value of the first User Property with this name.
+    pub(crate) fn user_property(&self, name: &str) -> Option<&'a str> {
+        let properties = Properties::parse(self.properties, Kind::Subscribe).ok()?;
+        properties.iter().find_map(|(_, value)| match value {
+            super::Value::Pair(key, value) if key == name => Some(value),
+            _ => None,
         })
     }
 

@@ -15,7 +15,7 @@ use crate::{
         slab::Slab,
     },
     state::{
-        integrations::IntegrationRecord,
+        integrations::{IntegrationRecord, Provenance},
         replica::{FeatureLevel, Outcome},
         spools::{Block, PartitionId, SpoolId, SpoolRecord},
     },
@@ -362,6 +362,17 @@ impl Shard {
             appends.push_block(spool.partition(), block.clone(), waiter, requests);
         });
         let mut large = None;
+        let is_kept =
+            !table.streams.is_empty() && table.integrations.find_stream(&space, topic).is_some();
+        let provenance = is_kept.then(|| {
+            self.streams.published += 1;
+            let node = (table.me, table.incarnation);
+            Provenance {
+                bridge: origin.bridge,
+                is_republished: table.integrations.republishes(&space, origin.bridge),
+                ..Provenance::of_shard(node, self.settings.id, self.streams.published)
+            }
+        });
         for integration in table.integrations.find(&space, topic, origin.bridge) {
             if qos == QoS::AtMostOnce && table.holds_for(integration) {
                 self.counters.dropped(DropReason::SpoolFull, 1);
@@ -382,6 +393,7 @@ impl Shard {
                 event: None,
                 failure: None,
                 assigned_key: None,
+                provenance,
             };
             if !matches!(message.source, PublishSource::Connection(_)) {
                 record = record.or_keyed_by(table.level, origin.key());

@@ -96,6 +96,8 @@ pub(super) enum Flag {
     HeldBySpool = 32,
     /// Its client has closed while it was not read.
     PeerClosed = 64,
+    /// It has had a subscription to a stream.
+    ReadsStream = 128,
 }
 
 /// One connection and its session.
@@ -214,6 +216,7 @@ impl Connection {
                 .as_ref()
                 .is_some_and(|queue| queue.has_unsent())
             || self.is_member()
+            || self.has(Flag::ReadsStream)
     }
 
     pub(super) fn is_closing(&self) -> bool {

@@ -32,11 +32,17 @@ impl Shard {
         if self.groups.next_deadline().is_some_and(|due| due <= now) {
             self.run_groups(now);
         }
+        if self.streams.next_deadline().is_some_and(|due| due <= now) {
+            self.run_stream_readers(now);
+        }
         self.send_deferred_acks(now);
     }
 
     /// Handles the result of an [`crate::shard::Outbox::chunk_reads`]; `None` if the file is missing or damaged.
     pub fn handle_chunk_read(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
+        if info.partition.spool.is_of_stream() {
+            return self.handle_stream_chunk(info, data);
+        }
         let share = consumer::share(self.groups.consumers.len());
         if let Some(consumer) = self.groups.consumers.get_mut(&info.partition) {
             consumer.reader.handle_chunk(now, info, data, share);

@@ -86,6 +86,7 @@ impl Shard {
                 };
                 let ask = PendingFilter::of_group(subscription, asks.len());
                 asks.push(PendingFilter {
+                    reader: None,
                     is_new: false,
                     ..ask
                 });
@@ -115,6 +116,7 @@ impl PendingFilter {
     pub(in crate::shard) fn of_group(subscription: GroupSubscription, at: usize) -> Self {
         let GroupSubscription { name, qos, options } = subscription;
         Self {
+            reader: None,
             asked: name.asked.clone(),
             form: name.form,
             qos,

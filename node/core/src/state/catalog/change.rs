@@ -12,6 +12,7 @@ use crate::{
             Operation, Password, Resource, ServiceAccount, Settings, Token,
         },
         integrations::IntegrationEdit,
+        streams::StreamEdit,
     },
     time::WallTime,
 };
@@ -104,6 +105,9 @@ pub enum Edit {
     Access(Box<AccessEdit>),
     /// From feature level 8 on. Stale if the node would apply an outdated copy.
     ReportFile(Box<FileReport>),
+    /// From feature level 9 on.
+    #[doc(hidden)]
+    Stream(Box<StreamEdit>),
 }
 
 /// Whose connections a change ends.
@@ -186,6 +190,7 @@ impl Edit {
             Self::Update { .. } => false,
             Self::Integration(edit) => edit.grows(),
             Self::Access(edit) => edit.grows(),
+            Self::Stream(edit) => edit.grows(),
             _ => self.bytes() > 0,
         }
     }
@@ -206,6 +211,7 @@ impl Edit {
             Self::AddExport { export, .. } => export.bytes(),
             Self::Integration(edit) => PART + edit.bytes(),
             Self::Access(edit) => PART + edit.bytes(),
+            Self::Stream(edit) => PART + edit.bytes(),
             Self::AddToken(token) => PART + token.name.len(),
             Self::AddServiceAccount(account) => {
                 PART + account.name.len() + account.public_key.len()

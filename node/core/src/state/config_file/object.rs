@@ -150,6 +150,7 @@ impl ObjectKey {
             | Edit::RemoveToken { .. }
             | Edit::AddServiceAccount(_)
             | Edit::RemoveServiceAccount { .. }
+            | Edit::Stream(_)
             | Edit::ReportFile(_) => Vec::new(),
         }
     }

@@ -31,7 +31,7 @@ pub struct Integrations {
     created: u64,
 }
 
-/// The integrations of each space, oldest first. A space has few, so a topic is compared with each.
+/// The integrations of each space, oldest first, and then its streams. A space has few, so a topic is compared with each.
 #[derive(Clone, Debug, Default)]
 pub struct IntegrationRoutes(OrdMap<SpaceId, Vec<Arc<Integration>>>);
 
@@ -55,11 +55,33 @@ impl IntegrationRoutes {
         self.0.is_empty()
     }
 
+    /// Without its streams.
     pub fn of(&self, space: &SpaceId) -> &[Arc<Integration>] {
+        self.split(space).0
+    }
+
+    pub(crate) fn with_streams(&self, space: &SpaceId) -> &[Arc<Integration>] {
         self.0.get(space).map_or(&[], Vec::as_slice)
     }
 
-    /// Those that take a canonical topic. A message that came in by a `bridge` does not go out by it. If that is a
+    /// The first stream that takes a canonical topic.
+    pub(crate) fn find_stream(&self, space: &SpaceId, topic: &str) -> Option<SpoolId> {
+        let mut streams = self.split(space).1.iter();
+        streams.find(|one| one.takes(topic)).map(|one| one.spool)
+    }
+
+    /// Whether a message that came in by this integration is a republished one.
+    pub(crate) fn republishes(&self, space: &SpaceId, bridge: Option<SpoolId>) -> bool {
+        let source = bridge.and_then(|spool| self.of(space).iter().find(|one| one.spool == spool));
+        source.is_some_and(|one| one.settings.target.republishes())
+    }
+
+    fn split(&self, space: &SpaceId) -> (&[Arc<Integration>], &[Arc<Integration>]) {
+        let all = self.with_streams(space);
+        all.split_at(all.partition_point(|one| !one.spool.is_of_stream()))
+    }
+
+    /// The integrations and streams that take a canonical topic. A message that came in by a `bridge` does not go out by it. If that is a
     /// republishing integration, no such integration takes the message, so there are no loops.
     pub fn find(
         &self,
@@ -67,9 +89,11 @@ impl IntegrationRoutes {
         topic: &str,
         bridge: Option<SpoolId>,
     ) -> impl Iterator<Item = &Integration> {
-        let all = self.of(space).iter().map(|integration| &**integration);
-        let source = bridge.and_then(|spool| all.clone().find(|one| one.spool == spool));
-        let is_republished = source.is_some_and(|one| one.settings.target.republishes());
+        let all = self
+            .with_streams(space)
+            .iter()
+            .map(|integration| &**integration);
+        let is_republished = self.republishes(space, bridge);
         all.filter(move |one| {
             let would_loop =
                 Some(one.spool) == bridge || is_republished && one.settings.target.republishes();
@@ -159,11 +183,7 @@ impl Integrations {
     /// Adds an integration, or replaces that of the same spool and keeps its status.
     pub fn set(&mut self, integration: Arc<Integration>) {
         let spool = integration.spool;
-        let own = self.routes.0.entry(integration.space).or_default();
-        match own.binary_search_by_key(&spool, |one| one.spool) {
-            Ok(at) => own[at] = Arc::clone(&integration),
-            Err(at) => own.insert(at, Arc::clone(&integration)),
-        }
+        self.add_route(Arc::clone(&integration));
         self.ids.insert(integration.id, spool);
         let present = self.of_spool(spool);
         if present.is_some_and(|one| one.settings.target != integration.settings.target) {
@@ -196,10 +216,23 @@ impl Integrations {
         self.ids.remove(&integration.id);
         self.protocols.remove(&spool);
         self.filtered.remove(&spool);
-        let own = self.routes.0.entry(integration.space).or_default();
+        self.remove_route(integration.space, spool);
+    }
+
+    /// Replaces that of the same spool. A stream has nothing here but its route.
+    pub(in crate::state) fn add_route(&mut self, route: Arc<Integration>) {
+        let own = self.routes.0.entry(route.space).or_default();
+        match own.binary_search_by_key(&route.spool, |one| one.spool) {
+            Ok(at) => own[at] = route,
+            Err(at) => own.insert(at, route),
+        }
+    }
+
+    pub(in crate::state) fn remove_route(&mut self, space: SpaceId, spool: SpoolId) {
+        let own = self.routes.0.entry(space).or_default();
         own.retain(|one| one.spool != spool);
         if own.is_empty() {
-            self.routes.0.remove(&integration.space);
+            self.routes.0.remove(&space);
         }
     }
 

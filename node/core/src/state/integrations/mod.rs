@@ -10,6 +10,7 @@ mod integration;
     reason = "a file has the name of its one main type"
 )]
 mod integrations;
+mod provenance;
 mod record;
 mod status;
 
@@ -17,5 +18,7 @@ pub use edit::IntegrationEdit;
 pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};
 pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamConnection};
 pub use integrations::{IntegrationRoutes, Integrations, Record};
+#[doc(hidden)]
+pub use provenance::Provenance;
 pub use record::{Failure, IntegrationRecord, MessageId};
 pub use status::{ForwardingReport, Health, IntegrationStatus};

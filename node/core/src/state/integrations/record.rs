@@ -14,9 +14,8 @@ use crate::{
     ids::ResourceId,
     protocol::{body::BodyRef, codec::QoS},
     state::{
-        integrations::{ConnectionEvent, Integration},
+        integrations::{ConnectionEvent, Integration, Provenance},
         spools::Block,
-        stored_qos::StoredQos,
     },
     time::{ClusterTime, WallTime},
 };
@@ -48,6 +47,10 @@ pub struct IntegrationRecord<'a> {
     #[doc(hidden)]
     #[serde(skip)]
     pub assigned_key: Option<u64>,
+    /// If a stream keeps the message.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub provenance: Option<Provenance>,
 }
 
 /// Stored by the position of its fields.
@@ -57,15 +60,24 @@ struct Header<'a> {
     device: Option<ResourceId>,
     client_id: &'a str,
     topic: &'a str,
-    /// With the user name, if there is one.
     #[serde(borrow)]
-    qos: StoredQos<&'a str>,
+    qos: ExtendedQos<'a>,
     is_retained: bool,
     event: Option<ConnectionEvent>,
     #[serde(borrow)]
     failure: Option<Failure<'a>>,
     expiry: Option<u32>,
     property_bytes: usize,
+}
+
+/// What later releases have added to the header. The first three variants are encoded exactly as [`QoS`] is.
+#[derive(Serialize, Deserialize)]
+enum ExtendedQos<'a> {
+    AtMostOnce,
+    AtLeastOnce,
+    ExactlyOnce,
+    WithUsername(QoS, &'a str),
+    WithProvenance(QoS, &'a str, Provenance),
 }
 
 /// Why a message became a dead letter.
@@ -99,9 +111,16 @@ impl<'a> IntegrationRecord<'a> {
             .unwrap_or_else(|| SipHasher13::new().hash(self.key().as_bytes()))
     }
 
+    /// The number by which the message is identified, in place of its present `offset`, once it has moved between spools.
+    #[doc(hidden)]
+    pub fn serial(&self, offset: u64) -> u64 {
+        let first = self.failure.map_or(offset, |failure| failure.offset);
+        self.provenance.map_or(first, |origin| origin.serial)
+    }
+
     /// `offset` is the record's own. The time is part of the ID, since offsets recur after a backup is restored.
     pub fn id(&self, integration: &Integration, offset: u64) -> MessageId {
-        let offset = self.failure.map_or(offset, |failure| failure.offset);
+        let offset = self.serial(offset);
         let mut hasher = sip128::SipHasher13::new();
         hasher.write(integration.id.as_str().as_bytes());
         for number in [integration.spool.0.0, offset, self.at.0.cast_unsigned()] {
@@ -118,13 +137,19 @@ impl<'a> IntegrationRecord<'a> {
         let (start, body) = (out.len(), self.body);
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&self.hashed_key().to_le_bytes());
-        let username = Some(self.username).filter(|name| !name.is_empty());
+        let qos = match (self.qos, self.username, self.provenance) {
+            (qos, name, Some(origin)) => ExtendedQos::WithProvenance(qos, name, origin),
+            (QoS::AtMostOnce, "", None) => ExtendedQos::AtMostOnce,
+            (QoS::AtLeastOnce, "", None) => ExtendedQos::AtLeastOnce,
+            (QoS::ExactlyOnce, "", None) => ExtendedQos::ExactlyOnce,
+            (qos, name, None) => ExtendedQos::WithUsername(qos, name),
+        };
         let header = Header {
             at: self.at,
             device: self.device,
             client_id: self.client_id,
             topic: self.topic,
-            qos: StoredQos::new(self.qos, username),
+            qos,
             is_retained: self.is_retained,
             event: self.event,
             failure: self.failure,
@@ -141,11 +166,17 @@ impl<'a> IntegrationRecord<'a> {
     pub fn decode(record: &'a [u8]) -> Option<Self> {
         let (header, rest): (Header<'a>, _) = postcard::take_from_bytes(record.get(12..)?).ok()?;
         let (properties, payload) = rest.split_at_checked(header.property_bytes)?;
-        let (qos, username) = header.qos.into_parts();
+        let (qos, username, provenance) = match header.qos {
+            ExtendedQos::AtMostOnce => (QoS::AtMostOnce, "", None),
+            ExtendedQos::AtLeastOnce => (QoS::AtLeastOnce, "", None),
+            ExtendedQos::ExactlyOnce => (QoS::ExactlyOnce, "", None),
+            ExtendedQos::WithUsername(qos, name) => (qos, name, None),
+            ExtendedQos::WithProvenance(qos, name, origin) => (qos, name, Some(origin)),
+        };
         let mut decoded = Self {
             at: header.at,
             device: header.device,
-            username: username.unwrap_or_default(),
+            username,
             client_id: header.client_id,
             topic: header.topic,
             qos,
@@ -158,6 +189,7 @@ impl<'a> IntegrationRecord<'a> {
             event: header.event,
             failure: header.failure,
             assigned_key: None,
+            provenance,
         };
         if decoded.client_id.is_empty() && decoded.key().is_empty() {
             decoded.assigned_key =

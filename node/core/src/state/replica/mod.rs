@@ -21,6 +21,7 @@ mod level;
 mod nodes;
 mod presence;
 mod record_keys;
+mod replay_batches;
 mod session_grants;
 mod session_limits;
 mod session_owners;

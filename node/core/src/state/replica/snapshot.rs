@@ -32,6 +32,7 @@ use crate::{
         },
         spools::{self, Chunk, ChunkReadError, ReadChunk},
         stored_qos::StoredQos,
+        streams,
     },
     time::{ClusterTime, WallTime},
 };
@@ -118,11 +119,12 @@ enum Record {
     /// These two are absent without data groups.
     DataGroup(data_groups::Record),
     Store(StoreRecord),
-    /// These four are absent before [`FeatureLevel::RELEASE_0_5`].
+    /// These five are absent before [`FeatureLevel::RELEASE_0_5`].
     SessionGrant(SessionKey, Arc<SessionGrant>),
     WatchedFile(Arc<WatchedFile>),
     Managed(config_file::Record),
     LastBackup(WallTime),
+    Stream(streams::Record),
 }
 
 impl Replica {
@@ -398,6 +400,7 @@ impl Replica {
             .chain(is_watched.then(|| Record::WatchedFile(Arc::clone(&self.watched_file))))
             .chain(self.managed.records().map(Record::Managed))
             .chain(self.last_backup.map(Record::LastBackup))
+            .chain(self.streams.records().map(Record::Stream))
     }
 }
 

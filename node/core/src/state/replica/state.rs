@@ -34,6 +34,7 @@ use crate::{
         },
         retained::{RetainedStore, SpaceRetained},
         spools::Spools,
+        streams::Streams,
     },
     time::{ClusterTime, WallTime},
 };
@@ -69,6 +70,7 @@ pub struct Replica {
     pub(super) groups: Groups,
     pub(super) spools: Spools,
     pub(super) integrations: Integrations,
+    pub(super) streams: Streams,
     pub(super) data_groups: DataGroups,
     /// Only in the state of a data group, which has nothing else but `spools`.
     pub(super) store: Store,
@@ -335,6 +337,11 @@ impl Replica {
 
     pub fn integrations(&self) -> &Integrations {
         &self.integrations
+    }
+
+    #[doc(hidden)]
+    pub fn streams(&self) -> &Streams {
+        &self.streams
     }
 
     pub fn data_groups(&self) -> &DataGroups {

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::LogPosition, time::ClusterTime};
+use crate::{ids::LogPosition, state::spools::ChunkTimes, time::ClusterTime};
 
 /// Of a group, the position of the command that created it. Those of integrations are above all positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -28,12 +28,24 @@ pub struct PartitionId {
 
 impl SpoolId {
     const INTEGRATION: u64 = 1 << 63;
+    const STREAM: u64 = 1 << 62;
 
     /// The backlog of the integration with this number. One command can create several, so they are counted.
     pub(crate) fn of_integration(number: u64) -> Self {
         Self(LogPosition(Self::INTEGRATION | (number << 1)))
     }
 
+    /// The spool of a stream, in place of an integration's. It sorts after those of all integrations.
+    pub(crate) fn to_stream(self) -> Self {
+        Self(LogPosition(self.0.0 | Self::STREAM))
+    }
+
+    #[doc(hidden)]
+    pub fn is_of_stream(self) -> bool {
+        self.0.0 >= Self::INTEGRATION | Self::STREAM
+    }
+
+    /// Also true for a stream, which has the same records.
     pub fn is_of_integration(self) -> bool {
         self.0.0 & Self::INTEGRATION != 0
     }
@@ -103,6 +115,8 @@ impl From<ChunkReadError> for io::Error {
 
 pub struct Chunk {
     info: ChunkInfo,
+    /// Only of a stream.
+    times: Option<ChunkTimes>,
     location: Mutex<Location>,
 }
 
@@ -118,7 +132,20 @@ impl Chunk {
     /// `data` must match `info`.
     pub fn new(info: ChunkInfo, data: Option<Bytes>) -> Self {
         let location = Mutex::new(data.map_or(Location::Unknown, Location::Memory));
-        Self { info, location }
+        Self {
+            info,
+            times: None,
+            location,
+        }
+    }
+
+    pub(super) fn with_times(self, times: Option<ChunkTimes>) -> Self {
+        Self { times, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn times(&self) -> Option<&ChunkTimes> {
+        self.times.as_ref()
     }
 
     pub fn info(&self) -> &ChunkInfo {

@@ -1,7 +1,7 @@
 //! Which spool pays when a limit of its space or of the cluster is exceeded.
 //!
 //! It is the largest spool of the login with the most bytes, in the space with the most, of the tenant with the most. So
-//! neither one large backlog nor many small ones cost anybody else a message.
+//! neither one large backlog nor many small ones cost anybody else a message. Streams pay before any backlog does.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,12 @@ impl Spools {
                 self.hold(id);
                 break;
             } else if self.has_older(id) {
-                changes.dropped += self.update(id, Partition::drop_oldest).unwrap_or(0);
+                let is_evicted = id.spool.is_of_stream() && !self.exceeds_own_limit(id, limits);
+                let dropped = self.update(id, Partition::drop_oldest).unwrap_or(0);
+                match is_evicted {
+                    true => changes.evicted.push((id, dropped)),
+                    false => changes.dropped += dropped,
+                }
             } else {
                 break;
             }
@@ -87,8 +92,8 @@ impl Spools {
         limits: SpoolLimits,
         owners: &dyn SpoolOwners,
     ) -> Option<PartitionId> {
-        let (space, own) = self.partitions.get(&id)?;
-        if own.bytes() > own.limits(limits).spool_bytes {
+        let (space, _) = self.partitions.get(&id)?;
+        if self.exceeds_own_limit(id, limits) {
             return Some(id);
         }
         let in_space = self
@@ -102,6 +107,12 @@ impl Spools {
             .chain(in_cluster)
             .find_map(|(scope, limit)| {
                 let all = self.backlogs(scope, owners);
+                let stream = largest(&all, |one| {
+                    one.id.spool.is_of_stream() && (one.id != id || self.has_older(id))
+                });
+                if stream.is_some() || id.spool.is_of_stream() {
+                    return stream.map(|one| one.id);
+                }
                 let (own, largest) = (
                     all.iter().find(|one| one.id == id)?,
                     largest(&all, |_| true)?,
@@ -124,6 +135,11 @@ impl Spools {
                     |one: &Backlog| one.id == id || !one.holds && self.is_full(one.id, limits);
                 self::largest(&all, can_pay).map(|one| one.id)
             })
+    }
+
+    fn exceeds_own_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        self.partition(id)
+            .is_some_and(|own| own.bytes() > own.limits(limits).spool_bytes)
     }
 
     fn backlogs(&self, scope: Option<SpaceId>, owners: &dyn SpoolOwners) -> Vec<Backlog> {

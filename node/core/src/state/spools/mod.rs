@@ -5,6 +5,7 @@
 //! which the node keeps in files. Apply never reads a chunk.
 
 mod chunk;
+mod chunk_times;
 mod eviction;
 mod generation;
 mod limits;
@@ -13,6 +14,7 @@ mod partition;
 mod reader;
 mod record;
 mod restore;
+mod retention;
 #[expect(
     clippy::module_inception,
     reason = "a file has the name of its one main type"
@@ -20,6 +22,8 @@ mod restore;
 mod spools;
 
 pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
+#[doc(hidden)]
+pub use chunk_times::ChunkTimes;
 pub use eviction::{SpoolLogin, SpoolOwners};
 pub use generation::{BlockPart, Generation};
 pub use limits::SpoolLimits;

@@ -1,6 +1,9 @@
 //! One partition of a spool: its records, and which of them are done.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -8,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     state::spools::{
-        Block, Chunk, ChunkInfo, ChunkReadError, PartitionId, SpoolLimits, SpoolRecord,
+        Block, Chunk, ChunkInfo, ChunkReadError, ChunkTimes, PartitionId, SpoolLimits, SpoolRecord,
         offset_set::OffsetSet,
     },
     time::ClusterTime,
@@ -154,30 +157,53 @@ impl Partition {
     /// [`ChunkReadError`]: a file is missing or damaged.
     pub fn read_pending(
         &self,
-        mut offset: u64,
+        offset: u64,
         count: usize,
         bytes: usize,
     ) -> Result<Vec<(u64, Bytes)>, ChunkReadError> {
         let (mut records, mut total) = (Vec::new(), 0);
-        while let Some(segment) = self.segment(self.next_pending(offset)) {
-            let mut data = match segment {
+        let collect = |at, data: &Bytes, record: &[u8]| {
+            total += record.len();
+            records.push((at, data.slice_ref(record)));
+            match records.len() >= count || total >= bytes {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        };
+        self.visit_pending(offset..self.next, |_| false, collect)?;
+        Ok(records)
+    }
+
+    /// Passes each pending record in a range to `visit`, with its offset and the data that it is a part of. `skips` spares the
+    /// reading of a stream's chunk.
+    pub(in crate::state) fn visit_pending<T>(
+        &self,
+        mut offsets: Range<u64>,
+        skips: impl Fn(&ChunkTimes) -> bool,
+        mut visit: impl FnMut(u64, &Bytes, &[u8]) -> ControlFlow<T>,
+    ) -> Result<Option<T>, ChunkReadError> {
+        while let first = self.next_pending(offsets.start)
+            && let Some(segment) = self.segment(first).filter(|_| first < offsets.end)
+        {
+            offsets.start = segment.offsets().end;
+            let data = match segment {
+                Segment::Chunk(chunk) if chunk.times().is_some_and(&skips) => continue,
                 Segment::Chunk(chunk) => chunk.read()?,
                 Segment::Block(_, block) => block.data.clone(),
             };
-            for at in segment.offsets() {
-                let (record, _) = SpoolRecord::split(&data).ok_or(ChunkReadError)?;
-                let record = data.split_to(record.len());
-                if at >= offset && !self.is_done(at) {
-                    total += record.len();
-                    records.push((at, record));
-                    if records.len() >= count || total >= bytes {
-                        return Ok(records);
-                    }
+            let mut rest = &*data;
+            for at in segment.offsets().take_while(|at| *at < offsets.end) {
+                let record;
+                (record, rest) = SpoolRecord::split(rest).ok_or(ChunkReadError)?;
+                if at >= first
+                    && !self.is_done(at)
+                    && let ControlFlow::Break(result) = visit(at, &data, record)
+                {
+                    return Ok(Some(result));
                 }
             }
-            offset = segment.offsets().end;
         }
-        Ok(records)
+        Ok(None)
     }
 
     /// The limits of all spools, lowered by its own.
@@ -267,7 +293,11 @@ impl Partition {
             time: oldest.time,
             checksum: crc32c::crc32c(&data),
         };
-        let chunk = Arc::new(Chunk::new(info, Some(data.into())));
+        let times = partition.spool.is_of_stream().then(|| {
+            let newest = blocks.values().map(|block| block.time).max();
+            ChunkTimes::new(&data, newest.unwrap_or_default())
+        });
+        let chunk = Arc::new(Chunk::new(info, Some(data.into())).with_times(times));
         self.chunks.insert(info.first, Arc::clone(&chunk));
         self.sealed_bytes += u64::from(info.bytes);
         self.open_bytes = 0;

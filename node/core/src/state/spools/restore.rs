@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{NodeId, SpaceId},
     state::spools::{
-        Block, Chunk, ChunkInfo, ChunkReadError, Partition, PartitionId, SpoolLimits, Spools,
-        offset_set::OffsetSet,
+        Block, Chunk, ChunkInfo, ChunkReadError, ChunkTimes, Partition, PartitionId, SpoolLimits,
+        Spools, offset_set::OffsetSet,
     },
 };
 
@@ -39,6 +39,8 @@ enum Kind {
     },
     Chunk(ChunkInfo, Option<Bytes>),
     Block(PartitionId, Block),
+    /// From feature level 9 on.
+    StreamChunk(ChunkInfo, Option<Bytes>, ChunkTimes),
 }
 
 pub(in crate::state) type ReadChunk = fn(&Chunk) -> Result<bytes::Bytes, ChunkReadError>;
@@ -69,8 +71,11 @@ impl Spools {
                 is_evictable: partition.is_evictable,
             };
             let chunks = partition.chunks.values().map(move |chunk| {
-                let data = read.map(|read| read(chunk));
-                Ok(Kind::Chunk(*chunk.info(), data.transpose()?))
+                let (info, data) = (*chunk.info(), read.map(|read| read(chunk)).transpose()?);
+                Ok(match chunk.times() {
+                    None => Kind::Chunk(info, data),
+                    Some(times) => Kind::StreamChunk(info, data, *times),
+                })
             });
             let blocks = partition.blocks.values();
             let blocks = blocks.map(move |block| Ok(Kind::Block(*id, block.clone())));
@@ -110,7 +115,10 @@ impl Spools {
                 self.insert(id, space, partition);
                 self.held.extend(is_held.then_some(id));
             }
-            Kind::Chunk(info, data) => return self.restore_chunk(info, data),
+            Kind::Chunk(info, data) => return self.restore_chunk(info, data, None),
+            Kind::StreamChunk(info, data, times) => {
+                return self.restore_chunk(info, data, Some(times));
+            }
             Kind::Block(id, block) => {
                 self.update(id, |partition| partition.append(&block))
                     .ok_or("a block is of a partition")?;
@@ -134,12 +142,13 @@ impl Spools {
         &mut self,
         info: ChunkInfo,
         data: Option<Bytes>,
+        times: Option<ChunkTimes>,
     ) -> Result<Option<Arc<Chunk>>, &'static str> {
         if data.as_ref().is_some_and(|data| !info.matches(data)) {
             return Err("the data of a chunk matches its checksum");
         }
         let has_data = data.is_some();
-        let chunk = Arc::new(Chunk::new(info, data));
+        let chunk = Arc::new(Chunk::new(info, data).with_times(times));
         let is_added = self.update(info.partition, |partition| {
             let last = partition.chunks.get_max();
             let fits = last.is_none_or(|(_, last)| last.info().offsets().end <= info.first)

@@ -41,7 +41,7 @@ pub enum AtLimit {
 pub struct SpoolChanges {
     pub sealed: Vec<Arc<Chunk>>,
     pub dropped: u64,
-    /// How many records other partitions have lost.
+    /// How many records other partitions have lost, or a stream at a shared limit.
     pub evicted: Vec<(PartitionId, u64)>,
 }
 
@@ -83,9 +83,11 @@ impl Spools {
         self.open_bytes
     }
 
-    /// Looks at every partition.
+    /// Without streams, for which nobody waits. Looks at every partition.
     pub fn backlog(&self) -> SpoolBacklog {
-        SpoolBacklog::of(self.partitions.values().map(|(_, partition)| partition))
+        let all = self.partitions.iter();
+        let consumed = all.take_while(|(id, _)| !id.spool.is_of_stream());
+        SpoolBacklog::of(consumed.map(|(_, (_, partition))| partition))
     }
 
     /// Of shared subscriptions alone, in one space or in all. Looks at every partition, unless the space has no backlog.
@@ -319,7 +321,7 @@ impl Spools {
             .map(|(id, _)| *id)
     }
 
-    fn release_held(&mut self) {
+    pub(super) fn release_held(&mut self) {
         if self.held.is_empty() {
             return;
         }

@@ -21,7 +21,7 @@ use mainstay_core::{
     },
     ids::{Index, Principal, ShardId},
     limits::Limits,
-    shard::{NodeUnreadBytes, Shard, Submission},
+    shard::{NodeReaders, NodeUnreadBytes, Shard, Submission},
 };
 use mio::Poll;
 use tokio::sync::mpsc;
@@ -119,7 +119,7 @@ impl Shards {
         tasks.spawn_thread(Kind::Fetch, 0, move || fetch::run(&fetches))?;
         let activities = ActivityTable::default();
         let quotas = Arc::new(Quotas::new(options.quotas));
-        let unread = NodeUnreadBytes::default();
+        let (unread, readers) = (NodeUnreadBytes::default(), NodeReaders::default());
         let tails = Tails::default();
         let placement = Arc::new(Placement::new(mailboxes.len()));
         let traffic = TrafficTable::new(mailboxes.len(), placement.clone(), mailboxes.clone());
@@ -130,6 +130,7 @@ impl Shards {
             let lease_end = options.lease_end.clone();
             let mut core = Shard::new(id, count, options.limits, lease_end, options.hash_key);
             core.share_unread(unread.clone());
+            core.share_stream_readers(readers.clone());
             let shared = quotas.clone();
             core.share_user_buckets(move |user, rates| shared.of_user(user, rates));
             core.set_tap(Arc::new(tails.clone()), tails.active_flag());

@@ -37,6 +37,7 @@ const PACKETS_RECEIVED: &str = "mainstay_packets_received_total";
 const PACKETS_SENT: &str = "mainstay_packets_sent_total";
 const BEYOND_SUBSCRIPTIONS: &str = "mainstay_subscriptions_refused_total";
 const UNREAD: &str = "mainstay_unread_bytes";
+const STREAM_READERS: &str = "mainstay_stream_readers";
 const RATE_LIMITED: &str = "mainstay_rate_limited_total";
 const RECEIVED: &str = "mainstay_messages_received_total";
 const DELIVERED: &str = "mainstay_messages_delivered_total";
@@ -75,6 +76,11 @@ pub fn describe() {
         BEYOND_SUBSCRIPTIONS,
         Unit::Count,
         "Subscriptions refused because the client reached limits.session_subscriptions or limits.user_subscriptions"
+    );
+    describe_gauge!(
+        STREAM_READERS,
+        Unit::Count,
+        "Subscriptions to streams on this node; limited to 1,000"
     );
     describe_gauge!(
         UNREAD,
@@ -147,10 +153,10 @@ pub(super) struct Meter {
     received: [Counter; 3],
     delivered: [Counter; 3],
     redelivered: Counter,
-    /// Messages without their acknowledgement in both directions, and unread bytes.
-    gauges: [Gauge; 3],
+    /// Messages without their acknowledgement in both directions, unread bytes, and stream readers.
+    gauges: [Gauge; 4],
     /// What this shard has added to the gauges, which all shards share.
-    last: [u64; 3],
+    last: [u64; 4],
     totals: Arc<ShardTotals>,
 }
 
@@ -194,8 +200,9 @@ impl Meter {
                 gauge!(INFLIGHT, "direction" => "in"),
                 gauge!(INFLIGHT, "direction" => "out"),
                 gauge!(UNREAD),
+                gauge!(STREAM_READERS),
             ],
-            last: [0; 3],
+            last: [0; 4],
             totals,
         }
     }
@@ -272,6 +279,7 @@ impl Meter {
             counters.inflight_in,
             counters.inflight_out,
             counters.unread_bytes,
+            counters.stream_readers,
         ];
         for ((gauge, last), now) in self.gauges.iter().zip(&mut self.last).zip(now) {
             if *last != now {

@@ -268,6 +268,7 @@ async fn a_link_never_overtakes_the_log() {
         up: NodeSet::default().with(peer.slot),
         routes: Routes::default(),
         groups: Groups::default(),
+        streams: Default::default(),
         held_partitions: HeldPartitions::default(),
         overfull_partitions: HeldPartitions::default(),
         catalog: Catalog::default(),

@@ -54,6 +54,7 @@ fn adopt(shards: &Shards, incarnation: u64, catalog: Catalog, revoked: Option<Re
         up: NodeSet::default(),
         routes: Routes::default(),
         groups: Groups::default(),
+        streams: Default::default(),
         held_partitions: HeldPartitions::default(),
         overfull_partitions: HeldPartitions::default(),
         catalog,

@@ -286,6 +286,7 @@ pub fn words(why: CloseReason) -> &'static str {
         CloseReason::Rebalance => "connections are spread evenly over the nodes",
         CloseReason::TokenExpired => "token expired",
         CloseReason::AdminAction => "disconnected by an administrator",
+        CloseReason::StreamGap => "gap in a stream",
         CloseReason::GroupSuspended => "shared subscription suspended",
         // Reasons that are added to core show their label until they have words here.
         #[allow(unreachable_patterns)]

@@ -218,6 +218,11 @@ fn closed(reason: CloseReason, denied: &Finding) -> Finding {
             "it lost the permission for a shared subscription",
             "The group keeps its backlog. Restore the permission to resume.",
         ),
+        CloseReason::StreamGap => (
+            Severity::Warning,
+            "it would have missed a message of a stream",
+            "The stream dropped messages before they were read, was deleted, or has one above the client's Maximum Packet Size. Read faster, or raise the limits.",
+        ),
         CloseReason::TokenExpired => (
             Severity::Warning,
             "its token expired",

@@ -11,6 +11,7 @@ mod item;
 mod nodes;
 mod overload;
 mod refusals;
+mod streams;
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
@@ -73,6 +74,7 @@ pub(super) async fn list(
                 .filter_map(|client| clients::item(commands, client)),
         );
         items.extend(refusals::items(state, commands, &refused));
+        items.extend(streams::items(state, commands, &scope));
         items.extend(files::items(state, &scope));
         items.extend(certificates::of_issuers(commands, &scope, now));
         items.sort_by_key(|item| Reverse(item.severity));

@@ -108,6 +108,7 @@ impl Replica {
                 match &revoked {
                     RevokedAccess::Space(space) => {
                         self.delete_integrations_of(step, space);
+                        self.delete_streams_of(step, space);
                         self.delete_kept_groups_of(step, space);
                     }
                     RevokedAccess::Principal(principal) => {
@@ -121,6 +122,10 @@ impl Replica {
                 self.edit_integration(step, change.at, edit)?,
                 ChangeEffect::Unused,
             ),
+            Edit::Stream(edit) => {
+                self.edit_stream(step, change.at, edit)?;
+                ChangeEffect::Unused
+            }
             Edit::Access(edit) => changed(self.edit_access(step, change.at, edit)?, plain),
             Edit::ReportFile(_) if self.level >= FeatureLevel::RELEASE_0_5 => {
                 return Err(Conflict::Stale);

@@ -38,7 +38,7 @@ impl Replica {
 
     pub(super) fn advance_clock(
         &mut self,
-        step: &CommandContext<'_>,
+        step: &mut CommandContext<'_>,
         from: ClusterTime,
         millis: u32,
     ) -> Outcome {
@@ -54,6 +54,7 @@ impl Replica {
             .and_then(|older| self.restart_expiry(older));
         self.persistent_sessions
             .start_expiry(self.clock.time, BEGIN_BATCH);
+        self.expire_streams(step);
         Outcome::Done(step.position)
     }
 

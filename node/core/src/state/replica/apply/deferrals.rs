@@ -303,6 +303,9 @@ impl Replica {
         let (id, spool) = (integration.id, integration.spool);
         let [backlog, dead] = [spool, spool.dead_letters()].map(|one| self.backlog(one).messages);
         let edit = |edit| Edit::Integration(Box::new(edit));
+        if self.streams.is_replaying(spool) {
+            return NextStep::Wait;
+        }
         if backlog + dead == 0 && !self.is_partitioned(spool) {
             return NextStep::Finish(edit(IntegrationEdit::Delete { id }));
         }

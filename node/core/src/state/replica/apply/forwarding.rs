@@ -9,7 +9,7 @@ use crate::{
         data_groups::RemotePartition,
         integrations::{
             ConnectionChange, ConnectionEvent, ForwardingReport, Health, Integration,
-            IntegrationRecord,
+            IntegrationRecord, Provenance,
         },
         replica::{
             ApplyBug, Delivery, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext,
@@ -145,7 +145,14 @@ impl Replica {
         will: &Delivery,
         now: ClusterTime,
     ) {
+        let routes = self.integrations.routes();
+        let stream = routes.find_stream(&key.principal.space, will.topic.as_str());
+        let provenance = stream.and_then(|spool| {
+            let offset = self.spools.partition(spool.partition())?.next_offset();
+            Some(Provenance::of_apply(spool, offset))
+        });
         let record = IntegrationRecord {
+            provenance,
             topic: will.topic.as_str(),
             qos: will.qos,
             is_retained: will.is_retained,
@@ -174,7 +181,8 @@ impl Replica {
         now: ClusterTime,
         takes: impl Fn(&Integration) -> bool,
     ) {
-        let own = self.integrations.of_space(&key.principal.space).iter();
+        let routes = self.integrations.routes();
+        let own = routes.with_streams(&key.principal.space).iter();
         let takers = own
             .filter(|one| takes(one))
             .map(|one| (one.spool, one.settings.at_limit));

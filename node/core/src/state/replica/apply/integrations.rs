@@ -372,6 +372,7 @@ impl Replica {
         self.discard_backlog(step, spool);
         self.spools.remove(spool.dead_letters().partition());
         self.integrations.remove(spool);
+        self.streams.set_replay(spool, None);
         step.effects.push(Effect::IntegrationChanged(spool));
     }
 
@@ -439,7 +440,8 @@ impl Replica {
             .ok_or(Conflict::NotFound)
     }
 
-    fn check_new_integration(&self, space: &SpaceId) -> Result<(), Conflict> {
+    /// Whether a registry or broker can get an integration or a stream.
+    pub(super) fn check_space(&self, space: &SpaceId) -> Result<(), Conflict> {
         let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
         let parent = self
             .catalog
@@ -448,6 +450,11 @@ impl Replica {
         if parent.ok_or(Conflict::NoParent)?.status == Status::Deleting {
             return Err(Conflict::Deleting);
         }
+        Ok(())
+    }
+
+    fn check_new_integration(&self, space: &SpaceId) -> Result<(), Conflict> {
+        self.check_space(space)?;
         let own = self.integrations.of_space(space).iter();
         if own.filter(|one| one.stream.is_none()).count() >= SPACE_INTEGRATIONS {
             return Err(Conflict::TooMany);

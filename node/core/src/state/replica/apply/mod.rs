@@ -33,6 +33,7 @@ mod publish;
 mod queues;
 mod sessions;
 mod spools;
+mod streams;
 mod suspension;
 mod users;
 mod wills;

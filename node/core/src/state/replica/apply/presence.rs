@@ -159,7 +159,7 @@ impl Replica {
         let mut has_group = false;
         self.groups
             .find(&space, topic, &self.catalog, |_, _, _| has_group = true);
-        let mut integrations = self.integrations.of_space(&space).iter();
+        let mut integrations = self.integrations.routes().with_streams(&space).iter();
         let queues = &self.persistent_sessions;
         has_group
             || self.interest.has_prefix(space, &PRESENCE)

@@ -52,9 +52,15 @@ impl Replica {
             true => spools.append_evicting(partition, block, at_limit, &owners),
             false => spools.append(partition, block, at_limit),
         });
-        self.count_spool_drops(step, spool, changes.dropped);
+        // What a stream drops at its own limit is retention.
+        if !spool.is_of_stream() {
+            self.count_spool_drops(step, spool, changes.dropped);
+        }
         for (victim, dropped) in changes.evicted {
-            self.count_spool_drops(step, victim.spool, dropped);
+            match victim.spool.is_of_stream() {
+                true => self.count_evicted(victim.spool, dropped),
+                false => self.count_spool_drops(step, victim.spool, dropped),
+            }
             step.effects.push(Effect::SpoolChanged(victim.spool));
         }
         let sealed = changes.sealed.into_iter().map(Effect::ChunkSealed);

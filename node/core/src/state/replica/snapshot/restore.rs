@@ -19,6 +19,7 @@ use crate::{
         },
         retained::RetainedMessage,
         spools::{Chunk, SpoolId},
+        streams::{self, Replay},
     },
 };
 
@@ -216,6 +217,7 @@ impl Replica {
             | Record::WatchedFile(_)
             | Record::Managed(_)
             | Record::LastBackup(_)
+            | Record::Stream(_)
                 if self.level < FeatureLevel::RELEASE_0_5 =>
             {
                 return Err("a record of release 0.5.0 needs its feature level");
@@ -228,6 +230,7 @@ impl Replica {
             Record::WatchedFile(file) => self.watched_file = file,
             Record::Managed(record) => self.managed.restore(record),
             Record::LastBackup(made_at) => self.last_backup = Some(made_at),
+            Record::Stream(record) => self.read_stream(record)?,
             Record::End => {
                 if self.level >= FeatureLevel::RELEASE_0_4 {
                     self.persistent_sessions.share_by_login();
@@ -267,6 +270,33 @@ impl Replica {
             }
         }
         Ok(None)
+    }
+
+    fn read_stream(&mut self, record: streams::Record) -> Result<(), &'static str> {
+        match record {
+            streams::Record::Stream(stream) => {
+                check(
+                    stream.spool.is_of_stream()
+                        && self.spools.space_of(stream.spool.partition()) == Some(stream.space)
+                        && self.streams.get(stream.spool).is_none()
+                        && self.streams.named(&stream.space, &stream.name).is_none(),
+                    "a stream has a name and a spool of its own",
+                )?;
+                self.integrations.add_route(Arc::new(stream.to_route()));
+                self.streams.set(stream);
+            }
+            streams::Record::Replay(backlog, replay) => {
+                check(
+                    self.integrations.of_spool(backlog).is_some()
+                        && replay.scanned <= replay.total
+                        && (!replay.is_running() || self.streams.get(replay.stream).is_some()),
+                    "a replay follows its integration and its stream",
+                )?;
+                self.streams
+                    .set_replay(backlog, Some(Replay::clone(&replay)));
+            }
+        }
+        Ok(())
     }
 
     fn read_node(

@@ -23,6 +23,7 @@ use crate::cluster::raft::{
 };
 use crate::{
     cluster::transport::ClusterId,
+    runtime::tasks::clock,
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, DiskFolder, Snapshots},
@@ -126,6 +127,7 @@ impl Restore {
         let meta = only_member(file.node().0, index);
         let mut written = state.clone();
         written.hold_watched_file();
+        written.skip_stream_offsets(clock::wall());
         if self.pauses_integrations {
             written.pause_integrations();
         }

@@ -36,6 +36,7 @@ use crate::cluster::raft::{
 };
 use crate::{
     cluster::transport::{ClusterId, Endpoint},
+    runtime::tasks::clock,
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, DiskFolder, Options, RaftLog, Snapshots},
@@ -250,7 +251,7 @@ impl Survivor {
         let Self {
             folder,
             node,
-            state,
+            mut state,
             index,
             cluster,
             chunks,
@@ -264,6 +265,7 @@ impl Survivor {
             None => node,
             Some(_) => random_node()?,
         };
+        state.skip_stream_offsets(clock::wall());
         let new = folder.join(NEW);
         remove(&new)?;
         let made = make(&new, (node, index), None, state, &chunks, contents)

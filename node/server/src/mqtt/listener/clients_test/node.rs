@@ -321,6 +321,7 @@ impl Control {
             up: NodeSet::default(),
             routes: Routes::default(),
             groups: Groups::default(),
+            streams: Default::default(),
             held_partitions: HeldPartitions::default(),
             overfull_partitions: HeldPartitions::default(),
             catalog,

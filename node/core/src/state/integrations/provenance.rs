@@ -1,0 +1,50 @@
+//! What a message that a stream keeps carries in all its records, so that its replay equals its live delivery.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Incarnation, NodeSlot, ShardId},
+    state::spools::SpoolId,
+};
+
+/// Offsets are below this.
+const IS_SERIAL: u64 = 1 << 63;
+const OF_APPLY: u64 = 1 << 62;
+const COUNT_BITS: u32 = 48;
+
+/// From feature level 9 on. Stored by the position of its fields.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// Takes the place of the offset in event IDs. It is unique among messages with the same time.
+    pub serial: u64,
+    /// The integration by which the message came in.
+    pub bridge: Option<SpoolId>,
+    pub is_republished: bool,
+}
+
+impl Provenance {
+    /// `count` numbers the messages of the shard. Each incarnation starts elsewhere, since clocks can go back.
+    pub(crate) fn of_shard(
+        (node, incarnation): (NodeSlot, Incarnation),
+        shard: ShardId,
+        count: u64,
+    ) -> Self {
+        let source = u64::from(node.0) << 8 | u64::from(shard.0);
+        let count = count.wrapping_add(incarnation.0.index().0 << 24);
+        Self::new(source << COUNT_BITS, count)
+    }
+
+    /// Of a will or a presence change, by its offset in the first stream that takes it.
+    pub(crate) fn of_apply(stream: SpoolId, offset: u64) -> Self {
+        Self::new(OF_APPLY, offset.wrapping_add(stream.0.0 << 32))
+    }
+
+    fn new(source: u64, count: u64) -> Self {
+        Self {
+            serial: IS_SERIAL | source | count & ((1 << COUNT_BITS) - 1),
+            bridge: None,
+            is_republished: false,
+        }
+    }
+}

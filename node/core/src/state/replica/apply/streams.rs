@@ -1,0 +1,255 @@
+//! Changes of streams, their retention, and the progress of replays.
+
+use std::sync::Arc;
+
+use crate::{
+    ids::{ResourceId, SpaceId},
+    limits::SPACE_STREAMS,
+    protocol::topic::TopicFilter,
+    state::{
+        catalog::Conflict,
+        replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
+        spools::{AtLimit, Block, SpoolId},
+        streams::{Replay, ReplayBatch, ReplayState, Stream, StreamEdit, StreamRange},
+    },
+    time::WallTime,
+};
+
+impl Replica {
+    /// For a restored or recovered state that no node runs yet. The former cluster may have gone on, and its readers resume by
+    /// offset, so new messages get offsets that it cannot have reached: they continue at the time in microseconds.
+    #[doc(hidden)]
+    pub fn skip_stream_offsets(&mut self, now: WallTime) {
+        let micros = now.0.max(0).cast_unsigned() / 1_000;
+        for stream in self.streams.clone().iter() {
+            self.spools.skip_offsets(stream.spool.partition(), |next| {
+                let unused = next..micros.max(next + (1 << 32));
+                self.streams
+                    .update(stream.spool, |own| own.unused.push(unused.clone()));
+                unused.end
+            });
+        }
+    }
+
+    pub(super) fn edit_stream(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        at: WallTime,
+        edit: &StreamEdit,
+    ) -> Result<(), Conflict> {
+        if self.level < FeatureLevel::RELEASE_0_5 {
+            return Err(Conflict::Stale);
+        }
+        match edit {
+            StreamEdit::Create {
+                space,
+                name,
+                settings,
+            } => {
+                self.check_new_stream(space, name)?;
+                let spool = self.integrations.next_spool().to_stream();
+                self.spools.create(spool.partition(), *space);
+                self.integrations.set_wall_clock(at);
+                let new = Stream::new(*space, Arc::clone(name), at, settings.clone());
+                self.store_stream(step, Stream { spool, ..new });
+            }
+            StreamEdit::Update {
+                space,
+                name,
+                expected,
+                settings,
+            } => {
+                let present = self.stream(space, name)?;
+                if present.version != *expected {
+                    return Err(Conflict::Stale);
+                }
+                let settings = settings.clone();
+                self.store_stream(
+                    step,
+                    Stream {
+                        settings,
+                        ..present
+                    },
+                );
+            }
+            StreamEdit::Delete { space, name } => {
+                self.delete_stream(step, &self.stream(space, name)?);
+            }
+            StreamEdit::StartReplay {
+                integration,
+                stream,
+                filter,
+                range,
+            } => {
+                let backlog = self.backlog_of(integration)?;
+                self.start_replay(step, at, (*stream, backlog), filter.clone(), range)?;
+            }
+            StreamEdit::CancelReplay { integration } => {
+                let backlog = self.backlog_of(integration)?;
+                let last = self.streams.replay(backlog).ok_or(Conflict::NotFound)?;
+                let cancelled = last.is_running().then(|| Replay {
+                    state: ReplayState::Cancelled,
+                    ..Replay::clone(last)
+                });
+                self.set_replay(step, backlog, cancelled);
+            }
+            StreamEdit::ContinueReplay(batch) => self.continue_replay(step, batch)?,
+        }
+        Ok(())
+    }
+
+    /// A registry or broker is being deleted.
+    pub(super) fn delete_streams_of(&mut self, step: &mut CommandContext<'_>, space: &SpaceId) {
+        for stream in self.streams.clone().of_space(space) {
+            self.delete_stream(step, stream);
+        }
+    }
+
+    /// After a step of the cluster clock.
+    pub(super) fn expire_streams(&mut self, step: &mut CommandContext<'_>) {
+        for stream in self.streams.clone().iter() {
+            self.apply_retention(step, stream);
+        }
+    }
+
+    pub(super) fn count_evicted(&mut self, spool: SpoolId, messages: u64) {
+        let now = self.clock.time;
+        self.streams.update(spool, |stream| {
+            stream.evicted += messages;
+            stream.evicted_at = Some(now);
+        });
+    }
+
+    fn apply_retention(&mut self, step: &mut CommandContext<'_>, stream: &Stream) {
+        let (id, now) = (stream.spool.partition(), self.clock.time);
+        let ages = (stream.settings.max_age(), stream.settings.chunk_age());
+        let applied = self.change_spools(step, |spools| spools.apply_retention(id, now, ages));
+        if let Some(sealed) = applied {
+            step.effects.extend(sealed.map(Effect::ChunkSealed));
+            step.effects.push(Effect::SpoolChanged(stream.spool));
+        }
+    }
+
+    fn store_stream(&mut self, step: &mut CommandContext<'_>, stream: Stream) {
+        let version = step.position;
+        let stream = Arc::new(Stream { version, ..stream });
+        let (id, limit) = (stream.spool.partition(), Some(stream.settings.max_bytes));
+        self.change_spools(step, |spools| {
+            spools.set_limit(id, limit, AtLimit::DropOldest);
+        });
+        self.integrations.add_route(Arc::new(stream.to_route()));
+        self.streams.set(Arc::clone(&stream));
+        self.apply_retention(step, &stream);
+        step.effects.push(Effect::IntegrationChanged(stream.spool));
+    }
+
+    fn delete_stream(&mut self, step: &mut CommandContext<'_>, stream: &Stream) {
+        self.change_spools(step, |spools| spools.remove(stream.spool.partition()));
+        self.integrations.remove_route(stream.space, stream.spool);
+        self.streams.remove(stream);
+        for (backlog, replay) in self.streams.clone().replays() {
+            if replay.stream == stream.spool && replay.is_running() {
+                let ended = Replay {
+                    state: ReplayState::StreamDeleted,
+                    missed: replay.missed.max(replay.total - replay.scanned),
+                    ..Replay::clone(replay)
+                };
+                self.set_replay(step, backlog, Some(ended));
+            }
+        }
+        step.effects.push(Effect::IntegrationChanged(stream.spool));
+    }
+
+    fn start_replay(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        started_at: WallTime,
+        (spool, backlog): (SpoolId, SpoolId),
+        filter: Option<TopicFilter>,
+        range: &StreamRange,
+    ) -> Result<(), Conflict> {
+        let space = self.spools.space_of(backlog.partition());
+        let stream = self.streams.get(spool);
+        let stream = stream.filter(|one| Some(one.space) == space);
+        let (stream, records) = stream
+            .zip(self.spools.partition(spool.partition()))
+            .filter(|_| !self.streams.is_replaying(backlog))
+            .ok_or(Conflict::Stale)?;
+        let replay = Replay {
+            id: step.position,
+            started_at,
+            state: ReplayState::Running,
+            stream: spool,
+            stream_name: Arc::clone(&stream.name),
+            filter,
+            range: range.clone(),
+            total: records.pending_in(std::slice::from_ref(&range.offsets))
+                + stream.missing(records, range.offsets.clone()),
+            scanned: 0,
+            copied: 0,
+            missed: 0,
+        };
+        self.set_replay(step, backlog, Some(replay));
+        Ok(())
+    }
+
+    fn continue_replay(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        batch: &ReplayBatch,
+    ) -> Result<(), Conflict> {
+        let is_next = |one: &&Arc<Replay>| {
+            one.is_running()
+                && one.id == batch.replay
+                && one.range.offsets.start == batch.offsets.start
+        };
+        let replay = self.streams.replay(batch.backlog).filter(is_next);
+        let mut replay = Replay::clone(replay.ok_or(Conflict::Stale)?);
+        if batch.records.records > 0 {
+            // The backlog may have filled since the batch was read.
+            if !self.can_replay(batch.backlog, &[], &batch.records) {
+                return Err(Conflict::Stale);
+            }
+            let block = Block {
+                time: self.clock.time,
+                ..batch.records.clone()
+            };
+            self.append_to_spool(step, batch.backlog, &block);
+        }
+        replay.range.offsets.start = batch.offsets.end;
+        replay.scanned = (replay.scanned + batch.scanned).min(replay.total);
+        replay.copied += u64::from(batch.records.records);
+        replay.missed += batch.missed;
+        if replay.range.offsets.is_empty() {
+            replay.state = ReplayState::Done;
+        }
+        self.set_replay(step, batch.backlog, Some(replay));
+        Ok(())
+    }
+
+    fn set_replay(&mut self, step: &mut CommandContext<'_>, spool: SpoolId, new: Option<Replay>) {
+        self.streams.set_replay(spool, new);
+        step.effects.push(Effect::SpoolChanged(spool));
+    }
+
+    fn stream(&self, space: &SpaceId, name: &str) -> Result<Stream, Conflict> {
+        let present = self.streams.named(space, name).ok_or(Conflict::NotFound)?;
+        Ok(Stream::clone(present))
+    }
+
+    fn backlog_of(&self, integration: &ResourceId) -> Result<SpoolId, Conflict> {
+        let present = self.integrations.get(integration);
+        Ok(present.ok_or(Conflict::NotFound)?.spool)
+    }
+
+    fn check_new_stream(&self, space: &SpaceId, name: &str) -> Result<(), Conflict> {
+        self.check_space(space)?;
+        if self.streams.named(space, name).is_some() {
+            return Err(Conflict::NameTaken { by: space.id() });
+        }
+        match self.streams.of_space(space).count() < SPACE_STREAMS {
+            true => Ok(()),
+            false => Err(Conflict::TooMany),
+        }
+    }
+}

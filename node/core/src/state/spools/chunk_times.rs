@@ -1,0 +1,38 @@
+//! When the records of a stream's chunk were published, so that neither a search nor retention opens its file.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    state::spools::SpoolRecord,
+    time::{ClusterTime, WallTime},
+};
+
+/// Records have the time of their publisher's node, so they are not sorted by it. Stored by the position of its fields.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkTimes {
+    pub earliest: WallTime,
+    pub latest: WallTime,
+    /// The age of the chunk counts from here.
+    pub newest_block: ClusterTime,
+}
+
+impl ChunkTimes {
+    /// The time of a record in the format of integrations, which follows its length and key.
+    pub fn of_record(record: &[u8]) -> Option<WallTime> {
+        Some(postcard::take_from_bytes(record.get(12..)?).ok()?.0)
+    }
+
+    pub(super) fn new(mut data: &[u8], newest_block: ClusterTime) -> Self {
+        let (mut earliest, mut latest) = (WallTime(i64::MAX), WallTime(i64::MIN));
+        while let Some((record, rest)) = SpoolRecord::split(data) {
+            let at = Self::of_record(record).unwrap_or_default();
+            (earliest, latest, data) = (earliest.min(at), latest.max(at), rest);
+        }
+        Self {
+            earliest,
+            latest,
+            newest_block,
+        }
+    }
+}

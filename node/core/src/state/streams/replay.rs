@@ -1,0 +1,49 @@
+//! The copying of a range of a stream into the backlog of an integration. Stored by the position of its fields.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::LogPosition,
+    protocol::topic::TopicFilter,
+    state::{spools::SpoolId, streams::StreamRange},
+    time::WallTime,
+};
+
+/// An integration has at most one, and keeps the last for its status.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replay {
+    /// The position of the command that started it.
+    pub id: LogPosition,
+    pub started_at: WallTime,
+    pub state: ReplayState,
+    pub stream: SpoolId,
+    pub stream_name: Arc<str>,
+    /// Narrows the integration's own filters.
+    pub filter: Option<TopicFilter>,
+    /// What is left to read.
+    pub range: StreamRange,
+    /// The messages of the whole range, whether they match or not.
+    pub total: u64,
+    /// Those of them that were looked at.
+    pub scanned: u64,
+    /// Those that were put into the backlog.
+    pub copied: u64,
+    /// Those that left the stream before the replay reached them.
+    pub missed: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplayState {
+    Running,
+    Done,
+    Cancelled,
+    StreamDeleted,
+}
+
+impl Replay {
+    pub fn is_running(&self) -> bool {
+        self.state == ReplayState::Running
+    }
+}

@@ -1,0 +1,109 @@
+//! One stream and its settings. Both are stored by the position of their fields.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{LogPosition, SpaceId},
+    protocol::topic::TopicFilter,
+    state::{
+        integrations::{EncodedTarget, Integration, IntegrationSettings},
+        spools::{Partition, SpoolId},
+    },
+    time::{ClusterTime, WallTime},
+};
+
+/// Retention drops whole chunks, so a stream's chunks span at most about this fraction of its maximum age.
+const CHUNKS_PER_AGE: u32 = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    pub space: SpaceId,
+    /// Unique in its space.
+    pub name: Arc<str>,
+    pub spool: SpoolId,
+    pub created_at: WallTime,
+    /// Where its settings changed last. An update names it, so that two never mix.
+    pub version: LogPosition,
+    pub settings: StreamSettings,
+    /// Messages that a limit of its space or of the cluster has dropped early, and when that last happened.
+    pub evicted: u64,
+    pub evicted_at: Option<ClusterTime>,
+    /// Offsets that a restore has skipped, since the former cluster may have given them to other messages.
+    pub unused: Vec<Range<u64>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamSettings {
+    pub description: Arc<str>,
+    /// As those of an integration.
+    pub filters: Vec<TopicFilter>,
+    /// By the cluster clock.
+    pub max_age_secs: u32,
+    /// `limits.spool_bytes` applies too.
+    pub max_bytes: u64,
+}
+
+impl Stream {
+    /// A stream before apply has given it a spool and a version.
+    pub fn new(
+        space: SpaceId,
+        name: Arc<str>,
+        created_at: WallTime,
+        settings: StreamSettings,
+    ) -> Self {
+        Self {
+            space,
+            name,
+            spool: SpoolId(LogPosition(0)),
+            created_at,
+            version: LogPosition(0),
+            settings,
+            evicted: 0,
+            evicted_at: None,
+            unused: Vec::new(),
+        }
+    }
+
+    /// How many messages with these offsets the stream once had and has no longer.
+    pub fn missing(&self, partition: &Partition, offsets: Range<u64>) -> u64 {
+        let (start, end) = (offsets.start, offsets.end.min(partition.next_offset()));
+        let unused = self.unused.iter();
+        let unused = unused.map(|one| one.end.min(end).saturating_sub(one.start.max(start)));
+        let kept = partition.pending_in(std::slice::from_ref(&offsets));
+        end.saturating_sub(start)
+            .saturating_sub(kept + unused.sum::<u64>())
+    }
+
+    /// The form in which publishers find it among the integrations of its space.
+    pub(in crate::state) fn to_route(&self) -> Integration {
+        let filters = self.settings.filters.clone();
+        Integration {
+            id: self.space.id(),
+            space: self.space,
+            spool: self.spool,
+            created_at: self.created_at,
+            version: self.version,
+            is_paused: false,
+            stream: None,
+            settings: IntegrationSettings::new(&self.name, filters, EncodedTarget::default()),
+        }
+    }
+}
+
+impl StreamSettings {
+    pub fn max_age(&self) -> Duration {
+        Duration::from_secs(self.max_age_secs.into())
+    }
+
+    /// The age at which its blocks are sealed, however small they are.
+    pub(in crate::state) fn chunk_age(&self) -> Duration {
+        self.max_age() / CHUNKS_PER_AGE
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let filters = self.filters.iter().map(|filter| filter.as_str().len() + 4);
+        self.description.len() + filters.sum::<usize>()
+    }
+}

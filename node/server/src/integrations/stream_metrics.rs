@@ -1,0 +1,76 @@
+//! The metrics of streams. As those of integrations, they are written anew for each scrape, and by one node alone.
+
+use std::fmt::Write;
+
+use mainstay_core::{
+    ids::NodeId,
+    state::{replica::Replica, spools::SpoolBacklog, streams::Stream},
+    time::ClusterTime,
+};
+
+/// The labels of [`PER_STREAM`].
+pub const LABELS: [&str; 2] = ["name", "resource"];
+
+#[derive(Debug)]
+pub struct StreamMetric {
+    pub name: &'static str,
+    pub kind: &'static str,
+    pub help: &'static str,
+    value: fn(&Stream, SpoolBacklog, ClusterTime) -> u64,
+}
+
+pub const PER_STREAM: [StreamMetric; 5] = [
+    StreamMetric {
+        name: "mainstay_stream_messages",
+        kind: "gauge",
+        help: "Messages that a stream keeps",
+        value: |_, kept, _| kept.messages,
+    },
+    StreamMetric {
+        name: "mainstay_stream_bytes",
+        kind: "gauge",
+        help: "Size of a stream",
+        value: |_, kept, _| kept.bytes,
+    },
+    StreamMetric {
+        name: "mainstay_stream_limit_bytes",
+        kind: "gauge",
+        help: "Size at which a stream drops its oldest messages",
+        value: |stream, _, _| stream.settings.max_bytes,
+    },
+    StreamMetric {
+        name: "mainstay_stream_age_seconds",
+        kind: "gauge",
+        help: "Age of the oldest message of a stream, by the cluster clock",
+        value: |_, kept, now| kept.oldest.map_or(0, |time| now.since(time).as_secs()),
+    },
+    StreamMetric {
+        name: "mainstay_stream_evicted_total",
+        kind: "counter",
+        help: "Messages that a stream dropped early at a spool limit of its registry, broker or cluster",
+        value: |stream, _, _| stream.evicted,
+    },
+];
+
+/// Adds all streams to a response in the text format of Prometheus, if this node has been running the longest.
+pub fn write(state: &Replica, node: NodeId, now: ClusterTime, text: &mut String) {
+    let own = state.node(node).and_then(|node| node.incarnation);
+    let oldest = state.nodes().filter_map(|node| node.incarnation).min();
+    if state.streams().is_empty() || own.is_none() || own != oldest {
+        return;
+    }
+    for metric in &PER_STREAM {
+        let (name, help, kind) = (metric.name, metric.help, metric.kind);
+        // Writing to a string does not fail. The name of a stream needs no escaping.
+        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        for stream in state.streams().iter() {
+            let value = (metric.value)(stream, state.backlog(stream.spool), now);
+            let (label, resource) = (&stream.name, stream.space.id());
+            let _ = writeln!(
+                text,
+                r#"{name}{{name="{label}",resource="{resource}"}} {value}"#
+            );
+        }
+        text.push('\n');
+    }
+}
