@@ -212,6 +212,10 @@ impl Customer {
             .encode_to_vec();
         }
         let mut message = DynamicMessage::new(method.input.clone());
+        if method.input.name() == "CreateStreamRequest" {
+            let topics = vec![Value::String("#".to_owned())];
+            message.set_field_by_name("mqtt_topics", Value::List(topics));
+        }
         if method.name == "SkipMessages" {
             message.set_field_by_name("numbers", Value::List(vec![Value::I64(1)]));
         }
@@ -237,6 +241,7 @@ impl Customer {
             "broker_id" | "space_id" => &self.broker,
             "user_id" | "principal_id" => &self.user,
             "client_id" => "c",
+            "from" if method.service.ends_with("StreamService") => "earliest",
             "integration_id" => &self.integration,
             "service_account_id" => &self.account,
             "operation_id" => &self.operation,

@@ -67,6 +67,8 @@ pub struct StallDetector {
     /// Of each partition with a backlog: how many records were acknowledged, and since when.
     waiting: BTreeMap<PartitionId, (u64, Moment)>,
     failing_since: BTreeMap<SpoolId, Moment>,
+    /// Of integrations whose replay needs a lost chunk.
+    unreadable_since: BTreeMap<SpoolId, Moment>,
 }
 
 impl StallDetector {
@@ -132,10 +134,27 @@ impl StallDetector {
                     integration_cause(state, integration, status),
                     duration,
                 );
+            } else if has_unreadable_replay(state, spool, lost) {
+                let since = before.unreadable_since.get(&spool).copied().unwrap_or(now);
+                self.unreadable_since.insert(spool, since);
+                if now.since(since) >= STALL_AFTER {
+                    report(spool, StallCause::DamagedFile, now.since(since));
+                }
             }
         }
         stalls
     }
+}
+
+fn has_unreadable_replay(state: &Replica, backlog: SpoolId, lost: &[ChunkInfo]) -> bool {
+    let replay = state.streams().replay(backlog);
+    replay.filter(|one| one.is_running()).is_some_and(|one| {
+        let wanted = &one.range.offsets;
+        let mut own = lost
+            .iter()
+            .filter(|info| info.partition.spool == one.stream);
+        own.any(|info| info.first < wanted.end && wanted.start < info.offsets().end)
+    })
 }
 
 fn group_cause(state: &Replica, group: &Group) -> StallCause {

@@ -26,8 +26,11 @@ static UNREADABLE: Throttle = Throttle::per_minute();
 
 /// Proposes the next batch, or waits a little. The progress is replicated, so a failure loses and repeats nothing.
 pub(super) async fn feed(control: control::Handle, backlog: SpoolId) {
-    let state = control.state();
-    let pause = match blocking(move || state.next_replay_batch(backlog)).await {
+    let (state, started) = (control.state(), clock::now());
+    let read = blocking(move || state.next_replay_batch(backlog)).await;
+    // A batch that finds no room is read again, which must not take a core.
+    let least = (10 * clock::now().since(started)).min(DAMAGE_PAUSE);
+    let pause = match read {
         Ok(Ok(Some(batch))) => {
             let change = Change {
                 at: clock::wall(),
@@ -47,5 +50,5 @@ pub(super) async fn feed(control: control::Handle, backlog: SpoolId) {
         }
         Ok(Ok(None)) | Err(_) => PAUSE,
     };
-    tokio::time::sleep(pause).await;
+    tokio::time::sleep(pause.max(least)).await;
 }

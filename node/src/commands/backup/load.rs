@@ -45,6 +45,8 @@ pub struct BackupSummary {
     pub groups: u64,
     /// The backlog of these groups.
     pub spooled_messages: u64,
+    #[doc(hidden)]
+    pub stream_messages: u64,
 }
 
 impl BackupSummary {
@@ -57,6 +59,7 @@ impl BackupSummary {
             retained_messages: state.retained_count(),
             groups: state.groups().counts().groups,
             spooled_messages: state.spools().backlog().messages,
+            stream_messages: state.stream_messages(),
         }
     }
 }

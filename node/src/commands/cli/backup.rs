@@ -212,7 +212,7 @@ fn summary(loaded: &BackupSummary) -> String {
     format!(
         "cluster {} as of {}: {} registries, devices, brokers and users, {} persistent sessions with {} \
          queued messages, {} retained messages, {} shared subscription groups, {} spooled \
-         messages of groups and integrations\n",
+         messages of groups and integrations{}\n",
         description.cluster_id,
         description.made_at,
         loaded.resources,
@@ -220,14 +220,23 @@ fn summary(loaded: &BackupSummary) -> String {
         loaded.queued_messages,
         loaded.retained_messages,
         loaded.groups,
-        loaded.spooled_messages
+        loaded.spooled_messages,
+        of_streams(loaded.stream_messages)
     )
+}
+
+/// The end of a summary; empty without history, as before there were streams.
+pub(super) fn of_streams(messages: u64) -> String {
+    match messages {
+        0 => String::new(),
+        _ => format!(", {messages} messages of streams"),
+    }
 }
 
 fn value(loaded: &BackupSummary) -> Value {
     let description = &loaded.description;
     record!(loaded =>
         cluster_id = description.cluster_id, made_at = description.made_at, index = description.index,
-        resources, sessions, queued_messages, retained_messages, groups, spooled_messages,
+        resources, sessions, queued_messages, retained_messages, groups, spooled_messages, stream_messages,
     )
 }

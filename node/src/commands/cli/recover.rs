@@ -101,7 +101,7 @@ fn summary(survivor: &Survivor) -> String {
         "cluster {}, as {} has it\n\
          last entry: term {}, index {}\n\
          state: {} registries, devices, brokers and users, {} persistent sessions, {} retained messages, \
-         {} shared subscription groups, {} spooled messages of groups and integrations\n{groups}{warnings}",
+         {} shared subscription groups, {} spooled messages of groups and integrations{}\n{groups}{warnings}",
         survivor.cluster,
         survivor.name,
         survivor.term,
@@ -111,6 +111,7 @@ fn summary(survivor: &Survivor) -> String {
         state.retained_count(),
         state.groups().len(),
         state.spools().backlog().messages,
+        super::backup::of_streams(state.stream_messages()),
     )
 }
 

@@ -44,7 +44,7 @@ pub(super) struct Reader {
 #[derive(Debug)]
 pub(super) struct Cursor {
     pub(super) records: SpoolReader,
-    /// The offset that has to come next. `None` until the first record is found, since any may be the first.
+    /// The offset that has to come next. `None` until a start at the oldest record has found one.
     next: Option<u64>,
     /// Records are skipped until one has this time or a later one.
     from: Option<WallTime>,
@@ -78,18 +78,18 @@ impl Cursor {
     /// `None` for an offset beyond the end.
     pub(super) fn new(partition: &Arc<Partition>, start: StreamPosition) -> Option<Self> {
         let end = partition.next_offset();
-        let (offset, is_exact, from) = match start {
-            StreamPosition::Earliest => (0, false, None),
-            StreamPosition::Latest => (end, true, None),
+        let (next, from) = match start {
+            StreamPosition::Earliest => (None, None),
+            StreamPosition::Latest => (Some(end), None),
             StreamPosition::Offset(offset) if offset > end => return None,
-            StreamPosition::Offset(offset) => (offset, !partition.is_done(offset), None),
-            StreamPosition::Time(time) => (partition.first_since(time), false, Some(time)),
+            StreamPosition::Offset(offset) => (Some(partition.next_pending(offset)), None),
+            StreamPosition::Time(time) => (Some(partition.first_since(time)), Some(time)),
         };
         let mut records = SpoolReader::new(Arc::clone(partition));
-        records.rewind_to(offset);
+        records.rewind_to(next.unwrap_or(0));
         Some(Self {
             records,
-            next: is_exact.then_some(offset),
+            next,
             from,
             is_at_end: false,
         })
@@ -152,10 +152,11 @@ impl Reader {
             let Some(record) = IntegrationRecord::decode(&bytes) else {
                 return TurnEnd::Gap(offset);
             };
+            cursor.next = Some(offset + 1);
             if cursor.from.is_some_and(|from| record.at < from) {
                 continue;
             }
-            (cursor.next, cursor.from) = (Some(offset + 1), None);
+            cursor.from = None;
             let is_own = self.options.no_local && *output.key.client_id.0 == *record.client_id;
             let matches = self.filters.iter().any(|one| one.matches(record.topic));
             if is_own || !matches || !output.may_read(record.topic) {

@@ -35,9 +35,9 @@ impl Provenance {
         Self::new(source << COUNT_BITS, count)
     }
 
-    /// Of a will or a presence change, by its offset in the first stream that takes it.
-    pub(crate) fn of_apply(stream: SpoolId, offset: u64) -> Self {
-        Self::new(OF_APPLY, offset.wrapping_add(stream.0.0 << 32))
+    /// Of a will or a presence change, by how many messages the first stream that takes it has stored or dropped.
+    pub(crate) fn of_apply(stream: SpoolId, count: u64) -> Self {
+        Self::new(OF_APPLY, count.wrapping_add(stream.0.0 << 32))
     }
 
     fn new(source: u64, count: u64) -> Self {

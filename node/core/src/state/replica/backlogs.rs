@@ -63,6 +63,12 @@ impl Replica {
         remote.fold(self.spools.backlog(), SpoolBacklog::plus)
     }
 
+    #[doc(hidden)]
+    pub fn stream_messages(&self) -> u64 {
+        let streams = self.streams.iter();
+        streams.map(|one| self.backlog(one.spool).messages).sum()
+    }
+
     /// Of shared subscriptions alone, in one space or in all.
     pub fn group_backlog(&self, space: Option<&SpaceId>) -> SpoolBacklog {
         let remote = self

@@ -80,6 +80,8 @@ mod sessions_test;
 #[cfg(test)]
 mod spaces_test;
 #[cfg(test)]
+mod streams_test;
+#[cfg(test)]
 mod testing;
 
 pub use apply_bug::ApplyBug;

@@ -1,7 +1,7 @@
 //! Which spool pays when a limit of its space or of the cluster is exceeded.
 //!
 //! It is the largest spool of the login with the most bytes, in the space with the most, of the tenant with the most. So
-//! neither one large backlog nor many small ones cost anybody else a message. Streams pay before any backlog does.
+//! neither one large backlog nor many small ones cost anybody else a message. That tenant's streams pay before its backlogs do.
 
 use std::collections::BTreeMap;
 
@@ -107,16 +107,18 @@ impl Spools {
             .chain(in_cluster)
             .find_map(|(scope, limit)| {
                 let all = self.backlogs(scope, owners);
-                let stream = largest(&all, |one| {
-                    one.id.spool.is_of_stream() && (one.id != id || self.has_older(id))
-                });
-                if stream.is_some() || id.spool.is_of_stream() {
-                    return stream.map(|one| one.id);
-                }
                 let (own, largest) = (
                     all.iter().find(|one| one.id == id)?,
                     largest(&all, |_| true)?,
                 );
+                let stream = self::largest(&all, |one| {
+                    one.id.spool.is_of_stream()
+                        && one.tenant == largest.tenant
+                        && (one.id != id || self.has_older(id))
+                });
+                if stream.is_some() || id.spool.is_of_stream() && own.tenant == largest.tenant {
+                    return stream.map(|one| one.id);
+                }
                 if !largest.holds {
                     return Some(largest.id);
                 }

@@ -95,13 +95,17 @@ impl Replica {
             Some(_) if matches!(self.clock.older, Some(LegacyEnd::Session(_))) => Vec::new(),
             Some(now) => self.persistent_sessions.expired(now, EXPIRY_BATCH),
         };
+        let budget = self.will_budget();
         for number in expired {
+            if budget.is_spent(self) {
+                break;
+            }
             self.end_session(step, number, self.clock.time);
         }
         self.persistent_sessions.remove_ended(SWEEP_BATCH);
         self.expire_kept_groups(step);
         self.limit_next_sessions(step);
-        self.publish_due_wills(step);
+        self.publish_due_wills(step, budget);
         self.retained.remove_expired(self.clock.time, SWEEP_BATCH);
         Outcome::Done(step.position)
     }

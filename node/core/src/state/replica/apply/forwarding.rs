@@ -149,7 +149,8 @@ impl Replica {
         let stream = routes.find_stream(&key.principal.space, will.topic.as_str());
         let provenance = stream.and_then(|spool| {
             let offset = self.spools.partition(spool.partition())?.next_offset();
-            Some(Provenance::of_apply(spool, offset))
+            let evicted = self.streams.get(spool)?.evicted;
+            Some(Provenance::of_apply(spool, offset + evicted))
         });
         let record = IntegrationRecord {
             provenance,
@@ -204,6 +205,7 @@ impl Replica {
             let is_held = at_limit == AtLimit::HoldPublishers && self.refuses_will(spool);
             if is_held || copied > *step.will_copy_bytes {
                 self.count_spool_drops(step, spool, 1);
+                self.count_evicted(spool, 1);
                 continue;
             }
             *step.will_copy_bytes -= copied;

@@ -36,6 +36,8 @@ impl Replica {
         let is_exempt = self.spools.partition(spool.partition()).is_some()
             && self.backlog(spool).messages == 0
             || self.are_dead_letters_full(spool);
+        // Dead letters may shorten history, as any message does. The replay of a stream, which has no offsets, may not.
+        let may_evict = |id: &PartitionId| id.spool.is_of_stream() && !offsets.is_empty();
         let mut spools = self.spools.clone();
         spools.complete(spool.dead_letters().partition(), offsets);
         let parts = self.data_groups.layout(spool).current.split(spool, records);
@@ -49,7 +51,8 @@ impl Replica {
                         || spools
                             .append(*partition, block, AtLimit::HoldPublishers)
                             .evicted
-                            .is_empty()
+                            .iter()
+                            .all(|(victim, _)| may_evict(victim))
                             && !spools.held().contains(partition)
                 }
             },

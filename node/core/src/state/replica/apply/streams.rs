@@ -112,6 +112,7 @@ impl Replica {
         }
     }
 
+    /// Does nothing for other spools.
     pub(super) fn count_evicted(&mut self, spool: SpoolId, messages: u64) {
         let now = self.clock.time;
         self.streams.update(spool, |stream| {

@@ -90,8 +90,8 @@ impl Replica {
     }
 
     /// Publishes some of the delayed wills that are due.
-    pub(super) fn publish_due_wills(&mut self, step: &mut CommandContext<'_>) {
-        let (now, budget) = (self.clock.time, self.will_budget());
+    pub(super) fn publish_due_wills(&mut self, step: &mut CommandContext<'_>, budget: WillBudget) {
+        let now = self.clock.time;
         for _ in 0..SWEEP_BATCH {
             let next = self.delayed_wills.next();
             let next = next.filter(|(due, _)| *due <= now && !budget.is_spent(self));

@@ -1,0 +1,279 @@
+//! Streams in apply: retention, shared limits, searches, replays and restores.
+
+use std::{ops::Range, sync::Arc};
+
+use super::testing::*;
+use crate::{
+    ids::{Incarnation, NodeId},
+    protocol::{body::BodyRef, topic::TopicFilter},
+    state::{
+        catalog::{Conflict, Edit},
+        integrations::{IntegrationEdit, IntegrationRecord},
+        replica::{Command, Effect, FeatureLevel, Outcome, Refusal, Replica},
+        spools::{Partition, SpoolId, SpoolLimits},
+        streams::{
+            RangeError, ReplayBatch, ReplayState, StreamEdit,
+            StreamPosition::{self, Earliest, Latest, Offset, Time},
+            StreamRange, StreamSettings,
+        },
+    },
+    time::WallTime,
+};
+
+/// Two records with such a payload make a chunk of a stream of [`MAX_BYTES`].
+const PAYLOAD: usize = 400;
+const MAX_BYTES: u64 = 16_000;
+const STALE: Outcome = Outcome::Refused(Refusal::Conflict(Conflict::Stale));
+
+struct Scenario {
+    log: Log,
+    node: Incarnation,
+    stream: SpoolId,
+}
+
+fn create() -> Command {
+    stream_edit(StreamEdit::Create {
+        space: space(),
+        name: "history".into(),
+        settings: StreamSettings {
+            description: "".into(),
+            filters: vec![TopicFilter::new("t/#").unwrap()],
+            max_age_secs: 160,
+            max_bytes: MAX_BYTES,
+        },
+    })
+}
+
+fn stream_edit(edit: StreamEdit) -> Command {
+    catalog_edit(Edit::Stream(Box::new(edit)))
+}
+
+impl Scenario {
+    fn new() -> Self {
+        let (mut log, node) = Log::start_at_newest_level();
+        log.one(node, create());
+        let stream = log.replica.streams().iter().next().unwrap().spool;
+        Self { log, node, stream }
+    }
+
+    fn run(&mut self, command: Command) -> Vec<Effect> {
+        let (effects, outcome) = self.log.one(self.node, command);
+        assert_eq!(outcome, Outcome::Done(self.log.position()));
+        effects
+    }
+
+    fn append(&mut self, spool: SpoolId, times: impl IntoIterator<Item = i64>) {
+        for at in times {
+            let record = IntegrationRecord {
+                at: WallTime(at),
+                topic: ["t/even", "t/odd"][at as usize % 2],
+                body: BodyRef::from(&[0; PAYLOAD][..]),
+                ..IntegrationRecord::default()
+            };
+            let block = record.to_block(self.log.replica.time().unwrap());
+            let partition = spool.partition();
+            self.run(Command::Append { partition, block });
+        }
+    }
+
+    fn pass(&mut self, seconds: u32) {
+        let from = self.log.replica.time().unwrap();
+        let millis = seconds * 1_000;
+        self.run(Command::AdvanceClock { from, millis });
+    }
+
+    fn records(&self, spool: SpoolId) -> &Partition {
+        let spools = self.log.replica.spools();
+        spools.partition(spool.partition()).unwrap()
+    }
+
+    fn kept(&self) -> Range<u64> {
+        let records = self.records(self.stream);
+        records.next_pending(0)..records.next_offset()
+    }
+
+    fn times(&self, spool: SpoolId, from: StreamPosition, until: StreamPosition) -> Vec<i64> {
+        let (records, mut times) = (self.records(spool), Vec::new());
+        let range = StreamRange::new(records, from, until).unwrap();
+        let scanned = range.scan(records, usize::MAX, |_, record, _| {
+            times.push(record.at.0);
+            true
+        });
+        assert_eq!(scanned, Ok(range.offsets.end));
+        times
+    }
+
+    fn integration(&mut self, filter: &str, backlog_bytes: Option<u64>) -> SpoolId {
+        let mut settings = integration_settings("sink", filter);
+        settings.backlog_bytes = backlog_bytes;
+        self.run(create_integration(settings));
+        let integrations = self.log.replica.integrations();
+        integrations.get(&id("sink")).unwrap().spool
+    }
+
+    fn start_replay(&mut self) -> Outcome {
+        let edit = StreamEdit::StartReplay {
+            integration: id("sink"),
+            stream: self.stream,
+            filter: None,
+            range: StreamRange::new(self.records(self.stream), Earliest, Latest).unwrap(),
+        };
+        self.log.one(self.node, stream_edit(edit)).1
+    }
+
+    fn feed(&mut self, backlog: SpoolId) -> Option<ReplayBatch> {
+        let batch = self.log.replica.next_replay_batch(backlog).unwrap()?;
+        self.run(stream_edit(StreamEdit::ContinueReplay(batch.clone())));
+        Some(batch)
+    }
+
+    fn deliver(&mut self, backlog: SpoolId) -> Vec<i64> {
+        let times = self.times(backlog, Earliest, Latest);
+        let done = report(backlog, self.node, 0..self.records(backlog).next_offset());
+        self.run(Command::Forwarded(Box::new(done)));
+        times
+    }
+
+    fn restart(&mut self) {
+        let read = Replica::read_snapshot(&self.log.replica.write_snapshot()).unwrap();
+        assert_eq!(read.hash(), self.log.replica.hash());
+        self.log.replica = read;
+    }
+}
+
+#[test]
+fn a_stream_needs_its_feature_level_and_is_no_integration() {
+    let (mut log, node) = Log::start();
+    log.raise_to(node, FeatureLevel::RELEASE_0_4);
+    assert_eq!(log.one(node, create()).1, STALE);
+
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, 0..3);
+    scenario.restart();
+    let state = &scenario.log.replica;
+    assert!(state.integrations().of_space(&space()).is_empty());
+    assert_eq!(state.total_backlog().messages, 0);
+    let takers = state.integrations().routes().find(&space(), "t/1", None);
+    assert_eq!(
+        Vec::from_iter(takers.map(|one| one.spool)),
+        [scenario.stream]
+    );
+}
+
+#[test]
+fn a_message_stays_for_its_maximum_age_and_goes_soon_after() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, [0]);
+    scenario.pass(10);
+    scenario.append(scenario.stream, [1]);
+    scenario.restart();
+    scenario.pass(100);
+    scenario.pass(49);
+    assert_eq!(scenario.kept(), 0..2);
+    scenario.pass(1);
+    assert_eq!(scenario.kept(), 1..2);
+    scenario.pass(10);
+    assert_eq!(scenario.kept(), 2..2);
+}
+
+#[test]
+fn at_its_own_limit_a_stream_counts_no_drop_and_at_a_shared_one_it_pays_first() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, 0..100);
+    let full = scenario.kept();
+    assert!(full.start > 0 && scenario.records(scenario.stream).bytes() <= MAX_BYTES);
+    let evicted = |one: &Scenario| one.log.replica.streams().get(one.stream).unwrap().evicted;
+    assert_eq!(evicted(&scenario), 0);
+
+    let limits = SpoolLimits {
+        spool_bytes: 2 * MAX_BYTES,
+        space_bytes: 2 * MAX_BYTES,
+        cluster_bytes: u64::MAX,
+    };
+    let node = NodeId(1);
+    scenario.run(Command::LimitSpools { node, limits });
+    let backlog = scenario.integration("t/#", None);
+    scenario.append(backlog, 0..60);
+    scenario.append(scenario.stream, 100..110);
+    assert_eq!(scenario.records(backlog).pending(), 60);
+    assert!(scenario.kept().start > full.start + 10);
+    assert_eq!(evicted(&scenario), scenario.kept().start - full.start);
+}
+
+#[test]
+fn a_search_misses_no_message_although_times_are_out_of_order() {
+    let mut scenario = Scenario::new();
+    let stream = scenario.stream;
+    scenario.append(stream, [10, 11, 12, 30, 14, 15, 40, 41, 16]);
+    scenario.restart();
+    let at = |nanos| Time(WallTime(nanos));
+    assert_eq!(scenario.times(stream, at(13), at(35)), [30, 14, 15, 16]);
+    assert_eq!(scenario.times(stream, at(41), Latest), [41, 16]);
+    assert_eq!(scenario.times(stream, at(42), Latest), [0; 0]);
+    assert_eq!(scenario.times(stream, Offset(1), Offset(3)), [11, 12]);
+    let beyond = StreamRange::new(scenario.records(stream), Offset(10), Latest);
+    assert_eq!(beyond, Err(RangeError::BeyondEnd { next: 9 }));
+}
+
+#[test]
+fn a_replay_copies_each_match_once_and_only_as_fast_as_the_backlog_drains() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, 0..30);
+    let backlog = scenario.integration("t/odd", Some(4_000));
+    assert!(matches!(scenario.start_replay(), Outcome::Done(_)));
+    assert_eq!(scenario.start_replay(), STALE);
+    let first = scenario.feed(backlog).unwrap();
+    let repeated = stream_edit(StreamEdit::ContinueReplay(first));
+    assert_eq!(scenario.log.one(scenario.node, repeated).1, STALE);
+    scenario.append(scenario.stream, [31]);
+    let mut delivered = Vec::new();
+    while scenario.log.replica.streams().is_replaying(backlog) {
+        while scenario.feed(backlog).is_some() {}
+        assert!(scenario.records(backlog).pending() <= 3);
+        delivered.extend(scenario.deliver(backlog));
+        scenario.restart();
+    }
+    assert_eq!(delivered, Vec::from_iter((1..30).step_by(2)));
+    let replay = scenario.log.replica.streams().replay(backlog).unwrap();
+    let counts = [replay.total, replay.scanned, replay.copied, replay.missed];
+    assert_eq!((replay.state, counts), (ReplayState::Done, [30, 30, 15, 0]));
+}
+
+#[test]
+fn a_replay_counts_what_its_stream_has_lost() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, 0..30);
+    let backlog = scenario.integration("t/#", Some(4_000));
+    scenario.start_replay();
+    scenario.append(scenario.stream, 30..50);
+    let lost = scenario.kept().start;
+    scenario.feed(backlog);
+    let replay = |one: &Scenario| one.log.replica.streams().replay(backlog).cloned();
+    assert!(lost > 0 && replay(&scenario).unwrap().missed == lost);
+
+    let (space, name) = (space(), Arc::from("history"));
+    scenario.run(stream_edit(StreamEdit::Delete { space, name }));
+    let ended = replay(&scenario).unwrap();
+    assert_eq!(ended.state, ReplayState::StreamDeleted);
+    assert_eq!(ended.copied + ended.missed, 30);
+    scenario.run(integration_edit(IntegrationEdit::Delete { id: id("sink") }));
+    assert_eq!(replay(&scenario), None);
+    scenario.restart();
+}
+
+#[test]
+fn after_a_restore_no_offset_is_used_twice_and_the_jump_is_no_gap() {
+    let mut scenario = Scenario::new();
+    let stream = scenario.stream;
+    scenario.append(stream, 0..3);
+    let micros = 1_700_000_000_000_000;
+    let now = WallTime(micros * 1_000);
+    scenario.log.replica.skip_stream_offsets(now);
+    scenario.restart();
+    scenario.append(stream, [3]);
+    assert_eq!(scenario.kept(), 0..micros as u64 + 1);
+    // The former cluster had gone on to offset 50.
+    assert_eq!(scenario.times(stream, Offset(50), Latest), [3]);
+    let own = scenario.log.replica.streams().get(stream).unwrap();
+    assert_eq!(own.missing(scenario.records(stream), scenario.kept()), 0);
+}
