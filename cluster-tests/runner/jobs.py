@@ -30,7 +30,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
-    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY,
+    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY, "replays": BUSY,
 }
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
@@ -239,6 +239,8 @@ def suites(is_long: bool) -> list[Job]:
         suite("monitoring-faults", "monitoring", f"MAINSTAY_LONG=0 {ALERT_FAULTS}", TIMED, "packages"),
         suite("clients", "clients", '"$PYTHON" cluster-tests/clients/clients.py', LIGHT, "packages", *rumqttc),
         suite("groups-failover", "groups", '"$PYTHON" cluster-tests/groups/failover.py', BUSY, "packages"),
+        suite("streams", "streams", f"{USE_MQLOAD} {PYTEST} -s cluster-tests/streams", EXCLUSIVE if is_long else BUSY, "packages",
+              "released-binary", *mqload),
         *(suite(f"released-{name}", "released", command, BUSY if "six-nodes" in name else LIGHT)
           for name, command in released_data().items()),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),

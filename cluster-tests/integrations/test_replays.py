@@ -1,0 +1,205 @@
+"""A replay of a stream fills a target with what it has missed, and with nothing twice."""
+
+import contextlib
+import json
+import signal
+from collections.abc import Iterator
+
+import pytest
+from data_groups import KEYS, PARTITIONED, wait_for_groups
+from integration import WAIT
+from servers.influxdb import InfluxDb
+from servers.postgres import TABLE, Postgres
+from servers.webhook import Webhook
+from source import Broker, new_api
+from transforms import create
+
+from support.cluster import LONG, Cluster
+from support.polling import until
+
+# The long form has a day with one reading per second. Both exceed what a replay puts into a backlog at a time.
+READINGS = 86_400 if LONG else 6_300
+SENSORS = 3
+DRAIN_SECONDS = 900 if LONG else 180
+MIB = 2**20
+WRONG, CORRECT = "select(.payload.temp > 100)", "select(.payload.temp < 100)"
+LINE = ' | .payload = influx_line("readings"; {topic}; .payload)'
+
+
+@pytest.fixture
+def hook() -> Iterator[Webhook]:
+    with contextlib.closing(Webhook()) as hook:
+        hook.start()
+        yield hook
+
+
+def add_stream(broker, **fields):
+    """Returns its path."""
+    streams = f"/mainstay/v1/spaces/{broker.id}/streams"
+    new_api(broker.cluster).good("POST", streams, {"name": "history", "mqttTopics": ["#"], **fields})
+    return f"{streams}/history"
+
+
+def start_replay(stream, integration, **fields):
+    body = {"integrationId": integration.id, "from": "earliest", **fields}
+    return new_api(integration.cluster).good("POST", f"{stream}/replays", body)
+
+
+def progress(integration):
+    replay = integration.get("/status")["replay"]
+    return {"state": replay["state"]} | {name: int(replay.get(name, 0)) for name in ("total", "scanned", "copied", "missed")}
+
+
+def wait_begun(integration):
+    until(lambda: f"the replay begins: {progress(integration)}", lambda: progress(integration)["copied"], WAIT, 0.1)
+    assert progress(integration)["state"] == "RUNNING"
+
+
+def wait_replayed(integration):
+    until(lambda: f"the replay ends: {progress(integration)}", lambda: progress(integration)["state"] == "DONE",
+          DRAIN_SECONDS, 0.1)
+    status = integration.wait_drained(DRAIN_SECONDS)
+    assert (status.dead_letters, status.dropped) == (0, 0), integration.dead_letters()[:1]
+    return progress(integration)
+
+
+def publish_readings(broker, numbers):
+    for sensor in range(SENSORS):
+        broker.publish(f"sensors/{sensor}", (json.dumps({"n": n, "temp": n % 40}) for n in numbers[sensor::SENSORS]), node=sensor)
+
+
+def payloads(hook):
+    return [message.payload for message in hook.received()]
+
+
+def numbered(count, size=0):
+    return [(b"%d" % number).ljust(size) for number in range(count)]
+
+
+@pytest.mark.failover
+def test_a_replay_repairs_what_a_wrong_transform_filtered(three_nodes):
+    with contextlib.closing(InfluxDb()) as influxdb, contextlib.closing(Postgres()) as postgres, Broker(three_nodes) as broker:
+        def stored():
+            return postgres.received(), influxdb.query("SELECT * FROM readings", "telemetry")
+
+        influxdb.start()
+        postgres.start()
+        influxdb.query("CREATE DATABASE telemetry")
+        stream, lines = add_stream(broker), {"url": f"http://{influxdb.address}/write?db=telemetry", "format": "LINES"}
+        to_postgres = create(broker, WRONG, {"postgres": {"url": postgres.url(), "table": TABLE}}, batchSize=1_000)
+        to_influxdb = create(broker, WRONG + LINE, {"webhook": lines}, batchSize=1_000)
+        both = {to_postgres: CORRECT, to_influxdb: CORRECT + LINE}
+        publish_readings(broker, range(READINGS))
+        for integration, program in both.items():
+            assert integration.wait_drained(DRAIN_SECONDS).filtered == READINGS
+            new_api(three_nodes).good("PATCH", integration.path, {"transform": program})
+        assert stored() == ([], [])
+
+        # Neither replay can end before its node is killed.
+        postgres.freeze()
+        to_influxdb.cli("pause")
+        for integration in both:
+            start_replay(stream, integration)
+            wait_begun(integration)
+        for owner in {integration.owner() for integration in both}:
+            three_nodes.restart(owner, signal.SIGKILL)
+        postgres.thaw()
+        to_influxdb.cli("resume")
+        for integration in both:
+            counts = dict.fromkeys(["total", "scanned", "copied"], READINGS)
+            assert wait_replayed(integration) == {"state": "DONE", "missed": 0, **counts}
+
+        total = READINGS + 100 * SENSORS
+        publish_readings(broker, range(READINGS, total))
+        delivered = [integration.wait_drained().delivered for integration in both]
+        rows, points = stored()
+        for sensor in range(SENSORS):
+            topic, expected = f"sensors/{sensor}", [{"n": n, "temp": n % 40} for n in range(sensor, total, SENSORS)]
+            assert [json.loads(row.payload) for row in rows if row.topic == topic] == expected
+            assert [{"n": one["n"], "temp": one["temp"]} for one in points if one["topic"] == topic] == expected
+
+        # It covers the replayed readings and those that were delivered live.
+        for integration in both:
+            start_replay(stream, integration)
+        for integration, before in zip(both, delivered, strict=True):
+            assert wait_replayed(integration)["copied"] == total == integration.status().delivered - before
+        assert stored() == (rows, points)
+
+
+def test_the_command_replays_a_range_of_the_topics_that_both_filters_match(cluster, broker, hook):
+    stream = add_stream(broker)
+    for number in range(4):
+        for topic in ("a/x", "a/y", "b/x"):
+            broker.publish(topic, [f"{topic} {number}"])
+    offsets = [one.get("offset", 0) for one in cluster.apis[0].get(f"{stream}/messages")["messages"]]
+    integration = broker.integration(*hook.flags(), "--topic", "a/#", name="late")
+    code, _, error = cluster.run("stream", "replay", "history", "--broker", broker.id, "--integration", "late", "--topic", "+/x",
+                                 "--from", f"offset:{offsets[3]}", "--until", f"offset:{offsets[9]}")
+    assert code == 0, error
+    assert progress(integration) == {"state": "DONE", "total": 6, "scanned": 6, "copied": 2, "missed": 0}
+    integration.wait_drained()
+    assert sorted(payloads(hook)) == [b"a/x 1", b"a/x 2"]
+
+
+@pytest.fixture
+def waiting(broker, hook):
+    """A stream, and a paused integration whose backlog takes only a part of its replay."""
+    stream = add_stream(broker, maxBytes=8 * MIB)
+    broker.publish("t", numbered(400, 16_000))
+    integration = create(broker, "", {"webhook": {"url": hook.url}}, "t", backlogBytes=MIB)
+    integration.cli("pause")
+    start_replay(stream, integration)
+    wait_begun(integration)
+    return stream, integration
+
+
+def test_a_cancelled_replay_leaves_its_backlog_and_can_be_continued(cluster, broker, hook, waiting):
+    stream, integration = waiting
+    with pytest.raises(AssertionError, match="has a running replay"):
+        start_replay(stream, integration)
+    code, _, error = cluster.run("integration", "cancel-replay", integration.id)
+    assert code == 0, error
+    replay = integration.get("/status")["replay"]
+    integration.cli("resume")
+    integration.wait_drained()
+    assert replay["state"] == "CANCELLED" and payloads(hook) == numbered(int(replay["copied"]), 16_000)
+    start_replay(stream, integration, **{"from": f"offset:{replay['nextOffset']}"})
+    wait_replayed(integration)
+    assert payloads(hook) == numbered(400, 16_000)
+
+
+def test_an_overtaken_replay_counts_what_it_missed_and_status_says_so(cluster, broker, hook, waiting):
+    stream, integration = waiting
+    cluster.apis[0].good("PATCH", stream, {"maxBytes": MIB})
+    integration.cli("resume")
+    replay = wait_replayed(integration)
+    assert 0 < replay["missed"] == 400 - replay["copied"] == 400 - len(payloads(hook))
+    items = cluster.apis[0].get("/mainstay/v1/attention")["items"]
+    (item,) = (one for one in items if one["kind"] == "replay_incomplete" and one["integrationId"] == integration.id)
+    assert f"missed {replay['missed']} messages" in item["description"]
+
+
+def test_deleting_the_stream_ends_its_replay(cluster, waiting):
+    stream, integration = waiting
+    cluster.apis[0].good("DELETE", stream)
+    assert progress(integration)["state"] == "STREAM_DELETED"
+
+
+def test_with_data_groups_a_replay_keeps_the_order_and_the_ids(hook):
+    with Cluster(6, data_groups=2) as cluster:
+        wait_for_groups(cluster, ["available"] * 2)
+        with Broker(cluster, labels=PARTITIONED) as broker:
+            stream, integration = add_stream(broker), create(broker, "", {"webhook": {"url": hook.url}})
+            for key in range(KEYS):
+                broker.publish(f"t/{key}", numbered(10), node=key % 6)
+            until("all are delivered live", lambda: len(hook.received()) >= 10 * KEYS, WAIT, 0.1)
+            integration.wait_drained()
+            live = hook.received()
+            start_replay(stream, integration)
+            assert wait_replayed(integration)["copied"] == 10 * KEYS
+            until("all are delivered again", lambda: len(hook.received()) >= len(live) + 10 * KEYS, WAIT, 0.1)
+            replayed = hook.received()[len(live) :]
+            for topic in (f"t/{key}" for key in range(KEYS)):
+                again = [one for one in replayed if one.topic == topic]
+                assert [one.payload for one in again] == numbered(10) and again == [one for one in live if one.topic == topic]
+        assert not cluster.panics()

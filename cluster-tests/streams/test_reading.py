@@ -1,0 +1,125 @@
+"""Where a reader starts, what it gets, and what is refused."""
+
+import time
+
+import pytest
+from history import ADMINISTRATIVE_ACTION, IMPLEMENTATION_SPECIFIC, WAIT, History, Record, numbered, payloads, publish, take
+
+from support.client5 import Code
+from support.packets import Will
+from support.polling import until
+
+
+def test_each_kind_of_start_gives_the_same_messages_in_mqtt_and_the_api(broker):
+    history, before = History(broker, "t/#"), time.time()
+    for payload in numbered(6):
+        publish(broker, "t/a", [payload])
+        publish(broker, "other", [payload])
+    kept = history.records()
+    assert payloads(kept) == numbered(6)
+    assert before - 1 < kept[0].time / 1e6 < kept[-1].time / 1e6 < time.time() + 1
+    starts = {"earliest": 0, "ago:1h": 0, f"offset:{kept[2].offset}": 2, str(kept[3].time): 3, str(kept[3].time + 1): 4,
+              "latest": 6, str(kept[-1].time + 10**10): 6}
+    for start, first in starts.items():
+        assert history.records(start) == kept[first:], start
+    assert history.records(f"offset:{kept[1].offset}", until=str(kept[4].time)) == kept[1:4]
+
+    readers, old = {start: history.reader(start) for start in starts}, broker.client(broker.own)
+    assert old.subscribe(f"$stream/history@offset:{kept[4].offset}/t/+") == [1]
+    publish(broker, "t/a", ["live"])
+    kept = history.records()
+    for start, first in starts.items():
+        assert take(readers[start], 7 - first) == kept[first:], start
+        readers[start].expect_quiet()
+    assert payloads(old.receive(3)) == [b"4", b"5", b"live"]
+
+
+def test_a_message_keeps_its_properties_but_not_retain_expiry_or_qos_2(broker):
+    history, publisher = History(broker), broker.client5(broker.own, "sensor")
+    publisher.publish("t", "x", qos=2, retain=True, message_expiry=600, content_type="text/plain", user=[("offset", "own")])
+    reader = broker.client5(broker.own)
+    assert reader.subscribe("$stream/history@earliest", qos=2) == [1]
+    message = reader.message()
+    assert (message.topic, message.payload, message.qos, message.retain) == ("t", b"x", 1, False)
+    assert message.properties.keys() == {"content_type", "user"} and message.properties["user"][0] == ("offset", "own")
+    assert [Record.of_message(message)] == history.records(clientId="sensor")
+    assert history.records(clientId="other") == []
+
+
+def test_a_will_is_kept_unless_its_client_said_goodbye(broker):
+    history = History(broker, "wills/#")
+    broker.client5(broker.own, will=Will("wills/polite", "gone", 1)).disconnect()
+    broker.client5(broker.own, "lost", will=Will("wills/lost", "gone", 1)).reset()
+    kept = until("the will is kept", history.records, WAIT)
+    assert [(one.topic, one.payload) for one in kept] == [("wills/lost", b"gone")]
+    assert history.records(clientId="lost") == kept
+
+
+@pytest.mark.parametrize(("topic_filter", "reason"), [
+    ("$stream/unknown", "no stream has this name"),
+    ("$stream/history@yesterday", "expected earliest, latest"),
+    ("$stream/history@17", "expected earliest, latest"),
+    ("$stream/history@offset:99", "beyond the end"),
+    ("$share/workers/$stream/history", "shared subscription"),
+])
+def test_a_bad_subscription_is_refused_with_its_reason(broker, topic_filter, reason):
+    History(broker)
+    client, old = broker.client5(broker.own), broker.client(broker.own)
+    assert client.subscribe(topic_filter) == [Code.TOPIC_FILTER_INVALID]
+    assert reason in client.response.properties["reason_string"]
+    assert old.subscribe(topic_filter, "t") == [0x80, 1]
+
+
+def test_a_persistent_session_is_refused(broker):
+    History(broker)
+    client = broker.client5(broker.own, clean=False, session_expiry=60)
+    assert client.subscribe("$stream/history") == [IMPLEMENTATION_SPECIFIC]
+    assert "resume with offset:N" in client.response.properties["reason_string"]
+
+
+def test_the_api_names_what_it_refuses(broker):
+    history, api = History(broker), broker.cluster.apis[0]
+    streams, valid = history.path.rpartition("/")[0], {"name": "new", "mqttTopics": ["#"]}
+    for method, path, body, code, text in [
+        ("POST", streams, valid | {"name": "history"}, 6, "already has a stream"),
+        ("POST", streams, valid | {"mqttTopics": []}, 3, "mqtt_topics"),
+        ("POST", streams, valid | {"maxAge": "0.5s"}, 3, "max_age"),
+        ("POST", streams, valid | {"maxBytes": 1}, 3, "max_bytes"),
+        ("GET", f"{streams}/new/messages", None, 5, "has no stream"),
+        ("GET", f"{history.path}/messages?from=yesterday", None, 3, "from: expected"),
+        ("GET", f"{history.path}/messages?from=ago:1h&until=ago:2h", None, 3, "until: expected"),
+        ("GET", f"{history.path}/messages?from=offset:99", None, 11, "from: "),
+    ]:
+        _, error = api.call(method, path, body)
+        assert error.get("code") == code and text in error["message"], f"{path} {body}: {error}"
+    for number in range(31):
+        History(broker, name=f"more-{number}")
+    assert "at most 32 streams" in api.call("POST", streams, valid)[1]["message"]
+
+
+def test_without_a_stream_the_prefix_is_an_ordinary_filter(broker):
+    client = broker.client5(broker.user("u", "--rule", "allow all $stream/#"))
+    assert client.subscribe("$stream/history") == [1]
+    client.publish("$stream/history", "ordinary")
+    assert client.message().payload == b"ordinary"
+
+
+def test_a_message_above_the_maximum_packet_size_is_not_skipped_in_silence(broker):
+    history = History(broker)
+    publish(broker, "t", [b"small", bytes(1_000), b"next"])
+    small, large, last = history.records()
+    reader = history.reader("earliest", maximum_packet_size=500)
+    reason = reader.expect_disconnect(Code.PACKET_TOO_LARGE).properties["reason_string"]
+    assert list(map(Record.of_message, reader.inbox)) == [small] and f"offset {large.offset} " in reason
+    assert take(history.reader(f"offset:{large.offset + 1}", maximum_packet_size=500), 1) == [last]
+
+
+def test_deleting_a_stream_disconnects_its_readers_and_a_new_one_starts_empty(broker):
+    history = History(broker)
+    publish(broker, "t", ["old"])
+    reader = history.reader("latest")
+    history.apis[0].good("DELETE", history.path)
+    assert "deleted" in reader.expect_disconnect(ADMINISTRATIVE_ACTION).properties["reason_string"]
+    history = History(broker)
+    publish(broker, "t", ["new"])
+    assert payloads(history.records()) == [b"new"]

@@ -1,0 +1,92 @@
+"""Messages leave a stream by age, by size and at a shared limit, and no reader misses one in silence."""
+
+import os
+import time
+
+from history import IMPLEMENTATION_SPECIFIC, MIB, WAIT, History, Record, numbered, payloads, publish, take
+
+from support import admin
+from support.cluster import Cluster, time_limit
+from support.packets import DISCONNECT
+from support.polling import until
+from support.spaces import Space
+
+SIZE = 16 * 1024
+
+
+def metric(history, name):
+    series = f'mainstay_stream_{name}{{name="{history.name}",resource="{history.space.id}"}} '
+    (value,) = (line.removeprefix(series) for line in admin.metrics(history.space.cluster.nodes[0]) if line.startswith(series))
+    return int(value)
+
+
+def test_messages_expire_without_further_traffic_and_not_early(broker):
+    history, begun = History(broker, maxAge="3s"), time.monotonic()
+    publish(broker, "t", numbered(10))
+    end = history.number("nextOffset")
+    waiting = history.reader("latest")
+    until("the messages expire", lambda: history.number("messages") == 0, time_limit(8), 0.1)
+    assert time.monotonic() - begun >= 3
+    assert (history.records(), history.number("bytes"), history.number("firstOffset")) == ([], 0, end)
+    publish(broker, "t", ["new"])
+    assert [(one.offset, one.payload) for one in take(waiting, 1)] == [(end, b"new")]
+
+
+def test_a_full_stream_keeps_the_newest_and_reports_a_start_that_is_gone(broker):
+    history, sent = History(broker, maxBytes=MIB), numbered(128, SIZE)
+    start = history.number("nextOffset")
+    publish(broker, "t", sent)
+    kept = history.records()
+    assert payloads(kept) == sent[-len(kept) :] and MIB // 2 < history.number("bytes") <= MIB
+    assert int(history.page(f"offset:{start}")["missed"]) == len(sent) - len(kept)
+    reader = history.reader(f"offset:{start}")
+    assert "no longer in the stream" in reader.response.properties["reason_string"]
+    assert take(reader, len(kept)) == kept
+
+    shown = [metric(history, name) for name in ("messages", "bytes", "limit_bytes", "evicted_total")]
+    assert shown == [len(kept), history.number("bytes"), MIB, 0]
+    until("the age is shown", lambda: 0 < metric(history, "age_seconds") < 2 * WAIT, WAIT, 0.2)
+
+
+def test_a_lower_limit_drops_messages_at_once(broker):
+    history = History(broker, maxBytes=4 * MIB)
+    publish(broker, "t", numbered(128, SIZE))
+    before = history.records()
+    history.apis[0].good("PATCH", history.path, {"maxBytes": MIB})
+    kept = history.records()
+    assert len(before) == 128 and 0 < len(kept) * SIZE <= MIB and kept == before[-len(kept) :]
+
+
+def test_an_overtaken_reader_is_told_the_first_offset_that_it_missed(broker):
+    history, sent = History(broker, maxBytes=MIB), numbered(192, SIZE)
+    stalled = history.reader("latest", receive_maximum=1)
+    publish(broker, "t", sent[:1])
+    received = [stalled.take_message()]
+    publish(broker, "t", sent[1:])
+    stalled.answer(received[0])
+    while (packet := stalled.next())[0] != DISCONNECT:
+        received.append(stalled.read_message(*packet))
+        stalled.answer(received[-1])
+    assert payloads(received) == sent[: len(received)]
+    assert stalled.response.codes == [IMPLEMENTATION_SPECIFIC]
+    assert f"from offset {Record.of_message(received[-1]).offset + 1} " in stalled.response.properties["reason_string"]
+    assert admin.counted(broker.cluster.nodes[0], "mainstay_connections_closed_total", "reason")["stream_gap"] >= 1
+
+
+def test_at_a_shared_limit_the_stream_pays_before_a_backlog_and_status_says_so():
+    limits = {f"MAINSTAY_LIMITS_{name}_BYTES": str(4 * MIB) for name in ("SPOOL", "SPACE_SPOOL")}
+    with Cluster(1, environment=os.environ | limits) as cluster, Space(cluster) as broker:
+        history, sent = History(broker, "t"), numbered(160, SIZE)
+        worker = broker.client(broker.own, "worker", clean=False)
+        assert worker.subscribe("$share/workers/jobs") == [1]
+        worker.disconnect()
+        publish(broker, "t", sent)
+        assert history.number("messages") == len(sent) and "shortened" not in cluster.run("status")[1]
+        publish(broker, "jobs", sent)
+
+        kept, evicted = history.records(), history.number("evicted")
+        assert 0 < evicted == metric(history, "evicted_total") and payloads(kept) == sent[evicted:]
+        (item,) = (one for one in cluster.apis[0].get("/mainstay/v1/attention")["items"] if one["kind"] == "stream_shortened")
+        assert item["spaceId"] == broker.id and f"dropped {evicted} messages early" in item["description"]
+        assert "shortened the history" in cluster.run("status")[1]
+        assert payloads(broker.client(broker.own, "worker", clean=False).receive(len(sent))) == sent

@@ -1,0 +1,94 @@
+"""What a large stream costs. MQLOAD names a build of the load generator."""
+
+import json
+import os
+import random
+import statistics
+import subprocess
+import time
+
+import pytest
+from history import History, Record, take
+
+from support.cluster import Cluster
+from support.memory import MB, PeakMemory
+from support.spaces import Space
+
+SMALL, LARGE = 1_000_000, 10_000_000
+PUBLISHERS, SIZE = 16, 200
+SPOOL_LIMIT = 16 * 1024**3
+SEARCHES, ROUNDS = 100, 7
+# Less than 6 bytes for each further message.
+MAX_GROWTH_BYTES = 50 * MB
+# For the noise in the CPU time of equal work.
+MAX_COST_RATIO = 1.1
+FILL_SECONDS = 1_800
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def cluster():
+    limits = {f"MAINSTAY_LIMITS_{name}_BYTES": str(SPOOL_LIMIT) for name in ("SPOOL", "SPACE_SPOOL", "CLUSTER_SPOOL")}
+    with Cluster(1, environment=os.environ | limits) as cluster:
+        yield cluster
+        assert not cluster.panics()
+
+
+def fill(space, messages):
+    """Returns the node's CPU time for each message, in microseconds."""
+    (node,) = space.cluster.nodes
+    options = {"addr": node["mqtt"], "broker-pid": node["pid"], "user": space.own.user, "password": space.own.password,
+               "n": PUBLISHERS, "messages": messages // PUBLISHERS, "size": SIZE, "topic": "telemetry/{k}", "window": 256,
+               "timeout": FILL_SECONDS}
+    words = (word for name, value in options.items() for word in (f"--{name}", str(value)))
+    result = json.loads(subprocess.check_output([os.environ["MQLOAD"], "give", *words]))
+    assert result["acked"] == messages, result
+    return result["broker_us_per_msg"]
+
+
+def search_seconds(history):
+    """The median times until the first message at a random time, in the API and in MQTT."""
+    def at(start):
+        return Record.of_json(history.page(start, pageSize=1)["messages"][0])
+
+    first, last = at("earliest"), at(f"offset:{history.number('nextOffset') - 1}")
+    api, mqtt = [], []
+    for wanted in random.Random(0).sample(range(first.time + 1, last.time), SEARCHES):
+        begun = time.monotonic()
+        found = at(str(wanted))
+        api.append(time.monotonic() - begun)
+        assert at(f"offset:{found.offset - 1}").time < wanted <= found.time
+
+        reader, begun = history.space.client5(history.space.own, receive_maximum=1), time.monotonic()
+        assert reader.subscribe(f"$stream/history@{wanted}") == [1] and take(reader, 1) == [found]
+        mqtt.append(time.monotonic() - begun)
+        reader.drop()
+    return statistics.median(api), statistics.median(mqtt)
+
+
+def test_neither_a_search_nor_memory_grows_with_the_stream(cluster, broker):
+    history, seconds, memory = History(broker, maxBytes=SPOOL_LIMIT), {}, {}
+    for size in SMALL, LARGE:
+        with PeakMemory(lambda: [cluster.nodes[0]["pid"]]) as peak:
+            fill(broker, size - history.number("messages"))
+            seconds[size] = api, mqtt = search_seconds(history)
+        memory[size] = peak.bytes
+        assert history.number("messages") == size
+        print(f"{size:,} messages: a search takes {api * 1e3:.1f} ms in the API and {mqtt * 1e3:.1f} ms in MQTT; "
+              f"peak memory {peak.bytes / MB:.0f} MB")
+    assert all(large <= 2 * small for small, large in zip(seconds[SMALL], seconds[LARGE], strict=True))
+    assert memory[LARGE] - memory[SMALL] < MAX_GROWTH_BYTES
+
+
+def test_writing_costs_no_more_than_for_a_shared_subscription(cluster, broker):
+    History(broker, maxBytes=SPOOL_LIMIT)
+    with Space(cluster) as shared:
+        member = shared.client(shared.own, clean=False)
+        assert member.subscribe("$share/workers/#") == [1]
+        member.disconnect()
+        # In turns, so that a change of the machine's speed affects both.
+        rounds = [(fill(broker, SMALL // 2), fill(shared, SMALL // 2)) for _ in range(ROUNDS)]
+    stream, group = map(statistics.median, zip(*rounds, strict=True))
+    print(f"CPU time for each message: {stream:.2f} µs in a stream, {group:.2f} µs in a shared subscription")
+    assert stream <= MAX_COST_RATIO * group
