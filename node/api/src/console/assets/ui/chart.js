@@ -1,34 +1,47 @@
-// A line chart of the last minutes. The SVG stretches to its box; the labels are HTML, so that they do not.
+// A line chart over time. The SVG stretches to its box; the labels are HTML, so that they do not.
 
 import { h, svg } from "./dom.js";
-import { clock } from "./format.js";
+import { clock, dateTime } from "./format.js";
 
 /** @typedef {{time: number, values: number[]}} Point `time` is in milliseconds; there is one value per series. */
-/** @typedef {{title: string, series: string[], points: Point[], format: (value: number) => string, base?: 1000 | 1024, isFailure?: boolean}} Chart */
+/**
+ * With `isHistory`, the points come at any interval and have any sign: both axes fit them, and times have dates.
+ * @typedef {{title: string, series: string[], points: Point[], format: (value: number) => string, base?: 1000 | 1024, isFailure?: boolean, isHistory?: boolean}} Chart
+ */
 
 const MIN_SPAN_MS = 60_000;
 /** Points further apart are not joined: nothing was sampled in between. */
 export const GAP_MS = 25_000;
 
 /** @param {Chart} options */
-export function chart({ title, series, points, format, base = 1000, isFailure }) {
+export function chart({ title, series, points, format, base = 1000, isFailure, isHistory }) {
   const latest = points.at(-1);
   const end = latest?.time ?? Date.now();
-  const span = Math.max(MIN_SPAN_MS, end - (points[0]?.time ?? end));
-  const top = axisTop(Math.max(0, ...points.flatMap((point) => point.values)), base);
+  const span = Math.max(isHistory ? 1 : MIN_SPAN_MS, end - (points[0]?.time ?? end));
+  const values = points.flatMap((point) => point.values);
+  const { bottom, top } = isHistory ? fittedAxis(values) : { bottom: 0, top: axisTop(Math.max(0, ...values), base) };
+  const y = (/** @type {number} */ value) => (100 - ((value - bottom) / (top - bottom)) * 100).toFixed(2);
+  const when = (/** @type {number} */ time) => (isHistory ? dateTime(time) : clock(time));
   const x = (/** @type {Point} */ point) => (100 - ((end - point.time) / span) * 100).toFixed(2);
   const describe = (/** @type {Point} */ point) => series.map((name, index) => `${name} ${format(point.values[index] ?? 0)}`).join(", ");
 
   const lines = series.map((_, index) => {
-    const paths = runs(points).map((run) => {
-      const line = run.map((point) => `${x(point)},${(100 - ((point.values[index] ?? 0) / top) * 100).toFixed(2)}`).join("L");
+    const paths = runs(points, isHistory ? unusualPause(points, span) : GAP_MS).map((run) => {
+      const line = run.map((point) => `${x(point)},${y(point.values[index] ?? 0)}`).join("L");
       const area = `M${line}V100H${run[0] ? x(run[0]) : 0}z`;
-      return [svg("path", { class: "area", d: area }), svg("path", { class: "line", d: `M${line}h0` })];
+      return [
+        !isHistory && svg("path", { class: "area", d: area }),
+        svg("path", { class: run.length > 1 ? "line" : "line dot", d: `M${line}h0` }),
+      ];
     });
     return svg("g", { class: `series-${index}` }, paths);
   });
   const markers = points.map((point) =>
-    svg("path", { class: "marker", d: `M${x(point)},0V100` }, svg("title", {}, `${clock(point.time)}  ${describe(point)}`)),
+    svg(
+      "path",
+      { class: "marker", d: `M${x(point)},0V100` },
+      svg("title", {}, `${when(point.time)}  ${isHistory ? point.values.map(format).join(", ") : describe(point)}`),
+    ),
   );
   const plot = svg(
     "svg",
@@ -56,7 +69,13 @@ export function chart({ title, series, points, format, base = 1000, isFailure })
     { class: isFailure ? "card chart failures" : "card chart" },
     h("h2", {}, title),
     h("ul", { class: "legend" }, legend),
-    h("div", { class: "plot" }, axis("y-axis", [top, top / 2, 0].map(format)), plot, axis("x-axis", [end - span, end].map(clock))),
+    h(
+      "div",
+      { class: "plot" },
+      axis("y-axis", [top, (top + bottom) / 2, bottom].map(format)),
+      plot,
+      axis("x-axis", [end - span, end].map(when)),
+    ),
   );
 }
 
@@ -73,13 +92,38 @@ function axisTop(maximum, base) {
   return maximum;
 }
 
-/** @param {Point[]} points */
-function runs(points) {
+/**
+ * Round bounds around the values, with a round middle.
+ * @param {number[]} values
+ */
+function fittedAxis(values) {
+  const [low, high] = [Math.min(...values), Math.max(...values)];
+  const step = 10 ** Math.floor(Math.log10((high - low || Math.abs(high) || 1) / 2));
+  const margin = low === high ? 1 : 0;
+  const [first, last] = [Math.floor(low / step) - margin, Math.ceil(high / step) + margin];
+  return { bottom: first * step, top: (last + ((last - first) % 2)) * step };
+}
+
+/**
+ * A pause that is visible and much longer than most.
+ * @param {Point[]} points
+ * @param {number} span
+ */
+function unusualPause(points, span) {
+  const pauses = points.slice(1).map((point, index) => point.time - (points[index]?.time ?? 0));
+  return Math.max(GAP_MS, span / 20, 5 * (pauses.sort((a, b) => a - b)[pauses.length >> 1] ?? 0));
+}
+
+/**
+ * @param {Point[]} points
+ * @param {number} gapMs
+ */
+function runs(points, gapMs) {
   /** @type {Point[][]} */
   const result = [];
   let previous = -Infinity;
   for (const point of points) {
-    if (point.time - previous > GAP_MS) result.push([]);
+    if (point.time - previous > gapMs) result.push([]);
     result.at(-1)?.push(point);
     previous = point.time;
   }

@@ -62,7 +62,7 @@ export function duration(value) {
   return `${Math.floor(seconds / 86400)} d`;
 }
 
-/** @param {string | undefined} timestamp */
+/** @param {string | number | undefined} timestamp */
 export function dateTime(timestamp) {
   return timestamp ? DATE_TIME.format(new Date(timestamp)) : NONE;
 }

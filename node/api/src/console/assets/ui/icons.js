@@ -14,6 +14,7 @@ const PATHS = {
   user: "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM5 20c1-3.5 3.5-5 7-5s6 1.5 7 5",
   key: "M8 11a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9zM11.5 12.5 20 4M16.5 7.5l3 3",
   integration: "M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4",
+  history: `${CIRCLE}M12 7v5l3.5 2`,
   inbox: "M3 13 6 5h12l3 8v6H3zM3 13h5l1.5 3h5l1.5-3h5",
   ok: `${CIRCLE}M8.5 12.5l2.5 2.5 4.5-5.5`,
   info: `${CIRCLE}M12 11v5M12 8h.01`,

@@ -7,6 +7,7 @@ import { button, copyable } from "../../ui/button.js";
 import { confirmDialog } from "../../ui/dialog.js";
 import { h, patch } from "../../ui/dom.js";
 import { ago, byteRate, bytes, compact, count, duration, NONE, plural, words } from "../../ui/format.js";
+import { icon } from "../../ui/icons.js";
 import { badge, card, code, columns, facts, link, pageHeader } from "../../ui/layout.js";
 import { live, POLL_MS } from "../../ui/live.js";
 import { emptyState, finding, missingNodesNotice } from "../../ui/states.js";
@@ -14,6 +15,7 @@ import { PAGE_SIZE, pagedTable, table } from "../../ui/table.js";
 import { tabs } from "../../ui/tabs.js";
 import { toast } from "../../ui/toast.js";
 import { findSpace, loadSpaces, spaceNoun, spaceTitle } from "../spaces.js";
+import { historyHref } from "../streams/model.js";
 import { messageColumns, showMessage } from "../topics/message.js";
 import { diagnosisCard } from "./diagnosis.js";
 import { backlog, backlogAge, clientBadge, loginHref, loginName } from "./list.js";
@@ -42,7 +44,10 @@ export async function clientPage(page) {
     render: (/** @type {Details} */ { client, subscriptions, subscriptionCount, disconnects, missingNodes }) => {
       const space = findSpace(spaces, client.spaceId, client.spaceName);
       patch(status, clientBadge(client));
-      patch(actions, can("change") && [disconnectButton(client, details.refresh), deleteButton(client)]);
+      const history =
+        can("readPayloads") &&
+        h("a", { class: "button", href: historyHref({ space: space.id, client: clientId }) }, icon("history"), "Message history");
+      patch(actions, history, can("change") && [disconnectButton(client, details.refresh), deleteButton(client)]);
       if (!diagnosis.hasChildNodes() && ["device", "user"].includes(client.principalKind ?? "")) {
         diagnosis.append(
           diagnosisCard(page, {

@@ -12,6 +12,7 @@ import { groupHref } from "../clients/groups.js";
 import { clientHref, loginHref } from "../clients/list.js";
 import { integrationHref } from "../integrations/model.js";
 import { spaceTitle } from "../spaces.js";
+import { streamsHref } from "../streams/model.js";
 
 /**
  * @typedef {object} Item
@@ -53,6 +54,8 @@ const TITLES = {
   integration_failing: "Integration failing",
   integration_stalled: "Integration stalled",
   dead_letters: "Dead letters",
+  replay_incomplete: "Replay incomplete",
+  stream_shortened: "Stream shortened",
   group_without_members: "Group without members",
   group_stalled: "Group stalled",
   group_split: "Group split by login",
@@ -163,6 +166,7 @@ function causeHref(item) {
   if (integrationId) return integrationHref(integrationId);
   if (groupName) return groupHref({ spaceId, name: groupName, filter: groupFilter });
   if (issuer) return issuerHref(spaceId, issuer);
+  if (kind === "stream_shortened") return streamsHref(spaceId);
   if (kind === "refused_logins") {
     const hasDiagnosis = ["user", "device"].includes(principalKind);
     return hasDiagnosis ? loginHref(item, item.spaceKind) : withQuery("#/clients", { tab: "refused", space: spaceId });

@@ -52,6 +52,12 @@ export function findings(integration, space, status) {
         `${integration.transform ? "The transform failed on them, the" : "The"} target rejected them, or their retries ran out.`,
       ),
     status.dropped && finding("warning", `It has dropped ${plural(status.dropped, "message")}.`, "They exceeded the backlog limit."),
+    status.replay?.missed &&
+      finding(
+        "warning",
+        `The replay has missed ${plural(status.replay.missed, "message")}.`,
+        "They left the stream before it reached them. Raise the stream’s limits for the next time.",
+      ),
     hasSource &&
       isUnused &&
       finding("info", "Nothing has matched its filters since it was created.", [

@@ -20,6 +20,7 @@ import { deadLettersCard } from "./dead-letters.js";
 import { deleteIntegration, editIntegration } from "./editing.js";
 import { findings, healthFigures } from "./health.js";
 import { integrationPath, loadStatus, stateBadge, TARGET_NAMES, targetOf } from "./model.js";
+import { replayCard, startReplay } from "./replay.js";
 import { DELIVERY, targetSettings } from "./settings.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
@@ -41,7 +42,7 @@ export async function integrationPage(page) {
       ["Integrations", parent],
       [spaceTitle(space), withQuery(href(space.kind, space.id), { tab: "integrations" })],
     ],
-    actions: can("change") && actions(page, integration, parent),
+    actions: can("change") && actions(page, integration, space, parent),
   });
   const content = tabs(page, [
     { id: "overview", label: "Overview", render: (tab) => overview(tab, integration, space) },
@@ -54,13 +55,15 @@ export async function integrationPage(page) {
 /**
  * @param {Page} page
  * @param {Integration} integration
+ * @param {Space} space
  * @param {string} parent
  */
-function actions(page, integration, parent) {
+function actions(page, integration, space, parent) {
   const address = integrationPath(integration.id);
   const isEditable = !integration.export;
   return [
     !integration.target?.republish && button("Send a test", () => testDialog(page, integration), { icon: "send" }),
+    integration.mqttTopics && button("Replay a stream", () => startReplay(page, integration, space.id), { icon: "history" }),
     integration.paused
       ? button("Resume", () => send("POST", `${address}:resume`, {}).then(reload), { icon: "play" })
       : button("Pause", () => send("POST", `${address}:pause`, {}).then(reload), { icon: "pause" }),
@@ -100,10 +103,18 @@ function testDialog(page, integration) {
  * @param {Space} space
  */
 function overview(page, integration, space) {
+  /** @type {import("../../ui/live.js").Live} */
   const health = live(page, {
     every: POLL_MS,
     load: () => loadStatus(page, integration.id),
-    render: (status) => h("div", { class: "stack" }, findings(integration, space, status), healthFigures(integration, status)),
+    render: (status) =>
+      h(
+        "div",
+        { class: "stack" },
+        findings(integration, space, status),
+        healthFigures(integration, status),
+        status.replay && replayCard({ id: integration.id, spaceId: space.id }, status.replay, health.refresh),
+      ),
   });
   const source = facts([
     [capitalize(space.kind.noun), link(href(space.kind, space.id), spaceTitle(space))],

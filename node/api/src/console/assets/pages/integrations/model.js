@@ -40,6 +40,7 @@ import { badge } from "../../ui/layout.js";
  * @property {boolean} [deadLettersFull]
  * @property {string} [protocol]
  * @property {string} [stall]
+ * @property {import("./replay.js").Replay} [replay]
  */
 
 /** @type {Record<TargetKind, string>} */

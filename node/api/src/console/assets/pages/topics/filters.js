@@ -12,10 +12,11 @@ const FIELDS = {
  * @param {import("../spaces.js").Space[]} spaces
  * @param {keyof typeof FIELDS} name
  * @param {() => unknown} changed
+ * @param {...import("../../ui/dom.js").Child} more Further fields.
  */
-export function topicFilters(page, spaces, name, changed) {
+export function topicFilters(page, spaces, name, changed, ...more) {
   const { label, placeholder } = FIELDS[name];
   const field = textField({ name, label, value: page.param(name), attributes: { type: "search", class: "mono", placeholder } });
   field.classList.add("wide");
-  return filterBar(page, changed, spaceField(page, spaces), field);
+  return filterBar(page, changed, spaceField(page, spaces), field, more);
 }

@@ -4,7 +4,7 @@ import { button } from "../../ui/button.js";
 import { dialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { bytes, dateTime, duration } from "../../ui/format.js";
-import { code, facts, link } from "../../ui/layout.js";
+import { code, facts, link, twoLines } from "../../ui/layout.js";
 import { payloadPreview, payloadView } from "../../ui/payload.js";
 import { DEVICE, href } from "../resources/kinds.js";
 
@@ -18,9 +18,10 @@ import { DEVICE, href } from "../resources/kinds.js";
  * @property {string} [contentType]
  * @property {{name?: string, value?: string}[]} [userProperties]
  * @property {string} [expiresIn]
- * @property {string} [username] The publisher of a live message, like the next two.
+ * @property {string} [username] The publisher of a live or stream message, like the next two.
  * @property {string} [deviceId]
  * @property {string} [clientId]
+ * @property {string} [offset] In its stream.
  */
 /** @typedef {{messages?: Message[], nextPageToken?: string}} Messages */
 
@@ -39,11 +40,19 @@ export function messageColumns(open) {
 }
 
 /** @param {Message} message */
+export function publisher({ username, deviceId, clientId }) {
+  const [login, client] = [username || deviceId, clientId].map((text) => text && h("span", { class: "clamped" }, text));
+  if (!login) return client || h("span", { class: "muted" }, "API or bridge");
+  return twoLines(login, clientId !== (username || deviceId) && client);
+}
+
+/** @param {Message} message */
 export function showMessage(message) {
-  const { topic, qos, time, contentType, userProperties, expiresIn, username, deviceId, clientId } = message;
+  const { topic, qos, time, contentType, userProperties, expiresIn, username, deviceId, clientId, offset } = message;
   const rows = facts([
     ["Topic", code(topic)],
     time !== undefined && ["Time", dateTime(time)],
+    offset !== undefined && ["Offset", offset],
     username !== undefined && ["User", code(username)],
     deviceId !== undefined && ["Device", link(href(DEVICE, deviceId), deviceId)],
     clientId !== undefined && ["Client ID", code(clientId)],

@@ -1,17 +1,18 @@
 import { path } from "../../app/api.js";
 import { NONE, words } from "../../ui/format.js";
-import { card, code, link, twoLines } from "../../ui/layout.js";
+import { badge, card, code, link, twoLines } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
 import { PAGE_SIZE, pagedTable } from "../../ui/table.js";
 import { groupBadge, groupHref } from "../clients/groups.js";
 import { clientKey, clientLink, connectionBadge } from "../clients/list.js";
 import { loadStatus, stateBadge } from "../integrations/model.js";
 import { ifFound } from "../resources/kinds.js";
+import { streamsHref } from "../streams/model.js";
 import { topicFilters } from "./filters.js";
 
 /**
  * @typedef {object} Subscriber
- * @property {"client" | "group" | "integration"} kind
+ * @property {"client" | "group" | "integration" | "stream"} kind
  * @property {string} [name]
  * @property {{filter?: string, qos?: number}} [subscription]
  * @property {string} [principalId]
@@ -31,6 +32,7 @@ export function subscribersTab(page, spaces) {
   function name(subscriber) {
     if (subscriber.kind === "client") return twoLines(clientLink(subscriber), subscriber.name);
     if (subscriber.kind === "integration") return link(path`#/integrations/${subscriber.integrationId}`, subscriber.name);
+    if (subscriber.kind === "stream") return link(streamsHref(page.param("space")), subscriber.name);
     return link(groupHref({ spaceId: page.param("space"), name: subscriber.name, filter: sharedFilter(subscriber) }), subscriber.name);
   }
 
@@ -51,8 +53,8 @@ export function subscribersTab(page, spaces) {
     key: (row) => [row.kind, row.name, clientKey(row), row.subscription?.filter].join(" "),
     empty: () =>
       page.param("topic")
-        ? { icon: "topic", title: "No subscribers", text: "No client, group or integration receives this topic." }
-        : { icon: "search", title: "Enter a topic", text: "See which clients, groups and integrations receive its messages." },
+        ? { icon: "topic", title: "No subscribers", text: "No client, group, integration or stream receives this topic." }
+        : { icon: "search", title: "Enter a topic", text: "See which clients, groups, integrations and streams receive its messages." },
     columns: [
       { title: "Subscriber", cell: name },
       { title: "Kind", cell: (row) => words(row.kind) },
@@ -68,6 +70,7 @@ export function subscribersTab(page, spaces) {
 /** @param {Subscriber} subscriber */
 function state({ kind, connected, status }) {
   if (kind === "integration") return stateBadge(status);
+  if (kind === "stream") return badge("Recording", "ok");
   return kind === "group" && !connected ? groupBadge({}) : connectionBadge(connected);
 }
 

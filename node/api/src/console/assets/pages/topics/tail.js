@@ -4,12 +4,12 @@ import { isTemporary, path, send } from "../../app/api.js";
 import { button } from "../../ui/button.js";
 import { h, patch } from "../../ui/dom.js";
 import { clock, errorText, plural } from "../../ui/format.js";
-import { badge, card, twoLines } from "../../ui/layout.js";
+import { badge, card } from "../../ui/layout.js";
 import { POLL_MS } from "../../ui/live.js";
 import { errorState, notice } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { topicFilters } from "./filters.js";
-import { messageColumns, showMessage } from "./message.js";
+import { messageColumns, publisher, showMessage } from "./message.js";
 
 /** @typedef {import("../../app/page.js").Page} Page */
 /** @typedef {import("./message.js").Message & {number: number}} Row */
@@ -34,13 +34,6 @@ export function tailTab(page, spaces) {
   const tail = new Tail(page);
   tail.restart();
   return [topicFilters(page, spaces, "filter", () => tail.restart()), tail.element];
-}
-
-/** @param {Row} message */
-function publisher({ username, deviceId, clientId }) {
-  const [login, client] = [username || deviceId, clientId].map((text) => text && h("span", { class: "clamped" }, text));
-  if (!login) return client || h("span", { class: "muted" }, "API or bridge");
-  return twoLines(login, clientId !== (username || deviceId) && client);
 }
 
 class Tail {

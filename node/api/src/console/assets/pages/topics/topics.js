@@ -5,6 +5,8 @@ import { card, pageHeader } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 import { tabs } from "../../ui/tabs.js";
 import { chooseSpace, loadSpaces, noSpaces } from "../spaces.js";
+import { historyTab } from "../streams/history.js";
+import { streamsTab } from "../streams/streams.js";
 import { publishDialog } from "./publish.js";
 import { retainedTab } from "./retained.js";
 import { subscribersTab } from "./subscribers.js";
@@ -22,7 +24,9 @@ export async function topicsPage(page) {
     tabs(page, [
       can("readPayloads") && { id: "live", label: "Live", render: (tab) => tailTab(tab, spaces) },
       { id: "retained", label: "Retained", render: (tab) => retainedTab(tab, spaces) },
+      { id: "history", label: "History", render: (tab) => historyTab(tab, spaces) },
       { id: "subscribers", label: "Subscribers", render: (tab) => subscribersTab(tab, spaces) },
+      { id: "streams", label: "Streams", render: (tab) => streamsTab(tab, spaces) },
     ]),
   ];
 }
