@@ -58,13 +58,13 @@ def receive_on_all(clients, expected):
 def test_a_thousand_readers_delay_no_publisher_and_are_the_limit():
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    with Cluster(3) as cluster, Space(cluster) as broker, Space(cluster) as neighbor, ThreadPoolExecutor(3) as pool:
+    with Cluster(3) as cluster, Space(cluster) as broker, Space(cluster) as neighbor, ThreadPoolExecutor(25) as pool:
         history, sent, done = History(broker, maxBytes=MAX_BYTES), numbered(MESSAGES, SIZE), threading.Event()
         publish(broker, "old", sent)
         # First, to share a shard with the readers: on another one it would get a reserved place.
         refused = broker.client5(broker.own, keep_alive=0)
-        stalled = [broker.client5(broker.own, keep_alive=0, receive_maximum=1) for _ in range(STALLED)]
-        readers = [broker.client(broker.own, keep_alive=0) for _ in range(READERS - STALLED)]
+        stalled = list(pool.map(lambda _: broker.client5(broker.own, keep_alive=0, receive_maximum=1), range(STALLED)))
+        readers = list(pool.map(lambda _: broker.client(broker.own, keep_alive=0), range(READERS - STALLED)))
         waits = [pool.submit(longest_wait, broker.client(broker.own, node=node, seconds=WAIT), done) for node in range(3)]
         try:
             for reader in stalled:
