@@ -106,6 +106,7 @@ impl Simulation {
     pub(crate) fn note_acknowledged(&mut self, message: PubNo) {
         self.pubs[message].acked_at.get_or_insert(self.now);
         self.owe(message, self.pubs[message].sent);
+        self.check_streams_have(message);
     }
 
     fn owe(&mut self, message: PubNo, published: u64) {

@@ -1,5 +1,5 @@
 //! A limit discards messages only when it is reached, never under `hold`, and from the largest backlog first: that
-//! of the largest space, and there of the login that has the most.
+//! of the largest space, and there of the login that has the most. Streams pay before any backlog.
 //!
 //! Judges each command that counts such a drop, by the sizes and settings that an operator could read before and after it.
 //! Permitted drops are credited to the [ledgers](super::accounting).
@@ -23,7 +23,7 @@ use mainstay_core::{
 use crate::{conn::pub_of, invariant::Promise, simulation::Simulation};
 
 /// What a block or a record takes at most beside its data or padding.
-const OVERHEAD: u64 = 512;
+pub(super) const OVERHEAD: u64 = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Limit {
@@ -33,24 +33,30 @@ enum Limit {
 }
 
 /// One spool, before and after a command.
-struct SpoolChange {
-    spool: SpoolId,
+pub(super) struct SpoolChange {
+    pub(super) spool: SpoolId,
     space: SpaceId,
     /// The group of a user, who has only one. `None`: the space's own login, which has all other spools.
     payer: Option<SpoolId>,
     holds: bool,
     own_limit: Option<u64>,
-    before: Arc<Partition>,
-    after: Arc<Partition>,
+    pub(super) before: Arc<Partition>,
+    pub(super) after: Arc<Partition>,
     /// The most bytes that it can have had meanwhile.
-    peak: u64,
+    pub(super) peak: u64,
     /// Messages that have left it, and that no consumer or operator has taken.
-    lost: u64,
+    pub(super) lost: u64,
     /// The command ended it, so `after` is `before`.
     has_ended: bool,
 }
 
 impl SpoolChange {
+    pub(super) fn may_exceed_shared_limit(&self, all: &[Self], limits: SpoolLimits) -> bool {
+        let of_space = all.iter().filter(|one| one.space == self.space);
+        of_space.map(|one| one.peak).sum::<u64>() > limits.space_bytes
+            || all.iter().map(|one| one.peak).sum::<u64>() > limits.cluster_bytes
+    }
+
     /// Whether it could have lost more. The newest chunk or block always stays.
     fn can_lose(&self) -> bool {
         let oldest = self.after.segment(self.after.next_pending(0));
@@ -157,7 +163,7 @@ impl Simulation {
     }
 
     /// The state after the first commands of an entry.
-    fn state_within(&self, index: Index, entry: &Entry, count: usize) -> Replica {
+    pub(super) fn state_within(&self, index: Index, entry: &Entry, count: usize) -> Replica {
         let mut state = self.raft.states[index.0 as usize - 1].clone();
         let mut part = entry.clone();
         if let Entry::Batch { commands, .. } = &mut part {
@@ -169,12 +175,14 @@ impl Simulation {
 
     fn check_spool_drops(&mut self, command: &Command, states: &[Replica; 2], counted: u64) {
         let all = self.spool_changes(command, states);
-        let lost: u64 = all.iter().map(|one| one.lost).sum();
+        // What a stream loses is no drop; `streams` judges it.
+        let backlogs = || all.iter().filter(|one| !one.spool.is_of_stream());
+        let lost: u64 = backlogs().map(|one| one.lost).sum();
         let limits = states[0].spools().limits();
         // Wills and events cannot wait, so even under `hold` they are refused at twice a limit.
         let is_overfull = |one: &SpoolChange| one.holds && exceeded(one, &all, limits, 2).is_some();
         // A sweep can also fill a group with wills and then end it. Its ledger checks the sum of both losses.
-        let unseen = all.iter().filter(|one| is_overfull(one) || one.has_ended);
+        let unseen = backlogs().filter(|one| is_overfull(one) || one.has_ended);
         let reported = states[0]
             .data_groups()
             .layouts()
@@ -193,7 +201,7 @@ impl Simulation {
                 ledger.unnamed_drops += counted - lost;
             }
         }
-        for victim in all.iter().filter(|one| one.lost > 0) {
+        for victim in backlogs().filter(|one| one.lost > 0) {
             match judge(victim, &all, limits) {
                 Ok(limit) => self.counts.add_many(limit, victim.lost),
                 Err(problem) => {
@@ -206,7 +214,11 @@ impl Simulation {
         }
     }
 
-    fn spool_changes(&self, command: &Command, [before, after]: &[Replica; 2]) -> Vec<SpoolChange> {
+    pub(super) fn spool_changes(
+        &self,
+        command: &Command,
+        [before, after]: &[Replica; 2],
+    ) -> Vec<SpoolChange> {
         let groups = before.groups().iter();
         let groups = groups.map(|(spool, one)| (spool, one.space, holds(before, one.space), None));
         let integrations = before.integrations().iter().flat_map(|(one, _)| {
@@ -214,6 +226,9 @@ impl Simulation {
             [one.spool, one.spool.dead_letters()]
                 .map(|spool| (spool, one.space, holds, one.settings.backlog_bytes))
         });
+        let streams = before.streams().iter();
+        let streams =
+            streams.map(|one| (one.spool, one.space, false, Some(one.settings.max_bytes)));
         let taken = taken_by(command, before);
         let is_of_user = |spool| {
             let mut members = before
@@ -223,13 +238,13 @@ impl Simulation {
                 .flat_map(|one| one.members.keys());
             members.any(|key| key.principal.is_user())
         };
-        let local = groups
-            .chain(integrations)
-            .flat_map(|(spool, space, holds, own_limit)| {
+        let local = groups.chain(integrations).chain(streams).flat_map(
+            |(spool, space, holds, own_limit)| {
                 before
                     .partitions_of(spool)
                     .map(move |id| (id, space, holds, own_limit, is_of_user(spool)))
-            });
+            },
+        );
         let stored =
             before
                 .store()
@@ -412,6 +427,11 @@ fn judge(
     let is_filled_by_hold = all.iter().any(|one| one.holds && one.peak > 0)
         && all.iter().map(|one| one.peak).sum::<u64>() > limits.cluster_bytes * 5 / 4;
     let should_pay = |other: &&SpoolChange| {
+        if other.spool.is_of_stream() {
+            // The same command may have given it a will afterwards.
+            let keeps_older = other.after.next_pending(0) < other.before.next_offset();
+            return keeps_older && (other.space == victim.space || !is_space_full);
+        }
         let bytes = other.after.bytes();
         let is_larger = if other.space != victim.space {
             !is_space_full && is_clearly_larger(bytes, space_peak)

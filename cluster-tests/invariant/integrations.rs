@@ -12,7 +12,6 @@ use std::{
 use mainstay_core::{
     forwarding::Message,
     ids::{Epoch, Incarnation, Index},
-    protocol::topic::TopicFilter,
     state::{
         integrations::{
             ForwardingReport, Integration, IntegrationEdit, IntegrationRecord, MessageId,
@@ -25,7 +24,7 @@ use mainstay_core::{
 use crate::{
     conn::{ConnNo, Pub, PubNo, pub_of},
     integrations::{PERMANENT, Target, transform},
-    invariant::{Promise, connection_events::LastEvents, data_groups::records},
+    invariant::{Promise, connection_events::LastEvents, data_groups::records, streams::matches},
     plant::Plant,
     simulation::Simulation,
 };
@@ -54,7 +53,12 @@ pub(crate) struct History {
     /// By key, the generations and offsets that no later one may pass.
     unsent: BTreeMap<String, BTreeSet<(usize, u64)>>,
     ids: BTreeSet<MessageId>,
-    dead_letters: BTreeMap<MessageId, Content>,
+    /// Of each message that was published once, the ID of its first record, whether live or replayed.
+    first_ids: BTreeMap<PubNo, MessageId>,
+    /// How many records of a stream's replays are on their way to the backlog.
+    pub(super) awaited_copies: BTreeMap<MessageId, u64>,
+    /// The replay of a stream repeats IDs.
+    dead_letters: Vec<(MessageId, Content)>,
     dead_lettered: u64,
     /// Both by the reports that the log has accepted.
     delivered: u64,
@@ -119,7 +123,9 @@ impl History {
             pending: BTreeSet::new(),
             unsent: BTreeMap::new(),
             ids: BTreeSet::new(),
-            dead_letters: BTreeMap::new(),
+            first_ids: BTreeMap::new(),
+            awaited_copies: BTreeMap::new(),
+            dead_letters: Vec::new(),
             dead_lettered: 0,
             delivered: 0,
             filtered: 0,
@@ -154,13 +160,22 @@ impl History {
         }
     }
 
-    fn takes(&self, message: &Pub) -> bool {
-        let matches =
-            |filter: &TopicFilter| filter.as_str() == "#" || filter.matches(&message.topic);
+    /// Whether a record is the copy of a stream's replay, which is then no longer awaited.
+    fn take_copy(&mut self, record: &IntegrationRecord<'_>) -> bool {
+        let is_kept = record.provenance.is_some() && record.failure.is_none();
+        let awaited = is_kept.then(|| {
+            self.awaited_copies
+                .get_mut(&record.id(&self.integration, 0))
+        });
+        let awaited = awaited.flatten().filter(|count| **count > 0);
+        awaited.map(|count| *count -= 1).is_some()
+    }
+
+    pub(super) fn takes(&self, message: &Pub) -> bool {
         message.space == self.integration.space
             && Some(message.conn) != self.inbound
             && !(message.is_republished && self.integration.settings.target.republishes())
-            && self.integration.settings.filters.iter().any(matches)
+            && matches(&self.integration.settings.filters, &message.topic)
     }
 
     /// A pending record that the target has not stored, and the other keys, for which it keeps failing one.
@@ -391,7 +406,9 @@ impl Simulation {
         let Some(content) = Content::of(record) else {
             return self.violate("codec", "a record that nobody sent");
         };
+        let is_copy = appender.is_none() && self.history_of(spool).take_copy(record);
         let is_published = record.failure.is_none()
+            && !is_copy
             && matches!(content, Content::Message(no) if !self.pubs[no].is_will);
         let mut generations = self.history_of(spool).generations.iter();
         let generation = generations
@@ -430,18 +447,26 @@ impl Simulation {
         };
         history.records.insert(offset, followed);
         if record.failure.is_some() {
-            if history.dead_letters.remove(&id) != Some(content) {
+            if !remove_one(&mut history.dead_letters, &(id, content)) {
                 let text = format!("{content:?} is replayed as {id}, which is not a dead letter");
                 self.violate(Promise::Integrations, &text);
             }
             return self.counts.add("dead letter replayed");
         }
-        if !history.ids.insert(id) {
+        if !is_copy && !history.ids.insert(id) {
             let text = format!("{content:?} gets the ID {id}, which is in use");
             return self.violate(Promise::Integrations, &text);
         }
         match content {
+            Content::Message(message) if is_copy => {
+                self.counts.add("stream record replayed");
+                self.check_same_id(spool, message, id);
+                if !self.is_record_of(message, record) || record.body.expiry.is_some() {
+                    self.violate(Promise::Replays, &format!("p{message} becomes {record:?}"));
+                }
+            }
             Content::Message(message) => {
+                self.check_same_id(spool, message, id);
                 self.check_appended(partition, message, record);
                 if self.p.tenants.is_some() {
                     self.note_copy(spool, message);
@@ -452,6 +477,29 @@ impl Simulation {
         }
     }
 
+    fn check_same_id(&mut self, spool: SpoolId, no: PubNo, id: MessageId) {
+        if !self.p.has_streams() || self.pubs[no].is_resent {
+            return;
+        }
+        match self.history_of(spool).first_ids.insert(no, id) {
+            Some(first) if first != id => {
+                let text = format!("{spool:?} gets p{no} as {first}, and again as {id}");
+                self.violate(Promise::Replays, &text);
+            }
+            Some(_) => self.counts.add("event ID repeated by a replay"),
+            None => {}
+        }
+    }
+
+    pub(super) fn is_record_of(&self, no: PubNo, record: &IntegrationRecord<'_>) -> bool {
+        let message = &self.pubs[no];
+        let key = &self.clients[self.conns[message.conn].client].key;
+        (record.topic, record.qos) == (&*message.topic, message.qos)
+            && (record.device, record.client_id)
+                == (key.principal.actor.device(), &*key.client_id.0)
+            && record.body.properties == message.metadata.forwarded
+    }
+
     /// A record is what was published, and follows the earlier messages of its connection.
     fn check_appended(
         &mut self,
@@ -460,16 +508,11 @@ impl Simulation {
         record: &IntegrationRecord<'_>,
     ) {
         let spool = partition.spool;
-        let message = &self.pubs[no];
-        let key = &self.clients[self.conns[message.conn].client].key;
+        let (is_same, message) = (self.is_record_of(no, record), &self.pubs[no]);
         let mut all = self.integrations.iter_mut();
         let Some(history) = all.find(|history| history.integration.spool == spool) else {
             return;
         };
-        let is_same = (record.topic, record.qos) == (&*message.topic, message.qos)
-            && (record.device, record.client_id)
-                == (key.principal.actor.device(), &*key.client_id.0)
-            && record.body.properties == message.metadata.forwarded;
         if !is_same || !history.takes(message) {
             let text = format!("{spool:?} gets p{no} as {record:?}");
             return self.violate(Promise::Integrations, &text);
@@ -478,10 +521,7 @@ impl Simulation {
             "republished result for another integration",
             message.is_republished.into(),
         );
-        if !message.is_will
-            && !message.is_resent
-            // The results of different keys overtake each other.
-            && !message.is_republished
+        if message.is_ordered()
             && let Some(newest) = history.newest.insert((message.conn, partition), no)
             && newest >= no
         {
@@ -557,7 +597,7 @@ impl Simulation {
             self.counts.add("integration taken over");
         }
         let history = self.history_of(spool);
-        let mut dead = BTreeMap::new();
+        let mut dead = Vec::new();
         let mut rest = report
             .dead_letters
             .as_ref()
@@ -565,27 +605,35 @@ impl Simulation {
         while let Some((bytes, after)) = SpoolRecord::split(rest) {
             let letter = IntegrationRecord::decode(bytes).unwrap_or_default();
             // The ID of a dead letter does not depend on its offset.
-            dead.insert(letter.id(&history.integration, 0), Content::of(&letter));
+            dead.push((letter.id(&history.integration, 0), Content::of(&letter)));
             rest = after;
         }
         let dead_count = dead.len() as u64;
         history.dead_lettered += dead_count;
         let mut without_result = 0;
-        for offset in report.done.iter().flat_map(Clone::clone) {
+        let mut done: Vec<u64> = report.done.iter().flat_map(Clone::clone).collect();
+        // Of two records with one ID, a dead letter stands for the one that has failed.
+        done.sort_by_key(|at| {
+            history
+                .records
+                .get(at)
+                .map(|one| (one.is_stored(), !one.may_be_dead))
+        });
+        for offset in done {
             let record = history.records.get_mut(&offset);
             let is_justified = record.is_some_and(|record| {
                 if std::mem::replace(&mut record.is_reported, true) {
                     return false;
                 }
                 history.settled.insert(record.content);
-                if dead.remove(&record.id) != Some(Some(record.content)) {
+                if !remove_one(&mut dead, &(record.id, Some(record.content))) {
                     match record.results {
                         Some(0) => without_result += 1,
                         _ => history.delivered += 1,
                     }
                     return record.is_stored();
                 }
-                history.dead_letters.insert(record.id, record.content);
+                history.dead_letters.push((record.id, record.content));
                 record.may_be_dead
             });
             if !is_justified {
@@ -661,6 +709,11 @@ impl Simulation {
             let text = format!("{spool:?} lost {lost:?}; {unseen_drops} drops may explain that");
             return self.violate(Promise::Integrations, &text);
         }
+        let copies: u64 = history.awaited_copies.values().sum();
+        if copies > unseen_drops {
+            let text = format!("{spool:?} lacks {copies} copies, with {unseen_drops} drops");
+            return self.violate(Promise::Replays, &text);
+        }
         let dead_letters = self.truth().spools();
         let dead_letters = dead_letters.partition(spool.dead_letters().partition());
         let appended = dead_letters.map_or(0, |partition| partition.next_offset());
@@ -712,6 +765,11 @@ impl Content {
             None => pub_of(record.body.payload).map(Self::Message),
         }
     }
+}
+
+fn remove_one<T: PartialEq>(list: &mut Vec<T>, item: &T) -> bool {
+    let at = list.iter().position(|one| one == item);
+    at.map(|at| list.swap_remove(at)).is_some()
 }
 
 /// A message without a device or client has only the hash of a key.

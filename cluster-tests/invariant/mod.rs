@@ -22,11 +22,14 @@ mod order;
 mod overload;
 mod progress;
 mod puback_means_taken;
+mod replays;
 mod retained_linearizable;
 pub(crate) mod revocation_complete;
 pub(crate) mod session_expiry;
 pub(crate) mod shared_groups;
 mod silent_without_lease;
+pub(crate) mod stream_readers;
+pub(crate) mod streams;
 mod suback_is_barrier;
 pub(crate) mod time;
 mod will_once;
@@ -57,6 +60,9 @@ pub(crate) enum Promise {
     LastPackets,
     DataGroups,
     Overload,
+    Streams,
+    StreamReaders,
+    Replays,
 }
 
 impl fmt::Display for Promise {
@@ -85,6 +91,9 @@ impl fmt::Display for Promise {
             Self::Accounting => "every acknowledged message is accounted for",
             Self::DataGroups => "data groups keep the promises of one log",
             Self::Overload => "load alone costs no lease and no connection",
+            Self::Streams => "a stream keeps every acknowledged message within its limits",
+            Self::StreamReaders => "a stream reader misses nothing unnoticed",
+            Self::Replays => "a replay copies each message once",
             Self::Progress => "every backlog drains",
             Self::LastPackets => "what a client sent before it closed counts",
         })

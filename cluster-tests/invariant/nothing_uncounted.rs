@@ -28,6 +28,9 @@ impl Simulation {
             if let Some(user) = client.user {
                 return user.ledger.is_some().into();
             }
+            if client.reader.is_some() {
+                return self.conns[*conn].reading.is_some().into();
+            }
             // By now a worker is in all groups.
             (texts.len() + usize::from(is_worker) * self.groups.len()) as u64
         };
@@ -37,16 +40,26 @@ impl Simulation {
         let records = own.iter().map(|conn| &self.conns[*conn]);
         let stalled = records.filter(|record| record.shared.is_stalled);
         let withheld: usize = stalled.map(|record| record.in_flight.len()).sum();
-        let held = (connections, subscriptions, 0, withheld as u64);
+        let readers = own
+            .iter()
+            .filter(|conn| self.conns[**conn].reading.is_some());
+        let held = (
+            connections,
+            subscriptions,
+            readers.count() as u64,
+            0,
+            withheld as u64,
+        );
         let counted = (
             counters.connections,
             counters.subscriptions,
+            counters.stream_readers,
             counters.inflight_in,
             counters.inflight_out,
         );
         if held != counted {
             let text = format!(
-                "shard {shard} of n{n} counts {counted:?} connections, subscriptions, unanswered in and out, and has {held:?}"
+                "shard {shard} of n{n} counts {counted:?} connections, subscriptions, stream readers, unanswered in and out, and has {held:?}"
             );
             self.violate(Promise::NothingUncounted, &text);
         }

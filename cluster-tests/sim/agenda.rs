@@ -48,6 +48,8 @@ pub(crate) enum Ev {
     Operator,
     /// The admin of integrations does something.
     Admin,
+    /// The admin of streams and replays does something.
+    StreamAdmin,
     /// The operator of tenants does something.
     Editor,
     /// The inbound bridge and its remote do something.

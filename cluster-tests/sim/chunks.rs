@@ -75,9 +75,10 @@ impl Simulation {
     /// `None`: the read fails.
     pub(crate) fn read_chunk(&mut self, n: NodeNo, chunk: &Chunk) -> Option<Bytes> {
         let Some(data) = chunk.read().ok().filter(|data| chunk.info().matches(data)) else {
-            let promise = match chunk.info().partition.spool.is_of_integration() {
-                true => Promise::Integrations,
-                false => Promise::SharedGroups,
+            let promise = match chunk.info().partition.spool {
+                spool if spool.is_of_stream() => Promise::Streams,
+                spool if spool.is_of_integration() => Promise::Integrations,
+                _ => Promise::SharedGroups,
             };
             self.violate(
                 promise,

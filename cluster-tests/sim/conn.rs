@@ -21,7 +21,9 @@ use mainstay_core::{
 use crate::{
     agenda::Ev,
     client::{ClientNo, Metadata, Terms},
-    invariant::{Promise, session_expiry::Tenure, shared_groups::MemberRecord},
+    invariant::{
+        Promise, session_expiry::Tenure, shared_groups::MemberRecord, stream_readers::Reading,
+    },
     node::NodeNo,
     simulation::Simulation,
     trace::note,
@@ -64,6 +66,13 @@ pub(crate) struct Pub {
     pub(crate) logged: Option<(u64, u64)>,
     /// By how much later its expiry may start, because the log did not know the time.
     pub(crate) undated: u64,
+}
+
+impl Pub {
+    /// Whether spools get it once, and after the earlier messages of its connection. Results of different keys overtake each other.
+    pub(crate) fn is_ordered(&self) -> bool {
+        !self.is_will && !self.is_resent && !self.is_republished
+    }
 }
 
 /// A subscription as its client sees it.
@@ -156,6 +165,7 @@ pub(crate) struct Conn {
     /// Ordinary subscriptions.
     pub(crate) subs: Vec<Sub>,
     pub(crate) shared: MemberRecord,
+    pub(crate) reading: Option<Reading>,
     /// Messages without PUBACK or PUBREC, by packet identifier.
     pub(crate) unacked: BTreeMap<u16, PubNo>,
     /// Messages of QoS 2 with their PUBREC, and without PUBCOMP.
@@ -254,6 +264,7 @@ impl Conn {
             was_told_end: false,
             subs: Vec::new(),
             shared: MemberRecord::default(),
+            reading: None,
             unacked: BTreeMap::new(),
             unreleased: BTreeMap::new(),
             again: None,
@@ -435,6 +446,10 @@ impl Simulation {
         self.check_served(conn, packet);
         if self.conns[conn].is_disconnected {
             self.violate("codec", &format!("a node sent {packet:?} after DISCONNECT"));
+        }
+        if self.reader_packet_left(conn, packet) {
+            self.conns[conn].is_disconnected = matches!(packet, Packet::Disconnect5(_));
+            return;
         }
         match packet {
             Packet::Connack(_) | Packet::Connack5(_) => {

@@ -181,6 +181,7 @@ impl Simulation {
                 Output::AllNodesReached { reply } => {
                     self.operator_reached(reply);
                     self.admin_reached(reply);
+                    self.stream_admin_reached(reply);
                     self.editor_reached(reply);
                 }
                 Output::ProposeToGroup { proposal, entry } => {

@@ -240,6 +240,8 @@ impl Simulation {
             .or_else(|| self.find_unsettled_group())
             .or_else(|| self.find_backlog())
             .or_else(|| self.find_unsettled_data_group())
+            .or_else(|| self.find_running_replay())
+            .or_else(|| self.find_unsettled_reader())
     }
 
     /// Whether the members are those that are to be, and no vote moves any more.
@@ -273,6 +275,10 @@ impl Simulation {
         }
         if self.clients[c].user.is_some() {
             return self.user_heals(c, conn, self.healing.stage == Stage::Clients);
+        }
+        if self.clients[c].reader.is_some() {
+            (self.clients[c].has_suback, self.clients[c].has_puback) = (true, true);
+            return self.keep_reading(c, conn);
         }
         self.join_missing_groups(c, conn);
         if self.healing.stage != Stage::Clients {

@@ -31,6 +31,7 @@ mod shard;
 #[cfg(test)]
 mod sim_test;
 mod simulation;
+mod streams;
 mod tenants;
 mod trace;
 
@@ -39,6 +40,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 sim --seeds N [--start S] [--jobs N]   run N seeds
 sim --seeds N --data-groups            run the first N seeds that have data groups
+sim --seeds N --streams                run the first N seeds that have streams
 sim --seed S [--trace]                 run one seed again, and print what happens
 sim --plant NAME --seeds N             look for one planted bug (feature plant)
 sim --plants                           look for all planted bugs (feature plant)";

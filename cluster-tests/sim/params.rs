@@ -92,6 +92,8 @@ pub(crate) struct IntegrationParams {
     pub(crate) share: usize,
     /// Whether each has a transform. Some of those of tenants then republish.
     pub(crate) transforms: bool,
+    /// Whether there are streams, with readers and replays.
+    pub(crate) streams: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -174,6 +176,7 @@ impl Params {
             params.integrations = Some(IntegrationParams {
                 share,
                 transforms: false,
+                streams: false,
             });
         }
         if (params.groups.is_some() || params.integrations.is_some()) && (calm || own.chance(1, 2))
@@ -192,6 +195,8 @@ impl Params {
             && own.chance(1, 8)
         {
             params.overload(&mut own);
+        } else if let Some(integrations) = &mut params.integrations {
+            integrations.streams = own.chance(1, 3);
         }
         params
     }
@@ -210,6 +215,10 @@ impl Params {
 
     pub(crate) fn has_transforms(&self) -> bool {
         self.integrations.is_some_and(|params| params.transforms)
+    }
+
+    pub(crate) fn has_streams(&self) -> bool {
+        self.integrations.is_some_and(|params| params.streams)
     }
 
     /// `life`: some starts of a node are with changed settings.

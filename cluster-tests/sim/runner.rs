@@ -41,6 +41,7 @@ pub(crate) struct Command {
     all_plants: bool,
     /// Whether the seeds without data groups are skipped.
     only_data_groups: bool,
+    only_streams: bool,
     jobs: u64,
 }
 
@@ -56,6 +57,7 @@ impl Command {
             plant: None,
             all_plants: false,
             only_data_groups: false,
+            only_streams: false,
             jobs: 2,
         };
         let mut arguments = arguments;
@@ -72,6 +74,7 @@ impl Command {
                 "--jobs" => command.jobs = number()?.max(1),
                 "--trace" => command.is_loud = true,
                 "--data-groups" => command.only_data_groups = true,
+                "--streams" => command.only_streams = true,
                 "--plants" => command.all_plants = true,
                 "--plant" => {
                     let text = arguments.next().unwrap_or_default();
@@ -202,7 +205,9 @@ impl Command {
         first_only: bool,
     ) -> (Counts, Vec<(u64, String)>) {
         let is_wanted = |seed: &u64| {
-            !self.only_data_groups || Params::draw(&mut Rng::new(*seed)).data_groups.is_some()
+            let params = Params::draw(&mut Rng::new(*seed));
+            (!self.only_data_groups || params.data_groups.is_some())
+                && (!self.only_streams || params.has_streams())
         };
         let left = Mutex::new((self.start..).filter(is_wanted).take(seeds as usize));
         let stop = AtomicBool::new(false);

@@ -33,7 +33,7 @@ use crate::{
     invariant::{
         accounting::Ledger, clock_error::ClockError, data_groups::GroupHistory,
         integrations::History, last_packets::PromptReconnect, revocation_complete::Revocation,
-        shared_groups::Group, time::Passed,
+        shared_groups::Group, streams::StreamHistory, time::Passed,
     },
     link::{Stream, StreamNo},
     net::Net,
@@ -73,6 +73,7 @@ pub(crate) struct Simulation {
     pub(crate) groups: Vec<Group>,
     /// All that were ever created, oldest first.
     pub(crate) integrations: Vec<History>,
+    pub(crate) stream_histories: BTreeMap<SpoolId, StreamHistory>,
     /// Messages that the log has dropped at the limits of the groups' spools.
     pub(crate) spool_drops: u64,
     pub(crate) tenants: Tenants,
@@ -163,6 +164,7 @@ impl Simulation {
             pubs: Vec::new(),
             groups: Vec::new(),
             integrations: Vec::new(),
+            stream_histories: BTreeMap::new(),
             spool_drops: 0,
             tenants: Tenants::default(),
             bridge: None,
@@ -207,6 +209,10 @@ impl Simulation {
             None => self.add_registry_and_broker(),
         };
         self.seed_catalog(resources);
+        if self.p.has_streams() {
+            self.add_readers();
+            self.start_stream_admin();
+        }
         for n in 0..self.nodes.len() {
             let at = self.rng.within(0, 300);
             self.agenda.put(at, Ev::Boot(n));
@@ -258,6 +264,7 @@ impl Simulation {
             Ev::Bridge => self.bridge_turn(),
             Ev::Operator => self.operator_turn(),
             Ev::Admin => self.admin_turn(),
+            Ev::StreamAdmin => self.stream_admin_turn(),
             Ev::Fault => self.fault(),
             Ev::Members => self.step_membership(),
             Ev::MemberEvent => self.member_event(),

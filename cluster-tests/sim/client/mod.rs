@@ -31,6 +31,7 @@ use crate::{
     params::SHARDS,
     shard::Item,
     simulation::Simulation,
+    streams::Reader,
     tenants::User,
     trace::note,
 };
@@ -53,6 +54,8 @@ pub(crate) struct Client {
     pub(crate) kept: Option<Box<Kept>>,
     /// There if it joins shared groups.
     pub(crate) worker: Option<Worker>,
+    /// There if it reads streams, and does nothing else.
+    pub(crate) reader: Option<Reader>,
     /// There in a run with tenants.
     pub(crate) user: Option<User>,
     /// In MQTT 5 its session expires within seconds, and it often stays away that long.
@@ -89,6 +92,7 @@ impl Client {
             is_slow: false,
             kept: None,
             worker: None,
+            reader: None,
             user: None,
             is_brief: false,
             returns_at: 0,
@@ -169,6 +173,7 @@ impl Simulation {
         }
         match self.clients[c].user {
             Some(user) => self.user_turn(c, conn, user),
+            None if self.clients[c].reader.is_some() => self.reader_turn(c, conn),
             None => self.client_acts(c, conn),
         }
         if let Some(conn) = self.clients[c].conn {
@@ -268,7 +273,8 @@ impl Simulation {
         });
         self.give(n, shard, Item::Login(no));
         let client = &self.clients[c];
-        if self.rng.chance(1, 4) && client.kept.is_none() && client.user.is_none() {
+        let is_plain = client.kept.is_none() && client.user.is_none() && client.reader.is_none();
+        if self.rng.chance(1, 4) && is_plain {
             // Not waiting for the CONNACK is allowed (section 3.1.4).
             self.client_subscribes(c, no);
         }
@@ -331,7 +337,7 @@ impl Simulation {
     }
 
     pub(crate) fn client_got(&mut self, c: ClientNo, conn: ConnNo, packet: &Packet<'_>) {
-        if self.user_got(c, conn, packet) {
+        if self.user_got(c, conn, packet) || self.reader_got(c, conn, packet) {
             return;
         }
         match packet {

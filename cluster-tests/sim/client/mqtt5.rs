@@ -41,11 +41,14 @@ pub(crate) struct Metadata {
 impl Simulation {
     /// `None`: the client needs MQTT 5, which this shard does not admit yet.
     pub(super) fn draw_terms(&mut self, c: ClientNo, n: NodeNo, shard: usize) -> Option<Terms> {
-        let is_admitted = self.p.mqtt5 && self.nodes[n].shards[shard].level >= FeatureLevel::MQTT5;
+        // Only MQTT 5 carries offsets.
+        let is_reader = self.clients[c].reader.is_some();
+        let is_admitted =
+            (self.p.mqtt5 || is_reader) && self.nodes[n].shards[shard].level >= FeatureLevel::MQTT5;
         let (is_kept, is_brief) = (self.clients[c].kept.is_some(), self.clients[c].is_brief);
         let version = self.version_to_resend(c).unwrap_or_else(|| {
             let is_mqtt5 = is_admitted && self.rng.chance(if is_brief { 7 } else { 4 }, 8);
-            if is_mqtt5 {
+            if is_mqtt5 || is_reader {
                 Version::V5
             } else {
                 Version::V3_1_1

@@ -16,7 +16,13 @@ use mainstay_core::{
     time::ClusterTime,
 };
 
-use crate::{agenda::Ev, control::NO_REPLY, node::ControlIn, simulation::Simulation, trace::note};
+use crate::{
+    agenda::Ev,
+    control::NO_REPLY,
+    node::{ControlIn, NodeNo},
+    simulation::Simulation,
+    trace::note,
+};
 
 /// Plus the index of an integration's history, the reply number of the barrier after its creation.
 const BARRIER_REPLY: u64 = 2 << 40;
@@ -78,9 +84,13 @@ impl Simulation {
         }
     }
 
-    fn draw_creation(&mut self, name: &str) -> IntegrationEdit {
+    pub(crate) fn draw_route(&mut self) -> (SpaceId, Vec<TopicFilter>) {
         let client = self.rng.place(self.clients.len());
         let space = self.clients[client].key.principal.space;
+        (space, self.draw_filters(space))
+    }
+
+    pub(crate) fn draw_filters(&mut self, space: SpaceId) -> Vec<TopicFilter> {
         let choices: [&[&str]; 3] = match space {
             SpaceId::Registry(_) => [
                 &["#"],
@@ -92,6 +102,11 @@ impl Simulation {
         };
         let filters = self.rng.pick(&choices).iter();
         let filters = filters.map(|text| TopicFilter::new(text).expect("they are valid"));
+        filters.collect()
+    }
+
+    fn draw_creation(&mut self, name: &str) -> IntegrationEdit {
+        let (space, filters) = self.draw_route();
         let target = match self.p.tenants {
             // A bridge, which is never partitioned.
             Some(_) if name == PERMANENT => vec![4 << 3 | 2, 0],
@@ -100,7 +115,7 @@ impl Simulation {
             _ => Vec::new(),
         };
         let target = EncodedTarget(target.into());
-        let mut settings = IntegrationSettings::new(name, filters.collect(), target);
+        let mut settings = IntegrationSettings::new(name, filters, target);
         settings.takes_events = self.rng.chance(2, 3);
         // Half of them never fill, so that every loss is found.
         if self.rng.chance(1, 2) {
@@ -208,7 +223,11 @@ impl Simulation {
     /// Through any node, without waiting for the response.
     pub(crate) fn submit_edit(&mut self, edit: Edit) {
         let n = self.some_expected();
-        note!(self, "the admin asks n{n}: {edit:?}");
+        self.submit_edit_to(n, edit);
+    }
+
+    pub(crate) fn submit_edit_to(&mut self, n: NodeNo, edit: Edit) {
+        note!(self, "n{n} is asked for {edit:?}");
         let change = Change {
             at: self.time_of_day(n),
             edit,

@@ -62,6 +62,8 @@ struct Driver {
     requests: BTreeMap<u64, (Request, Option<ResultBatch>)>,
     chunk_read: Option<u64>,
     report: Option<(u64, Command)>,
+    /// When it looks for the next batch, while it feeds a replay.
+    feeds_at: Option<u64>,
 }
 
 impl Forwarders {
@@ -141,6 +143,13 @@ impl Simulation {
                 if let Some(due) = driver.due {
                     self.wake(n, Part::Forwarders, due);
                 }
+                if let Some(at) = &mut driver.feeds_at {
+                    if *at <= self.now {
+                        self.feed_replay(n, partition.spool);
+                        *at = self.now + self.rng.within(10, 2 * RETRY);
+                    }
+                    self.wake(n, Part::Forwarders, *at);
+                }
                 self.nodes[n].forwarders.running.insert(partition, driver);
             }
         }
@@ -187,9 +196,11 @@ impl Simulation {
     fn assign(&mut self, n: NodeNo, partition: PartitionId, mut assignment: Assignment) {
         let params = self.p.integrations.expect("only such runs create any");
         assignment.share = assignment.share.min(params.share);
+        let feeds_at = assignment.feeds_replay.then_some(self.now);
         let present = self.nodes[n].forwarders.running.get_mut(&partition);
         if let Some(driver) = present.filter(|driver| driver.owner == assignment.owner) {
             driver.due = Some(0);
+            driver.feeds_at = feeds_at.map(|now| driver.feeds_at.unwrap_or(now));
             return driver.core.update(assignment);
         }
         let owner = assignment.owner;
@@ -204,6 +215,7 @@ impl Simulation {
             requests: BTreeMap::new(),
             chunk_read: None,
             report: None,
+            feeds_at,
         };
         self.nodes[n].forwarders.running.insert(partition, driver);
     }

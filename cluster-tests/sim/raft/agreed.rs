@@ -130,6 +130,7 @@ impl Simulation {
         self.note_entry(index, entry.as_deref());
         self.follow_sessions(entry.as_deref(), &applied.effects);
         if let Some(entry) = &entry {
+            self.follow_streams(index, entry, &applied.effects);
             self.check_discards(index, entry, &applied.effects);
         }
         self.raft.log.push(CommittedEntry {
