@@ -1,6 +1,6 @@
 //! The command line for people and scripts, and the import and export of fleets: a client of the public API.
 //!
-//! There is no broker code in it. Of the core it knows IDs and MQTT's packets.
+//! There is no broker code in it. Of the core it knows IDs, positions in streams and MQTT's packets.
 
 // Both macros panic when nobody reads what they write.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

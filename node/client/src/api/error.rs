@@ -139,6 +139,17 @@ impl Error {
         }
     }
 
+    /// Whether the same call may succeed once a node is back.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::NoAnswer { fault, .. } => *fault != CallFault::TooLarge,
+            other => matches!(
+                other.code(),
+                Some(Code::Unavailable | Code::DeadlineExceeded)
+            ),
+        }
+    }
+
     /// Whether it took the whole time that a server has to find out.
     pub(super) fn is_silence(&self) -> bool {
         match self {

@@ -44,6 +44,10 @@ pub enum Error {
     /// Why the message would become a dead letter.
     #[error("{}", output::escape::text(.0))]
     Transform(String),
+    /// A read or replay of a stream lacks messages of its range.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Incomplete(String),
     /// The terminal, standard input or the system's randomness failed.
     #[error("reading a password")]
     Secret(#[source] std::io::Error),

@@ -31,6 +31,7 @@ pub(crate) mod secrets;
 mod session;
 mod single_broker;
 pub(crate) mod space;
+mod stream;
 mod times;
 mod topic;
 mod tree;
@@ -53,6 +54,8 @@ pub use mqtt::{Pub, Sub};
 pub(crate) use reference::{Reference, ResourceArgument};
 pub(crate) use session::Session;
 pub(crate) use space::{Space, SpaceFlags};
+#[doc(hidden)]
+pub use stream::StreamCommand;
 pub use topic::TopicCommand;
 pub use tree::{Broker as BrokerCommand, IotCommand};
 pub use user_logs::LogFlags;
@@ -99,6 +102,7 @@ async fn call(session: &Session<'_>, command: &IotCommand) -> Result<(), Error> 
         IotCommand::Client { command } => Box::pin(command.run(session)).await,
         IotCommand::Group { command } => Box::pin(command.run(session)).await,
         IotCommand::Topic { command } => Box::pin(command.run(session)).await,
+        IotCommand::Stream { command } => Box::pin(command.run(session)).await,
         IotCommand::Mqtt { .. } => Ok(()),
     }
 }

@@ -40,7 +40,7 @@ pub enum TopicCommand {
     Get(Topic),
     /// Delete the retained message of a topic; connected subscribers get an empty message.
     Delete(Topic),
-    /// List the clients, offline sessions, groups and integrations that receive a topic.
+    /// List the clients, offline sessions, groups, integrations and streams that receive a topic.
     Subscribers {
         #[command(flatten)]
         topic: Topic,
@@ -181,7 +181,7 @@ async fn subscribers(
         let subscriber: Subscriber = typed(subscriber)?;
         let subscription = subscriber.subscription.unwrap_or_default();
         let state = match (subscriber.kind.as_str(), subscriber.connected) {
-            ("integration", _) => "",
+            ("integration" | "stream", _) => "",
             (_, true) => "connected",
             (_, false) => "offline",
         };
@@ -237,7 +237,7 @@ async fn tail(
     }
 }
 
-fn tail_line(message: &TopicMessage) -> String {
+pub(super) fn tail_line(message: &TopicMessage) -> String {
     let (time, topic) = (cells::moment(message.time), escape::text(&message.topic));
     let line = format!("{time} {topic} {}", escape::bytes(&message.payload));
     if usize::try_from(message.payload_bytes) == Ok(message.payload.len()) {

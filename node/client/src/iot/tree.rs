@@ -21,6 +21,7 @@ use super::{
     passwords::Passwords,
     resources::{self, Changes, New},
     session::Session,
+    stream::StreamCommand,
     topic::TopicCommand,
 };
 
@@ -56,6 +57,12 @@ pub enum IotCommand {
     Topic {
         #[command(subcommand)]
         command: Box<TopicCommand>,
+    },
+    /// Same as `mainstay stream`.
+    #[doc(hidden)]
+    Stream {
+        #[command(subcommand)]
+        command: Box<StreamCommand>,
     },
     /// Same as `mainstay integration`.
     Integration {

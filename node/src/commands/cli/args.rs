@@ -188,6 +188,14 @@ Examples:
         #[command(subcommand)]
         command: Box<iot::TopicCommand>,
     },
+    /// Keep the history of topics, read it, and replay it into an integration.
+    #[command(args_override_self = true)]
+    Stream {
+        #[command(flatten)]
+        remote: api::Flags,
+        #[command(subcommand)]
+        command: Box<iot::StreamCommand>,
+    },
     /// Inspect the groups of shared subscriptions.
     #[command(args_override_self = true)]
     Group {
@@ -253,7 +261,7 @@ Examples:
         #[command(subcommand)]
         command: NodeCommand,
     },
-    /// Make brokers, users, roles, issuers, routes and integrations match a file.
+    /// Make brokers, users, roles, issuers, routes, integrations and streams match a file.
     #[command(
         args_override_self = true,
         after_help = "Each table creates or updates its object. With prune = true in a [[broker]] or [[registry]], what it does not list is
@@ -695,7 +703,13 @@ rules = ["allow read sensors/#"]
 [[broker.integration]]
 name = "hook"
 mqtt_topics = ["#"]
-target.webhook.url = "https://example.org/iot""##;
+target.webhook.url = "https://example.org/iot"
+
+So do [[registry.stream]] and [[broker.stream]]:
+
+[[broker.stream]]
+name = "history"
+mqtt_topics = ["sensors/#"]"##;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {

@@ -285,6 +285,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Topic { remote, command } => {
             call_concise(&IotCommand::Topic { command }, remote, &printer)
         }
+        Command::Stream { remote, command } => {
+            call_concise(&IotCommand::Stream { command }, remote, &printer)
+        }
         Command::Group { remote, command } => {
             call_concise(&IotCommand::Group { command }, remote, &printer)
         }

@@ -16,6 +16,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
             "sub",
             "client",
             "topic",
+            "stream",
             "group",
             "top",
             "logs",

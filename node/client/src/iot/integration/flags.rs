@@ -93,8 +93,8 @@ fn parse_attempts(text: &str) -> Result<u32, &'static str> {
     )
 }
 
-/// The API reads 0 as the largest limit.
-fn parse_size(text: &str) -> Result<i64, &'static str> {
+/// The API reads 0 as the default limit.
+pub(in crate::iot) fn parse_size(text: &str) -> Result<i64, &'static str> {
     let bytes = size::parse(text).and_then(|bytes| bytes.try_into().ok());
     let bytes = bytes.filter(|bytes| *bytes > 0);
     bytes.ok_or("expected a size such as 100MiB or 2GB")

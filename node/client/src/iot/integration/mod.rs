@@ -16,5 +16,6 @@ mod target_kind;
 mod transform;
 mod tree;
 
+pub(super) use flags::parse_size;
 pub use tree::IntegrationCommand;
 pub(super) use tree::run;

@@ -18,6 +18,7 @@ use crate::{
         limit::Limit,
         reference::{self, Reference},
         session::Session,
+        stream::describe_replay,
     },
     output::escape,
     size,
@@ -161,6 +162,7 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         0 if integration.transform.is_empty() => String::new(),
         count => count.to_string(),
     };
+    let replay = status.replay.as_ref().map(describe_replay);
     let lines = [
         ("state:", state),
         ("warning:", status.stall.clone()),
@@ -168,6 +170,7 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         ("last error:", error),
         ("blocked by:", describe_blocker(status, name)),
         ("backlog:", backlog),
+        ("replay:", replay.unwrap_or_default()),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
         ("filtered:", filtered),

@@ -11,7 +11,9 @@ use super::{
     show,
     transform::Try,
 };
-use crate::iot::{Error, args::AsyncFlag, limit::Limit, resources, session::Session};
+use crate::iot::{
+    Error, args::AsyncFlag, fields, limit::Limit, resources, session::Session, stream::STREAMS,
+};
 
 const ADD: &str =
     "Create an integration; give one of --webhook, --kafka, --postgres, --mqtt and --republish";
@@ -56,7 +58,7 @@ Examples:
     Pause(SelectedIntegration),
     /// Resume forwarding.
     Resume(SelectedIntegration),
-    /// Show the state, the last error and the backlog.
+    /// Show the state, the last error, the backlog and the replay of a stream.
     Status(WhichIntegration),
     /// Send one sample message, without the transform, and show the target's response; the exit code is 1 if it was not delivered.
     Test(WhichIntegration),
@@ -83,6 +85,10 @@ Examples:
   mainstay integration dead-letters replay hook --number 3,4
   mainstay integration dead-letters purge hook")]
     DeadLetters(Box<DeadLetters>),
+    /// Stop the replay of a stream, or remove the status of a finished one; the backlog is kept.
+    #[doc(hidden)]
+    #[command(after_help = "Example:\n  mainstay integration cancel-replay db")]
+    CancelReplay(SelectedIntegration),
     /// Manage the Kafka connections through which the exports of `iot registry yds-export` deliver.
     Connection {
         #[command(subcommand)]
@@ -120,11 +126,20 @@ pub(in crate::iot) async fn run(
         IntegrationCommand::Blocking(blocking) => blocking.run(session).await,
         IntegrationCommand::Skip(skip) => skip.run(session).await,
         IntegrationCommand::DeadLetters(letters) => letters.run(session).await,
+        IntegrationCommand::CancelReplay(one) => one.cancel_replay(session).await,
         IntegrationCommand::Connection { command } => command.run(session).await,
     }
 }
 
 impl SelectedIntegration {
+    async fn cancel_replay(&self, session: &Session<'_>) -> Result<(), Error> {
+        let id = self.which.reference()?.id(session).await?;
+        let request = vec![("integration_id", fields::text(id))];
+        session
+            .change(STREAMS, "CancelReplay", request, self.waiting.no_wait)
+            .await
+    }
+
     async fn run(&self, session: &Session<'_>, method: &str) -> Result<(), Error> {
         resources::simple(
             session,

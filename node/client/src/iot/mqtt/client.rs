@@ -19,7 +19,10 @@ use mainstay_outbound::{
 use tokio::time::timeout;
 
 use super::{Login, MqttError, properties};
-use crate::{output::Value, random};
+use crate::{
+    output::{Value, note},
+    random,
+};
 
 /// Seconds of the CONNECT.
 const KEEP_ALIVE: u16 = 60;
@@ -286,6 +289,10 @@ impl Client {
             Packet::Suback(suback) => match suback.codes().next() {
                 Some(code) => {
                     let text = suback.properties.text(PropertyId::ReasonString);
+                    // Such as a start that a stream no longer has.
+                    if let (SubackCode::Granted(_), Some(text)) = (code, text) {
+                        note(&format!("warning: {text}"));
+                    }
                     let reason = code.reason_code().because(text.unwrap_or_default());
                     Event::Subscribed(code, (version == Version::V5).then(|| reason.into()))
                 }

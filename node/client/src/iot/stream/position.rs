@@ -1,0 +1,93 @@
+//! The positions of `--from` and `--until`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use mainstay_core::{state::streams::StreamPosition, time::WallTime};
+use mainstay_proto::mainstay::v1::{ListStreamMessagesRequest, ListStreamMessagesResponse};
+use prost_types::Timestamp;
+
+use super::STREAMS;
+use crate::{
+    iot::{Error, session::Session},
+    output::note,
+};
+
+const NANOS: i64 = 1_000_000_000;
+
+/// A relative time is resolved here, once, so that it does not move between pages and retries.
+pub(super) fn parse(text: &str) -> Result<StreamPosition, String> {
+    let time = || {
+        let Timestamp { seconds, nanos } = text.parse().ok()?;
+        let nanos = seconds.saturating_mul(NANOS).saturating_add(nanos.into());
+        Some(StreamPosition::Time(WallTime(nanos)))
+    };
+    let position = StreamPosition::parse(text, now()).or_else(time);
+    position.ok_or_else(|| format!("expected an RFC 3339 time, {}", StreamPosition::FORMS))
+}
+
+/// As the API reads it.
+pub(super) fn text(position: StreamPosition) -> String {
+    match position {
+        StreamPosition::Earliest => "earliest".to_owned(),
+        StreamPosition::Latest => "latest".to_owned(),
+        StreamPosition::Offset(offset) => format!("offset:{offset}"),
+        StreamPosition::Time(WallTime(nanos)) => {
+            let since_epoch = std::time::Duration::from_nanos(nanos.max(0).unsigned_abs());
+            Timestamp::from(UNIX_EPOCH + since_epoch).to_string()
+        }
+    }
+}
+
+pub(super) fn now() -> WallTime {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    WallTime(i64::try_from(since_epoch.unwrap_or_default().as_nanos()).unwrap_or(i64::MAX))
+}
+
+/// Says so if the stream may have dropped messages since a start by time, which the API does not count as missed.
+pub(super) async fn note_early_start(
+    session: &Session<'_>,
+    space_id: &str,
+    name: &str,
+    from: StreamPosition,
+) -> Result<(), Error> {
+    if !matches!(from, StreamPosition::Time(time) if time < now()) {
+        return Ok(());
+    }
+    // The range is empty, so the response has only the offset of its start.
+    let request = ListStreamMessagesRequest {
+        space_id: space_id.to_owned(),
+        name: name.to_owned(),
+        from: text(from),
+        until: text(StreamPosition::Offset(0)),
+        ..Default::default()
+    };
+    let api = session.api();
+    let page: ListStreamMessagesResponse = api.query(STREAMS, "ListMessages", &request).await?;
+    if page.first_offset > 0 && page.next_offset <= page.first_offset {
+        note(&format!(
+            "note: the stream has no message from before the start, and has dropped those before offset {}; \
+             some of them may have been in the range",
+            page.first_offset
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_time_is_sent_as_an_absolute_one() {
+        let sent = |given| text(parse(given).unwrap());
+        for same in ["earliest", "latest", "offset:7", "2026-01-02T03:04:05.500Z"] {
+            assert_eq!(sent(same), same);
+        }
+        assert_eq!(sent("2026-01-02T03:04:05+03:00"), "2026-01-02T00:04:05Z");
+        assert_eq!(sent("1700000000000001"), "2023-11-14T22:13:20.000001Z");
+        assert_eq!(sent("ago:99999d"), "1970-01-01T00:00:00Z");
+        for bad in ["", "17", "2h", "offset:-1", "yesterday"] {
+            assert!(parse(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! `stream replay`, and the progress of a replay as text.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, builder::NonEmptyStringValueParser};
+use mainstay_core::state::streams::StreamPosition;
+use mainstay_proto::mainstay::v1::{
+    IntegrationStatus, StartReplayRequest, StreamReplay, integration_status, stream_replay::State,
+};
+
+use super::{STREAMS, position, read::when_available, tree::WhichStream};
+use crate::{
+    api,
+    iot::{
+        Error,
+        cells::counted,
+        fields,
+        kind::Kind,
+        reference::{Reference, ResourceArgument},
+        session::Session,
+    },
+    output::{escape, note},
+};
+
+const POLL: Duration = Duration::from_millis(500);
+/// The least time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub struct Replay {
+    #[command(flatten)]
+    which: WhichStream,
+    /// Integration of the same broker or registry.
+    #[arg(long, value_name = "NAME|ID", value_parser = NonEmptyStringValueParser::new())]
+    integration: String,
+    /// Where to start, inclusive.
+    #[arg(long, value_name = "START", value_parser = position::parse)]
+    from: StreamPosition,
+    /// Where to stop, exclusive.
+    #[arg(long, value_name = "END", default_value = "latest", value_parser = position::parse)]
+    until: StreamPosition,
+    /// Only the messages that also match this topic filter.
+    #[arg(long, value_name = "FILTER", value_parser = NonEmptyStringValueParser::new())]
+    topic: Option<String>,
+    /// Return once the replay has started; `mainstay integration status` shows its progress.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl Replay {
+    pub(super) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        let space = self.which.space.resolve(session).await?;
+        let given = ResourceArgument::Either(self.integration.clone());
+        let integration = Reference::new(Kind::Integration, given).within(Some(space.reference()));
+        let request = StartReplayRequest {
+            integration_id: integration.id(session).await?,
+            space_id: space.id,
+            name: self.which.name.clone(),
+            from: position::text(self.from),
+            until: position::text(self.until),
+            filter: self.topic.clone().unwrap_or_default(),
+        };
+        position::note_early_start(session, &request.space_id, &request.name, self.from).await?;
+        let api = session.api();
+        let started: StreamReplay = api.change(STREAMS, "StartReplay", &request).await?;
+        if self.no_wait {
+            return print(session, &started);
+        }
+        let name = match session.omits_ids() {
+            true => &self.integration,
+            false => &request.integration_id,
+        };
+        note(&format!(
+            "the replay continues if this command is interrupted; `mainstay integration cancel-replay {name}` stops it"
+        ));
+        let ended = wait(session, &request.integration_id, &started).await?;
+        print(session, &ended)?;
+        Err(Error::Incomplete(match (ended.state(), ended.missed) {
+            (State::Done, 0) => return Ok(()),
+            (State::Done, missed) => format!(
+                "the replay missed {}, which the stream no longer had",
+                counted(missed, "message")
+            ),
+            _ => "the replay was stopped before its end".to_owned(),
+        }))
+    }
+}
+
+/// One line, not escaped.
+pub(in crate::iot) fn describe(replay: &StreamReplay) -> String {
+    let mut text = format!(
+        "{} from the stream {}",
+        replay.state().as_str_name(),
+        replay.stream
+    );
+    if !replay.filter.is_empty() {
+        text += &format!(" ({})", replay.filter);
+    }
+    text += &format!(
+        ": scanned {} of {}, copied {} to the backlog",
+        replay.scanned,
+        counted(replay.total, "message"),
+        replay.copied
+    );
+    if replay.missed > 0 {
+        text += &format!(", missed {}", replay.missed);
+    }
+    if replay.state() == State::Cancelled {
+        text += &format!("; resume it with --from offset:{}", replay.next_offset);
+    }
+    text
+}
+
+/// Shows the progress on standard error until the replay has ended.
+async fn wait(
+    session: &Session<'_>,
+    integration_id: &str,
+    started: &StreamReplay,
+) -> Result<StreamReplay, Error> {
+    let fetch = || async move {
+        let request = vec![("integration_id", fields::text(integration_id))];
+        let service = Kind::Integration.service();
+        let status = Box::pin(session.api().call(service, "GetStatus", request)).await?;
+        fields::typed::<IntegrationStatus>(&status).map_err(Error::from)
+    };
+    let (mut shown, mut shown_at) = (String::new(), Instant::now());
+    loop {
+        let mut status = when_available(fetch).await?;
+        let replay = status.replay.take();
+        let Some(replay) = replay.filter(|replay| replay.started_at == started.started_at) else {
+            return Err(Error::Incomplete(
+                "the result of the replay is unknown: its status was removed, or replaced by that of another replay".into(),
+            ));
+        };
+        if replay.state() != State::Running {
+            return Ok(replay);
+        }
+        // A replay waits for the backlog to shrink.
+        let line = describe(&replay)
+            + &match status.state() {
+                integration_status::State::Paused => "; the integration is paused".to_owned(),
+                integration_status::State::Retrying => {
+                    format!("; the integration is retrying: {}", status.last_error)
+                }
+                _ => String::new(),
+            };
+        if line != shown && shown_at.elapsed() >= PROGRESS_EVERY {
+            note(&line);
+            (shown, shown_at) = (line, Instant::now());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn print(session: &Session<'_>, replay: &StreamReplay) -> Result<(), Error> {
+    if !session.printer().is_text() {
+        return session.print(&api::dynamic(replay)?);
+    }
+    let line = format!("{}\n", escape::text(&describe(replay)));
+    Ok(session.printer().raw(line.as_bytes())?)
+}
