@@ -16,7 +16,11 @@ use mainstay_core::{
 use mainstay_targets::transform;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
 
-use super::{command_line::CommandLine, prose::counted, to_proto::quoted};
+use super::{
+    command_line::{CommandLine, argument},
+    prose::counted,
+    to_proto::quoted,
+};
 
 /// Why a change is deferred, and what ends that.
 pub(crate) struct Deferred {
@@ -86,6 +90,10 @@ pub(crate) fn difference(state: &Replica, object: &ObjectKey, edit: &HandEdit) -
 
 pub(crate) fn deferred(state: &Replica, object: &ObjectKey) -> Option<Deferred> {
     let commands = CommandLine::new(state.catalog());
+    let stream_command = |verb: &str| {
+        let command = format!("stream {verb} {}", argument(object.name(), "NAME"));
+        Some(commands.in_space(&command, object.space(state.catalog())?))
+    };
     let (cause, advice, command) = match (*state.managed().deferred.get(object)?, object) {
         (Deferral::User { id, .. }, _) => {
             let (user, _) = state.catalog().login(&id)?;
@@ -137,6 +145,23 @@ pub(crate) fn deferred(state: &Replica, object: &ObjectKey) -> Option<Deferred> 
                 "it keeps its backlog_bytes and full_backlog until its messages fit the file's, which would drop some".to_owned(),
                 "let the backlog drain, or set the limit by hand to drop them",
                 integration.map(|one| commands.integration("status", one)).unwrap_or_default(),
+            )
+        }
+        (Deferral::Stream { spool }, _) => (
+            format!(
+                "not deleted, since it has {}; it keeps recording, and is deleted once it is empty",
+                counted(state.backlog(spool).messages, "message")
+            ),
+            "list it in the file again to keep it, or delete it with its messages",
+            stream_command("delete")?,
+        ),
+        (Deferral::Retention { max_age_secs, max_bytes }, _) => {
+            let keys = [max_age_secs.map(|_| "max_age"), max_bytes.map(|_| "max_bytes")];
+            let keys = Vec::from_iter(keys.into_iter().flatten()).join(" and ");
+            (
+                format!("it keeps its {keys} until its messages fit the file's, which would drop some"),
+                "restore the limit in the file, or set it with `mainstay stream update` to drop them",
+                stream_command("get")?,
             )
         }
     };

@@ -9,7 +9,7 @@ use crate::{
     ids::{LogPosition, ResourceId, SpaceId},
     state::{
         config_file::{ObjectKey, ObjectValues, OmittedKeys},
-        spools::AtLimit,
+        spools::{AtLimit, SpoolId},
     },
 };
 
@@ -48,6 +48,13 @@ pub enum Deferral {
     },
     /// The end of `mainstay-full-queue=hold` in a space with full queues. `has_label`: the file sets it to `drop`.
     Hold { has_label: bool },
+    /// A pruned stream, which keeps recording.
+    Stream { spool: SpoolId },
+    /// The lower limits of a stream that its messages exceed; at least one.
+    Retention {
+        max_age_secs: Option<u32>,
+        max_bytes: Option<u64>,
+    },
 }
 
 /// A record of a snapshot. New kinds go to the end.

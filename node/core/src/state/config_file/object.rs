@@ -12,10 +12,11 @@ use crate::{
             Status, Trust,
         },
         integrations::{IntegrationEdit, IntegrationSettings, Integrations},
+        streams::{StreamEdit, StreamSettings, Streams},
     },
 };
 
-/// Names an object as a file does, so it stays the same when the object is deleted and created again.
+/// Names an object as a file does, so it stays the same when the object is deleted and created again. New variants go to the end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ObjectKey {
     /// A registry, broker or device. One without a name has its ID in that place.
@@ -27,6 +28,7 @@ pub enum ObjectKey {
     Route(RouteKey),
     /// A stream connection, by its database.
     Connection(FolderId, Arc<str>),
+    Stream(SpaceId, Arc<str>),
 }
 
 /// The keys that keep their value because the object's table omits them. An edit of these is no difference from the file.
@@ -60,6 +62,7 @@ impl ObjectKey {
             Self::Integration(..) => "integration",
             Self::Route(_) => "route",
             Self::Connection(..) => "stream_connection",
+            Self::Stream(..) => "stream",
         }
     }
 
@@ -71,6 +74,7 @@ impl ObjectKey {
             | Self::Issuer(_, name)
             | Self::Integration(_, name)
             | Self::Connection(_, name)
+            | Self::Stream(_, name)
             | Self::Route(RouteKey::ServerName(name) | RouteKey::Listener(name)) => name,
             Self::Route(RouteKey::Default) => "default",
         }
@@ -83,7 +87,8 @@ impl ObjectKey {
             Self::User(space, _)
             | Self::Role(space, _)
             | Self::Issuer(space, _)
-            | Self::Integration(space, _) => Some(*space),
+            | Self::Integration(space, _)
+            | Self::Stream(space, _) => Some(*space),
             Self::Route(key) => Some(catalog.route(key)?.space),
             Self::Connection(..) => None,
         }
@@ -142,6 +147,16 @@ impl ObjectKey {
             | Edit::RemoveCertificate { owner, .. } => Vec::from_iter(of_id(owner)),
             Edit::Access(edit) => Self::of_access_edit(edit, catalog),
             Edit::Integration(edit) => Self::of_integration_edit(edit, integrations),
+            Edit::Stream(edit) => match &**edit {
+                StreamEdit::Create { space, name, .. }
+                | StreamEdit::Update { space, name, .. }
+                | StreamEdit::Delete { space, name } => {
+                    vec![Self::Stream(*space, Arc::clone(name))]
+                }
+                StreamEdit::StartReplay { .. }
+                | StreamEdit::CancelReplay { .. }
+                | StreamEdit::ContinueReplay(_) => Vec::new(),
+            },
             Edit::SetDisabled { .. }
             | Edit::Purge { .. }
             | Edit::AddExport { .. }
@@ -150,7 +165,6 @@ impl ObjectKey {
             | Edit::RemoveToken { .. }
             | Edit::AddServiceAccount(_)
             | Edit::RemoveServiceAccount { .. }
-            | Edit::Stream(_)
             | Edit::ReportFile(_) => Vec::new(),
         }
     }
@@ -242,7 +256,12 @@ impl ObjectKey {
     }
 
     /// `None` if it does not exist.
-    pub fn values(&self, catalog: &Catalog, integrations: &Integrations) -> Option<ObjectValues> {
+    pub(in crate::state) fn values(
+        &self,
+        catalog: &Catalog,
+        integrations: &Integrations,
+        streams: &Streams,
+    ) -> Option<ObjectValues> {
         let mut values = ObjectValues::default();
         match self {
             Self::Resource(..) | Self::User(..) => {
@@ -271,6 +290,7 @@ impl ObjectKey {
             Self::Connection(folder, database) => {
                 values.add_delivery(&integrations.connection(folder, database)?.settings);
             }
+            Self::Stream(space, name) => values.add_stream(&streams.named(space, name)?.settings),
         }
         Some(values)
     }
@@ -364,6 +384,13 @@ impl ObjectValues {
                 self.0.insert(key.to_owned(), service.encoded.to_vec());
             }
         }
+    }
+
+    pub(in crate::state) fn add_stream(&mut self, settings: &StreamSettings) {
+        self.add("description", &settings.description);
+        self.add("mqtt_topics", &settings.filters);
+        self.add("max_age", &settings.max_age_secs);
+        self.add("max_bytes", &settings.max_bytes);
     }
 
     fn add_delivery(&mut self, settings: &IntegrationSettings) {

@@ -99,8 +99,10 @@ fn change(state: &Replica, object: &ObjectKey, deferral: Deferral) -> AppliedCha
         Deferral::User { id, .. } | Deferral::Integration { id, .. } => {
             (Action::Deleted, id.to_string())
         }
-        Deferral::Role => (Action::Deleted, String::new()),
-        Deferral::Limit { .. } | Deferral::Hold { .. } => (Action::Updated, String::new()),
+        Deferral::Role | Deferral::Stream { .. } => (Action::Deleted, String::new()),
+        Deferral::Limit { .. } | Deferral::Hold { .. } | Deferral::Retention { .. } => {
+            (Action::Updated, String::new())
+        }
     };
     let space = object
         .space(state.catalog())

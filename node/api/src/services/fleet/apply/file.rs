@@ -42,7 +42,7 @@ pub struct SpaceTables {
     pub certificate: Option<String>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// `apply` deletes the users, roles, issuers, routes and integrations that are not listed.
+    /// `apply` deletes the users, roles, issuers, routes, integrations and streams that are not listed.
     #[serde(default)]
     pub prune: bool,
     /// Only in a registry.
@@ -58,6 +58,9 @@ pub struct SpaceTables {
     pub issuer: Vec<RequestTable>,
     #[serde(default)]
     pub route: Vec<Route>,
+    #[doc(hidden)]
+    #[serde(default)]
+    pub stream: Vec<RequestTable>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -15,6 +15,7 @@ mod plan;
 mod planner;
 mod prune;
 mod resources;
+mod streams;
 mod version;
 mod watch;
 

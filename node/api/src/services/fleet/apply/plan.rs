@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::{
     cluster_state::ClusterState,
-    context::{access_conflict, managed, to_proto::quoted},
+    context::{access_conflict, conflict, managed, to_proto::quoted},
 };
 
 /// Users or devices that are proposed at once. As for an import, this leaves room in the lanes for clients.
@@ -81,9 +81,11 @@ impl Plan {
         let steps = Vec::from_iter(steps.filter(|step| !step.edits.is_empty() || step.is_tracked));
         let runs = steps.chunk_by(|a, b| a.is_independent_of(b));
         for batch in Vec::from_iter(runs.flat_map(|run| run.chunks(IN_FLIGHT))) {
-            // Every node must route to a renamed integration before the old one goes.
-            if (batch[0].kind, batch[0].action) == ("integration", Action::Deleted)
-                && !done.is_empty()
+            // Every node must route to a renamed integration or stream before the old one goes.
+            if matches!(
+                (batch[0].kind, batch[0].action),
+                ("integration" | "stream", Action::Deleted)
+            ) && !done.is_empty()
             {
                 cluster.wait_for_all_nodes().await?;
             }
@@ -282,6 +284,14 @@ pub(super) fn refused(refusal: Refusal, edit: Option<&Edit>, catalog: &Catalog) 
         (Refusal::Conflict(Conflict::Stale), _) => Status::aborted(refusal.to_string()),
         (Refusal::Conflict(conflict), Some(Edit::Access(edit))) => {
             access_conflict::status(conflict, edit, catalog)
+        }
+        (Refusal::Conflict(found), Some(Edit::Stream(edit))) => {
+            // A file has no such key.
+            let status = conflict::of_stream(found, edit);
+            Status::new(
+                status.code(),
+                status.message().trim_start_matches("space_id: "),
+            )
         }
         (Refusal::Conflict(Conflict::TooMany), Some(Edit::Integration(_))) => {
             Status::failed_precondition(format!(

@@ -1,6 +1,6 @@
 //! Compares a file with the cluster, and tries each edit on a copy of the state. It proposes nothing.
 //!
-//! `resources`, `access`, `integrations`, `prune` and `leftovers` add the methods for their tables.
+//! `resources`, `access`, `integrations`, `streams`, `prune` and `leftovers` add the methods for their tables.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -212,9 +212,6 @@ impl Planner<'_> {
             let lowered = consequences::of_integrations(&self.before, &self.trial, |_| true);
             self.plan.warnings.extend(lowered);
         }
-        let values = |state: &Replica, object: &ObjectKey| {
-            object.values(state.catalog(), state.integrations())
-        };
         let steps = self.plan.steps.iter_mut();
         for step in steps.filter(|step| step.is_change && step.action == Action::Updated) {
             let renamed = step.id.and_then(|id| self.before.catalog().get(&id));
@@ -224,7 +221,7 @@ impl Planner<'_> {
             step.keys
                 .extend((former != step.object).then(|| "name".to_owned()));
             if let Some((old, new)) =
-                values(&self.before, &former).zip(values(&self.trial, &step.object))
+                (self.before.object_values(&former)).zip(self.trial.object_values(&step.object))
             {
                 step.keys.extend(managed::changed_keys(&old, &new));
             }
@@ -277,6 +274,7 @@ impl Planner<'_> {
     /// Roles precede the users and issuers that name them. Routes come late, since they let clients in.
     async fn space(&mut self, space: Space<'_>) -> Result<(), Status> {
         self.section(space, Self::integrations, Self::prune_integrations)?;
+        self.section(space, Self::streams, Self::prune_streams)?;
         if self.prunes(space) {
             self.plan.pruned.push(space.id);
             self.prune_users(space).await?;

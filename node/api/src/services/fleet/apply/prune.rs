@@ -9,6 +9,7 @@ use mainstay_core::{
         config_file::{ObjectChange, ObjectKey},
         integrations::IntegrationEdit,
         replica::Outcome,
+        streams::StreamEdit,
     },
 };
 use mainstay_proto::mainstay::v1::applied_change::Action;
@@ -110,6 +111,18 @@ impl Planner<'_> {
                     Some(id),
                     edit,
                 )?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn prune_streams(&mut self, space: Space<'_>) -> Result<(), Status> {
+        for stream in self.trial.streams().clone().of_space(&space.id) {
+            if !is_listed(&space.tables.stream, &stream.name) {
+                let (space, name) = (space.id, Arc::clone(&stream.name));
+                let object = ObjectKey::Stream(space, Arc::clone(&name));
+                let edit = Edit::Stream(Box::new(StreamEdit::Delete { space, name }));
+                self.prune(object, None, edit)?;
             }
         }
         Ok(())

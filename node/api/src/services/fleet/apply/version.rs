@@ -292,10 +292,7 @@ fn manage(plan: &mut Plan, state: &Replica, version: LogPosition) -> Vec<FileCom
 
     let result = &plan.result;
     let staying = unlisted.iter().filter(|object| {
-        !result.managed().deferred.contains_key(*object)
-            && object
-                .values(result.catalog(), result.integrations())
-                .is_some()
+        !result.managed().deferred.contains_key(*object) && result.object_values(object).is_some()
     });
     plan.warnings.extend(staying.map(|object| {
         let name = managed::name(result.catalog(), object);

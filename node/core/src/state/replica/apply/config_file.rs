@@ -46,11 +46,21 @@ impl Replica {
             .state_of(copy, self.file_versions.is_restored())
     }
 
+    /// `None` if the object does not exist.
+    #[doc(hidden)]
+    pub fn object_values(&self, object: &ObjectKey) -> Option<ObjectValues> {
+        object.values(&self.catalog, &self.integrations, &self.streams)
+    }
+
     /// The values that the watched file decides; `None` if the object does not exist.
     #[doc(hidden)]
     pub fn managed_values(&self, object: &ObjectKey) -> Option<ObjectValues> {
         let omitted = self.managed.listed.get(object).copied();
-        let values = object.values(&self.catalog, &self.integrations)?;
+        let mut values = self.object_values(object)?;
+        // An edit by hand that sets a deferred limit is no difference from the file.
+        if let Some((_, wanted)) = self.deferred_retention(object) {
+            values.add_stream(&wanted);
+        }
         Some(values.without(omitted.unwrap_or_default()))
     }
 
@@ -131,17 +141,18 @@ impl Replica {
         let deferred = objects
             .iter()
             .filter(|one| self.managed.deferred.contains_key(*one));
-        let deferred =
-            Vec::from_iter(deferred.filter_map(|one| {
-                Some((one.clone(), one.values(&self.catalog, &self.integrations)?))
-            }));
-        let outcome = self.by_hand(step, objects, |state, step| state.change(step, change));
-        if !matches!(outcome, Outcome::Refused(_)) {
-            for (object, before) in deferred {
-                self.override_deferral(&object, &before, &change.edit);
+        let deferred = Vec::from_iter(
+            deferred.filter_map(|one| Some((one.clone(), self.object_values(one)?))),
+        );
+        self.by_hand(step, objects, |state, step| {
+            let outcome = state.change(step, change);
+            if !matches!(outcome, Outcome::Refused(_)) {
+                for (object, before) in deferred {
+                    state.override_deferral(&object, &before, &change.edit);
+                }
             }
-        }
-        outcome
+            outcome
+        })
     }
 
     fn objects_of(&self, edit: &Edit) -> Vec<ObjectKey> {

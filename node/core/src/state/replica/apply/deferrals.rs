@@ -16,6 +16,7 @@ use crate::{
             apply::{CommandContext, deferred_limits::end_hold},
         },
         spools::SpoolId,
+        streams::StreamEdit,
     },
     time::WallTime,
 };
@@ -88,6 +89,9 @@ impl Replica {
         for edit in edits {
             let mut edit = edit.clone();
             deferral = self.keep_limit(object, &mut edit).or(deferral);
+            if self.leaves_stream_unchanged(&edit) {
+                continue;
+            }
             match self.edit_at(step, at, edit) {
                 Outcome::Unchanged => {}
                 refused @ Outcome::Refused(_) => return refused,
@@ -142,7 +146,7 @@ impl Replica {
         before: &ObjectValues,
         edit: &Edit,
     ) {
-        let Some(after) = object.values(&self.catalog, &self.integrations) else {
+        let Some(after) = self.object_values(object) else {
             self.managed.deferred.remove(object);
             return;
         };
@@ -158,6 +162,19 @@ impl Replica {
             Some(Deferral::Integration { .. }) => &["mqtt_topics", "connection_events"],
             Some(Deferral::Limit { .. }) => &["delivery.backlog_bytes", "delivery.full_backlog"],
             Some(Deferral::Hold { .. }) => &["labels.mainstay-full-queue"],
+            Some(Deferral::Stream { .. }) => &["mqtt_topics"],
+            // The other limit stays deferred.
+            Some(Deferral::Retention {
+                max_age_secs,
+                max_bytes,
+            }) => {
+                max_age_secs.take_if(|_| changed.contains(&"max_age"));
+                max_bytes.take_if(|_| changed.contains(&"max_bytes"));
+                match (max_age_secs, max_bytes) {
+                    (None, None) => &["max_age", "max_bytes"],
+                    _ => &[],
+                }
+            }
             Some(Deferral::Role) | None => &[],
         };
         if changed.iter().any(|key| overriding.contains(key)) {
@@ -196,6 +213,10 @@ impl Replica {
                     id: one.id,
                     caught_up_at: self.completed(one.spool) + self.backlog(one.spool).messages,
                 })
+            }
+            (ObjectKey::Stream(space, name), _) => {
+                let stream = self.streams.named(space, name);
+                stream.map(|one| Deferral::Stream { spool: one.spool })
             }
             (ObjectKey::Role(..), _) => Some(Deferral::Role),
             (ObjectKey::Issuer(space, name), _) => {
@@ -288,7 +309,31 @@ impl Replica {
                 Some(_) if self.would_drop(object, (backlog_bytes, at_limit)) => NextStep::Wait,
                 Some(edit) => NextStep::Finish(Edit::Integration(Box::new(edit))),
             },
+            (Deferral::Stream { spool }, _) => match self.streams.get(spool) {
+                None => NextStep::Cancel,
+                Some(_) if self.backlog(spool).messages > 0 => NextStep::Wait,
+                Some(one) => NextStep::Finish(Edit::Stream(Box::new(StreamEdit::Delete {
+                    space: one.space,
+                    name: Arc::clone(&one.name),
+                }))),
+            },
+            (Deferral::Retention { .. }, _) => self.lower_retention(object),
         }
+    }
+
+    fn lower_retention(&self, object: &ObjectKey) -> NextStep {
+        let Some((stream, mut settings)) = self.deferred_retention(object) else {
+            return NextStep::Cancel;
+        };
+        if self.keep_retention(stream, &mut settings).is_some() {
+            return NextStep::Wait;
+        }
+        NextStep::Finish(Edit::Stream(Box::new(StreamEdit::Update {
+            space: stream.space,
+            name: Arc::clone(&stream.name),
+            expected: stream.version,
+            settings,
+        })))
     }
 
     fn may_have_messages(&self, user: &Principal) -> bool {

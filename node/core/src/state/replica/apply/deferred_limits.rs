@@ -1,13 +1,17 @@
 //! Keeps a file from setting a limit or a policy under which the next message would drop stored ones.
 
+use std::mem::replace;
+
 use crate::{
     ids::{ResourceId, SpaceId},
+    limits::CLOCK_STEP,
     state::{
         catalog::{Edit, FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Resource, Settings},
         config_file::{Deferral, ObjectKey},
         integrations::{Integration, IntegrationEdit, IntegrationSettings, StreamConnection},
         replica::Replica,
         spools::AtLimit,
+        streams::{Stream, StreamEdit, StreamSettings},
     },
 };
 
@@ -31,6 +35,18 @@ impl Replica {
         let edit = match edit {
             Edit::Integration(edit) => edit,
             Edit::Update { id, settings, .. } => return self.keep_hold(id, settings),
+            Edit::Stream(edit) => {
+                let StreamEdit::Update {
+                    space,
+                    name,
+                    settings,
+                    ..
+                } = &mut **edit
+                else {
+                    return None;
+                };
+                return self.keep_retention(self.streams.named(space, name)?, settings);
+            }
             _ => return None,
         };
         let (IntegrationEdit::Update { settings, .. }
@@ -115,6 +131,65 @@ impl Replica {
             }
             _ => None,
         }
+    }
+
+    /// As [`Self::keep_limit`], for each limit of a stream.
+    pub(super) fn keep_retention(
+        &self,
+        stream: &Stream,
+        new: &mut StreamSettings,
+    ) -> Option<Deferral> {
+        let (present, backlog) = (&stream.settings, self.backlog(stream.spool));
+        // The clock is behind by up to one step, and the next one would drop what has expired meanwhile.
+        let age = self.clock.time.since(backlog.oldest?) + present.chunk_age().min(CLOCK_STEP);
+        let is_too_old = new.max_age_secs < present.max_age_secs && age >= new.max_age();
+        let is_too_large = new.max_bytes < present.max_bytes.min(backlog.bytes);
+        (is_too_old || is_too_large).then(|| Deferral::Retention {
+            max_age_secs: is_too_old.then(|| replace(&mut new.max_age_secs, present.max_age_secs)),
+            max_bytes: is_too_large.then(|| replace(&mut new.max_bytes, present.max_bytes)),
+        })
+    }
+
+    /// A stream with deferred limits, and its settings once they apply.
+    pub(super) fn deferred_retention(
+        &self,
+        object: &ObjectKey,
+    ) -> Option<(&Stream, StreamSettings)> {
+        let ObjectKey::Stream(space, name) = object else {
+            return None;
+        };
+        let Deferral::Retention {
+            max_age_secs,
+            max_bytes,
+        } = *self.managed.deferred.get(object)?
+        else {
+            return None;
+        };
+        let stream: &Stream = self.streams.named(space, name)?;
+        let settings = StreamSettings {
+            max_age_secs: max_age_secs.unwrap_or(stream.settings.max_age_secs),
+            max_bytes: max_bytes.unwrap_or(stream.settings.max_bytes),
+            ..stream.settings.clone()
+        };
+        Some((stream, settings))
+    }
+
+    /// Whether nothing is left of an update without its deferred limits.
+    pub(super) fn leaves_stream_unchanged(&self, edit: &Edit) -> bool {
+        let Edit::Stream(edit) = edit else {
+            return false;
+        };
+        let StreamEdit::Update {
+            space,
+            name,
+            settings,
+            ..
+        } = &**edit
+        else {
+            return false;
+        };
+        let present = self.streams.named(space, name);
+        present.is_some_and(|one| one.settings == *settings)
     }
 
     /// Keeps `mainstay-full-queue=hold` in the new settings of a registry or broker that needs it.
