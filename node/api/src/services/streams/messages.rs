@@ -81,7 +81,12 @@ pub(super) fn positions(
     now: WallTime,
 ) -> Result<(StreamPosition, StreamPosition), Status> {
     let position = |field: &str, text: &str, default: StreamPosition| {
-        let time = || to_proto::wall(&text.parse::<Timestamp>().ok()?);
+        let time = || {
+            let time = text.parse::<Timestamp>().ok()?;
+            // The year 9999 is a common way to say "no end".
+            let extreme = WallTime(time.seconds.signum() * i64::MAX);
+            Some(to_proto::wall(&time).unwrap_or(extreme))
+        };
         let parsed = StreamPosition::parse(text, now).or_else(|| time().map(StreamPosition::Time));
         parsed
             .or(text.is_empty().then_some(default))

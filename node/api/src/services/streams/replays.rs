@@ -6,7 +6,7 @@ use mainstay_core::state::{
     catalog::Operation as KeptOperation,
     integrations::Integration,
     replica::Replica,
-    streams::{Replay, ReplayState, StreamEdit},
+    streams::{Replay, ReplayState, StreamEdit, StreamPosition},
 };
 use mainstay_proto::{
     mainstay::v1::{StartReplayRequest, StreamReplay, stream_replay::State},
@@ -38,6 +38,13 @@ pub(super) async fn start(
     let stream = Arc::clone(find(caller, &state, Action::Change, &asked.space_id, &asked.name)?.0);
     let filter = topic_argument::filter(state.catalog(), stream.space, &asked.filter)?;
     let (from, until) = messages::positions(&asked.from, &asked.until, at)?;
+    if let (StreamPosition::Offset(start), StreamPosition::Offset(end)) = (from, until)
+        && end < start
+    {
+        return Err(Status::invalid_argument(format!(
+            "until: expected an offset after from ({start}), found {end}"
+        )));
+    }
     let records = messages::partition(&state, &stream)?;
     drop(state);
     let find_range = move || messages::range(&records, from, until);

@@ -186,6 +186,24 @@ fn releases(world: &TestCluster) -> usize {
         .count()
 }
 
+/// A step in front of it in the same entry may be outdated, and the wills would then be dated too early.
+#[test]
+fn a_sweep_waits_until_a_step_of_the_clock_is_applied() {
+    let (mut world, claim) = with_handovers(3);
+    connect(&mut world, 2, &claim);
+    let (failed, before) = (&mut world.nodes[2].does, world.log.len());
+    (failed.renew, failed.apply, failed.propose) = (false, false, false);
+    world.advance(5_000);
+    let first = |is_wanted: fn(&Command) -> bool| {
+        world.log[before..].iter().position(
+            |entry| matches!(entry, Entry::Batch { commands, .. } if commands.iter().any(is_wanted)),
+        )
+    };
+    let step = first(|command| matches!(command, Command::AdvanceClock { .. }));
+    let sweep = first(|command| matches!(command, Command::Sweep { .. }));
+    assert!(step.unwrap() < sweep.unwrap());
+}
+
 #[test]
 fn a_cut_of_all_connections_delays_no_connected_client_and_loses_no_release() {
     const CONNECTIONS: usize = 4_000;

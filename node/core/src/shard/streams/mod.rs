@@ -30,6 +30,7 @@ use crate::{
 use file_reads::FileReads;
 use reader::Reader;
 pub(super) use subscribe::StreamRefusal;
+use turns::PendingClose;
 
 /// A connection's slot, and a number that the shard never uses again.
 type ReaderId = (u32, u64);
@@ -53,8 +54,12 @@ pub(super) struct ShardStreams {
     watched: BTreeMap<SpoolId, WatchedStream>,
     /// The readers that may have something to send, in the order of their turns.
     due: VecDeque<ReaderId>,
+    /// Counts the turns.
+    turn: u64,
     files: FileReads,
-    /// When all readers are due, since a file could not be read.
+    /// By slot. The readers of these connections send nothing more.
+    closing: BTreeMap<u32, PendingClose>,
+    /// When all readers are due, since a file could not be read or a connection is to be closed.
     retry_at: Option<Moment>,
 }
 
@@ -101,11 +106,19 @@ impl ShardStreams {
         self.files = FileReads::default();
     }
 
-    /// The connection may have room for more messages.
+    /// The connection may have room for more messages. The first of its readers may take all, so that is the one that has waited
+    /// the longest.
     pub(super) fn wake_connection(&mut self, slot: u32) {
-        for (id, reader) in self.readers.range_mut((slot, 0)..=(slot, u64::MAX)) {
+        let own = self.readers.range_mut((slot, 0)..=(slot, u64::MAX));
+        let mut waiting = Vec::from_iter(own.filter(|(_, reader)| !reader.is_due));
+        waiting.sort_by_key(|(_, reader)| reader.last_sent);
+        for (id, reader) in waiting {
             reader.wake(*id, &mut self.due);
         }
+    }
+
+    fn retry_by(&mut self, at: Option<Moment>) {
+        self.retry_at = self.retry_at.into_iter().chain(at).min();
     }
 
     fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&ReaderId, &Reader)> {

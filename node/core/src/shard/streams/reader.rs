@@ -38,6 +38,8 @@ pub(super) struct Reader {
     /// `None` before its SUBACK.
     pub(super) cursor: Option<Cursor>,
     pub(super) is_due: bool,
+    /// The number of the last turn in which it sent something.
+    pub(super) last_sent: u64,
     pub(super) _permit: ReaderPermit,
 }
 

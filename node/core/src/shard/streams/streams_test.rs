@@ -17,7 +17,7 @@ use crate::{
         spools::{AtLimit, Chunk, ChunkFile, SpoolId, Spools},
         streams::{Stream, StreamSettings},
     },
-    time::{ClusterTime, WallTime},
+    time::{ClusterTime, Moment, WallTime},
 };
 
 /// Its records are read through the outbox, and never by the shard itself.
@@ -36,10 +36,16 @@ struct StreamRig {
     stream: Arc<Stream>,
     spools: Spools,
     clients: usize,
+    /// Of new subscriptions.
+    qos: QoS,
 }
 
 impl StreamRig {
     fn new() -> Self {
+        let limits = Limits {
+            send_window: 2,
+            ..Limits::default()
+        };
         let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), Routes::default()));
         let [stream, _] = [(device().space, 1), (broker().space, 2)].map(|(space, number)| {
             let settings = StreamSettings {
@@ -59,10 +65,11 @@ impl StreamRig {
         spools.create(id, stream.space);
         spools.set_limit(id, Some(16_000), AtLimit::DropOldest);
         Self {
-            rig: Rig::new(1, Limits::default(), Arc::new(table)),
+            rig: Rig::new(1, limits, Arc::new(table)),
             stream,
             spools,
             clients: 0,
+            qos: QoS::AtMostOnce,
         }
     }
 
@@ -75,6 +82,7 @@ impl StreamRig {
             let (topic, payload) = (format!("$devices/{device}/commands"), offset.to_string());
             let record = IntegrationRecord {
                 topic: &topic,
+                qos: QoS::AtLeastOnce,
                 body: payload.as_bytes().into(),
                 ..IntegrationRecord::default()
             };
@@ -96,7 +104,11 @@ impl StreamRig {
     fn subscribe(&mut self, principal: Principal, text: &str) -> (ConnId, bool) {
         self.clients += 1;
         let conn = self.rig.client(principal, &self.clients.to_string());
-        let packet = subscribe(1, &[(text, QoS::AtMostOnce)]);
+        (conn, self.add_filter(conn, text))
+    }
+
+    fn add_filter(&mut self, conn: ConnId, text: &str) -> bool {
+        let packet = subscribe(1, &[(text, self.qos)]);
         self.rig.send(conn, &packet);
         for request in self.rig.requests() {
             match request {
@@ -111,7 +123,7 @@ impl StreamRig {
         let [ReceivedPacket::Suback(1, codes)] = &self.rig.read(conn)[..] else {
             panic!("no SUBACK");
         };
-        (conn, matches!(codes[0], SubackCode::Granted(_)))
+        matches!(codes[0], SubackCode::Granted(_))
     }
 
     fn round(&mut self) -> Vec<Arc<Chunk>> {
@@ -122,7 +134,7 @@ impl StreamRig {
     /// Returns how many files were read.
     fn run(&mut self) -> usize {
         let mut files = 0;
-        while self.rig.shard.streams.next_deadline().is_some() {
+        while self.rig.shard.streams.next_deadline() == Some(Moment(0)) {
             for chunk in self.round() {
                 let data = chunk.read().ok();
                 (self.rig.shard).handle_chunk_read(self.rig.now, chunk.info(), data);
@@ -215,4 +227,38 @@ fn readers_share_one_file_read_at_a_time_and_a_full_node_still_admits_another_te
     for conn in readers {
         assert_eq!(rig.offsets(conn).len(), 50);
     }
+}
+
+#[test]
+fn the_readers_of_a_connection_take_turns_in_its_send_window() {
+    let mut rig = StreamRig::new();
+    rig.qos = QoS::AtLeastOnce;
+    rig.append(12);
+    let (conn, _) = rig.subscribe(device(), "$stream/history@earliest");
+    assert!(rig.add_filter(conn, "$stream/history@offset:8"));
+    let mut offsets = rig.offsets(conn);
+    for id in 1..=4 {
+        rig.rig.send(conn, &puback(id));
+        offsets.extend(rig.offsets(conn));
+    }
+    assert_eq!(offsets, [1, 3, 9, 5, 11, 7]);
+}
+
+#[test]
+fn the_disconnect_waits_for_acknowledgements_but_not_for_long() {
+    let mut rig = StreamRig::new();
+    rig.qos = QoS::AtLeastOnce;
+    rig.append(2);
+    let [prompt, stalled] = [(); 2].map(|()| rig.subscribe(device(), "$stream/history@earliest").0);
+    assert_eq!([rig.offsets(prompt), rig.offsets(stalled)], [[1], [1]]);
+    rig.spools.remove(rig.stream.spool.partition());
+    rig.tell(rig.stream.spool);
+    rig.run();
+    assert_eq!(rig.rig.is_closed(prompt), None);
+    rig.rig.send(prompt, &puback(1));
+    rig.run();
+    assert_eq!(rig.rig.is_closed(prompt), Some(CloseReason::StreamGap));
+    assert_eq!(rig.rig.is_closed(stalled), None);
+    rig.rig.pass(std::time::Duration::from_secs(5));
+    assert_eq!(rig.rig.is_closed(stalled), Some(CloseReason::StreamGap));
 }

@@ -128,6 +128,7 @@ impl Shard {
             options,
             cursor: None,
             is_due: false,
+            last_sent: 0,
             _permit: self.admit_reader(slot, asked, principal.space)?,
         };
         let streams = &mut self.streams;
@@ -180,6 +181,9 @@ impl Shard {
                 self.streams.watched.remove(&spool);
                 self.request(ControlRequest::UnwatchStream(spool));
             }
+        }
+        if self.streams.of_connection(slot).next().is_none() {
+            self.streams.closing.remove(&slot);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs the stream readers of a shard in turns, and ends those that would miss a message.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
@@ -29,6 +29,17 @@ const CHUNKS_PER_ROUND: usize = 4;
 /// The readers of a node divide this among them, for the parts of chunks that they hold.
 const NODE_BYTES: usize = 64 * 1024 * 1024;
 const MIN_SHARE: usize = 64 * 1024;
+/// A connection is closed after so long without an acknowledgement, or after [`MAX_CLOSE_WAIT`] in any case.
+const CLOSE_WAIT: Duration = Duration::from_secs(5);
+const MAX_CLOSE_WAIT: Duration = Duration::from_secs(60);
+
+/// A DISCONNECT that waits for the client's acknowledgements. One that came after the close would reset the connection, and the
+/// client would lose what it has not read, including the reason.
+#[derive(Debug)]
+pub(super) struct PendingClose {
+    since: Moment,
+    reason: (ReasonCode, String),
+}
 
 impl Shard {
     pub(in crate::shard) fn handle_stream_changed(
@@ -102,6 +113,9 @@ impl Shard {
         if connection.phase != Phase::Live || connection.has(Flag::TakenOver) {
             return;
         }
+        if streams.closing.contains_key(&slot) {
+            return self.close_if_due(now, slot);
+        }
         let watched = streams.watched.get(&reader.spool);
         let Some((stream, _)) = watched.and_then(|watched| watched.state.as_ref()) else {
             let text = "the stream was deleted".to_owned();
@@ -117,6 +131,10 @@ impl Shard {
         };
         let end = reader.take_turn(now, stream, &mut output, budget);
         let published = output.published;
+        streams.turn += 1;
+        if published != [0; 2] {
+            reader.last_sent = streams.turn;
+        }
         if end == TurnEnd::BudgetSpent {
             reader.wake(id, &mut streams.due);
         }
@@ -127,7 +145,7 @@ impl Shard {
                 streams.files.add(tenant, chunk, id);
             }
             let retry_at = cursor.records.retry_at(now);
-            streams.retry_at = streams.retry_at.into_iter().chain(retry_at).min();
+            streams.retry_by(retry_at);
         }
         if published != [0; 2] {
             for (qos, messages) in published.into_iter().enumerate() {
@@ -159,9 +177,24 @@ impl Shard {
     }
 
     fn close_reader(&mut self, now: Moment, slot: u32, code: ReasonCode, text: String) {
-        let connection = self.connections.get_mut(slot);
-        if let Some(mqtt5) = connection.and_then(|one| one.outbound.writer.mqtt5()) {
-            mqtt5.close_reason = Some(Box::new((code, text)));
+        let (since, reason) = (now, (code, text));
+        let pending = PendingClose { since, reason };
+        self.streams.closing.insert(slot, pending);
+        self.close_if_due(now, slot);
+    }
+
+    fn close_if_due(&mut self, now: Moment, slot: u32) {
+        let pending = self.streams.closing.get(&slot);
+        let Some((pending, connection)) = pending.zip(self.connections.get_mut(slot)) else {
+            return;
+        };
+        let idle_until = pending.since.max(connection.last_progress) + CLOSE_WAIT;
+        let deadline = idle_until.min(pending.since + MAX_CLOSE_WAIT);
+        if now < deadline && !connection.outbound.is_acknowledged() {
+            return self.streams.retry_by(Some(deadline));
+        }
+        if let Some(mqtt5) = connection.outbound.writer.mqtt5() {
+            mqtt5.close_reason = Some(Box::new(pending.reason.clone()));
         }
         self.close(now, slot, CloseReason::StreamGap);
     }

@@ -153,7 +153,8 @@ fn a_stream_needs_its_feature_level_and_is_no_integration() {
     let state = &scenario.log.replica;
     assert!(state.integrations().of_space(&space()).is_empty());
     assert_eq!(state.total_backlog().messages, 0);
-    let takers = state.integrations().routes().find(&space(), "t/1", None);
+    let space = space();
+    let takers = state.integrations().routes().find(&space, "t/1", None);
     assert_eq!(
         Vec::from_iter(takers.map(|one| one.spool)),
         [scenario.stream]
@@ -276,4 +277,18 @@ fn after_a_restore_no_offset_is_used_twice_and_the_jump_is_no_gap() {
     assert_eq!(scenario.times(stream, Offset(50), Latest), [3]);
     let own = scenario.log.replica.streams().get(stream).unwrap();
     assert_eq!(own.missing(scenario.records(stream), scenario.kept()), 0);
+}
+
+#[test]
+fn a_stream_that_is_added_again_continues_the_offsets() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, 0..3);
+    let (space, name) = (space(), Arc::from("history"));
+    scenario.run(stream_edit(StreamEdit::Delete { space, name }));
+    scenario.restart();
+    scenario.run(create());
+    scenario.stream = scenario.log.replica.streams().iter().next().unwrap().spool;
+    scenario.append(scenario.stream, [3]);
+    scenario.restart();
+    assert_eq!(scenario.kept(), 3..4);
 }

@@ -13,6 +13,12 @@ use crate::{
     },
 };
 
+/// How many deleted streams a registry or broker remembers.
+const DELETED_STREAMS: usize = 256;
+
+/// Names with their next offsets, in the order of deletion.
+type DeletedStreams = Arc<Vec<(Arc<str>, u64)>>;
+
 /// A clone is O(1). `names` and `chunk_ages` are indexes of `spools`.
 #[derive(Clone, Debug, Default)]
 pub struct Streams {
@@ -21,6 +27,8 @@ pub struct Streams {
     chunk_ages: OrdSet<(Duration, SpoolId)>,
     /// By the backlog of their integration.
     replays: OrdMap<SpoolId, Arc<Replay>>,
+    /// A new stream continues the offsets of a former one with its name. Otherwise a reader that resumes would skip messages.
+    deleted: OrdMap<SpaceId, DeletedStreams>,
 }
 
 /// A record of a snapshot. New kinds go to the end.
@@ -28,6 +36,7 @@ pub struct Streams {
 pub enum Record {
     Stream(Arc<Stream>),
     Replay(SpoolId, Arc<Replay>),
+    Deleted(SpaceId, DeletedStreams),
 }
 
 impl Streams {
@@ -76,7 +85,7 @@ impl Streams {
     }
 
     /// Adds a stream, or replaces that of the same spool and name.
-    pub(in crate::state) fn set(&mut self, stream: Arc<Stream>) {
+    pub(crate) fn set(&mut self, stream: Arc<Stream>) {
         let (spool, age) = (stream.spool, stream.settings.chunk_age());
         let names = self.names.entry(stream.space).or_default();
         names.insert(Arc::clone(&stream.name), spool);
@@ -94,7 +103,25 @@ impl Streams {
         }
     }
 
-    pub(in crate::state) fn remove(&mut self, stream: &Stream) {
+    /// The offset at which a new stream begins.
+    pub(in crate::state) fn first_offset(&self, space: &SpaceId, name: &str) -> u64 {
+        let mut deleted = self.deleted.get(space).into_iter().flat_map(|all| &**all);
+        let former = deleted.find(|(other, _)| **other == *name);
+        former.map_or(0, |(_, next)| *next)
+    }
+
+    pub(in crate::state) fn set_deleted(&mut self, space: SpaceId, all: Option<DeletedStreams>) {
+        match all {
+            Some(all) => self.deleted.insert(space, all),
+            None => self.deleted.remove(&space),
+        };
+    }
+
+    pub(in crate::state) fn remove(&mut self, stream: &Stream, next_offset: u64) {
+        let deleted = Arc::make_mut(self.deleted.entry(stream.space).or_default());
+        deleted.retain(|(name, _)| *name != stream.name);
+        deleted.push((Arc::clone(&stream.name), next_offset));
+        deleted.drain(..deleted.len().saturating_sub(DELETED_STREAMS));
         self.spools.remove(&stream.spool);
         self.chunk_ages
             .remove(&(stream.settings.chunk_age(), stream.spool));
@@ -115,6 +142,9 @@ impl Streams {
     pub(in crate::state) fn records(&self) -> impl Iterator<Item = Record> {
         let replays = self.replays();
         let replays = replays.map(|(spool, replay)| Record::Replay(spool, Arc::clone(replay)));
-        self.iter().cloned().map(Record::Stream).chain(replays)
+        let deleted = self.deleted.iter();
+        let deleted = deleted.map(|(space, all)| Record::Deleted(*space, Arc::clone(all)));
+        let streams = self.iter().cloned().map(Record::Stream);
+        streams.chain(replays).chain(deleted)
     }
 }

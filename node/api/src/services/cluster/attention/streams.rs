@@ -39,7 +39,7 @@ pub(super) fn items(
             commands.of_space(integration.space),
             counted(replay.missed, "message")
         );
-        let advice = "raise the stream's limits for the next time; cancelling the replay after its end removes this warning";
+        let advice = "if retention dropped them, raise the stream's limits; cancelling the replay after its end removes this warning";
         let found = AttentionItem {
             integration_id: integration.id.to_string(),
             command: commands.integration("status", integration),

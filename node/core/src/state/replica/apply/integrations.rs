@@ -35,7 +35,7 @@ impl Replica {
         // Otherwise a full backlog and full dead letters would wait for each other.
         let is_exempt = self.spools.partition(spool.partition()).is_some()
             && self.backlog(spool).messages == 0
-            || self.are_dead_letters_full(spool);
+            || !offsets.is_empty() && self.are_dead_letters_full(spool);
         // Dead letters may shorten history, as any message does. The replay of a stream, which has no offsets, may not.
         let may_evict = |id: &PartitionId| id.spool.is_of_stream() && !offsets.is_empty();
         let mut spools = self.spools.clone();

@@ -49,6 +49,8 @@ impl Replica {
                 self.check_new_stream(space, name)?;
                 let spool = self.integrations.next_spool().to_stream();
                 self.spools.create(spool.partition(), *space);
+                let first = self.streams.first_offset(space, name);
+                self.spools.skip_offsets(spool.partition(), |_| first);
                 self.integrations.set_wall_clock(at);
                 let new = Stream::new(*space, Arc::clone(name), at, settings.clone());
                 self.store_stream(step, Stream { spool, ..new });
@@ -103,6 +105,7 @@ impl Replica {
         for stream in self.streams.clone().of_space(space) {
             self.delete_stream(step, stream);
         }
+        self.streams.set_deleted(*space, None);
     }
 
     /// After a step of the cluster clock.
@@ -145,9 +148,11 @@ impl Replica {
     }
 
     fn delete_stream(&mut self, step: &mut CommandContext<'_>, stream: &Stream) {
-        self.change_spools(step, |spools| spools.remove(stream.spool.partition()));
+        let id = stream.spool.partition();
+        let next_offset = self.spools.partition(id).map_or(0, |one| one.next_offset());
+        self.change_spools(step, |spools| spools.remove(id));
         self.integrations.remove_route(stream.space, stream.spool);
-        self.streams.remove(stream);
+        self.streams.remove(stream, next_offset);
         for (backlog, replay) in self.streams.clone().replays() {
             if replay.stream == stream.spool && replay.is_running() {
                 let ended = Replay {

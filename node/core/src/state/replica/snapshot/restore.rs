@@ -285,6 +285,7 @@ impl Replica {
                 self.integrations.add_route(Arc::new(stream.to_route()));
                 self.streams.set(stream);
             }
+            streams::Record::Deleted(space, all) => self.streams.set_deleted(space, Some(all)),
             streams::Record::Replay(backlog, replay) => {
                 check(
                     self.integrations.of_spool(backlog).is_some()
