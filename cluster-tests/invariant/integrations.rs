@@ -57,6 +57,8 @@ pub(crate) struct History {
     first_ids: BTreeMap<PubNo, MessageId>,
     /// How many records of a stream's replays are on their way to the backlog.
     pub(super) awaited_copies: BTreeMap<MessageId, u64>,
+    /// Live wills on their way to a data group. They arrive before their copies, which have the same IDs.
+    relayed_wills: BTreeSet<MessageId>,
     /// The replay of a stream repeats IDs.
     dead_letters: Vec<(MessageId, Content)>,
     dead_lettered: u64,
@@ -125,6 +127,7 @@ impl History {
             ids: BTreeSet::new(),
             first_ids: BTreeMap::new(),
             awaited_copies: BTreeMap::new(),
+            relayed_wills: BTreeSet::new(),
             dead_letters: Vec::new(),
             dead_lettered: 0,
             delivered: 0,
@@ -162,13 +165,23 @@ impl History {
 
     /// Whether a record is the copy of a stream's replay, which is then no longer awaited.
     fn take_copy(&mut self, record: &IntegrationRecord<'_>) -> bool {
-        let is_kept = record.provenance.is_some() && record.failure.is_none();
-        let awaited = is_kept.then(|| {
-            self.awaited_copies
-                .get_mut(&record.id(&self.integration, 0))
-        });
-        let awaited = awaited.flatten().filter(|count| **count > 0);
+        let id = self.kept_id(record);
+        let id = id.filter(|id| !self.relayed_wills.remove(id));
+        let awaited = id.and_then(|id| self.awaited_copies.get_mut(&id));
+        let awaited = awaited.filter(|count| **count > 0);
         awaited.map(|count| *count -= 1).is_some()
+    }
+
+    fn note_relayed(&mut self, record: &IntegrationRecord<'_>) {
+        let id = self.kept_id(record);
+        self.relayed_wills
+            .extend(id.filter(|id| !self.awaited_copies.contains_key(id)));
+    }
+
+    /// Of a message that a stream keeps, unless it has been a dead letter.
+    fn kept_id(&self, record: &IntegrationRecord<'_>) -> Option<MessageId> {
+        let is_kept = record.provenance.is_some() && record.failure.is_none();
+        is_kept.then(|| record.id(&self.integration, 0))
     }
 
     pub(super) fn takes(&self, message: &Pub) -> bool {
@@ -277,6 +290,7 @@ impl Simulation {
                 .filter_map(IntegrationRecord::decode)
                 .filter(|record| record.failure.is_none())
             {
+                self.history_of(id.spool).note_relayed(&record);
                 self.check_event(id.spool, &record);
             }
         }
