@@ -3,11 +3,12 @@
 //! It misses a record only if its SUBACK says that its start is gone, or it is disconnected with `stream_gap`.
 
 use mainstay_core::{
+    protocol::stream_position::StreamPosition,
     protocol::{
         codec::{self, Packet, PropertyId, Publish, ReasonCode, Suback, SubackCode, Value},
         topic::TopicFilter,
     },
-    state::{spools::SpoolId, streams::StreamPosition},
+    state::spools::SpoolId,
 };
 
 use crate::{

@@ -20,7 +20,7 @@ fn the_node_imports_downward() {
 }
 
 #[test]
-fn the_client_knows_only_ids_bounds_and_the_protocol_of_the_core() {
+fn the_client_knows_only_ids_bounds_time_and_the_protocol_of_the_core() {
     let root = crate::root().join("node").join("client/src");
     for file in files(&root) {
         let text = fs::read_to_string(&file)
@@ -28,7 +28,8 @@ fn the_client_knows_only_ids_bounds_and_the_protocol_of_the_core() {
             .replace("mainstay_core::", "crate::core::");
         for import in imports(&[], &text) {
             if import[0] == "core" {
-                let is_allowed = ["ids", "limits", "protocol"].contains(&import[1].as_str());
+                let is_allowed =
+                    ["ids", "limits", "time", "protocol"].contains(&import[1].as_str());
                 assert!(
                     is_allowed,
                     "{}: mainstay_{}",

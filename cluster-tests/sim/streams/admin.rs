@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::Index,
+    protocol::stream_position::StreamPosition,
     protocol::topic::TopicFilter,
     state::{
         catalog::Edit,
         spools::SpoolId,
-        streams::{Stream, StreamEdit, StreamPosition, StreamRange, StreamSettings},
+        streams::{Stream, StreamEdit, StreamRange, StreamSettings},
     },
     time::WallTime,
 };

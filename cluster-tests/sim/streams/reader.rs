@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::{Actor, ClientId, SessionKey},
+    protocol::stream_position::StreamPosition,
     protocol::{
         codec::{self, Packet, QoS, SubscriptionOptions},
         topic::TopicFilter,
     },
-    state::{spools::SpoolId, streams::StreamPosition},
+    state::spools::SpoolId,
 };
 
 use crate::{

@@ -9,3 +9,6 @@ pub mod codec;
 pub mod body;
 
 pub mod login_text;
+
+#[doc(hidden)]
+pub mod stream_position;

@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use mainstay_core::{
-    protocol::{body::BodyRef, topic::TopicFilter},
+    protocol::{body::BodyRef, stream_position::StreamPosition, topic::TopicFilter},
     state::{
         integrations::IntegrationRecord,
         replica::Replica,
         spools::{ChunkReadError, Partition},
-        streams::{RangeError, Stream, StreamPosition, StreamRange},
+        streams::{RangeError, Stream, StreamRange},
     },
     time::WallTime,
 };

@@ -4,7 +4,7 @@
 
 mod changes;
 mod messages;
-pub(super) mod replays;
+mod replays;
 pub(super) mod settings;
 
 use std::sync::Arc;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use mainstay_core::state::{
-    catalog::Operation as KeptOperation,
-    integrations::Integration,
-    replica::Replica,
-    streams::{Replay, ReplayState, StreamEdit, StreamPosition},
+use mainstay_core::{
+    protocol::stream_position::StreamPosition,
+    state::{
+        catalog::Operation as KeptOperation, integrations::Integration, replica::Replica,
+        streams::StreamEdit,
+    },
 };
 use mainstay_proto::{
     mainstay::v1::{StartReplayRequest, StreamReplay, stream_replay::State},
@@ -114,26 +115,6 @@ pub(super) async fn cancel(
         Ok((stored.space.id(), folder, change))
     };
     context.write(caller, None, compare, plan).await
-}
-
-pub(in crate::services) fn describe(replay: &Replay) -> StreamReplay {
-    let state = match replay.state {
-        ReplayState::Running => State::Running,
-        ReplayState::Done => State::Done,
-        ReplayState::Cancelled => State::Cancelled,
-        ReplayState::StreamDeleted => State::StreamDeleted,
-    };
-    StreamReplay {
-        stream: replay.stream_name.to_string(),
-        state: state.into(),
-        started_at: Some(to_proto::time(replay.started_at)),
-        filter: replay.filter.iter().map(|one| one.as_str()).collect(),
-        total: signed(replay.total),
-        scanned: signed(replay.scanned),
-        copied: signed(replay.copied),
-        missed: signed(replay.missed),
-        next_offset: signed(replay.range.offsets.start),
-    }
 }
 
 fn check_idle(state: &Replica, integration: &Integration) -> Result<(), Status> {

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use mainstay_core::{state::streams::StreamPosition, time::WallTime};
+use mainstay_core::{protocol::stream_position::StreamPosition, time::WallTime};
 use mainstay_proto::mainstay::v1::{ListStreamMessagesRequest, ListStreamMessagesResponse};
 use prost_types::Timestamp;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, builder::NonEmptyStringValueParser, value_parser};
-use mainstay_core::{state::streams::StreamPosition, time::WallTime};
+use mainstay_core::{protocol::stream_position::StreamPosition, time::WallTime};
 use mainstay_proto::mainstay::v1::{
     GetStreamRequest, ListStreamMessagesRequest, ListStreamMessagesResponse, Stream, StreamMessage,
 };

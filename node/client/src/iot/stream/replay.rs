@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use mainstay_core::state::streams::StreamPosition;
+use mainstay_core::protocol::stream_position::StreamPosition;
 use mainstay_proto::mainstay::v1::{
     IntegrationStatus, StartReplayRequest, StreamReplay, integration_status, stream_replay::State,
 };

@@ -10,6 +10,7 @@ use crate::{
     protocol::{
         body::BodyRef,
         codec::{PropertyId, QoS, SubscriptionOptions},
+        stream_position::StreamPosition,
         topic::TopicFilter,
     },
     session::{Outbound, OutgoingPublish, Pool},
@@ -18,7 +19,7 @@ use crate::{
         catalog::{Permissions, RuleAction},
         integrations::IntegrationRecord,
         spools::{Partition, SpoolId, SpoolReader},
-        streams::{Stream, StreamPosition},
+        streams::Stream,
     },
     time::{Moment, WallTime},
 };

@@ -10,6 +10,7 @@ use crate::{
     limits::NODE_STREAM_READERS,
     protocol::{
         codec::{QoS, Reason, ReasonCode, SubscriptionOptions},
+        stream_position::StreamPosition,
         topic::TopicFilter,
     },
     shard::{
@@ -20,7 +21,7 @@ use crate::{
             reader::{Cursor, Reader},
         },
     },
-    state::{catalog::Catalog, streams::StreamPosition},
+    state::catalog::Catalog,
     time::Moment,
 };
 

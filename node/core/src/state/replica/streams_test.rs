@@ -5,17 +5,17 @@ use std::{ops::Range, sync::Arc};
 use super::testing::*;
 use crate::{
     ids::{Incarnation, NodeId},
-    protocol::{body::BodyRef, topic::TopicFilter},
+    protocol::{
+        body::BodyRef,
+        stream_position::StreamPosition::{self, Earliest, Latest, Offset, Time},
+        topic::TopicFilter,
+    },
     state::{
         catalog::{Conflict, Edit},
         integrations::{IntegrationEdit, IntegrationRecord},
         replica::{Command, Effect, FeatureLevel, Outcome, Refusal, Replica},
         spools::{Partition, SpoolId, SpoolLimits},
-        streams::{
-            RangeError, ReplayBatch, ReplayState, StreamEdit,
-            StreamPosition::{self, Earliest, Latest, Offset, Time},
-            StreamRange, StreamSettings,
-        },
+        streams::{RangeError, ReplayBatch, ReplayState, StreamEdit, StreamRange, StreamSettings},
     },
     time::WallTime,
 };

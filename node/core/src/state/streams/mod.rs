@@ -3,7 +3,6 @@
 //! A stream is a spool without a consumer. It gets its records as an integration does, and loses them by age or size.
 
 mod edit;
-mod position;
 mod range;
 mod replay;
 mod stream;
@@ -14,7 +13,6 @@ mod stream;
 mod streams;
 
 pub use edit::{ReplayBatch, StreamEdit};
-pub use position::StreamPosition;
 pub use range::{RangeError, StreamRange};
 pub use replay::{Replay, ReplayState};
 pub use stream::{Stream, StreamSettings};

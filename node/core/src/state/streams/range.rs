@@ -5,10 +5,10 @@ use std::ops::{ControlFlow, Range};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    protocol::stream_position::StreamPosition,
     state::{
         integrations::IntegrationRecord,
         spools::{ChunkReadError, ChunkTimes, Partition},
-        streams::StreamPosition,
     },
     time::WallTime,
 };

@@ -1,4 +1,4 @@
-//! A place in a stream, as clients write it.
+//! A position in a stream, as clients write it.
 
 use crate::time::{WallTime, parse_duration};
 
