@@ -1,5 +1,8 @@
 //! What differs between registries, devices, brokers and integrations in the API: names alone.
 
+/// Streams are no [`Kind`], since they have names but no IDs.
+pub(super) const STREAMS: &str = "mainstay.v1.StreamService";
+
 /// What a command works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {

@@ -17,5 +17,6 @@ mod transform;
 mod tree;
 
 pub(super) use flags::parse_size;
+pub(super) use show::describe_replay;
 pub use tree::IntegrationCommand;
 pub(super) use tree::run;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use mainstay_proto::mainstay::v1::{
-    Integration, IntegrationStatus, TestIntegrationResponse, integration_status::State, target,
+    Integration, IntegrationStatus, StreamReplay, TestIntegrationResponse,
+    integration_status::State, stream_replay, target,
 };
 use prost_reflect::DynamicMessage;
 use tonic::Code;
@@ -18,7 +19,6 @@ use crate::{
         limit::Limit,
         reference::{self, Reference},
         session::Session,
-        stream::describe_replay,
     },
     output::escape,
     size,
@@ -195,4 +195,29 @@ fn describe_blocker(status: &IntegrationStatus, name: &str) -> String {
             command("skip")
         ),
     }
+}
+
+/// One line, not escaped.
+pub(in crate::iot) fn describe_replay(replay: &StreamReplay) -> String {
+    let mut text = format!(
+        "{} from the stream {}",
+        replay.state().as_str_name(),
+        replay.stream
+    );
+    if !replay.filter.is_empty() {
+        text += &format!(" ({})", replay.filter);
+    }
+    text += &format!(
+        ": scanned {} of {}, copied {} to the backlog",
+        replay.scanned,
+        counted(replay.total, "message"),
+        replay.copied
+    );
+    if replay.missed > 0 {
+        text += &format!(", missed {}", replay.missed);
+    }
+    if replay.state() == stream_replay::State::Cancelled {
+        text += &format!("; resume it with --from offset:{}", replay.next_offset);
+    }
+    text
 }

@@ -12,7 +12,7 @@ use super::{
     transform::Try,
 };
 use crate::iot::{
-    Error, args::AsyncFlag, fields, limit::Limit, resources, session::Session, stream::STREAMS,
+    Error, args::AsyncFlag, fields, kind::STREAMS, limit::Limit, resources, session::Session,
 };
 
 const ADD: &str =

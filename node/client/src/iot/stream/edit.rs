@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use prost_reflect::Value;
 
-use super::{STREAMS, tree::WhichStream};
+use super::{STREAMS, selector::WhichStream};
 use crate::{
     api::Dynamic,
     duration,

@@ -4,9 +4,9 @@ mod edit;
 mod position;
 mod read;
 mod replay;
+mod selector;
 mod tree;
 
-pub(super) use replay::describe as describe_replay;
 pub use tree::StreamCommand;
 
-pub(super) const STREAMS: &str = "mainstay.v1.StreamService";
+use super::kind::STREAMS;

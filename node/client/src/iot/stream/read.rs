@@ -9,7 +9,7 @@ use mainstay_proto::mainstay::v1::{
 };
 use tokio::time::sleep;
 
-use super::{STREAMS, position, tree::WhichStream};
+use super::{STREAMS, position, selector::WhichStream};
 use crate::{
     api,
     iot::{

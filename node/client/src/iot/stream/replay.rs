@@ -1,4 +1,4 @@
-//! `stream replay`, and the progress of a replay as text.
+//! `stream replay`.
 
 use std::time::{Duration, Instant};
 
@@ -8,13 +8,14 @@ use mainstay_proto::mainstay::v1::{
     IntegrationStatus, StartReplayRequest, StreamReplay, integration_status, stream_replay::State,
 };
 
-use super::{STREAMS, position, read::when_available, tree::WhichStream};
+use super::{STREAMS, position, read::when_available, selector::WhichStream};
 use crate::{
     api,
     iot::{
         Error,
         cells::counted,
         fields,
+        integration::describe_replay,
         kind::Kind,
         reference::{Reference, ResourceArgument},
         session::Session,
@@ -86,31 +87,6 @@ impl Replay {
     }
 }
 
-/// One line, not escaped.
-pub(in crate::iot) fn describe(replay: &StreamReplay) -> String {
-    let mut text = format!(
-        "{} from the stream {}",
-        replay.state().as_str_name(),
-        replay.stream
-    );
-    if !replay.filter.is_empty() {
-        text += &format!(" ({})", replay.filter);
-    }
-    text += &format!(
-        ": scanned {} of {}, copied {} to the backlog",
-        replay.scanned,
-        counted(replay.total, "message"),
-        replay.copied
-    );
-    if replay.missed > 0 {
-        text += &format!(", missed {}", replay.missed);
-    }
-    if replay.state() == State::Cancelled {
-        text += &format!("; resume it with --from offset:{}", replay.next_offset);
-    }
-    text
-}
-
 /// Shows the progress on standard error until the replay has ended.
 async fn wait(
     session: &Session<'_>,
@@ -136,7 +112,7 @@ async fn wait(
             return Ok(replay);
         }
         // A replay waits for the backlog to shrink.
-        let line = describe(&replay)
+        let line = describe_replay(&replay)
             + &match status.state() {
                 integration_status::State::Paused => "; the integration is paused".to_owned(),
                 integration_status::State::Retrying => {
@@ -156,6 +132,6 @@ fn print(session: &Session<'_>, replay: &StreamReplay) -> Result<(), Error> {
     if !session.printer().is_text() {
         return session.print(&api::dynamic(replay)?);
     }
-    let line = format!("{}\n", escape::text(&describe(replay)));
+    let line = format!("{}\n", escape::text(&describe_replay(replay)));
     Ok(session.printer().raw(line.as_bytes())?)
 }

@@ -1,11 +1,10 @@
 //! The commands of `mainstay stream`, and who runs each.
 
-use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use clap::Subcommand;
 use mainstay_proto::mainstay::v1::Stream;
 
-use super::{STREAMS, edit::Edit, read::Read, replay::Replay};
+use super::{STREAMS, edit::Edit, read::Read, replay::Replay, selector::WhichStream};
 use crate::{
-    api::Dynamic,
     iot::{
         Error, args::AsyncFlag, cells, fields, limit::Limit, session::Session, space::SpaceFlags,
     },
@@ -69,15 +68,6 @@ Examples:
     Replay(Replay),
 }
 
-#[derive(Debug, Args)]
-pub struct WhichStream {
-    /// Name of the stream.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub(super) name: String,
-    #[command(flatten)]
-    pub(super) space: SpaceFlags,
-}
-
 impl StreamCommand {
     pub(in crate::iot) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
         match self {
@@ -97,17 +87,6 @@ impl StreamCommand {
             Self::Read(read) => Box::pin(read.run(session)).await,
             Self::Replay(replay) => Box::pin(replay.run(session)).await,
         }
-    }
-}
-
-impl WhichStream {
-    /// The fields that name it in a request.
-    pub(super) async fn request(&self, session: &Session<'_>) -> Result<Dynamic<'static>, Error> {
-        let space = self.space.resolve(session).await?;
-        Ok(vec![
-            ("space_id", fields::text(space.id)),
-            ("name", fields::text(&self.name)),
-        ])
     }
 }
 
