@@ -211,7 +211,8 @@ def test_a_seed_file_creates_integrations_once(cluster, webhook):
 
 
 def test_the_seed_file_of_the_manual_is_valid(cluster):
-    example = re.findall(r"```toml\n(.*?)```", (DOCS / "use/seed-file.md").read_text(), re.DOTALL)[-1]
+    examples = re.findall(r"```toml\n(.*?)```", (DOCS / "use/seed-file.md").read_text(), re.DOTALL)
+    (example,) = (one for one in examples if "stream_connection]]" in one)
     done = seed(cluster, re.sub(r"\w+\.example\.org(:\d+)?", "127.0.0.1:1", example))
     assert done.returncode == 0, done.stderr
     assert [row["kind"] for row in json.loads(done.stdout)] == ["folder", "registry", "integration", "stream_connection"]

@@ -55,8 +55,9 @@ pub(crate) struct History {
     ids: BTreeSet<MessageId>,
     /// Of each message that was published once, the ID of its first record, whether live or replayed.
     first_ids: BTreeMap<PubNo, MessageId>,
-    /// How many records of a stream's replays are on their way to the backlog.
-    pub(super) awaited_copies: BTreeMap<MessageId, u64>,
+    /// How many records of a stream's replays are on their way to each generation of the backlog. A switch can hold the live
+    /// record, which has the same ID, until the next one.
+    pub(super) awaited_copies: BTreeMap<(Generation, MessageId), u64>,
     /// Live wills on their way to a data group. They arrive before their copies, which have the same IDs.
     relayed_wills: BTreeSet<MessageId>,
     /// The replay of a stream repeats IDs.
@@ -164,18 +165,18 @@ impl History {
     }
 
     /// Whether a record is the copy of a stream's replay, which is then no longer awaited.
-    fn take_copy(&mut self, record: &IntegrationRecord<'_>) -> bool {
+    fn take_copy(&mut self, generation: Generation, record: &IntegrationRecord<'_>) -> bool {
         let id = self.kept_id(record);
         let id = id.filter(|id| !self.relayed_wills.remove(id));
-        let awaited = id.and_then(|id| self.awaited_copies.get_mut(&id));
+        let awaited = id.and_then(|id| self.awaited_copies.get_mut(&(generation, id)));
         let awaited = awaited.filter(|count| **count > 0);
         awaited.map(|count| *count -= 1).is_some()
     }
 
-    fn note_relayed(&mut self, record: &IntegrationRecord<'_>) {
+    fn note_relayed(&mut self, generation: Generation, record: &IntegrationRecord<'_>) {
         let id = self.kept_id(record);
         self.relayed_wills
-            .extend(id.filter(|id| !self.awaited_copies.contains_key(id)));
+            .extend(id.filter(|id| !self.awaited_copies.contains_key(&(generation, *id))));
     }
 
     /// Of a message that a stream keeps, unless it has been a dead letter.
@@ -290,7 +291,8 @@ impl Simulation {
                 .filter_map(IntegrationRecord::decode)
                 .filter(|record| record.failure.is_none())
             {
-                self.history_of(id.spool).note_relayed(&record);
+                self.history_of(id.spool)
+                    .note_relayed(id.generation(), &record);
                 self.check_event(id.spool, &record);
             }
         }
@@ -420,7 +422,10 @@ impl Simulation {
         let Some(content) = Content::of(record) else {
             return self.violate("codec", "a record that nobody sent");
         };
-        let is_copy = appender.is_none() && self.history_of(spool).take_copy(record);
+        let is_copy = appender.is_none()
+            && self
+                .history_of(spool)
+                .take_copy(partition.generation(), record);
         let is_published = record.failure.is_none()
             && !is_copy
             && matches!(content, Content::Message(no) if !self.pubs[no].is_will);

@@ -9,7 +9,7 @@ use mainstay_core::state::{
     catalog::Edit,
     integrations::IntegrationRecord,
     replica::{Command, Replica},
-    spools::{Block, SpoolId},
+    spools::{Block, Generation, SpoolId},
     streams::{Replay, ReplayState, StreamEdit},
 };
 
@@ -34,7 +34,8 @@ impl Simulation {
             self.counts.add(name);
             let block = commands.iter().find_map(batch_of);
             let covered = old.range.offsets.start..end;
-            if !old.is_running() || !self.follow_batch(backlog, (old, new), covered, block) {
+            let place = (backlog, states[0].data_groups().layout(backlog).current);
+            if !old.is_running() || !self.follow_batch(place, (old, new), covered, block) {
                 let text = format!("{old:?} into {backlog:?} becomes {new:?} with {block:?}");
                 return self.violate(Promise::Replays, &text);
             }
@@ -53,7 +54,7 @@ impl Simulation {
     /// Returns whether the block and the counts account for all matching records among `covered`.
     fn follow_batch(
         &mut self,
-        backlog: SpoolId,
+        (backlog, generation): (SpoolId, Generation),
         (old, new): (&Replay, &Replay),
         covered: Range<u64>,
         block: Option<&Block>,
@@ -76,7 +77,7 @@ impl Simulation {
             let id = record.id(&target.integration, offset);
             let is_copy = |copy: &IntegrationRecord<'_>| copy.id(&target.integration, 0) == id;
             if copies.next_if(is_copy).is_some() {
-                *target.awaited_copies.entry(id).or_default() += 1;
+                *target.awaited_copies.entry((generation, id)).or_default() += 1;
                 copied += 1;
             } else if offset < stream.first {
                 left_out += 1;

@@ -249,8 +249,12 @@ impl Simulation {
         let is_old = self.stream_histories[&spool]
             .records(first.saturating_sub(1)..first)
             .any(|(_, record)| now.since(record.time) >= stream.settings.max_age());
+        // Of several wills, a later one may seal the blocks, which makes the stream smaller again.
+        let is_single = own.after.next_offset() - own.before.next_offset() <= 1;
         let bytes_with_newest = match own.before.segment(first.saturating_sub(1)) {
-            Some(Segment::Chunk(chunk)) => {
+            Some(Segment::Chunk(chunk))
+                if is_single || matches!(command, Command::Append { .. }) =>
+            {
                 own.after.bytes() + u64::from(chunk.info().bytes) + OVERHEAD
             }
             _ => own.peak,

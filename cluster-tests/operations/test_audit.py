@@ -133,6 +133,13 @@ def change_integrations(session, broker, target):
         session.call(f"{verb}DeadLetters", "POST", f"{own}/deadLetters:{verb.lower()}")
     # Its backlog is empty, and refusals are audited too.
     session.call("SkipMessages", "POST", f"{own}/blockingMessages:skip", {"numbers": [1]}, status=404)
+    streams = f"{V1}/spaces/{broker.id}/streams"
+    session.call("CreateStream", "POST", streams, {"name": "history", "mqttTopics": ["unused"]})
+    session.call("UpdateStream", "PATCH", f"{streams}/history", {"description": "new"})
+    replay = {"integrationId": own.rpartition("/")[2], "from": "earliest"}
+    session.call("StartReplay", "POST", f"{streams}/history/replays", replay)
+    session.call("CancelReplay", "DELETE", f"{own}/replay")
+    session.call("DeleteStream", "DELETE", f"{streams}/history")
     session.call("DeleteIntegration", "DELETE", own)
     database = {"folderId": session.cluster.folder_id, "database": "unused"}
     session.call(

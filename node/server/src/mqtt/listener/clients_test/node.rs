@@ -421,7 +421,9 @@ impl Control {
             | ControlRequest::AbandonAppends(_)
             | ControlRequest::RemainingKeys(_)
             | ControlRequest::ClaimWithGrant(_)
-            | ControlRequest::Progress { .. } => panic!("these tests have no groups"),
+            | ControlRequest::WatchStream(_)
+            | ControlRequest::UnwatchStream(_)
+            | ControlRequest::Progress { .. } => panic!("these tests have no groups or streams"),
         }
     }
 
