@@ -264,6 +264,11 @@ impl Simulation {
             let after = after.spools().partition(id);
             let has_ended = after.is_none();
             let after = Arc::clone(after.unwrap_or(&before));
+            // An append ends a restored generation only by evicting all that it had left.
+            let kept = match command {
+                Command::Append { .. } if has_ended => 0,
+                _ => after.pending(),
+            };
             let appended = after.next_offset() - before.next_offset();
             let added = match command {
                 Command::Append { block, .. } if appended > 0 => block.data.len() as u64 + OVERHEAD,
@@ -275,7 +280,7 @@ impl Simulation {
             Some(SpoolChange {
                 payer: is_of_user.then_some(spool),
                 peak: before.bytes() + added,
-                lost: before.pending() + appended - taken - after.pending(),
+                lost: before.pending() + appended - taken - kept,
                 has_ended,
                 spool,
                 space,

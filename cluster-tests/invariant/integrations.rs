@@ -58,8 +58,8 @@ pub(crate) struct History {
     /// How many records of a stream's replays are on their way to each generation of the backlog. A switch can hold the live
     /// record, which has the same ID, until the next one.
     pub(super) awaited_copies: BTreeMap<(Generation, MessageId), u64>,
-    /// Live wills on their way to a data group. They arrive before their copies, which have the same IDs.
-    relayed_wills: BTreeSet<MessageId>,
+    /// Live wills on their way to a data group. They arrive before their copies in the same generation, which have the same IDs.
+    relayed_wills: BTreeSet<(Generation, MessageId)>,
     /// The replay of a stream repeats IDs.
     dead_letters: Vec<(MessageId, Content)>,
     dead_lettered: u64,
@@ -166,17 +166,17 @@ impl History {
 
     /// Whether a record is the copy of a stream's replay, which is then no longer awaited.
     fn take_copy(&mut self, generation: Generation, record: &IntegrationRecord<'_>) -> bool {
-        let id = self.kept_id(record);
-        let id = id.filter(|id| !self.relayed_wills.remove(id));
-        let awaited = id.and_then(|id| self.awaited_copies.get_mut(&(generation, id)));
+        let key = self.kept_id(record).map(|id| (generation, id));
+        let key = key.filter(|key| !self.relayed_wills.remove(key));
+        let awaited = key.and_then(|key| self.awaited_copies.get_mut(&key));
         let awaited = awaited.filter(|count| **count > 0);
         awaited.map(|count| *count -= 1).is_some()
     }
 
     fn note_relayed(&mut self, generation: Generation, record: &IntegrationRecord<'_>) {
-        let id = self.kept_id(record);
+        let key = self.kept_id(record).map(|id| (generation, id));
         self.relayed_wills
-            .extend(id.filter(|id| !self.awaited_copies.contains_key(&(generation, *id))));
+            .extend(key.filter(|key| !self.awaited_copies.contains_key(key)));
     }
 
     /// Of a message that a stream keeps, unless it has been a dead letter.
