@@ -191,17 +191,18 @@ fn releases(world: &TestCluster) -> usize {
 fn a_sweep_waits_until_a_step_of_the_clock_is_applied() {
     let (mut world, claim) = with_handovers(3);
     connect(&mut world, 2, &claim);
-    let (failed, before) = (&mut world.nodes[2].does, world.log.len());
+    let failed = &mut world.nodes[2].does;
     (failed.renew, failed.apply, failed.propose) = (false, false, false);
     world.advance(5_000);
-    let first = |is_wanted: fn(&Command) -> bool| {
-        world.log[before..].iter().position(
+    let last = |is_wanted: fn(&Command) -> bool| {
+        world.log.iter().rposition(
             |entry| matches!(entry, Entry::Batch { commands, .. } if commands.iter().any(is_wanted)),
         )
     };
-    let step = first(|command| matches!(command, Command::AdvanceClock { .. }));
-    let sweep = first(|command| matches!(command, Command::Sweep { .. }));
-    assert!(step.unwrap() < sweep.unwrap());
+    let end = last(|command| matches!(command, Command::EndNode { .. }));
+    let step = last(|command| matches!(command, Command::AdvanceClock { .. }));
+    let sweep = last(|command| matches!(command, Command::Sweep { .. }));
+    assert!(end.is_some() && end < step && step < sweep);
 }
 
 #[test]
