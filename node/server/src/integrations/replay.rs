@@ -28,7 +28,7 @@ static UNREADABLE: Throttle = Throttle::per_minute();
 pub(super) async fn feed(control: control::Handle, backlog: SpoolId) {
     let (state, started) = (control.state(), clock::now());
     let read = blocking(move || state.next_replay_batch(backlog)).await;
-    // A batch that finds no room is read again, which must not take a core.
+    // A batch that does not fit into the backlog is read again, which must not take a core.
     let least = (10 * clock::now().since(started)).min(DAMAGE_PAUSE);
     let pause = match read {
         Ok(Ok(Some(batch))) => {
