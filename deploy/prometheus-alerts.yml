@@ -295,6 +295,14 @@ groups:
       summary: A spool file is missing or damaged, and no peer supplies it
       description: '{{ or $labels.pod $labels.instance }} lacks {{ $value }} spool files. Delivery stops at the first one.'
       runbook_url: node/docs/operate/runbook.md#mainstayspoolfilemissing
+  - alert: MainstayStreamShortened
+    expr: increase((max by (job, namespace, service, name, resource) (mainstay_stream_evicted_total{job=~"mainstay.*"}))[15m:1m]) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: A stream dropped messages before its own limits
+      description: '{{ $labels.name }} of {{ $labels.resource }} lost about {{ printf "%.0f" $value }} messages in 15 minutes.'
+      runbook_url: node/docs/operate/runbook.md#mainstaystreamshortened
 - name: mainstay-integrations
   rules:
   - alert: MainstayIntegrationFails

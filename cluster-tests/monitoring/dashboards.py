@@ -23,6 +23,11 @@ def per_data_group(title: str, unit: str, description: str, gauge: str) -> times
     return graph(title, unit, description, {"group {{group}}": f"max by (group) ({gauge})"}).no_value("No data groups")
 
 
+def per_stream(title: str, unit: str, description: str, gauge: str) -> timeseries.Panel:
+    series = {"{{name}} ({{resource}})": f"max by (name, resource) ({gauge})"}
+    return graph(title, unit, description, series).no_value("No streams")
+
+
 def per_integration(expression: str) -> dict[str, str]:
     """`max`, because two nodes report an integration for a moment when it moves."""
     return {INTEGRATION: f"max by (integration, name) ({expression})"}
@@ -167,6 +172,11 @@ def storage() -> Dashboard:
                   {NODE: quantile(0.99, "mainstay_wal_fsync_duration_seconds", "instance", "pod")}),
             graph("fsync rate", "ops", "One fsync can cover many entries",
                   per_node(rate("mainstay_wal_fsync_duration_seconds_count"))),
+        ]],
+        "Streams": [[
+            per_stream("Size", "bytes", "At `max_bytes` a stream drops its oldest messages", "mainstay_stream_bytes"),
+            per_stream("History", "s", "Age of the oldest message", "mainstay_stream_age_seconds"),
+            graph("Readers", "short", "MQTT subscriptions to streams", per_node("mainstay_stream_readers")),
         ]],
         "Raft": [[
             graph("Leader", "none", "1 for the node that leads", per_node('mainstay_raft_groups{role="leader"}')).max(1),

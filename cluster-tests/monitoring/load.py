@@ -28,6 +28,7 @@ def load(cluster: Cluster) -> Iterator[Callable[[], None]]:
         try:
             target = ["--webhook", f"http://127.0.0.1:{server.server_port}/", "--mqtt-topic", "readings/#"]
             cluster.iot("integration", "create", "archive", "--broker-id", broker.id, *target)
+            broker.cli("stream", "add", "history", "--topic", "readings/#")
             for topic_filter in ["readings/#", "$share/workers/readings/#"]:
                 offline = broker.client(broker.own, clean=False)
                 offline.subscribe(topic_filter)

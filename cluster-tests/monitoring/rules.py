@@ -253,6 +253,13 @@ CLIENTS = [
         "A spool file is missing or damaged, and no peer supplies it",
         NODE + " lacks {{ $value }} spool files. Delivery stops at the first one.",
     ),
+    Alert(
+        "MainstayStreamShortened", "warning", None,
+        # Another node reports the streams after a restart.
+        f"increase((max by ({CLUSTER}, name, resource) (mainstay_stream_evicted_total))[15m:1m]) > 0",
+        "A stream dropped messages before its own limits",
+        '{{ $labels.name }} of {{ $labels.resource }} lost about {{ printf "%.0f" $value }} messages in 15 minutes.',
+    ),
 ]
 
 INTEGRATIONS = [

@@ -62,6 +62,7 @@ CONNECTIONS = 'connections{{listener="{}",protocol="5"}}'.format
 LOGINS = 'authentications_total{{method="password",result="{}"}}'.format
 DROPPED = 'messages_dropped_total{{reason="{}"}}'.format
 REFUSALS = 'peer_refusals_total{{reason="{}"}}'.format
+EVICTED = 'stream_evicted_total{name="history",resource="plant"}'
 OVERLOADED = 'overloaded{cause="apply"}'
 FSYNC = 'wal_fsync_duration_seconds_bucket{{le="{}"}}'.format
 ACK = 'publish_ack_duration_seconds_bucket{{le="{}"}}'.format
@@ -82,7 +83,7 @@ HEALTHY = {
     'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0, OVERLOADED: 0,
     **{bucket(bound): per_minute(1000) for bucket in [FSYNC, ACK] for bound in ["0.25", "2.5", "+Inf"]},
     **{series: {"n0": value} for series, value in {AGE: 1, PAUSED: 0, FAILING: 0, BYTES: 100, DROPS: 7, DEAD_LETTERS: 0}.items()},
-    integration("backlog_limit_bytes"): {"n0": 1000},
+    integration("backlog_limit_bytes"): {"n0": 1000}, EVICTED: {"n0": 7},
 }
 # Its version, logins and paused integration would raise or hide an alert that mixed the clusters.
 SINGLE = {VOTERS: 1, LAG: None, OLD: None, NEW: 1, LOGINS("ok"): per_minute(100_000), PAUSED: 1}
@@ -243,6 +244,10 @@ CASES = {
     "SpoolFileMissing": [
         Case("no peer has it", {"spool_chunks_missing": {"n1": 1}}, [N1]),
         Case("it is being fetched", {"spool_chunks_missing": {"n1": change(0, 19, 1)}}, []),
+    ],
+    "StreamShortened": [
+        Case("drops", {EVICTED: {"n0": change(7, 16, 8)}}, [{"name": "history", "resource": "plant"}]),
+        Case("another node reports old drops", {EVICTED: moved(7, 7)}, []),
     ],
     "IntegrationFails": [
         Case("on two nodes in turn", {FAILING: moved(1, 1)}, [INTEGRATION]),
