@@ -452,10 +452,11 @@ pub struct Limits {
     /// Maximum total size of the queues in one space, at least `limits.session_queue_bytes`. Default: 1,073,741,824.
     pub space_queue_bytes: u64,
     /// Maximum size of the [spool](../operate/spool.md#limits) that holds the backlog of one shared subscription group. A full spool drops
-    /// its oldest messages, or holds publishers. The largest value among the nodes applies. Default: 1,073,741,824.
+    /// its oldest messages, or holds publishers. The largest value among the nodes applies. Also the most that a stream may keep.
+    /// Default: 1,073,741,824.
     #[schemars(range(min = LEAST_SPOOL))]
     pub spool_bytes: u64,
-    /// Maximum total size of the spools in one space; enforced like `limits.spool_bytes`. Default: 2,147,483,648.
+    /// Maximum total size of the spools in one space, with its streams; enforced like `limits.spool_bytes`. Default: 2,147,483,648.
     #[schemars(range(min = LEAST_SPOOL))]
     pub space_spool_bytes: u64,
     /// Maximum total size of all spools, which every node stores on its disk; enforced like `limits.spool_bytes`. Default:

@@ -277,7 +277,7 @@ pub fn describe_metrics() {
     );
     describe_counter!(
         RECORDS_APPLIED,
-        "Messages that this node has stored for shared subscriptions and integrations"
+        "Messages that this node has stored for shared subscriptions, integrations and streams"
     );
 }
 

@@ -18,7 +18,7 @@ pub fn describe_metrics() {
     metrics::describe_gauge!(
         MISSING,
         Unit::Count,
-        "Missing or damaged spool files that a group still needs and no peer has supplied yet"
+        "Missing or damaged spool files that are still needed and that no peer has supplied yet"
     );
     metrics::describe_counter!(
         FETCHED,
