@@ -44,6 +44,9 @@ def test_a_file_creates_updates_and_prunes_streams(cluster):
     keys = "description, max_age, max_bytes, mqtt_topics"
     assert apply(cluster, text, "--dry-run") == [f"updated stream {name}", f"  changes {keys}"]
     assert apply(cluster, text) == [f"updated stream {name}"] and history(cluster, plant.id) == ("3600s", MIB, 0)
+    in_units = text.replace('"3600s"', '"1h"').replace(str(MIB), '"1MiB"')
+    assert apply(cluster, in_units) == [] and apply(cluster, in_units.replace('"1h"', '"1d2h"')) == [f"updated stream {name}"]
+    assert history(cluster, plant.id) == ("93600s", MIB, 0)
     assert apply(cluster, plant.head.replace("prune = true\n", "")) == []
     assert apply(cluster, plant.head) == [f"deleted stream {name}"] and not streams(cluster, plant.id)
 
@@ -67,7 +70,8 @@ def test_seed_creates_a_stream_and_leaves_an_existing_one(cluster):
         (stream(topics='", "'.join("abcdefghijklmnopq")), "line 5: broker 1, stream 1: mqtt_topics: "),
         (stream(topics="a/#/b"), "line 5: broker 1, stream 1: mqtt_topics"),
         ('[[broker.stream]]\nname = "s"\n', "line 3: broker 1, stream 1: mqtt_topics: the stream would keep nothing"),
-        (stream(more='max_age = "7d"'), "line 6: broker 1, stream 1: max_age: expected a duration"),
+        (stream(more='max_age = "a week"'), "line 6: broker 1, stream 1: max_age: expected a duration"),
+        (stream(more='max_bytes = "4M"'), "line 6: broker 1, stream 1: max_bytes: expected"),
         (stream(more='max_age = "0s"'), "line 6: broker 1, stream 1: max_age: expected whole seconds"),
         (stream(more="max_bytes = 1000"), "line 6: broker 1, stream 1: max_bytes: expected 1048576"),
         (stream(more="max_size = 1"), "line 6: broker 1, stream 1: max_size"),

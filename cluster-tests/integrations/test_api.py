@@ -187,7 +187,7 @@ def test_a_seed_file_creates_integrations_once(cluster, webhook):
         name = "hook"
         mqtt_topics = ["a/#"]
         target.webhook = {{ url = "{webhook.url}", bearer_token = "{SECRET}" }}
-        delivery = {{ batch_size = 10, batch_cutoff = "0.01s", full_backlog = "HOLD_PUBLISHERS" }}
+        delivery = {{ batch_size = 10, batch_cutoff = "10ms", full_backlog = "HOLD_PUBLISHERS" }}
         [[stream_connection]]
         database = "/db/1"
         kafka = {{ bootstrap_servers = ["127.0.0.1:1"], username = "u", password = "{SECRET}" }}
@@ -202,7 +202,8 @@ def test_a_seed_file_creates_integrations_once(cluster, webhook):
     api, integration = new_api(cluster), Integration(cluster, rows[4]["id"])
     [connection] = api.get("/mainstay/v1/streamConnections", folderId="seeded")["connections"]
     assert (connection["database"], connection["kafka"]["password"]) == ("/db/1", "***")
-    assert api.get(integration.path)["delivery"]["fullBacklog"] == "HOLD_PUBLISHERS"
+    delivery = api.get(integration.path)["delivery"]
+    assert (delivery["fullBacklog"], delivery["batchCutoff"]) == ("HOLD_PUBLISHERS", "0.010s")
     with Source(cluster, "broker", rows[3]["id"]) as broker:
         broker.integrations.append(integration)
         broker.publish("a/1", [b"x"])

@@ -226,3 +226,24 @@ impl Default for Limits {
         }
     }
 }
+
+/// Reads bytes: `1048576`, `100MiB`, `1.5GiB` or `500MB`.
+#[doc(hidden)]
+pub fn parse_size(text: &str) -> Option<u64> {
+    let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.');
+    let (count, unit) = text.split_at(unit.unwrap_or(text.len()));
+    let unit: u64 = match unit.trim_start().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        "tib" => 1 << 40,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
+        _ => return None,
+    };
+    let bytes = count.parse::<f64>().ok()? * unit as f64;
+    (bytes < u64::MAX as f64).then(|| bytes.round() as u64)
+}

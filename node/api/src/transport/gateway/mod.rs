@@ -24,7 +24,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
 use serde_json::{Map, Value as Json};
 use tonic::{Status, body::Body};
 
-pub(super) use self::decode::fill;
+pub(super) use self::decode::{fill, named};
 use self::route::{NoRoute, RouteMatch, Table};
 use super::{
     body::{MESSAGE_BYTES, WholeBody, run_blocking_if},
