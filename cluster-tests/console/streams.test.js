@@ -6,7 +6,7 @@ import { api, connect, consoleLink, createTenant, createToken, webhook } from ".
 import { MARKUP, openTab } from "./tab.js";
 
 /** More than the console loads at once, and than a replay puts into a backlog that does not shrink. */
-const BULK = 6000;
+const BULK = 6500;
 
 test("a stream", async (t) => {
   const broker = await createTenant(t);
@@ -31,6 +31,8 @@ test("a stream", async (t) => {
       await sensor.publishAsync(`hall/${MARKUP}`, payload, { qos: 1 });
     }
     await (await connect(t, broker.id)).publishAsync("hall/door", "open", { qos: 1 });
+    await tab.go(`${topics}&tab=history`);
+    await tab.see("The stream climate keeps");
     await tab.go(`${topics}&tab=history&filter=hall/%2B`);
     await tab.seeColumn("Payload", ["open", '{"rh":41,"air":{"t":-7.25}}', MARKUP]);
     await tab.main.getByLabel("Value", { exact: true }).selectOption({ label: "air.t" });
@@ -38,9 +40,11 @@ test("a stream", async (t) => {
     await tab.see("2 of the topic’s 3 messages have this value");
     await tab.audit();
 
-    await tab.main.getByLabel("Time range").selectOption({ label: "Between two times" });
+    await tab.main.getByLabel("Time range").selectOption({ label: "Custom" });
     await tab.main.getByLabel("Until").fill("2020-01-01T00:00");
     await tab.see("No messages match");
+    await tab.main.getByLabel("From", { exact: true }).fill("2021-01-01T00:00");
+    await tab.see("Until: expected a time after From");
 
     await tab.go(`#/clients/${broker.id}?id=sensor`);
     await tab.main.getByRole("link", { name: "Message history" }).click();
@@ -55,13 +59,13 @@ test("a stream", async (t) => {
     await Promise.all(Array.from({ length: BULK }, (_, index) => sensor.publishAsync("meter/1", String(index), { qos: 1 })));
     const tab = await openTab(t, consoleLink());
     await tab.go(`${topics}&tab=history&stream=bulk`);
-    await tab.see("after 5,000 messages");
-    await tab.click("Load more");
-    await tab.see("1–50 of 6,000");
-    await tab.main.getByRole("img", { name: "Payload: Last 5,999" }).waitFor();
-    assert.equal(await tab.main.locator(".notice").count(), 0);
+    await tab.see("5,000 messages since");
+    await tab.main.getByRole("img", { name: "Payload: Last 6,499" }).waitFor();
     await tab.click("Next");
-    await tab.seeColumn("Payload", ["5949"]);
+    await tab.click("Load older messages");
+    await tab.see("51–100 of 6,500");
+    await tab.seeColumn("Payload", ["6449"]);
+    assert.equal(await tab.main.locator(".notice").count(), 0);
 
     const target = { webhook: { url: (await webhook(t, 200)).url } };
     const { id } = await api("POST", "/mainstay/v1/integrations", { brokerId: broker.id, name: "hook", mqttTopics: ["#"], target });
@@ -70,8 +74,8 @@ test("a stream", async (t) => {
     await tab.submit("Replay a stream", { Stream: "climate (4 messages)", "Topic filter": "hall/door" }, "Start replay");
     await tab.see("4 of 4 messages");
     await tab.see(/^1 message$/);
-    await tab.submit("Replay a stream", { Stream: "bulk (6,000 messages)", "Time range": "All messages" }, "Start replay");
-    await tab.see("of 6,000 messages");
+    await tab.submit("Replay a stream", { Stream: "bulk (6,500 messages)", "Time range": "All messages" }, "Start replay");
+    await tab.see("of 6,500 messages");
     await tab.audit();
     await tab.submit("Cancel replay", {});
     await tab.see("Cancelled");
@@ -84,7 +88,7 @@ test("a stream", async (t) => {
     await tab.go(`${topics}&tab=history`);
     await tab.see("History needs the role editor");
     await tab.selectTab("Streams");
-    await tab.seeColumn("Messages", ["6,000", "4"]);
+    await tab.seeColumn("Messages", ["6,500", "4"]);
   });
 
   await t.test("discards messages only after a confirmation", async (t) => {
@@ -105,7 +109,7 @@ test("a stream", async (t) => {
     await tab.see("of 1 s", tab.row("climate"));
 
     await tab.click("Delete bulk");
-    await tab.see("discards its 6,000 messages", tab.dialog);
+    await tab.see("discards its 6,500 messages", tab.dialog);
     await tab.fill({}, "Delete");
     await tab.seeColumn("Name", ["climate"]);
   });

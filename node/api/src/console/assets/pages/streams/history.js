@@ -33,7 +33,7 @@ export function historyTab(page, spaces) {
     ];
     return card({}, emptyState({ icon: "key", title: "History needs the role editor", text }));
   }
-  const content = h("div", { class: "stack" });
+  const content = h("div", { class: "stack history" });
   const streamField = selectField({ name: "stream", label: "Stream", options: [[page.param("stream"), page.param("stream")]] });
   let lifetime = new AbortController();
   let space = page.param("space");
@@ -89,7 +89,7 @@ export function historyTab(page, spaces) {
 function offerStreams(field, streams, chosen, automatic) {
   const select = /** @type {HTMLSelectElement} */ (field.querySelector("select"));
   const names = [...new Set(["", ...streams.map(({ name }) => name), chosen])];
-  select.replaceChildren(...names.map((value) => h("option", { value }, value || (automatic ? `${automatic} (automatic)` : "None"))));
+  select.replaceChildren(...names.map((value) => h("option", { value }, value || (automatic ? `${automatic} (auto)` : "None"))));
   select.value = chosen;
 }
 
@@ -120,7 +120,7 @@ async function messages(page, stream, refresh) {
     load: () => Promise.resolve({ rows: reader.messages }),
     key: (message) => message.offset,
     sortedBy: "-Time",
-    empty: () => (reader.hasMore ? { icon: "search", title: "No messages so far" } : noMessages(page, stream)),
+    empty: () => (reader.hasOlder ? { icon: "search", title: "No messages in the loaded part" } : noMessages(page, stream)),
     columns: [
       ...messageColumns(showMessage),
       { title: "Publisher", cell: publisher },
@@ -128,19 +128,19 @@ async function messages(page, stream, refresh) {
     ],
   });
 
-  async function loadMore() {
+  async function loadOlder() {
     const reading = reader.read();
-    patch(notices, findings(reader, loadMore));
+    patch(notices, findings(reader, loadOlder));
     try {
       await reading;
     } finally {
       draw();
-      await list.reset();
+      await list.refresh();
     }
   }
 
   function draw() {
-    patch(notices, findings(reader, loadMore));
+    patch(notices, findings(reader, loadOlder));
     values.replaceChildren(...valuesCard(page, reader.messages));
   }
 
@@ -153,17 +153,15 @@ async function messages(page, stream, refresh) {
 
 /**
  * @param {StreamReader} reader
- * @param {() => unknown} loadMore
+ * @param {() => unknown} loadOlder
  */
-function findings({ messages, hasMore, missed, isReading }, loadMore) {
-  const last = messages.at(-1);
-  const loaded = last
-    ? `The list and the chart end at ${dateTime(last.time)}, after ${plural(messages.length, "message")}.`
-    : "Nothing has matched yet.";
+function findings({ messages, hasOlder, missed, isReading }, loadOlder) {
+  const [first] = messages;
+  const loaded = first ? `That is ${plural(messages.length, "message")} since ${dateTime(first.time)}.` : "Nothing matches there.";
   return [
-    hasMore &&
-      finding("warning", "Only the beginning of this range is loaded.", [
-        h("p", {}, `${loaded} `, button(isReading ? "Loading…" : "Load more", loadMore, { kind: "link", disabled: isReading })),
+    hasOlder &&
+      finding("warning", "Only the newest part of this range is loaded.", [
+        h("p", {}, `${loaded} `, button(isReading ? "Loading…" : "Load older messages", loadOlder, { kind: "link", disabled: isReading })),
       ]),
     missed > 0 && finding("warning", "There is a gap.", `${plural(missed, "message")} left the stream before they were loaded.`),
   ];

@@ -47,14 +47,15 @@ export async function loadStreams(page, spaceId) {
 }
 
 /**
- * One that keeps all topics of the filter, or else some of them, or else the first. Aliases are not resolved.
+ * One that keeps all topics of the filter, or else some of them, or else any; among equals, one with messages. Aliases are not resolved.
  * @param {Stream[]} streams
  * @param {string} filter
  */
 export function streamFor(streams, filter) {
+  const ranked = streams.toSorted((a, b) => Number(!a.messages) - Number(!b.messages));
   const best = (/** @type {"all" | "some"} */ share) =>
-    streams.find(({ mqttTopics }) => mqttTopics.some((kept) => keeps(kept, filter || "#") === share));
-  return best("all") ?? best("some") ?? streams[0];
+    ranked.find(({ mqttTopics }) => mqttTopics.some((kept) => keeps(kept, filter || "#") === share));
+  return best("all") ?? best("some") ?? ranked[0];
 }
 
 /**

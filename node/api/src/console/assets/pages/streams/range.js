@@ -12,7 +12,7 @@ const RANGES = [
   ["24h", "Last 24 hours"],
   ["7d", "Last 7 days"],
   ["all", "All messages"],
-  ["custom", "Between two times"],
+  ["custom", "Custom"],
 ];
 
 /** @param {Values} initial */
@@ -29,8 +29,10 @@ export function rangeFields(initial) {
  */
 export function positions(values) {
   const range = knownRange(values);
-  if (range === "custom") return { from: values("from") || "earliest", until: values("until") };
-  return { from: range === "all" ? "earliest" : `ago:${range || "1h"}`, until: "" };
+  if (range !== "custom") return { from: range === "all" ? "earliest" : `ago:${range || "1h"}`, until: "" };
+  const [from, until] = [values("from"), values("until")];
+  if (Date.parse(until) < Date.parse(from)) throw new Error("Until: expected a time after From.");
+  return { from: from || "earliest", until };
 }
 
 /** @param {Values} values */

@@ -41,7 +41,7 @@ export function streamsTab(page, spaces) {
         { title: "Topic filters", cell: (stream) => codeLines(stream.mqttTopics) },
         { title: "Messages", kind: "number", cell: (stream) => count(stream.messages) },
         { title: "Size", kind: "number", cell: (stream) => twoLines(bytes(stream.bytes), `of ${bytes(stream.maxBytes)}`) },
-        { title: "Age", kind: "number", cell: (stream) => twoLines(duration(stream.age), `of ${duration(stream.maxAge)}`) },
+        { title: "Oldest", kind: "number", cell: (stream) => twoLines(duration(stream.age), `of ${duration(stream.maxAge)}`) },
         can("change") && { title: "Actions", kind: "actions", cell: actions },
       ],
     });
