@@ -185,12 +185,14 @@ def test_all_readers_get_every_acknowledged_message_in_one_order(three_nodes, br
 
 @pytest.mark.spaces_on_three_nodes
 def test_the_wills_of_a_killed_node_are_kept_once(three_nodes, broker):
-    history, killed = History(broker, "wills"), three_nodes.wait_leader()
-    for payload in numbered(20):
+    # Their copies are more than one log entry takes.
+    histories, wills = [History(broker, "wills", f"history-{number}") for number in range(4)], numbered(120, 60_000)
+    killed = three_nodes.wait_leader()
+    for payload in wills:
         broker.client(broker.own, node=killed, will=Will("wills", payload, 1))
     three_nodes.restart(killed, signal.SIGKILL)
-    until("the wills are kept", lambda: history.number("messages") >= 20, WAIT, 0.1)
-    assert sorted(payloads(history.records(node=killed))) == sorted(numbered(20))
+    until("the wills are kept", lambda: all(one.number("messages") >= len(wills) for one in histories), WAIT, 0.1)
+    assert sorted(payloads(histories[-1].records(node=killed))) == sorted(wills)
 
 
 def test_a_reader_that_was_ahead_of_a_restored_backup_misses_no_new_message():

@@ -121,9 +121,11 @@ pub const SPACE_ISSUERS: usize = 32;
 pub const ISSUER_REVOCATIONS: usize = 1_000_000;
 /// Routes from server names and listeners to registries and brokers.
 pub const LOGIN_ROUTES: usize = 10_000;
-/// Bytes that one log entry may add by copying wills and events for further spools. Wills cannot be slowed down
-/// like publishers, and a node that fails leaves hundreds in one entry.
+/// Bytes that one log entry should add by copying wills and events for further spools; a node that fails leaves hundreds of
+/// them. The others wait for a later entry, but before feature level 9 their copies are dropped.
 pub const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;
+/// Bytes of the copies of one will, which cannot be spread over entries. A published message has the same bound.
+pub(crate) const ONE_WILL_COPY_BYTES: usize = PROPOSER_BYTES;
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
 /// clients belongs in `shard/subscribe.rs` and `shard/publish.rs`, and for wills in `shard/login.rs`.
 pub const TOPIC_BYTES: usize = 1024;

@@ -13,6 +13,7 @@ use crate::{
         shard_messages::{RequestId, ShardEvent},
     },
     ids::{Incarnation, SessionKey, ShardId},
+    limits::{BATCH_COMMANDS, WILL_COPY_BYTES},
     state::{
         injected_bug::InjectedBug,
         replica::{
@@ -128,6 +129,7 @@ impl Context<'_> {
         let incarnation = self.proposer.incarnation().filter(|_| size >= LARGE_STATE);
         let copies = |own| self.state.max_copies(own, std::slice::from_ref(command));
         1 + incarnation.map_or(0, copies) / COPIES_PER_COMMAND
+            + self.state.will_spool_bytes(command) / (WILL_COPY_BYTES / BATCH_COMMANDS)
     }
 
     fn weigh_last(&mut self, lane: Lane, weight: usize) {

@@ -1,11 +1,16 @@
-//! Estimates how many messages an entry will put into queues, before it is applied.
+//! Estimates how many messages an entry will put into queues and spools, before it is applied.
+
+use std::sync::Arc;
 
 use crate::{
     ids::{Incarnation, SessionKey, SpaceId},
     protocol::{codec::QoS, topic::TopicFilter},
     state::{
         persistent_sessions::PersistentSubscription,
-        replica::{Claim, Command, Replica, SessionUpdate, StoredWill, presence::TOPIC_HEAD},
+        replica::{
+            Claim, Command, Replica, SessionUpdate, StoredWill, apply::COPY_OVERHEAD,
+            presence::TOPIC_HEAD,
+        },
         retained::SpaceRetained,
     },
 };
@@ -23,6 +28,33 @@ impl Replica {
         };
         let runs = commands.chunk_by(is_same_topic);
         runs.map(|run| run.len() * self.copies_of(incarnation, &run[0]))
+            .sum()
+    }
+
+    /// The bytes that a claim or release may add to spools, by the will of the connection that it ends.
+    pub(crate) fn will_spool_bytes(&self, command: &Command) -> usize {
+        let routes = self.integrations.routes();
+        if self.groups.is_empty() && routes.is_empty() {
+            return 0;
+        }
+        let key = match command {
+            Command::Claim(claim) | Command::ClaimAt { claim, .. } => &claim.key,
+            Command::ClaimWithGrant(granted) => &granted.claim.key,
+            Command::Release { key, .. } | Command::ReleaseAt { key, .. } => key,
+            Command::ReleaseFenced(release) => &release.key,
+            _ => return 0,
+        };
+        let owners = self.session(key).into_iter().chain(self.former_owner(key));
+        let of_will = |will: &Arc<StoredWill>| {
+            let (space, topic) = (&key.principal.space, will.topic.as_str());
+            let mut spools = routes.find(space, topic, None).count();
+            self.groups
+                .find(space, topic, &self.catalog, |_, _, _| spools += 1);
+            spools * (COPY_OVERHEAD + topic.len() + will.body.bytes())
+        };
+        owners
+            .filter_map(|owner| owner.will.as_ref())
+            .map(of_will)
             .sum()
     }
 

@@ -575,7 +575,39 @@ fn a_will_is_appended_to_each_matching_group() {
 }
 
 #[test]
-fn further_copies_of_wills_are_limited_in_each_entry() {
+fn large_wills_for_many_groups_are_spread_over_entries_and_none_is_dropped() {
+    let (log, node) = Log::start_at_newest_level();
+    let mut scenario = Scenario { log, node };
+    let (_, member) = scenario.log.claim(node, claim("a", 1, None));
+    for name in 0..10 {
+        scenario.run(join(member, &name.to_string(), "t/#"));
+    }
+    let other = scenario.log.up(2, 1);
+    let mut releases = Vec::new();
+    for number in 0..8 {
+        let (client, node) = (format!("w{number}"), [node, other][number % 2]);
+        let mut dying = claim(&client, 2, Some("t/will"));
+        Arc::make_mut(dying.will.as_mut().unwrap()).body = Bytes::from(vec![0; 1_000_000]).into();
+        let (_, epoch) = scenario.log.claim(node, dying);
+        releases.extend((node != other).then(|| release(&client, epoch)));
+    }
+    let stored = |scenario: &Scenario| scenario.log.replica.spools().backlog().messages;
+    assert_eq!(
+        scenario.log.replica.will_spool_bytes(&releases[0]) / 1_000_000,
+        10
+    );
+    scenario.log.run(node, releases);
+    assert_eq!(stored(&scenario), 40);
+
+    scenario.run(end(2, other));
+    for wills in [6, 8] {
+        scenario.run(Command::Sweep { incarnation: other });
+        assert_eq!(stored(&scenario), 10 * wills);
+    }
+}
+
+#[test]
+fn before_level_9_further_copies_of_wills_are_limited_in_each_entry() {
     let mut scenario = Scenario::new();
     scenario.limit(1, SpoolLimits::default());
     let (_, member) = scenario.log.claim(scenario.node, claim("a", 1, None));

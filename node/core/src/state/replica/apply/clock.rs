@@ -97,7 +97,7 @@ impl Replica {
         };
         let budget = self.will_budget();
         for number in expired {
-            if budget.is_spent(self) {
+            if budget.is_spent(self, step) {
                 break;
             }
             self.end_session(step, number, self.clock.time);

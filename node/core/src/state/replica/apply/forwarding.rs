@@ -133,8 +133,8 @@ impl Replica {
             event: Some(ConnectionEvent { connection, change }),
             ..self.record_of(key)
         };
-        self.forward(step, key, &record, now, |integration| {
-            integration.settings.takes_events
+        self.copy_to_spools(step, |state, step| {
+            state.forward(step, key, &record, now, |one| one.settings.takes_events);
         });
     }
 

@@ -68,7 +68,7 @@ impl Replica {
     ) -> usize {
         for swept in 0..SWEEP_BATCH {
             let first = self.former_owners.first(incarnation);
-            let Some(former) = first.filter(|_| !budget.is_spent(self)) else {
+            let Some(former) = first.filter(|_| !budget.is_spent(self, step)) else {
                 return swept;
             };
             let key = Arc::clone(&former.key);

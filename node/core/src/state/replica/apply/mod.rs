@@ -38,6 +38,7 @@ mod suspension;
 mod users;
 mod wills;
 
+pub(super) use self::spools::COPY_OVERHEAD;
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
     limits::{BATCH_COMMANDS, WILL_COPY_BYTES},

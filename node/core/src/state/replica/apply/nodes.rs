@@ -165,7 +165,7 @@ impl Replica {
         };
         let budget = self.will_budget();
         let mut left = SWEEP_BATCH - self.sweep_former_owners(step, incarnation, budget);
-        while left > 0 && !budget.is_spent(self) {
+        while left > 0 && !budget.is_spent(self, step) {
             let Some((key, session)) = self.owners.remove_first(incarnation) else {
                 break;
             };
@@ -182,7 +182,7 @@ impl Replica {
             self.remove_unused_grant(&key);
             left -= 1;
         }
-        while left > 0 && !budget.is_spent(self) {
+        while left > 0 && !budget.is_spent(self, step) {
             let Some((space, filter, nodes)) = self.interest.remove_first(slot, incarnation) else {
                 break;
             };

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// What a copy of a will counts beside its topic and body.
-const COPY_OVERHEAD: usize = 256;
+pub(in crate::state::replica) const COPY_OVERHEAD: usize = 256;
 
 impl Replica {
     /// A block for a spool that was removed meanwhile has no receiver, which is not a refusal.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     ids::{Epoch, SessionKey},
-    limits::{DEADLINE_RESOLUTION, SWEEP_BATCH},
+    limits::{DEADLINE_RESOLUTION, ONE_WILL_COPY_BYTES, SWEEP_BATCH},
     protocol::reason::DropReason,
     state::{
         catalog::{Credential, PacketFlags},
@@ -21,26 +21,43 @@ use crate::{
 /// A command publishes no further will once it has put this many messages into queues.
 const QUEUED_PER_COMMAND: u64 = 16_384;
 
-/// Bounds the time of a command that publishes many wills, each of which may match thousands of persistent sessions.
+/// Bounds the time of a command that publishes many wills, each of which may match thousands of persistent sessions, or
+/// many spools.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WillBudget {
-    /// In terms of the count of all messages that were ever queued.
-    end: u64,
+    /// In terms of the count of all messages that were ever queued. `None` before feature level 9.
+    end: Option<u64>,
 }
 
 impl WillBudget {
-    pub(super) fn is_spent(self, state: &Replica) -> bool {
-        state.persistent_sessions.counts().queued >= self.end
+    pub(super) fn is_spent(self, state: &Replica, step: &CommandContext<'_>) -> bool {
+        self.end.is_some_and(|end| {
+            state.persistent_sessions.counts().queued >= end || *step.will_copy_bytes == 0
+        })
     }
 }
 
 impl Replica {
     pub(super) fn will_budget(&self) -> WillBudget {
-        let end = match self.level >= FeatureLevel::RELEASE_0_5 {
-            true => self.persistent_sessions.counts().queued + QUEUED_PER_COMMAND,
-            false => u64::MAX,
-        };
-        WillBudget { end }
+        let end = self.persistent_sessions.counts().queued + QUEUED_PER_COMMAND;
+        WillBudget {
+            end: (self.level >= FeatureLevel::RELEASE_0_5).then_some(end),
+        }
+    }
+
+    /// Lets one will or event reach all its spools, however much its entry has copied already.
+    pub(super) fn copy_to_spools(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        copy: impl FnOnce(&mut Self, &mut CommandContext<'_>),
+    ) {
+        if self.level < FeatureLevel::RELEASE_0_5 {
+            return copy(self, step);
+        }
+        let of_entry = std::mem::replace(step.will_copy_bytes, ONE_WILL_COPY_BYTES);
+        copy(self, step);
+        *step.will_copy_bytes =
+            of_entry.saturating_sub(ONE_WILL_COPY_BYTES - *step.will_copy_bytes);
     }
 
     /// Handles the will of a connection that has ended. `kept` is its persistent session; without one, no delay applies.
@@ -94,7 +111,7 @@ impl Replica {
         let now = self.clock.time;
         for _ in 0..SWEEP_BATCH {
             let next = self.delayed_wills.next();
-            let next = next.filter(|(due, _)| *due <= now && !budget.is_spent(self));
+            let next = next.filter(|(due, _)| *due <= now && !budget.is_spent(self, step));
             let Some((_, number)) = next else { return };
             let key = self
                 .persistent_sessions
@@ -194,8 +211,10 @@ impl Replica {
         self.remove_full_queues(space, &mut receivers, body.bytes());
         let mut targets = self.queue_targets(space, receivers, (qos, message.is_retained));
         self.enqueue(&mut targets, body, step.effects);
-        self.append_will(step, key, &message, now);
-        self.forward_will(step, key, &message, now);
+        self.copy_to_spools(step, |state, step| {
+            state.append_will(step, key, &message, now);
+            state.forward_will(step, key, &message, now);
+        });
         step.effects.push(Effect::Deliver(message));
     }
 }
