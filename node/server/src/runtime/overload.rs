@@ -28,6 +28,7 @@ pub enum Cause {
     Apply,
     Logins,
     LoginService,
+    Log,
 }
 
 impl Cause {
@@ -36,6 +37,7 @@ impl Cause {
         Apply => "apply",
         Logins => "logins",
         LoginService => "login_service",
+        Log => "log",
     }
 
     pub fn description(self) -> &'static str {
@@ -49,6 +51,7 @@ impl Cause {
             Self::LoginService => {
                 "more logins wait for a login service than that service can check in time"
             }
+            Self::Log => "clients publish faster than the log stores their messages, so they wait",
         }
     }
 
@@ -62,6 +65,9 @@ impl Cause {
             }
             Self::LoginService => {
                 "make the service faster, raise the issuer's --cache, or add nodes"
+            }
+            Self::Log => {
+                "use faster disks and links, keep fewer topics in streams, or spread backlogs over data groups"
             }
         }
     }

@@ -12,6 +12,9 @@ use crate::{
     time::Moment,
 };
 
+/// So many slow probes in a row make the node overloaded. One or two may be due to an election.
+const SLOW_PROBES: u8 = 4;
+
 #[derive(Debug)]
 pub(super) struct CreditRequests {
     /// At most one of each shard, with the number of the last command that was proposed before it.
@@ -20,6 +23,9 @@ pub(super) struct CreditRequests {
     probe: Option<(u64, Moment)>,
     /// A grant of all shards together, in commands.
     size: usize,
+    slow_probes: u8,
+    /// Whether publishers have been slowed down for a while, until that is reported.
+    pub(super) is_log_slow: bool,
 }
 
 impl Default for CreditRequests {
@@ -28,6 +34,8 @@ impl Default for CreditRequests {
             waiting: VecDeque::new(),
             probe: None,
             size: MAX_CREDIT,
+            slow_probes: 0,
+            is_log_slow: false,
         }
     }
 }
@@ -62,7 +70,13 @@ impl CreditRequests {
     /// A grant always fills the entries in flight, or slow links and disks would lower the throughput.
     fn resize(&mut self, context: &Context<'_>, since: Moment) {
         let target = context.config.timing.stall_after / 4;
-        let factor = target.div_duration_f64(context.now.since(since).max(target / 2));
+        let took = context.now.since(since);
+        self.slow_probes = match took > target / 2 {
+            true => self.slow_probes.saturating_add(1),
+            false => 0,
+        };
+        self.is_log_slow |= self.slow_probes >= SLOW_PROBES;
+        let factor = target.div_duration_f64(took.max(target / 2));
         let least = BATCHES_IN_FLIGHT * context.pace.batch();
         self.size = ((self.size as f64 * factor) as usize).clamp(least, MAX_CREDIT);
     }

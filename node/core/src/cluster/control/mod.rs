@@ -324,6 +324,15 @@ impl Control {
         self.pace.is_overloaded()
     }
 
+    /// Whether publishers have had to wait long for the log since the last call.
+    #[doc(hidden)]
+    pub fn take_slow_log(&mut self) -> bool {
+        match &mut self.node_state {
+            NodeState::Running(running) => std::mem::take(&mut running.credit_requests.is_log_slow),
+            _ => false,
+        }
+    }
+
     /// Why this node has closed all its clients, once for each time.
     #[doc(hidden)]
     pub fn take_fence_cause(&mut self) -> Option<FenceCause> {

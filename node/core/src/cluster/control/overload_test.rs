@@ -315,6 +315,19 @@ fn a_shard_gets_credit_while_other_commands_keep_the_lane_long() {
 }
 
 #[test]
+fn a_log_that_keeps_publishers_waiting_is_reported() {
+    let mut cluster = SlowCluster::new(&[20_000]);
+    for (commands, is_slow) in [(100, false), (MAX_CREDIT * 2, true)] {
+        for _ in 0..5 {
+            cluster.request(0, (0..commands).map(|_| update(None)));
+            cluster.request(0, [ControlRequest::Credit]);
+            cluster.round_trip();
+        }
+        assert_eq!(cluster.world.nodes[0].control.take_slow_log(), is_slow);
+    }
+}
+
+#[test]
 fn a_subscribe_waits_for_as_long_as_its_lane_advances() {
     let mut cluster = SlowCluster::new(&[1_000]);
     cluster.request(0, (0..20_000).map(|_| update(None)));

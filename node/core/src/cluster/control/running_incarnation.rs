@@ -93,7 +93,7 @@ pub(super) struct RunningIncarnation {
     /// A session with a long queue that got the message whose answer comes next.
     pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
-    credit_requests: CreditRequests,
+    pub(super) credit_requests: CreditRequests,
     pub(super) spools: ConsumerAssignments,
     pub(super) append_lanes: AppendLanes,
     pub(super) group_duties: DataGroupDuties,

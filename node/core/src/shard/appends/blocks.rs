@@ -260,9 +260,8 @@ impl Shard {
         if groups == GroupMatch::None {
             return Ok(());
         }
-        if qos != QoS::AtMostOnce {
-            self.await_credit(now, slot)?;
-        }
+        // Also at QoS 0, or a flood would fill the log's queue in front of every other client.
+        self.await_credit(now, slot)?;
         if self.groups.appends.round_bytes < ROUND_BYTES {
             if !(groups.holds(qos) && self.holds_client(now, slot, topic)) {
                 return Ok(());
@@ -414,8 +413,7 @@ impl Shard {
                 appends.push_block(partition, block.clone(), waiter, requests);
             }
         }
-        // Records at QoS 0 are dropped before the proposer is full.
-        if qos != QoS::AtMostOnce && count > 0 {
+        if count > 0 {
             let blocks = appends.blocks() - blocks_before;
             let bytes = appends.round_bytes - bytes_before;
             self.spend_credit_on(blocks, bytes);

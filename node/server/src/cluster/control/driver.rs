@@ -312,8 +312,11 @@ impl Driver {
             if now >= self.measure_at {
                 self.measure_at = now + MEASURE_EVERY;
                 metrics::record(self.control.state(), &mut self.left_queues);
+                let is_log_slow = self.control.take_slow_log();
                 if self.control.is_overloaded() {
                     overload::note(overload::Cause::Apply);
+                } else if is_log_slow {
+                    overload::note(overload::Cause::Log);
                 }
                 overload::record_metrics(self.control.apply_lag());
                 let time = self.control.cluster_time(now);
