@@ -70,6 +70,25 @@ def test_a_bad_subscription_is_refused_with_its_reason(broker, topic_filter, rea
     assert old.subscribe(topic_filter, "t") == [0x80, 1]
 
 
+@pytest.mark.parametrize(("topic_filter", "reason"), [("$stream/unknown", "no stream"), ("$stream/history@offset:99", "beyond")])
+def test_the_operator_learns_why_a_client_of_3_1_1_was_refused(broker, topic_filter, reason):
+    History(broker)
+    assert broker.client(broker.user("reader", "--role", "readonly")).subscribe(topic_filter) == [0x80]
+
+    def findings():
+        found = broker.cli("user", "explain", "reader").get("findings", [])
+        return [one for one in found if one["code"] == "subscription_refused"]
+
+    (finding,) = until("the refusal is logged", findings, WAIT)
+    assert finding["topic"] == topic_filter and reason in str(finding["evidence"])
+
+
+def test_without_any_stream_the_refusal_names_no_permission(broker):
+    client = broker.client5(broker.own)
+    assert client.subscribe("$stream/history") == [Code.TOPIC_FILTER_INVALID]
+    assert "no stream has this name" in client.response.properties["reason_string"]
+
+
 def test_a_persistent_session_is_refused(broker):
     History(broker)
     client = broker.client5(broker.own, clean=False, session_expiry=60)
@@ -87,6 +106,7 @@ def test_the_api_names_what_it_refuses(broker):
         ("POST", streams, valid | {"maxBytes": 1}, 3, "max_bytes"),
         ("GET", f"{streams}/new/messages", None, 5, "has no stream"),
         ("GET", f"{history.path}/messages?from=yesterday", None, 3, "from: expected"),
+        ("GET", f"{history.path}/messages?from=2026-01-01T12:00:00", None, 3, "with a zone"),
         ("GET", f"{history.path}/messages?from=ago:1h&until=ago:2h", None, 3, "until: expected"),
         ("GET", f"{history.path}/messages?from=offset:99", None, 11, "from: "),
     ]:

@@ -197,6 +197,9 @@ fn causes(topic: &str, bytes: usize) -> String {
 
 /// MQTT 3.1.1 has one code for every refused filter.
 fn refusal_of(filter: &str) -> &'static str {
+    if filter.starts_with("$stream/") {
+        return "the stream or its start is unknown, the session is persistent, or it is not allowed; --mqtt5 shows which";
+    }
     match filter.starts_with(TopicFilter::SHARE_PREFIX) && TopicFilter::of_shared(filter).is_none()
     {
         true => "expected $share/GROUP/FILTER, without wildcards in GROUP",

@@ -37,6 +37,14 @@ pub enum ClientActivity {
         /// As the client wrote them.
         filters: Vec<String>,
     },
+    /// The first filter of a SUBSCRIBE that was refused neither for a permission nor at the limit of subscriptions.
+    #[doc(hidden)]
+    FilterUnusable {
+        slot: u32,
+        /// As the client wrote it.
+        filter: String,
+        reason: &'static str,
+    },
     /// A client of a registry was granted `#`, which matches only aliased topics there.
     SubscribedToAliases { slot: u32 },
     /// These filters are above [`crate::limits::Limits::max_subscriptions`].

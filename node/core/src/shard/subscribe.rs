@@ -43,7 +43,7 @@ use crate::{
 const SUBSCRIBES_IN_FLIGHT: usize = 16;
 
 const START_IS_GONE: &str =
-    "the offset is no longer in the stream; reading begins at the next message that is";
+    "the start is no longer in the stream; reading begins at the next message that is";
 
 /// Why a filter is refused.
 #[derive(Clone, Copy)]
@@ -123,7 +123,7 @@ impl Shard {
         let (mut codes, mut asks) = (Vec::with_capacity(packet.count()), Vec::new());
         let waiting = connection.subscribing.iter().flat_map(|one| &one.asks);
         let mut new = waiting.filter(|ask| ask.is_new).count();
-        let (mut denied, mut beyond) = (Vec::new(), Vec::new());
+        let (mut denied, mut beyond, mut unusable) = (Vec::new(), Vec::new(), None);
         let options = connection.outbound.writer.options();
         let is_bridge = options.is_some_and(|options| options.is_bridge);
         let mut reason_string = "";
@@ -139,7 +139,13 @@ impl Shard {
                     let wanted = (asked, packet.user_property("stream-offset"));
                     self.grant_stream(now, slot, (asks.len(), new, at), wanted, (qos, options))
                 }
-                Ok(asked) => self.grant(slot, (asks.len(), new), asked, (qos, options), at),
+                Ok(asked) => match self.grant(slot, (asks.len(), new), asked, (qos, options), at) {
+                    // Its registry or broker has no stream at all.
+                    Err(Ungranted::NoRight) if text.starts_with("$stream/") => {
+                        Err(Ungranted::Stream(StreamRefusal::Unknown))
+                    }
+                    granted => granted,
+                },
                 Err(topic::Error::TooLong { .. }) => Err(Ungranted::TooLong),
                 Err(_) if is_shared => Err(Ungranted::MalformedShare),
                 Err(error) => return self.refuse(slot, ProtocolViolation::Topic(error)),
@@ -167,8 +173,8 @@ impl Shard {
                 Ungranted::TooManyGroups
                 | Ungranted::TooLong
                 | Ungranted::NoRoom
-                | Ungranted::Stream(_)
-                | Ungranted::Gone => {}
+                | Ungranted::Stream(_) => _ = unusable.get_or_insert((text, why.reason().text)),
+                Ungranted::Gone => {}
             }
             codes.push(SubackCode::Refused(why.reason().code));
             if reason_string.is_empty() {
@@ -189,6 +195,9 @@ impl Shard {
                 .notes
                 .push(ClientActivity::TooManySubscriptions { slot, filters });
         }
+        if let Some((filter, reason)) = unusable {
+            self.note_unusable(slot, filter, reason);
+        }
         self.note_activity(now, slot, false);
         self.request_filters(
             now,
@@ -198,6 +207,15 @@ impl Shard {
             asks,
         );
         PacketOutcome::Done
+    }
+
+    /// A SUBACK of MQTT 3.1.1 has no reason, so only the connection log can tell it.
+    fn note_unusable(&mut self, slot: u32, filter: &str, reason: &'static str) {
+        self.outbox.notes.push(ClientActivity::FilterUnusable {
+            slot,
+            filter: filter.to_owned(),
+            reason,
+        });
     }
 
     /// Checks a client's rights and limits for one filter, and returns the canonical filters that it may read by it.
@@ -408,6 +426,9 @@ impl Shard {
             self.leave_group(of.slot, ask.asked.as_str());
         }
         let reason = Ungranted::NoRoom.reason();
+        if let Some(ask) = live.first() {
+            self.note_unusable(of.slot, ask.asked.as_str(), reason.text);
+        }
         refused.codes.fill(SubackCode::Refused(reason.code));
         refused.reason_string = reason.text;
         self.finish_subscribe(now, of.slot, refused, &[]);
@@ -453,7 +474,7 @@ impl Shard {
     ) {
         let (mut codes, mut reason_string) = (subscribing.codes, subscribing.reason_string);
         let mut cursors = Vec::new();
-        let mut released = Vec::new();
+        let (mut released, mut unusable) = (Vec::new(), None);
         for ask in subscribing.asks {
             let own;
             (own, views) = views.split_at(ask.interest().count().min(views.len()));
@@ -465,6 +486,7 @@ impl Shard {
                 let reason = self.why_not_joined(slot, &ask).reason();
                 (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
                 self.unsubscribe_one(slot, ask.asked.as_str(), &mut released);
+                unusable.get_or_insert((ask.asked, reason.text));
                 continue;
             }
             match ask.reader.map(|number| self.start_reader((slot, number))) {
@@ -473,6 +495,7 @@ impl Shard {
                     let reason = refusal.reason();
                     (codes[at], reason_string) = (SubackCode::Refused(reason.code), reason.text);
                     self.remove_readers(slot, |number, _| Some(number) == ask.reader);
+                    unusable.get_or_insert((ask.asked, reason.text));
                     continue;
                 }
                 Some(Ok(_)) | None => {}
@@ -484,6 +507,9 @@ impl Shard {
                 Some((_, false)) => {}
                 None => codes[at] = SubackCode::Refused(Ungranted::TooMany.reason().code),
             }
+        }
+        if let Some((filter, reason)) = unusable {
+            self.note_unusable(slot, filter.as_str(), reason);
         }
         self.release_filters(slot, released);
         let Some(packet_id) = subscribing.packet_id else {

@@ -76,6 +76,17 @@ impl Driver {
                     self.emit(slot, principal, what);
                 }
             }
+            ClientActivity::FilterUnusable {
+                slot,
+                filter,
+                reason,
+            } => {
+                if let Some(principal) = self.core.principal(slot) {
+                    let filter = TopicText::new(&filter);
+                    let what = || EventKind::FilterUnusable { filter, reason };
+                    self.emit(slot, principal, what);
+                }
+            }
             ClientActivity::SubscribedToAliases { slot } => self.hint_at_registry_topics(slot),
             ClientActivity::Throttled { slot, scope } => {
                 self.beyond_limit(slot, EventKind::Throttled { scope }, "is throttled");

@@ -29,6 +29,7 @@ pub(super) const DENIED_TOPIC: &str = "publish to topic ";
 pub(super) const FILTERS_DENIED: &str = "some of subscriptions failed: not allowed to subscribe: [";
 pub(super) const TOO_MANY_SUBSCRIPTIONS: &str =
     "some of subscriptions failed: too many subscriptions: [";
+pub(super) const FILTER_UNUSABLE: &str = "subscription refused: ";
 pub(super) const MESSAGE_REFUSED: &str = "publish refused: ";
 pub(super) const MESSAGE_IGNORED: &str = "publish ignored: ";
 pub(super) const WILL_DROPPED: &str = "will dropped: ";
@@ -90,6 +91,11 @@ pub(crate) fn message_of(what: &EventKind) -> (Level, String) {
             line.push_str(TOO_MANY_SUBSCRIPTIONS);
             push_filters(&mut line, filters);
             line.push(']');
+            Level::Warn
+        }
+        EventKind::FilterUnusable { filter, reason } => {
+            let _ = write!(line, "{FILTER_UNUSABLE}{reason}, filter: ");
+            push_quoted(&mut line, &filter.0, SHOWN_TOPIC_BYTES);
             Level::Warn
         }
         EventKind::Throttled { scope } => {

@@ -23,6 +23,8 @@ pub enum LineKind {
     WillDropped,
     Throttled,
     Closed(CloseReason),
+    #[doc(hidden)]
+    FilterUnusable,
 }
 
 const LOGIN_FAILURES: [LoginFailure; 13] = [
@@ -72,6 +74,7 @@ impl LineKind {
             (line::CONNECTED, Self::Connected),
             (line::FILTERS_DENIED, Self::FilterRefused),
             (line::TOO_MANY_SUBSCRIPTIONS, Self::SubscriptionLimit),
+            (line::FILTER_UNUSABLE, Self::FilterUnusable),
             (line::MESSAGE_IGNORED, Self::PublishDenied),
             (line::WILL_DROPPED, Self::WillDropped),
             (line::THROTTLED, Self::Throttled),

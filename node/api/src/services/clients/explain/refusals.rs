@@ -254,6 +254,8 @@ fn refused_packet(
                 not_readable(subject, finding, &topic)
             }
         }
+        LineKind::FilterUnusable => Finding::new(Severity::Error, "subscription_refused", format!("its subscription to {shown} was refused"))
+            .evidence(reason).topic(&topic).advice("Remove that cause. The client must then subscribe again."),
         LineKind::SubscriptionLimit => {
             let cause = "a subscription was refused at the limit of subscriptions per session";
             let advice = match subject.principal.actor {
