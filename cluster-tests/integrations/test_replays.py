@@ -140,6 +140,12 @@ def test_the_command_replays_a_range_of_the_topics_that_both_filters_match(clust
     integration.wait_drained()
     assert sorted(payloads(hook)) == [b"a/x 1", b"a/x 2"]
 
+    replay = ["stream", "replay", "history", "--broker", broker.id, "--integration", "late", "--from", "ago:7d"]
+    code, _, error = cluster.run(*replay, "--topic", "a/x", "--topic", "a/y")
+    assert code == 2 and "expected one --topic" in error
+    code, _, error = cluster.run(*replay, "--until", "ago:6d")
+    assert code == 0 and "nothing from before its creation" in error
+
 
 @pytest.fixture
 def waiting(broker, hook):

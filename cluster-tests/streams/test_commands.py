@@ -57,8 +57,13 @@ def test_read_selects_by_position_topic_client_and_count(broker):
         assert shown(read(broker, *arguments)) == expected(records), arguments
     lines = map(json.loads, read(broker, "b", "--format", "json").splitlines())
     assert [(int(one["offset"]), one["message"]["client_id"]) for one in lines] == [(one.offset, "sensor") for one in kept[-3:]]
-    code, _, error = broker.run("stream", "read", "history", "--from", "yesterday")
-    assert code == 2 and "expected an RFC 3339 time" in error
+    for arguments, text in [
+        (["--from", "yesterday"], "expected an RFC 3339 time"),
+        (["--from", "2026-01-01T12:00:00"], "with a zone"),
+        (["--from", "offset:3", "--until", "offset:1"], "--until: expected an offset from 3 on"),
+    ]:
+        code, _, error = broker.run("stream", "read", "history", *arguments)
+        assert code == 2 and text in error, arguments
 
 
 def test_follow_continues_with_new_messages(cluster, broker):

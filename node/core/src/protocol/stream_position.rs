@@ -19,6 +19,12 @@ impl StreamPosition {
     pub const FORMS: &str =
         "earliest, latest, offset:N, a duration such as ago:2h, or Unix microseconds";
 
+    /// Whether an RFC 3339 time names its zone. The parser of protobuf would read a local time as UTC.
+    pub fn has_zone(text: &str) -> bool {
+        let after_date = text.get("2026-01-01".len()..);
+        after_date.is_some_and(|time| time.contains(['Z', 'z', '+', '-']))
+    }
+
     pub fn parse(text: &str, now: WallTime) -> Option<Self> {
         let number = |digits: &str| {
             let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());

@@ -68,7 +68,7 @@ pub(super) async fn list(
         }
     }
     let read = move || {
-        let range = range(&records, from, until)?;
+        let range = range(&records, stream.before_loss(&records, from), until)?;
         page(&stream, &records, &range, filter.as_ref(), &asked).map_err(unreadable)
     };
     handler.read_files(read).await
@@ -82,7 +82,10 @@ pub(super) fn positions(
 ) -> Result<(StreamPosition, StreamPosition), Status> {
     let position = |field: &str, text: &str, default: StreamPosition| {
         let time = || {
-            let time = text.parse::<Timestamp>().ok()?;
+            let time = text
+                .parse::<Timestamp>()
+                .ok()
+                .filter(|_| StreamPosition::has_zone(text))?;
             // The year 9999 is a common way to say "no end".
             let extreme = WallTime(time.seconds.signum() * i64::MAX);
             Some(to_proto::wall(&time).unwrap_or(extreme))
@@ -92,7 +95,7 @@ pub(super) fn positions(
             .or(text.is_empty().then_some(default))
             .ok_or_else(|| {
                 Status::invalid_argument(format!(
-                    "{field}: expected an RFC 3339 time, {}; found {}",
+                    "{field}: expected an RFC 3339 time with a zone, {}; found {}",
                     StreamPosition::FORMS,
                     quoted(text)
                 ))

@@ -48,6 +48,7 @@ pub(super) async fn start(
     }
     let records = messages::partition(&state, &stream)?;
     drop(state);
+    let from = stream.before_loss(&records, from);
     let find_range = move || messages::range(&records, from, until);
     let range = handler.read_files(find_range).await?;
     let compare = |_: &Replica, kept: &KeptOperation| {

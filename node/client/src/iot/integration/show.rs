@@ -217,7 +217,10 @@ pub(in crate::iot) fn describe_replay(replay: &StreamReplay) -> String {
         text += &format!(", missed {}", replay.missed);
     }
     if replay.state() == stream_replay::State::Cancelled {
-        text += &format!("; resume it with --from offset:{}", replay.next_offset);
+        text += &format!(
+            "; to resume it, repeat it with --from offset:{}",
+            replay.next_offset
+        );
     }
     text
 }

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mainstay_core::{protocol::stream_position::StreamPosition, time::WallTime};
-use mainstay_proto::mainstay::v1::{ListStreamMessagesRequest, ListStreamMessagesResponse};
+use mainstay_proto::mainstay::v1::{ListStreamMessagesRequest, ListStreamMessagesResponse, Stream};
 use prost_types::Timestamp;
 
 use super::STREAMS;
@@ -17,12 +17,20 @@ const NANOS: i64 = 1_000_000_000;
 /// A relative time is resolved here, once, so that it does not move between pages and retries.
 pub(super) fn parse(text: &str) -> Result<StreamPosition, String> {
     let time = || {
-        let Timestamp { seconds, nanos } = text.parse().ok()?;
-        let nanos = seconds.saturating_mul(NANOS).saturating_add(nanos.into());
-        Some(StreamPosition::Time(WallTime(nanos)))
+        let time = text.parse().ok().filter(|_| StreamPosition::has_zone(text));
+        time.map(|time| StreamPosition::Time(wall(time)))
     };
     let position = StreamPosition::parse(text, now()).or_else(time);
-    position.ok_or_else(|| format!("expected an RFC 3339 time, {}", StreamPosition::FORMS))
+    position.ok_or_else(|| {
+        format!(
+            "expected an RFC 3339 time with a zone, {}",
+            StreamPosition::FORMS
+        )
+    })
+}
+
+fn wall(Timestamp { seconds, nanos }: Timestamp) -> WallTime {
+    WallTime(seconds.saturating_mul(NANOS).saturating_add(nanos.into()))
 }
 
 /// As the API reads it.
@@ -73,6 +81,17 @@ pub(super) async fn note_early_start(
     Ok(())
 }
 
+/// A replay that is meant to rebuild a table must not look complete.
+pub(super) fn note_start_before_creation(stream: &Stream, from: StreamPosition) {
+    if let (StreamPosition::Time(start), Some(created)) = (from, stream.created_at)
+        && start < wall(created)
+    {
+        note(&format!(
+            "note: the stream has nothing from before its creation at {created}"
+        ));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,7 +105,15 @@ mod tests {
         assert_eq!(sent("2026-01-02T03:04:05+03:00"), "2026-01-02T00:04:05Z");
         assert_eq!(sent("1700000000000001"), "2023-11-14T22:13:20.000001Z");
         assert_eq!(sent("ago:99999d"), "1970-01-01T00:00:00Z");
-        for bad in ["", "17", "2h", "offset:-1", "yesterday"] {
+        for bad in [
+            "",
+            "17",
+            "2h",
+            "offset:-1",
+            "yesterday",
+            "2026-01-02",
+            "2026-01-02T03:04:05",
+        ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }

@@ -53,6 +53,14 @@ pub struct Read {
 
 impl Read {
     pub(super) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        if let (StreamPosition::Offset(from), Some(StreamPosition::Offset(until))) =
+            (self.from, self.until)
+            && until < from
+        {
+            return Err(Error::Usage(format!(
+                "--until: expected an offset from {from} on, found {until}"
+            )));
+        }
         let get = GetStreamRequest {
             space_id: self.which.space.resolve(session).await?.id,
             name: self.which.name.clone(),

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, builder::NonEmptyStringValueParser};
 use mainstay_core::protocol::stream_position::StreamPosition;
 use mainstay_proto::mainstay::v1::{
-    IntegrationStatus, StartReplayRequest, StreamReplay, integration_status, stream_replay::State,
+    GetStreamRequest, IntegrationStatus, StartReplayRequest, Stream, StreamReplay,
+    integration_status, stream_replay::State,
 };
 
 use super::{STREAMS, position, read::when_available, selector::WhichStream};
@@ -42,7 +43,7 @@ pub struct Replay {
     until: StreamPosition,
     /// Only the messages that also match this topic filter.
     #[arg(long, value_name = "FILTER", value_parser = NonEmptyStringValueParser::new())]
-    topic: Option<String>,
+    topic: Vec<String>,
     /// Return once the replay has started; `mainstay integration status` shows its progress.
     #[arg(long)]
     no_wait: bool,
@@ -50,6 +51,12 @@ pub struct Replay {
 
 impl Replay {
     pub(super) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
+        // As an option with one value, a repeated one would replace the first in silence.
+        if self.topic.len() > 1 {
+            return Err(Error::Usage(
+                "expected one --topic; run a replay for each filter".into(),
+            ));
+        }
         let space = self.which.space.resolve(session).await?;
         let given = ResourceArgument::Either(self.integration.clone());
         let integration = Reference::new(Kind::Integration, given).within(Some(space.reference()));
@@ -59,10 +66,16 @@ impl Replay {
             name: self.which.name.clone(),
             from: position::text(self.from),
             until: position::text(self.until),
-            filter: self.topic.clone().unwrap_or_default(),
+            filter: self.topic.concat(),
         };
-        position::note_early_start(session, &request.space_id, &request.name, self.from).await?;
         let api = session.api();
+        let get = GetStreamRequest {
+            space_id: request.space_id.clone(),
+            name: request.name.clone(),
+        };
+        let stream: Stream = api.query(STREAMS, "Get", &get).await?;
+        position::note_early_start(session, &get.space_id, &get.name, self.from).await?;
+        position::note_start_before_creation(&stream, self.from);
         let started: StreamReplay = api.change(STREAMS, "StartReplay", &request).await?;
         if self.no_wait {
             return print(session, &started);

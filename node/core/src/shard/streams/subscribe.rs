@@ -154,7 +154,7 @@ impl Shard {
         let cursor = Cursor::new(partition, reader.start);
         reader.cursor = Some(cursor.ok_or(StreamRefusal::BeyondEnd)?);
         reader.wake(id, &mut streams.due);
-        let is_gone = matches!(reader.start, StreamPosition::Offset(offset)
+        let is_gone = matches!(stream.before_loss(partition, reader.start), StreamPosition::Offset(offset)
             if stream.missing(partition, offset..partition.next_pending(offset)) > 0);
         let asked = reader.asked.clone();
         self.remove_readers(id.0, |number, other| {

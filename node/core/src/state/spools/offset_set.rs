@@ -34,6 +34,11 @@ impl OffsetSet {
         }
     }
 
+    /// The ranges that do not begin at 0.
+    pub(super) fn holes(&self) -> impl Iterator<Item = &Range<u64>> {
+        self.0.iter().filter(|range| range.start > 0)
+    }
+
     pub(super) fn covers(&self, range: &Range<u64>) -> bool {
         self.next_missing(range.start) >= range.end
     }

@@ -1,9 +1,9 @@
 //! The partitions of streams: finding a time, and dropping records by age and size.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use crate::{
-    state::spools::{Chunk, Partition, PartitionId, Spools},
+    state::spools::{Chunk, ChunkTimes, Partition, PartitionId, Spools},
     time::{ClusterTime, WallTime},
 };
 
@@ -16,6 +16,17 @@ impl Partition {
         let block = self.blocks.get_min().map(|(first, _)| first);
         let first = chunk.map(|(first, _)| first).or(block);
         self.next_pending(first.copied().unwrap_or(self.next))
+    }
+
+    /// The offsets between two kept records, if the earlier is older than `time` and the later is not.
+    pub(in crate::state) fn hole_at(&self, time: WallTime) -> Option<Range<u64>> {
+        let mut holes = self.done.holes();
+        let hole = holes.find(|hole| hole.end == self.first_since(time))?;
+        let next = match self.chunks.get(&hole.end) {
+            Some(chunk) => chunk.times().map(|times| times.earliest),
+            None => (self.blocks.get(&hole.end)).and_then(|one| ChunkTimes::of_record(&one.data)),
+        };
+        next.is_none_or(|next| next >= time).then(|| hole.clone())
     }
 
     fn has_expired_chunk(&self, now: ClusterTime, max_age: Duration) -> bool {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{LogPosition, SpaceId},
-    protocol::topic::TopicFilter,
+    protocol::{stream_position::StreamPosition, topic::TopicFilter},
     state::{
         integrations::{EncodedTarget, Integration, IntegrationSettings},
         spools::{Partition, SpoolId},
@@ -74,6 +74,17 @@ impl Stream {
         let kept = partition.pending_in(std::slice::from_ref(&offsets));
         end.saturating_sub(start)
             .saturating_sub(kept + unused.sum::<u64>())
+    }
+
+    /// A time among messages that were skipped as damaged becomes their first offset, so that they count as missed.
+    #[must_use]
+    pub fn before_loss(&self, partition: &Partition, start: StreamPosition) -> StreamPosition {
+        let StreamPosition::Time(time) = start else {
+            return start;
+        };
+        let hole = partition.hole_at(time);
+        let lost = hole.filter(|hole| self.missing(partition, hole.clone()) > 0);
+        lost.map_or(start, |lost| StreamPosition::Offset(lost.start))
     }
 
     /// The form in which publishers find it among the integrations of its space.
