@@ -224,6 +224,7 @@ def test_a_stricter_limit_waits_until_the_backlog_fits(cluster, hook, before):
     large = [b"%d" % number + b"x" * 220_000 for number in range(5)]
     plant.publish("t", large)
     assert "keeps its backlog_bytes and full_backlog" in plant.apply(integration(hook, "hook", stricter)) and plant.deferred()
+    assert apply(cluster, plant.head + integration(hook, "hook", stricter), "--dry-run") == []
     plant.apply(integration(hook, "hook", before))
     assert not plant.deferred()
     plant.apply(integration(hook, "hook", stricter))

@@ -51,6 +51,18 @@ def test_a_file_creates_updates_and_prunes_streams(cluster):
     assert apply(cluster, plant.head) == [f"deleted stream {name}"] and not streams(cluster, plant.id)
 
 
+def test_a_mistyped_filter_warns_of_what_a_stream_or_its_replay_would_miss(cluster):
+    hook = '[[broker.integration]]\nname = "hook"\nmqtt_topics = ["t/#"]\ntarget.webhook.url = "http://127.0.0.1:1"\n'
+    hook += f"delivery.backlog_bytes = {MIB}\n"
+    plant = Plant(cluster, stream())
+    plant.publish("t", LARGE)
+    assert 'the filter "t/#" is removed' in plant.apply(stream(topics="tt/#"))
+    plant.apply(stream() + hook)
+    cli(cluster, "integration", "pause", "hook", "--broker", plant.id)
+    cli(cluster, "stream", "replay", "history", "--integration", "hook", "--from", "earliest", "--no-wait", "--broker", plant.id)
+    assert "replay again from offset:" in plant.apply(stream() + hook.replace("t/#", "tt/#"))
+
+
 def test_seed_creates_a_stream_and_leaves_an_existing_one(cluster):
     head = f'[[registry]]\nname = "{(name := unique("fleet"))}"\n'
     rows = seed(cluster, head + stream(more='max_age = "60s"', kind="registry", topics="$devices/+/events"))
@@ -109,15 +121,15 @@ def test_lower_limits_wait_and_the_other_keys_apply(cluster):
     plant = Plant(cluster, stream())
     plant.publish("t", LARGE)
     smaller = stream(more=f'max_age = "3600s"\nmax_bytes = {MIB}')
-    assert "it keeps its max_bytes until" in plant.apply(smaller)
+    assert "it keeps its max_bytes for now" in plant.apply(smaller)
     assert history(cluster, plant.id) == ("3600s", 256 * MIB, 15) and len(plant.deferred()) == 1
     assert apply(cluster, plant.head + smaller, "--dry-run") == apply(cluster, plant.head + smaller) == []
     assert plant.apply(stream(more=f"max_bytes = {2 * MIB}")) == "" and not plant.deferred()
 
-    assert "it keeps its max_age and max_bytes until" in plant.apply(stream(more=f'max_age = "1s"\nmax_bytes = {MIB}'))
+    assert "it keeps its max_age and max_bytes for now" in plant.apply(stream(more=f'max_age = "1s"\nmax_bytes = {MIB}'))
     assert history(cluster, plant.id) == ("604800s", 2 * MIB, 15)
     cli(cluster, "stream", "update", "history", "--max-age", "1h", "--broker", plant.id)
-    assert "it keeps its max_bytes until" in plant.deferred()[0]
+    assert "it keeps its max_bytes for now" in plant.deferred()[0]
     cli(cluster, "stream", "update", "history", "--max-bytes", "1MiB", "--broker", plant.id)
     assert not plant.deferred() and history(cluster, plant.id)[2] < 15
 
@@ -149,7 +161,16 @@ def test_edits_by_hand_differ_from_a_watched_file_until_it_changes():
         assert not attention(cluster, "file_difference") and len(attention(cluster, "file_change_deferred")) == 1
         assert "watched file" not in by_hand(cluster, "stream", "update", "history", "--max-bytes", "1MiB")
         assert not attention(cluster, "file_difference") and not attention(cluster, "file_change_deferred")
-        assert not cluster.panics()
+
+        hook = '[[broker.integration]]\nname = "hook"\nmqtt_topics = ["t"]\ntarget.webhook.url = "http://127.0.0.1:1"\n'
+        change(cluster, [0], HEAD + stream() + hook)
+        client = Mqtt(cluster.nodes[0], "publisher", BROKER, "own")
+        for payload in LARGE:
+            client.publish("t", payload)
+        change(cluster, [0], HEAD + stream() + hook + 'delivery.backlog_bytes = "1MiB"')
+        assert len(attention(cluster, "file_change_deferred")) == 1
+        assert "watched file" not in by_hand(cluster, "integration", "update", "hook", "--backlog-limit", "1MiB")
+        assert not attention(cluster, "file_difference") and not cluster.panics()
 
 
 def test_streams_are_refused_below_feature_level_9():

@@ -43,6 +43,7 @@ pub(crate) fn warnings(
     };
     if may_discard(edit) {
         warnings.extend(of_integrations(before, after, is_affected));
+        warnings.extend(of_replays(before, after, is_affected));
     }
     if matches!(edit, Edit::Delete { .. } | Edit::Stream(_)) {
         let space = resource.and_then(|resource| resource.space());
@@ -101,6 +102,28 @@ pub(crate) fn of_integrations(
         (now.version != one.version && is_above && now.settings.at_limit == AtLimit::DropOldest).then(|| {
             let backlog = counted(pending(after, one.spool), "message");
             format!("{} is above its backlog limit: the next message drops the oldest of its {backlog}", name())
+        })
+    });
+    warning.collect()
+}
+
+/// Running replays whose integration has lost a filter.
+pub(crate) fn of_replays(
+    before: &Replica,
+    after: &Replica,
+    is_affected: impl Fn(&SpaceId) -> bool,
+) -> Vec<String> {
+    let integrations = before.integrations().iter().map(|(one, _)| one);
+    let warning = integrations.filter(|one| is_affected(&one.space)).filter_map(|one| {
+        let replay = before.streams().replay(one.spool).filter(|replay| replay.is_running())?;
+        let kept = &after.integrations().of_spool(one.spool)?.settings.filters;
+        (!one.settings.filters.iter().all(|filter| kept.contains(filter))).then(|| {
+            format!(
+                "the running replay of {} skips what the new filters do not match; if that is a mistake, \
+                 undo it and replay again from offset:{}",
+                name_of(before, one.spool),
+                replay.range.offsets.start
+            )
         })
     });
     warning.collect()

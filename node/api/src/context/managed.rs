@@ -142,7 +142,7 @@ pub(crate) fn deferred(state: &Replica, object: &ObjectKey) -> Option<Deferred> 
                 _ => None,
             };
             (
-                "it keeps its backlog_bytes and full_backlog until its messages fit the file's, which would drop some".to_owned(),
+                "it keeps its backlog_bytes and full_backlog for now, since the file's would drop messages".to_owned(),
                 "let the backlog drain, or set the limit by hand to drop them",
                 integration.map(|one| commands.integration("status", one)).unwrap_or_default(),
             )
@@ -159,7 +159,7 @@ pub(crate) fn deferred(state: &Replica, object: &ObjectKey) -> Option<Deferred> 
             let keys = [max_age_secs.map(|_| "max_age"), max_bytes.map(|_| "max_bytes")];
             let keys = Vec::from_iter(keys.into_iter().flatten()).join(" and ");
             (
-                format!("it keeps its {keys} until its messages fit the file's, which would drop some"),
+                format!("it keeps its {keys} for now, since the file's would drop messages"),
                 "restore the limit in the file, or set it with `mainstay stream update` to drop them",
                 stream_command("get")?,
             )

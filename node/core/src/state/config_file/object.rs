@@ -8,10 +8,11 @@ use crate::{
     ids::{FolderId, ResourceId, SpaceId},
     state::{
         catalog::{
-            AccessEdit, Catalog, Edit, Issuer, Resource, ResourceParent, RouteKey, ServiceKind,
-            Status, Trust,
+            AccessEdit, Catalog, Edit, FULL_QUEUE_LABEL, Issuer, Resource, ResourceParent,
+            RouteKey, ServiceKind, Status, Trust,
         },
         integrations::{IntegrationEdit, IntegrationSettings, Integrations},
+        spools::AtLimit,
         streams::{StreamEdit, StreamSettings, Streams},
     },
 };
@@ -386,6 +387,20 @@ impl ObjectValues {
         }
     }
 
+    pub(in crate::state) fn add_limit(&mut self, backlog_bytes: Option<u64>, at_limit: AtLimit) {
+        self.add("delivery.backlog_bytes", &backlog_bytes);
+        self.add("delivery.full_backlog", &at_limit);
+    }
+
+    /// `has_label`: it becomes `drop`, instead of being removed.
+    pub(in crate::state) fn end_hold(&mut self, has_label: bool) {
+        let key = format!("labels.{FULL_QUEUE_LABEL}");
+        match has_label {
+            true => self.add(&key, &"drop"),
+            false => _ = self.0.remove(&key),
+        }
+    }
+
     pub(in crate::state) fn add_stream(&mut self, settings: &StreamSettings) {
         self.add("description", &settings.description);
         self.add("mqtt_topics", &settings.filters);
@@ -403,8 +418,7 @@ impl ObjectValues {
         self.add("delivery.batch_cutoff", &settings.batch_cutoff_ms);
         self.add("delivery.retry_attempts", &settings.retry_attempts);
         self.add("delivery.retry_interval", &settings.retry_interval_ms);
-        self.add("delivery.backlog_bytes", &settings.backlog_bytes);
-        self.add("delivery.full_backlog", &settings.at_limit);
+        self.add_limit(settings.backlog_bytes, settings.at_limit);
     }
 }
 

@@ -8,7 +8,7 @@ use mainstay_core::{
     ids::{FolderId, ResourceId, SpaceId},
     state::{
         catalog::{AccessEdit, Change, Edit, ResourceParent, RouteKey},
-        config_file::{ObjectChange, ObjectKey, OmittedKeys},
+        config_file::{Deferral, ObjectChange, ObjectKey, OmittedKeys},
         replica::{FeatureLevel, Outcome, Replica},
     },
     time::WallTime,
@@ -212,8 +212,20 @@ impl Planner<'_> {
             let lowered = consequences::of_integrations(&self.before, &self.trial, |_| true);
             self.plan.warnings.extend(lowered);
         }
+        let replays = consequences::of_replays(&self.before, &self.trial, |_| true);
+        self.plan.warnings.extend(replays);
         let steps = self.plan.steps.iter_mut();
         for step in steps.filter(|step| step.is_change && step.action == Action::Updated) {
+            // Deferring the same limit again changes nothing.
+            let [before, after] = [&*self.before, &self.trial].map(|state| {
+                let deferral = state.managed().deferred.get(&step.object).copied();
+                (state.object_values(&step.object), deferral)
+            });
+            let is_limit = matches!(
+                after.1,
+                Some(Deferral::Limit { .. } | Deferral::Retention { .. })
+            );
+            step.is_change = !is_limit || before != after;
             let renamed = step.id.and_then(|id| self.before.catalog().get(&id));
             let renamed = renamed.filter(|_| matches!(step.object, ObjectKey::Resource(..)));
             let former = renamed.map(|one| ObjectKey::of_resource(&one.parent, one.name(), one.id));

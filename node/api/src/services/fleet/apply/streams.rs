@@ -10,7 +10,7 @@ use super::{
     file::RequestTable,
     planner::{Planner, Space},
 };
-use crate::services::streams::settings;
+use crate::{context::to_proto::quoted, services::streams::settings};
 
 impl Planner<'_> {
     pub(super) fn streams(&mut self, space: Space<'_>) -> Result<(), Status> {
@@ -49,8 +49,18 @@ impl Planner<'_> {
         let limit = self.context.options().spool_bytes.max(stored);
         let settings = settings::read(space, request, limit)?;
         let object = ObjectKey::Stream(space, Arc::clone(&name));
-        if !self.begin_table(object.clone(), None, present.is_some()) {
+        if !self.begin_table(object, None, present.is_some()) {
             return Ok(());
+        }
+        if let Some(present) = &present
+            && let Some(gone) =
+                (present.settings.filters.iter()).find(|one| !settings.filters.contains(one))
+        {
+            let text = format!(
+                "the filter {} is removed; what no other one matches is not kept from now on",
+                quoted(gone.as_str())
+            );
+            self.warn("stream", &name, &text);
         }
         self.edit(Edit::Stream(Box::new(match present {
             Some(present) if present.settings == settings => return Ok(()),
@@ -65,13 +75,6 @@ impl Planner<'_> {
                 name,
                 settings,
             },
-        })))?;
-        // Deferring the same limit again changes nothing.
-        let [before, after] = [&*self.before, &self.trial].map(|state| {
-            let deferral = state.managed().deferred.get(&object).copied();
-            (state.object_values(&object), deferral)
-        });
-        self.amend(|step| step.is_change = before != after);
-        Ok(())
+        })))
     }
 }

@@ -9,8 +9,8 @@ use crate::{
             AccessEdit, Change, Conflict, Edit, FileVersions, IdentitySettings, IdentityUpdate,
         },
         config_file::{
-            AppliedVersion, FileCommand, FileCopy, HandEdit, NodeReport, ObjectChange, ObjectKey,
-            ObjectValues, Start, VersionState,
+            AppliedVersion, Deferral, FileCommand, FileCopy, HandEdit, NodeReport, ObjectChange,
+            ObjectKey, ObjectValues, Start, VersionState,
         },
         replica::{FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext},
     },
@@ -60,6 +60,14 @@ impl Replica {
         // An edit by hand that sets a deferred limit is no difference from the file.
         if let Some((_, wanted)) = self.deferred_retention(object) {
             values.add_stream(&wanted);
+        }
+        match self.managed.deferred.get(object).copied() {
+            Some(Deferral::Limit {
+                backlog_bytes,
+                at_limit,
+            }) => values.add_limit(backlog_bytes, at_limit),
+            Some(Deferral::Hold { has_label }) => values.end_hold(has_label),
+            _ => {}
         }
         Some(values.without(omitted.unwrap_or_default()))
     }
