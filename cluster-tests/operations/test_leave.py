@@ -9,6 +9,12 @@ from support.polling import until
 from support.processes import has_ended
 
 
+def test_an_evacuation_warns_if_no_failure_is_tolerated_afterwards():
+    with Cluster(3) as cluster:
+        code, _, error = cluster.run("node", "evacuate", "n2", seconds=2 * READY_SECONDS)
+        assert code == 0 and "tolerates no failure" in error, error
+
+
 def test_the_last_member_stays_although_the_leader_changes_while_the_others_drain():
     # Long enough that all three ask before the first has finished its drain.
     with Cluster(3, default_timing=True, environment=os.environ | {"MAINSTAY_DRAIN_DELAY_SECONDS": "3"}) as cluster:

@@ -52,7 +52,11 @@ pub(super) async fn evacuate(options: Evacuate, printer: &Printer) -> Result<(),
                 (nodes, true) => format!("the evacuation of {nodes} is canceled\n"),
                 (nodes, false) => format!("no vote or replica is left on {nodes}\n"),
             };
-            return Ok(printer.raw(text.as_bytes())?);
+            printer.raw(text.as_bytes())?;
+            if !cancel && let Ok(status) = target.status().await {
+                warn_of_few_voters(&status);
+            }
+            return Ok(());
         }
         // A node that is down is dropped as soon as its votes have moved.
         request.ignore_unknown = true;
@@ -61,6 +65,18 @@ pub(super) async fn evacuate(options: Evacuate, printer: &Printer) -> Result<(),
             "waiting for the votes and replicas of {} to move; see `mainstay cluster status`",
             remaining.join(", ")
         ));
+    }
+}
+
+fn warn_of_few_voters(status: &ClusterStatus) {
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role == "voter");
+    if voters.count() < 3 {
+        logging::plain_line(
+            "warning: fewer than 3 voters are left, so the cluster tolerates no failure; --cancel gives the votes back",
+        );
     }
 }
 
