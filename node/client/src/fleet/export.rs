@@ -112,6 +112,7 @@ impl Counts {
         note(&format!(
             "passwords{which} are not exported: nobody can read them back"
         ));
+        note("integrations, streams and messages are not exported: a backup has them");
         Ok(())
     }
 }

@@ -84,7 +84,10 @@ pub(super) fn fill_text(message: &mut DynamicMessage, name: &str, text: &str) ->
 }
 
 /// A field by either of its names.
-pub(in crate::transport) fn named(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+pub(in crate::transport) fn named(
+    message: &MessageDescriptor,
+    name: &str,
+) -> Option<FieldDescriptor> {
     message
         .get_field_by_json_name(name)
         .or_else(|| message.get_field_by_name(name))

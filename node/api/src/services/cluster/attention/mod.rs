@@ -63,7 +63,7 @@ pub(super) async fn list(
     missing_nodes.dedup();
 
     files::merge_errors(&mut items, &state, caller.identity.check_admin().is_ok());
-    let stalls = context.cluster().stalls();
+    let (stalls, time) = (context.cluster().stalls(), context.cluster().cluster_time());
     let describe = move || {
         let (state, commands) = (&*reported, CommandLine::new(reported.catalog()));
         let mut response = backlogs::report(state, commands, &stalls, &scope);
@@ -74,7 +74,7 @@ pub(super) async fn list(
                 .filter_map(|client| clients::item(commands, client)),
         );
         items.extend(refusals::items(state, commands, &refused));
-        items.extend(streams::items(state, commands, &scope));
+        items.extend(streams::items(state, commands, &scope, time));
         items.extend(files::items(state, &scope));
         items.extend(certificates::of_issuers(commands, &scope, now));
         items.sort_by_key(|item| Reverse(item.severity));

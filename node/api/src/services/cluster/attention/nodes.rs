@@ -52,7 +52,7 @@ fn of_status(status: &ClusterStatus) -> Vec<AttentionItem> {
                     health::LOW_DISK => (
                         Severity::Error,
                         "low_disk",
-                        "free or add disk space, or delete backlogs and retained messages",
+                        "free or add disk space, or delete backlogs, streams and retained messages",
                     ),
                     health::LOW_MEMORY => (
                         Severity::Error,

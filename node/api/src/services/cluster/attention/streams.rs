@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use mainstay_core::state::{replica::Replica, streams::Stream};
+use mainstay_core::{
+    state::{replica::Replica, streams::Stream},
+    time::ClusterTime,
+};
 use mainstay_proto::mainstay::v1::{AttentionItem, attention_item::Severity};
 
 use super::item;
@@ -22,11 +25,12 @@ pub(super) fn items(
     state: &Replica,
     commands: CommandLine<'_>,
     scope: &Scope,
+    now: ClusterTime,
 ) -> Vec<AttentionItem> {
     let (catalog, streams) = (state.catalog(), state.streams());
     let visible = streams.iter();
     let visible = visible.filter(|one| scope.has_space(catalog, one.space));
-    let shortened = visible.filter_map(|one| shortened(state, commands, one));
+    let shortened = visible.filter_map(|one| shortened(state, commands, one, now));
     let incomplete = streams.replays().filter_map(|(spool, replay)| {
         let integration = state.integrations().of_spool(spool)?;
         if replay.missed == 0 || !scope.has_space(catalog, integration.space) {
@@ -50,8 +54,12 @@ pub(super) fn items(
     shortened.chain(incomplete).collect()
 }
 
-fn shortened(state: &Replica, commands: CommandLine<'_>, stream: &Stream) -> Option<AttentionItem> {
-    let now = state.time()?;
+fn shortened(
+    state: &Replica,
+    commands: CommandLine<'_>,
+    stream: &Stream,
+    now: ClusterTime,
+) -> Option<AttentionItem> {
     if now.since(stream.evicted_at?) >= RECENT.min(stream.settings.max_age()) {
         return None;
     }

@@ -91,7 +91,7 @@ impl ChunkUpkeep {
             tracing::error!(
                 files = missing,
                 left_out,
-                "spool files could not be fetched from any peer yet; their groups wait for them"
+                "spool files could not be fetched from any peer yet; their groups, integrations and stream readers wait for them"
             );
         }
     }
