@@ -10,6 +10,7 @@ import time
 import pytest
 from history import History, Record, take
 
+from support import admin
 from support.cluster import Cluster
 from support.memory import MB, PeakMemory
 from support.spaces import Space
@@ -22,6 +23,8 @@ SEARCHES, ROUNDS = 100, 7
 MAX_GROWTH_BYTES = 50 * MB
 # For the noise in the CPU time of equal work.
 MAX_COST_RATIO = 1.1
+# Only a stream's record has the client ID, of 20 bytes here, and what makes up the event ID.
+MAX_EXTRA_BYTES = 42
 FILL_SECONDS = 1_800
 
 pytestmark = pytest.mark.long
@@ -45,6 +48,15 @@ def fill(space, messages):
     result = json.loads(subprocess.check_output([os.environ["MQLOAD"], "give", *words]))
     assert result["acked"] == messages, result
     return result["broker_us_per_msg"]
+
+
+def cost(space):
+    """The CPU time and the bytes of the log for each message."""
+    def logged():
+        return sum(admin.counted(space.cluster.nodes[0], "mainstay_log_appended_bytes_total", "log").values())
+
+    before, messages = logged(), SMALL // 2
+    return fill(space, messages), (logged() - before) / messages
 
 
 def search_seconds(history):
@@ -81,14 +93,16 @@ def test_neither_a_search_nor_memory_grows_with_the_stream(cluster, broker):
     assert memory[LARGE] - memory[SMALL] < MAX_GROWTH_BYTES
 
 
-def test_writing_costs_no_more_than_for_a_shared_subscription(cluster, broker):
+def test_writing_a_byte_costs_no_more_than_for_a_shared_subscription(cluster, broker):
     History(broker, maxBytes=SPOOL_LIMIT)
     with Space(cluster) as shared:
         member = shared.client(shared.own, clean=False)
         assert member.subscribe("$share/workers/#") == [1]
         member.disconnect()
         # In turns, so that a change of the machine's speed affects both.
-        rounds = [(fill(broker, SMALL // 2), fill(shared, SMALL // 2)) for _ in range(ROUNDS)]
-    stream, group = map(statistics.median, zip(*rounds, strict=True))
-    print(f"CPU time for each message: {stream:.2f} µs in a stream, {group:.2f} µs in a shared subscription")
-    assert stream <= MAX_COST_RATIO * group
+        rounds = [(*cost(broker), *cost(shared)) for _ in range(ROUNDS)]
+    stream, stream_bytes, group, group_bytes = map(statistics.median, zip(*rounds, strict=True))
+    print(f"each message: {stream:.2f} µs and {stream_bytes:.0f} bytes of the log in a stream, "
+          f"{group:.2f} µs and {group_bytes:.0f} bytes in a shared subscription")
+    assert stream_bytes - group_bytes <= MAX_EXTRA_BYTES
+    assert stream / stream_bytes <= MAX_COST_RATIO * group / group_bytes

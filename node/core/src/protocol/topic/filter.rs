@@ -90,13 +90,15 @@ impl TopicFilter {
         if name.starts_with('$') && self.0.starts_with(['+', '#']) {
             return false;
         }
-        let mut levels = name.split('/');
-        for wanted in self.levels() {
-            if wanted == "#" {
+        // Levels are short, so splitting bytes is faster than the search in a string.
+        let is_slash = |byte: &u8| *byte == b'/';
+        let mut levels = name.as_bytes().split(is_slash);
+        for wanted in self.0.as_bytes().split(is_slash) {
+            if wanted == b"#" {
                 return true;
             }
             match levels.next() {
-                Some(level) if wanted == "+" || wanted == level => {}
+                Some(level) if wanted == b"+" || wanted == level => {}
                 _ => return false,
             }
         }
