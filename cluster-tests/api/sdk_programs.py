@@ -86,6 +86,7 @@ def test_the_program_for_nodejs(tmp_path):
     assert device.startswith("pump-node ") and printed.splitlines() == [device]
 
 
+@pytest.mark.long
 def test_the_program_for_java_with_a_token_and_with_a_key_file(tmp_path):
     require("mvn", "java", "keytool")
     project = Path(__file__).resolve().parent / "java" / "pom.xml"

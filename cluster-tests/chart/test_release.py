@@ -105,6 +105,7 @@ def test_the_image_has_the_configuration_of_the_dockerfile(release: Path, versio
         assert json.loads(run("skopeo", "inspect", "--config", source))["config"] == expected
 
 
+@pytest.mark.long
 def test_the_image_has_the_files_of_the_dockerfile(binary: str, release: Path, rootfs: Path, tmp_path: Path) -> None:
     """Runs the build stage on the files that it copies, with the binary in place of the compilation."""
     build, final = stages()
@@ -158,6 +159,7 @@ def test_only_an_image_takes_a_dynamic_binary(tmp_path: Path) -> None:
     assert refused.returncode == 1 and "is dynamically linked" in refused.stderr
 
 
+@pytest.mark.long
 def test_a_second_build_gives_the_same_checksums(unpacked: Path, release: Path, tmp_path: Path) -> None:
     run(PACKAGE, *KINDS, "--binary", unpacked / "mainstay", "--image", REPOSITORY, "--out", tmp_path, umask=0o077)
     checked = run("sha256sum", "--check", release / "SHA256SUMS", cwd=tmp_path)

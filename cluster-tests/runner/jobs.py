@@ -220,12 +220,11 @@ def suites(is_long: bool) -> list[Job]:
     mqload = ["scale-build"] if is_long else []
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
+    raft = f"{UNIT_TESTS} {RAFT_SIMULATION}{'' if is_long else ' --skip every_planted_bug'}"
     access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
     return [
         Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
-        # With all property cases. The core has no clock, so a low priority cannot make its tests time out.
-        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
-        Job("raft-sim", "raft-sim", f"{UNIT_TESTS} {RAFT_SIMULATION}", BACKGROUND, ("test-build",)),
+        Job("raft-sim", "raft-sim", raft, BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny"),
         suite("api-server", "api", server, BUSY, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
@@ -285,6 +284,8 @@ def long_checks() -> list[Job]:
     install = f"MAINSTAY_LONG=1 {PYTEST} cluster-tests/chart -k {CARGO_INSTALL}"
     kubernetes = "cluster-tests/kubernetes/run"
     jobs = [
+        # With all property cases. The core has no clock, so a low priority cannot make its tests time out.
+        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
         Job("clients-build", "clients", BUILD_CLIENTS, BACKGROUND, uses_cargo=True, after=("build",)),
         Job("groups-backlog", "groups", GROUP_BACKLOG, HEAVY, ("build", "python"), after=("packages",)),

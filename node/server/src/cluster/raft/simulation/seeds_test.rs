@@ -21,7 +21,8 @@ use super::{
     faults, simulate,
 };
 
-const SHORT_FORM: Range<u64> = 0..40;
+const SHORT_FORM: Range<u64> = 0..12;
+const LONG_FORM: Range<u64> = 0..200;
 /// A seed with data groups has twice the nodes, and each runs two Raft groups. This one recovers a group.
 const SHORT_FORM_WITH_DATA_GROUPS: Range<u64> = 49..50;
 /// Each planted bug is found within so many seeds.
@@ -29,7 +30,9 @@ const SEEDS_PER_BUG: u64 = 300;
 
 #[test]
 fn random_faults_lose_nothing_and_the_cluster_recovers() {
-    run_all(seeds().unwrap_or(SHORT_FORM), 0);
+    let is_long = std::env::var("MAINSTAY_LONG").is_ok_and(|value| value == "1");
+    let default = if is_long { LONG_FORM } else { SHORT_FORM };
+    run_all(seeds().unwrap_or(default), 0);
 }
 
 #[test]
