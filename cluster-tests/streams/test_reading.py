@@ -80,7 +80,7 @@ def test_the_operator_learns_why_a_client_of_3_1_1_was_refused(broker, topic_fil
         return [one for one in found if one["code"] == "subscription_refused"]
 
     (finding,) = until("the refusal is logged", findings, WAIT)
-    assert finding["topic"] == topic_filter and reason in str(finding["evidence"])
+    assert finding["topic"] == topic_filter and reason in finding["evidence"].lower()
 
 
 def test_without_any_stream_the_refusal_names_no_permission(broker):
