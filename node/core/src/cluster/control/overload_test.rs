@@ -317,7 +317,11 @@ fn a_shard_gets_credit_while_other_commands_keep_the_lane_long() {
 #[test]
 fn a_log_that_keeps_publishers_waiting_is_reported() {
     let mut cluster = SlowCluster::new(&[20_000]);
-    for (commands, is_slow) in [(100, false), (MAX_CREDIT * 2, true)] {
+    for (commands, is_slow) in [
+        (100, false),
+        (MAX_CREDIT * 3 / 4, false),
+        (MAX_CREDIT * 2, true),
+    ] {
         for _ in 0..5 {
             cluster.request(0, (0..commands).map(|_| update(None)));
             cluster.request(0, [ControlRequest::Credit]);
@@ -333,6 +337,21 @@ fn a_subscribe_waits_for_as_long_as_its_lane_advances() {
     cluster.request(0, (0..20_000).map(|_| update(None)));
     cluster.world.subscribe(0, 0, 1, &["late"]);
     let waited = cluster.wait_for(|event| matches!(event, ShardEvent::Subscribed { .. }));
+    assert!(waited > Timing::default().down_after * 2);
+}
+
+#[test]
+fn so_does_one_behind_others_that_each_entry_completes() {
+    const LAST: u64 = 1_000;
+    let mut cluster = SlowCluster::new(&[1_000]);
+    for id in 1..=LAST {
+        cluster.request(0, (0..10).map(|_| update(None)));
+        cluster.world.subscribe(0, 0, id, &[&id.to_string()]);
+    }
+    let waited = cluster.wait_for(|event| {
+        assert!(!matches!(event, ShardEvent::SubscribeFailed { .. }));
+        matches!(event, ShardEvent::Subscribed { id, .. } if id.0 == LAST)
+    });
     assert!(waited > Timing::default().down_after * 2);
 }
 

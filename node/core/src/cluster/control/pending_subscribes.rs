@@ -47,6 +47,8 @@ pub(super) struct PendingSubscribes {
     /// When the lane last advanced towards the commands of the oldest one. A slow log must not cost a client its connection, so
     /// timeouts count from here.
     advanced_at: Moment,
+    /// When it last advanced at all. The oldest one may only wait for other nodes, while later ones still wait for the lane.
+    lane_moved_at: Moment,
 }
 
 #[derive(Debug)]
@@ -69,6 +71,15 @@ struct WaitingSubscribe {
     /// reaches `interest_index` has it.
     table: u64,
     retained_as_of: RetainedAsOf,
+}
+
+impl WaitingSubscribe {
+    fn timeout_start(&self, (advanced_at, lane_moved_at): (Moment, Moment)) -> Moment {
+        self.since.max(match self.unapplied.is_empty() {
+            true => advanced_at,
+            false => lane_moved_at,
+        })
+    }
 }
 
 /// Which index this node must have applied before the retained messages are read.
@@ -151,12 +162,18 @@ impl PendingSubscribes {
         }
     }
 
-    /// The command of an interest was applied at this index.
-    pub(super) fn handle_interest_applied(&mut self, interest: InterestNumber, index: Index) {
+    /// The command of an interest was applied at this index. The wait for the other nodes begins now.
+    pub(super) fn handle_interest_applied(
+        &mut self,
+        now: Moment,
+        interest: InterestNumber,
+        index: Index,
+    ) {
         self.checked = None;
         for number in self.by_interest.remove(&interest).unwrap_or_default() {
             if let Some(waiting) = self.waiting.get_mut(&number) {
                 waiting.unapplied.remove(&interest);
+                waiting.since = now;
                 waiting.interest_index = waiting.interest_index.max(index);
             }
         }
@@ -196,11 +213,12 @@ impl PendingSubscribes {
         let applied = context.state.applied();
         let patience = context.config.timing.down_after * 2;
         let answered = context.proposer.answered();
-        if std::mem::replace(&mut self.answered, answered) != answered
-            && let Some((_, oldest)) = self.waiting.first_key_value()
-            && !oldest.unapplied.is_empty()
-        {
-            self.advanced_at = context.now;
+        if std::mem::replace(&mut self.answered, answered) != answered {
+            self.lane_moved_at = context.now;
+            let oldest = self.waiting.first_key_value();
+            if oldest.is_some_and(|(_, oldest)| !oldest.unapplied.is_empty()) {
+                self.advanced_at = context.now;
+            }
         }
         let is_due = self
             .next_deadline(context.config.timing.down_after)
@@ -220,9 +238,9 @@ impl PendingSubscribes {
                 && waiting.table <= reached.table
                 && retained_as_of <= applied
         };
-        let (now, advanced_at) = (context.now, self.advanced_at);
+        let (now, progress) = (context.now, (self.advanced_at, self.lane_moved_at));
         let is_late =
-            |waiting: &WaitingSubscribe| now.since(waiting.since.max(advanced_at)) >= patience;
+            |waiting: &WaitingSubscribe| now.since(waiting.timeout_start(progress)) >= patience;
         let done = self
             .waiting
             .extract_if(.., |_, waiting| is_ready(waiting) || is_late(waiting));
@@ -248,7 +266,7 @@ impl PendingSubscribes {
 
     pub(super) fn next_deadline(&self, down_after: Duration) -> Option<Moment> {
         let (_, oldest) = self.waiting.first_key_value()?;
-        Some(oldest.since.max(self.advanced_at) + down_after * 2)
+        Some(oldest.timeout_start((self.advanced_at, self.lane_moved_at)) + down_after * 2)
     }
 
     pub(super) fn len(&self) -> usize {

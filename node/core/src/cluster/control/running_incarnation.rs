@@ -420,7 +420,8 @@ impl RunningIncarnation {
                 };
                 self.local_interest
                     .handle_applied(&mut self.routing, number, at);
-                self.subscribes.handle_interest_applied(number, at);
+                self.subscribes
+                    .handle_interest_applied(context.now, number, at);
                 self.reports.want(at);
             }
             ReplyTarget::InterestEnd => self.local_interest.handle_end_applied(),
