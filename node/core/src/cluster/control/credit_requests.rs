@@ -71,13 +71,14 @@ impl CreditRequests {
     fn resize(&mut self, context: &Context<'_>, since: Moment) {
         let target = context.config.timing.stall_after / 4;
         let took = context.now.since(since);
-        self.slow_probes = match took > target / 2 {
+        let factor = target.div_duration_f64(took.max(target / 2));
+        let least = BATCHES_IN_FLIGHT * context.pace.batch();
+        self.size = ((self.size as f64 * factor) as usize).clamp(least, MAX_CREDIT);
+        // With full grants, a distant cluster is only slow to commit.
+        self.slow_probes = match took > target / 2 && self.size < MAX_CREDIT {
             true => self.slow_probes.saturating_add(1),
             false => 0,
         };
         self.is_log_slow |= self.slow_probes >= SLOW_PROBES;
-        let factor = target.div_duration_f64(took.max(target / 2));
-        let least = BATCHES_IN_FLIGHT * context.pace.batch();
-        self.size = ((self.size as f64 * factor) as usize).clamp(least, MAX_CREDIT);
     }
 }

@@ -130,12 +130,8 @@ impl Handovers {
                 expiry_secs: None,
             });
             let command = Command::release(handover.key.clone(), former, true, 0, terms, None);
-            let submitted = context.proposer.submit(
-                Lane::Work,
-                command.fenced(context.state),
-                ReplyTarget::Nobody,
-            );
-            if submitted.is_err() {
+            let command = command.fenced(context.state);
+            if context.propose(command, ReplyTarget::Nobody).is_err() {
                 self.deadlines.push_back((again, former));
             }
         }

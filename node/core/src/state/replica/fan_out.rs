@@ -31,7 +31,7 @@ impl Replica {
             .sum()
     }
 
-    /// The bytes that a claim or release may add to spools, by the will of the connection that it ends.
+    /// The bytes that a claim or release may add to spools, by the wills of its session.
     pub(crate) fn will_spool_bytes(&self, command: &Command) -> usize {
         let routes = self.integrations.routes();
         if self.groups.is_empty() && routes.is_empty() {
@@ -52,10 +52,8 @@ impl Replica {
                 .find(space, topic, &self.catalog, |_, _, _| spools += 1);
             spools * (COPY_OVERHEAD + topic.len() + will.body.bytes())
         };
-        owners
-            .filter_map(|owner| owner.will.as_ref())
-            .map(of_will)
-            .sum()
+        let wills = owners.filter_map(|owner| owner.will.as_ref());
+        wills.chain(self.delayed_will(key)).map(of_will).sum()
     }
 
     fn copies_of(&self, incarnation: Incarnation, command: &Command) -> usize {
@@ -92,13 +90,17 @@ impl Replica {
 
     /// A claim ends the previous connection, and may end the session with its delayed will.
     fn copies_of_claim(&self, Claim { key, .. }: &Claim) -> usize {
-        let number = self
+        let delayed = self.delayed_will(key);
+        self.copies_at_disconnect(key) + delayed.map_or(0, |will| self.copies_of_will(key, will))
+    }
+
+    fn delayed_will(&self, key: &SessionKey) -> Option<&Arc<StoredWill>> {
+        // Most clusters have none, and need no lookup.
+        self.delayed_wills.next()?;
+        let delayed = self
             .delayed_wills
-            .next()
-            .and_then(|_| self.persistent_sessions.number(key));
-        let delayed = number.and_then(|number| self.delayed_wills.get(number));
-        self.copies_at_disconnect(key)
-            + delayed.map_or(0, |delayed| self.copies_of_will(key, &delayed.will))
+            .get(self.persistent_sessions.number(key)?)?;
+        Some(&delayed.will)
     }
 
     /// Of the wills of a session's connections, and of its device's presence.
