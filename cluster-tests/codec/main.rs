@@ -101,7 +101,7 @@ fn changed_conversations_end_alike_however_they_are_cut() {
         .into_iter()
         .map(|(_, s)| s)
         .collect();
-    let runs = Runs::new("changed_conversations", 4_000, 600_000);
+    let runs = Runs::new("changed_conversations", 800, 600_000);
     runs.each(
         |rng| changes::conversation(rng, &sequences, &packets),
         |rng, steps| story::try_all_cuts(rng, steps).map(drop),

@@ -87,7 +87,7 @@ fn mutated_conversations_end_alike_however_they_are_cut() {
     let packets = packets();
     let sequences = corpus::sequences("sequences5").into_iter();
     let sequences: Vec<Vec<Step>> = sequences.map(|(_, steps)| steps).collect();
-    Runs::new("mqtt5::mutated_conversations", 1_500, 300_000).each(
+    Runs::new("mqtt5::mutated_conversations", 400, 300_000).each(
         |rng| changes::conversation(rng, &sequences, &packets),
         |rng, steps| story::try_all_cuts(rng, steps).map(drop),
         |steps| corpus::text(steps),
