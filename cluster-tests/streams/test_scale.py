@@ -93,7 +93,7 @@ def test_neither_a_search_nor_memory_grows_with_the_stream(cluster, broker):
     assert memory[LARGE] - memory[SMALL] < MAX_GROWTH_BYTES
 
 
-def test_writing_a_byte_costs_no_more_than_for_a_shared_subscription(cluster, broker):
+def test_writing_costs_no_more_than_for_a_shared_subscription(cluster, broker):
     History(broker, maxBytes=SPOOL_LIMIT)
     with Space(cluster) as shared:
         member = shared.client(shared.own, clean=False)
@@ -105,4 +105,4 @@ def test_writing_a_byte_costs_no_more_than_for_a_shared_subscription(cluster, br
     print(f"each message: {stream:.2f} µs and {stream_bytes:.0f} bytes of the log in a stream, "
           f"{group:.2f} µs and {group_bytes:.0f} bytes in a shared subscription")
     assert stream_bytes - group_bytes <= MAX_EXTRA_BYTES
-    assert stream / stream_bytes <= MAX_COST_RATIO * group / group_bytes
+    assert stream <= MAX_COST_RATIO * group
