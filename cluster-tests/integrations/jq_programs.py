@@ -35,8 +35,10 @@ OF_STRINGS = [
     "test(R)", '[match(R; "g")]', "capture(R)", "[scan(R)]", "[splits(R)]", r'sub(R; "<\(.[]?)>")', "gsub(R; T)",
     'test(R; "ix")', "split(R; null)", "ltrimstr(T)", "contains(T)",
 ]
+# jq mistakes the times -1 and -2 for errors of the C library.
+VALID_TIME = "select(. <= -3 or . > -1)"
 OF_TIMES = [
-    "todate", "gmtime", "gmtime | mktime", "todate | fromdate", "gmtime | .[2] += 40 | todate",
+    "todate", "gmtime", f"{VALID_TIME} | gmtime | mktime", f"{VALID_TIME} | todate | fromdate", "gmtime | .[2] += 40 | todate",
     'strftime("%A %e %B %Y %j %H:%M:%S %Z %z|%c|%x|%r|%U %V %u %s %%c")', ". * 1000 | tostring",
     'strftime("%d.%m.%y %T") | strptime("%d.%m.%y %T")',
 ]

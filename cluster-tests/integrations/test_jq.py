@@ -35,7 +35,7 @@ KNOWN = [
     ('todate, strftime("%c"), (gmtime | mktime)', "1554424254.927"), (r'"x" * 0, ([range(0; 3; 0)] | length)', "0"),
     ('gsub("[^[:print:]]"; ""), gsub("[[:^alpha:]]"; ""), gsub("[[:punct:]]"; "")', r'"Küche\t21° «a»"'),
     (r'gsub("\\W"; "_"), [scan("[\\w-.]+")], test("g{,2}")', '"µg/m³ a-b.c"'),
-    ("[.[] | type]", "[NaN, nan, 007, +5, Infinity]"),
+    ("[.[] | type]", "[NaN, nan, 007, +5, Infinity]"), ("-(fromdate)", '"1970-01-01T00:00:00Z"'),
 ]
 
 

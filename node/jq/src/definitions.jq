@@ -129,6 +129,10 @@ def strftime($format): if isnumber | not then mktime elif . < 0 then trunc end |
 def todateiso8601: if isnumber then trunc else mktime end | _strftime("%Y-%m-%dT%H:%M:%SZ");
 def todate: todateiso8601;
 def date: todate;
+def _fromdate: fromdateiso8601;
+# The library's integer would count as a literal, whose zero has no sign.
+def fromdateiso8601: _fromdate + 0;
+def fromdate: fromdateiso8601;
 def dateadd(unit; $seconds): . + $seconds;
 def datesub(unit; $seconds): . - $seconds;
 
