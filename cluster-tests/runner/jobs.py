@@ -20,8 +20,9 @@ PROCESS_LOADS = {
     **dict.fromkeys(["restart_at_once", "linearizable"], HEAVY),
     "everything": EXCLUSIVE,
 }
-# These have far more clients or bytes in the long form.
-LONG_PROCESS_LOADS = dict.fromkeys(["restart", "members", "large_messages"], HEAVY)
+# These have far more clients or bytes in the long form. With the default timeouts, the nodes of the last two lose their leases
+# if they have to share a core with other jobs.
+LONG_PROCESS_LOADS = {"members": HEAVY, "restart": EXCLUSIVE, "large_messages": EXCLUSIVE}
 # Only the long form asserts tight time limits.
 SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
 # Those that need the binary of a release.
@@ -30,7 +31,7 @@ UPGRADE_TESTS = ["consistency", "upgrade"]
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
-    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": HEAVY, "jq": BUSY, "replays": BUSY,
+    "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": EXCLUSIVE, "jq": BUSY, "replays": BUSY,
 }
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
