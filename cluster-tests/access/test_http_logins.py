@@ -309,9 +309,14 @@ def test_a_hanging_service_refuses_no_local_login_and_closes_no_connection(clust
         assert set(codes_of(waiting)) == {UNAVAILABLE}
     assert memory.bytes - before < len(waiting) * 50_000 + 20_000_000, (before, memory.bytes)
     if LONG:
+        # A refused connection keeps its place among the 5,000 until its client closes it, or for 2 s.
+        for client in waiting:
+            client.drop()
         # From now on, only as many logins wait as requests run.
+        requests = len(service.requests)
         later = begin_logins(broker, [login(broker, f"w{number}") for number in range(200)])
         assert codes_of(later[-1:]) == [UNAVAILABLE]
+        until("64 further requests have arrived", lambda: len(service.requests) == requests + 64, 10)
         assert not all(client.fill(0) for client in later[:-1]), "it was refused while others still waited"
     connected.ping()
     wait_for_output(cluster, "no response within")
