@@ -129,9 +129,12 @@ def test_a_prompt_reconnect_loses_nothing_and_publishes_no_will(case, kind):
     last.disconnect()
 
 
+@pytest.mark.slow
 @pytest.mark.ways("one", "n0")
 def test_a_handover_lasts_while_the_old_connection_advances(case):
-    """Each change of RETAIN waits for the log, so the old connection needs seconds."""
+    """Each change of RETAIN waits for the log, so the old connection needs seconds.
+
+    It starts early, because beside the busy processes of the long form it can exceed the handover's limit of 5 minutes."""
     will, dialer, subscriber = Will(case.topic("will")), Dialer(case), case.client(keep_alive=0)
     subscriber.subscribe(case.topic("#"), qos=0)
     sent = [(case.topic("burst"), b"%d" % number) for number in range(4_000 if LONG else 1_000)]
@@ -139,7 +142,9 @@ def test_a_handover_lasts_while_the_old_connection_advances(case):
     old.send(*(packets.publish(*message, retain=number % 2 == 0) for number, message in enumerate(sent)), BYE)
     new = dialer.connect(Round())
     new.publish(case.topic("burst"), b"new", qos=0)
-    assert receive(subscriber, len(sent) + 1) == [*sent, (case.topic("burst"), b"new")]
+    began = time.monotonic()
+    received = receive(subscriber, len(sent) + 1)
+    assert received == [*sent, (case.topic("burst"), b"new")], f"after {time.monotonic() - began:.0f} s"
     old.drop()
     new.disconnect()
 
