@@ -361,23 +361,18 @@ impl Shard {
             appends.push_block(spool.partition(), block.clone(), waiter, requests);
         });
         let mut large = None;
-        let routes = &table.integrations;
-        let mut receivers = routes.find(&space, topic, origin.bridge).peekable();
-        // Streams come last, so their filters are matched twice only if an integration takes the message too.
-        let is_kept = !table.streams.is_empty()
-            && receivers.peek().is_some_and(|first| {
-                first.spool.is_of_stream() || routes.find_stream(&space, topic).is_some()
-            });
+        let is_kept =
+            !table.streams.is_empty() && table.integrations.find_stream(&space, topic).is_some();
         let provenance = is_kept.then(|| {
             self.streams.published += 1;
             let node = (table.me, table.incarnation);
             Provenance {
                 bridge: origin.bridge,
-                is_republished: routes.republishes(&space, origin.bridge),
+                is_republished: table.integrations.republishes(&space, origin.bridge),
                 ..Provenance::of_shard(node, self.settings.id, self.streams.published)
             }
         });
-        for integration in receivers {
+        for integration in table.integrations.find(&space, topic, origin.bridge) {
             if qos == QoS::AtMostOnce && table.holds_for(integration) {
                 self.counters.dropped(DropReason::SpoolFull, 1);
                 continue;

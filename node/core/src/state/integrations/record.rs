@@ -4,7 +4,6 @@
 
 use std::{fmt, hash::Hasher};
 
-use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
 use siphasher::{
     sip::SipHasher13,
@@ -79,33 +78,6 @@ enum ExtendedQos<'a> {
     ExactlyOnce,
     WithUsername(QoS, &'a str),
     WithProvenance(QoS, &'a str, Provenance),
-}
-
-/// Appends postcard's output. Most varints of a header have one byte, which `postcard::to_io` would copy by a call of `memcpy`.
-struct Appender<'a>(&'a mut Vec<u8>);
-
-impl Flavor for Appender<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        match bytes {
-            [] => {}
-            [byte] => self.0.push(*byte),
-            _ => self.0.extend_from_slice(bytes),
-        }
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
 }
 
 /// Why a message became a dead letter.
@@ -184,7 +156,7 @@ impl<'a> IntegrationRecord<'a> {
             expiry: body.expiry,
             property_bytes: body.properties.len(),
         };
-        postcard::serialize_with_flavor(&header, Appender(out)).expect("a Vec takes all bytes");
+        postcard::to_io(&header, &mut *out).expect("a Vec takes all bytes");
         out.extend_from_slice(body.properties);
         out.extend_from_slice(body.payload);
         let length = (out.len() - start - 4) as u32;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    state::spools::{Block, SpoolRecord},
+    state::spools::SpoolRecord,
     time::{ClusterTime, WallTime},
 };
 
@@ -18,23 +18,21 @@ pub struct ChunkTimes {
 }
 
 impl ChunkTimes {
-    pub(super) const EMPTY: Self = Self {
-        earliest: WallTime(i64::MAX),
-        latest: WallTime(i64::MIN),
-        newest_block: ClusterTime(0),
-    };
-
     /// The time of a record in the format of integrations, which follows its length and key.
     pub fn of_record(record: &[u8]) -> Option<WallTime> {
         Some(postcard::take_from_bytes(record.get(12..)?).ok()?.0)
     }
 
-    pub(super) fn include(&mut self, block: &Block) {
-        self.newest_block = self.newest_block.max(block.time);
-        let mut data = &*block.data;
+    pub(super) fn new(mut data: &[u8], newest_block: ClusterTime) -> Self {
+        let (mut earliest, mut latest) = (WallTime(i64::MAX), WallTime(i64::MIN));
         while let Some((record, rest)) = SpoolRecord::split(data) {
             let at = Self::of_record(record).unwrap_or_default();
-            (self.earliest, self.latest, data) = (self.earliest.min(at), self.latest.max(at), rest);
+            (earliest, latest, data) = (earliest.min(at), latest.max(at), rest);
+        }
+        Self {
+            earliest,
+            latest,
+            newest_block,
         }
     }
 }

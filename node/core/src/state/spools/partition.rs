@@ -283,15 +283,8 @@ impl Partition {
     pub(super) fn seal(&mut self, partition: PartitionId) -> Option<Arc<Chunk>> {
         let blocks = std::mem::take(&mut self.blocks);
         let (first, oldest) = blocks.get_min()?;
-        let mut data = Vec::with_capacity(blocks.values().map(|block| block.data.len()).sum());
-        let mut times = partition.spool.is_of_stream().then_some(ChunkTimes::EMPTY);
-        for block in blocks.values() {
-            data.extend_from_slice(&block.data);
-            // The copy has brought the block into the CPU's cache, which a whole chunk would not fit into.
-            if let Some(times) = &mut times {
-                times.include(block);
-            }
-        }
+        let parts: Vec<&[u8]> = blocks.values().map(|block| &*block.data).collect();
+        let data = parts.concat();
         let info = ChunkInfo {
             partition,
             first: *first,
@@ -300,6 +293,10 @@ impl Partition {
             time: oldest.time,
             checksum: crc32c::crc32c(&data),
         };
+        let times = partition.spool.is_of_stream().then(|| {
+            let newest = blocks.values().map(|block| block.time).max();
+            ChunkTimes::new(&data, newest.unwrap_or_default())
+        });
         let chunk = Arc::new(Chunk::new(info, Some(data.into())).with_times(times));
         self.chunks.insert(info.first, Arc::clone(&chunk));
         self.sealed_bytes += u64::from(info.bytes);
