@@ -58,12 +58,6 @@ pub enum IotCommand {
         #[command(subcommand)]
         command: Box<TopicCommand>,
     },
-    /// Same as `mainstay stream`.
-    #[doc(hidden)]
-    Stream {
-        #[command(subcommand)]
-        command: Box<StreamCommand>,
-    },
     /// Same as `mainstay integration`.
     Integration {
         #[command(subcommand)]
@@ -73,6 +67,12 @@ pub enum IotCommand {
     Mqtt {
         #[command(subcommand)]
         command: mqtt::MqttCommand,
+    },
+    /// Same as `mainstay stream`.
+    #[doc(hidden)]
+    Stream {
+        #[command(subcommand)]
+        command: Box<StreamCommand>,
     },
 }
 

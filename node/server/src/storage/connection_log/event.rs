@@ -53,12 +53,6 @@ pub enum EventKind {
     TooManySubscriptions {
         filters: RefusedFilters,
     },
-    /// A filter of a SUBSCRIBE was refused for another reason, such as an unknown stream.
-    #[doc(hidden)]
-    FilterUnusable {
-        filter: TopicText,
-        reason: &'static str,
-    },
     /// It publishes more than its device or its space may, and is not read for a while.
     Throttled {
         scope: Scope,
@@ -109,6 +103,12 @@ pub enum EventKind {
     },
     Disconnected {
         reason: DisconnectCause,
+    },
+    /// A filter of a SUBSCRIBE was refused for a reason other than permissions or limits, such as an unknown stream.
+    #[doc(hidden)]
+    FilterUnusable {
+        filter: TopicText,
+        reason: &'static str,
     },
 }
 
