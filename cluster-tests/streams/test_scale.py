@@ -18,9 +18,11 @@ from support.spaces import Space
 SMALL, LARGE = 1_000_000, 10_000_000
 PUBLISHERS, SIZE = 16, 200
 SPOOL_LIMIT = 16 * 1024**3
-SEARCHES = 100
+SEARCHES, ROUNDS = 100, 7
 # Less than 6 bytes for each further message.
 MAX_GROWTH_BYTES = 50 * MB
+# For the noise in the CPU time of equal work.
+MAX_COST_RATIO = 1.1
 # Only a stream's record has the client ID, of 20 bytes here, and what makes up the event ID.
 MAX_EXTRA_BYTES = 42
 FILL_SECONDS = 1_800
@@ -37,6 +39,7 @@ def cluster():
 
 
 def fill(space, messages):
+    """Returns the node's CPU time for each message, in microseconds."""
     (node,) = space.cluster.nodes
     options = {"addr": node["mqtt"], "broker-pid": node["pid"], "user": space.own.user, "password": space.own.password,
                "n": PUBLISHERS, "messages": messages // PUBLISHERS, "size": SIZE, "topic": "telemetry/{k}", "window": 256,
@@ -44,16 +47,16 @@ def fill(space, messages):
     words = (word for name, value in options.items() for word in (f"--{name}", str(value)))
     result = json.loads(subprocess.check_output([os.environ["MQLOAD"], "give", *words]))
     assert result["acked"] == messages, result
+    return result["broker_us_per_msg"]
 
 
-def logged_bytes(space):
-    """For each message."""
+def cost(space):
+    """The CPU time and the bytes of the log for each message."""
     def logged():
         return sum(admin.counted(space.cluster.nodes[0], "mainstay_log_appended_bytes_total", "log").values())
 
     before, messages = logged(), SMALL // 2
-    fill(space, messages)
-    return (logged() - before) / messages
+    return fill(space, messages), (logged() - before) / messages
 
 
 def search_seconds(history):
@@ -90,13 +93,16 @@ def test_neither_a_search_nor_memory_grows_with_the_stream(cluster, broker):
     assert memory[LARGE] - memory[SMALL] < MAX_GROWTH_BYTES
 
 
-def test_a_record_is_little_larger_than_in_a_shared_subscription(cluster, broker):
-    """The CPU time follows the bytes. The benchmark `stream` compares it."""
+def test_writing_costs_no_more_than_for_a_shared_subscription(cluster, broker):
     History(broker, maxBytes=SPOOL_LIMIT)
     with Space(cluster) as shared:
         member = shared.client(shared.own, clean=False)
         assert member.subscribe("$share/workers/#") == [1]
         member.disconnect()
-        stream, group = logged_bytes(broker), logged_bytes(shared)
-    print(f"each message: {stream:.0f} bytes of the log in a stream, and {group:.0f} in a shared subscription")
-    assert SIZE < group <= stream <= group + MAX_EXTRA_BYTES
+        # In turns, so that a change of the machine's speed affects both.
+        rounds = [(*cost(broker), *cost(shared)) for _ in range(ROUNDS)]
+    stream, stream_bytes, group, group_bytes = map(statistics.median, zip(*rounds, strict=True))
+    print(f"each message: {stream:.2f} µs and {stream_bytes:.0f} bytes of the log in a stream, "
+          f"{group:.2f} µs and {group_bytes:.0f} bytes in a shared subscription")
+    assert stream_bytes - group_bytes <= MAX_EXTRA_BYTES
+    assert stream <= MAX_COST_RATIO * group
