@@ -90,6 +90,14 @@ impl MemberPlaces {
         })
     }
 
+    /// The ID of a member with this name.
+    pub(super) fn id_of(&self, name: &str) -> Option<u64> {
+        self.change(|places| {
+            let mut members = places.iter();
+            members.find_map(|(id, place)| (place.known.name == name).then_some(*id))
+        })
+    }
+
     /// Where all members are reached now.
     pub(super) fn all(&self) -> Vec<MemberAddress> {
         self.change(|places| {

@@ -19,12 +19,12 @@ use mainstay_core::{
     },
 };
 use mainstay_proto::internal::v1::{
-    CallerStanding, CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest,
-    CheckRemovalResponse, CheckSpoolFilesRequest, CheckSpoolFilesResponse, FetchSpoolChunkRequest,
-    FetchSpoolChunkResponse, NodeDetails, ProbeReplicaRequest, ProbeRequest, ProbeResponse,
-    ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadGroupRequest,
-    ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
-    ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
+    CallerStanding, CheckAddressesRequest, CheckAddressesResponse, CheckEvacuationRequest,
+    CheckRemovalRequest, CheckRemovalResponse, CheckSpoolFilesRequest, CheckSpoolFilesResponse,
+    FetchSpoolChunkRequest, FetchSpoolChunkResponse, NodeDetails, ProbeReplicaRequest,
+    ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse,
+    ReadGroupRequest, ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest,
+    RenewResponse, ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use openraft::{
     async_runtime::WatchReceiver,
@@ -213,7 +213,7 @@ impl RaftService {
             return Ok(ProposeResponse {
                 index: 0,
                 progress,
-                forwarded_to: leader.name.clone(),
+                forwarded_to: self.shared.node.places.id_of(&leader.name),
             });
         }
         let group = group?;
@@ -759,13 +759,28 @@ impl Cluster for RaftService {
         &self,
         request: Request<CheckRemovalRequest>,
     ) -> Result<Response<CheckRemovalResponse>, Status> {
+        let alone = request.map(|removal| CheckEvacuationRequest {
+            removal: Some(removal),
+            companions: Vec::new(),
+        });
+        self.check_evacuation(alone).await
+    }
+
+    async fn check_evacuation(
+        &self,
+        request: Request<CheckEvacuationRequest>,
+    ) -> Result<Response<CheckRemovalResponse>, Status> {
         let caller = CallingNode::of(&request)?;
-        let request = request.into_inner();
+        let CheckEvacuationRequest {
+            removal,
+            companions,
+        } = request.into_inner();
+        let request = removal.ok_or_else(|| Status::invalid_argument("removal is required"))?;
         Self::check_cluster(&caller, request.group)?;
         if !self.shared.group_view.borrow().leads {
             return Err(Status::failed_precondition("this node is not the leader"));
         }
-        let companions: Vec<NodeId> = request.companions.into_iter().map(NodeId).collect();
+        let companions: Vec<NodeId> = companions.into_iter().map(NodeId).collect();
         let objection =
             self.membership
                 .removal_objection(NodeId(request.node_id), &companions, request.leaves);

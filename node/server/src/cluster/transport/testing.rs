@@ -10,11 +10,11 @@ use std::{
 };
 
 use mainstay_proto::internal::v1::{
-    CheckAddressesRequest, CheckAddressesResponse, CheckRemovalRequest, CheckRemovalResponse,
-    FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeReplicaRequest, ProbeRequest,
-    ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse, ReadGroupRequest,
-    ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest, RenewResponse,
-    ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
+    CheckAddressesRequest, CheckAddressesResponse, CheckEvacuationRequest, CheckRemovalRequest,
+    CheckRemovalResponse, FetchSpoolChunkRequest, FetchSpoolChunkResponse, ProbeReplicaRequest,
+    ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse, RaftRequest, RaftResponse,
+    ReadGroupRequest, ReadGroupResponse, ReadIndexRequest, ReadIndexResponse, RenewRequest,
+    RenewResponse, ReportDiskRequest, ReportDiskResponse, SnapshotChunk, cluster_server::Cluster,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::mpsc;
@@ -215,6 +215,12 @@ impl Cluster for TestServer {
         &self,
         _: Request<CheckAddressesRequest>,
     ) -> Result<Response<CheckAddressesResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+    async fn check_evacuation(
+        &self,
+        _: Request<CheckEvacuationRequest>,
+    ) -> Result<Response<CheckRemovalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
     async fn check_removal(

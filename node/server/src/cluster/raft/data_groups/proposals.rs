@@ -121,7 +121,8 @@ pub(in crate::cluster::raft) fn send(
         let hint = match call.await {
             Ok(Ok(response)) => {
                 if may_forward && let Some(route) = node.routes.lock().get_mut(&group) {
-                    match named(response.forwarded_to.as_bytes()) {
+                    let leader = response.forwarded_to.and_then(|id| node.places.of(id));
+                    match leader.and_then(|leader| named(leader.name.as_bytes())) {
                         Some(leader) => route.probe(&metadata, group, leader),
                         None => (route.failed, route.uncallable) = (None, None),
                     }

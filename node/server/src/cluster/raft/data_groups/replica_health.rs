@@ -72,11 +72,8 @@ impl ReplicaHealth {
     }
 
     pub(in crate::cluster::raft) fn details(&self, shared: &SharedRaft) -> ReplicaDetails {
-        let mut silent = Vec::new();
         if let Some(index) = committed_as_leader(shared) {
             self.note_commit(index);
-            silent = members_as_leader(shared);
-            silent.retain(|member| !member.responds);
         }
         let last = *self
             .last_commit
@@ -98,7 +95,6 @@ impl ReplicaHealth {
                 .first_commit
                 .get()
                 .is_some_and(|first| applied >= *first),
-            silent_replicas: silent.iter().map(|member| member.id).collect(),
         }
     }
 }

@@ -35,6 +35,7 @@ impl MembershipState {
             data_groups: self.data_groups.into(),
             spare_disk_bytes: self.shared.node.disk.spare(),
             replicas: self.shared.node.replica_details(),
+            silent_replicas: self.shared.node.silent_replicas(),
             ..self.releases.details(status.applied, status.committed)
         };
         ProbeResponse {

@@ -63,14 +63,12 @@ impl MembershipState {
         self.findings().placement = warnings;
     }
 
-    /// Finds the members that store nothing. The leaders of data groups name in `details` the replicas that they cannot reach.
+    /// Finds the members that store nothing. The leaders of data groups name the replicas that they cannot reach.
     fn watch_failing(&self, details: &[MemberDetails]) {
         let state = self.shared.newest.latest();
         let responding = details.iter().filter(|told| told.silent.is_none());
-        let silent = responding
-            .flat_map(|told| &told.replicas)
-            .flat_map(|leader| &leader.silent_replicas);
-        let silent: Vec<ReplicaId> = silent.copied().map(ReplicaId).collect();
+        let silent = responding.flat_map(|told| self.releases.silent_replicas(told.node));
+        let silent: Vec<ReplicaId> = silent.map(ReplicaId).collect();
         let replicas = state
             .data_groups()
             .iter()

@@ -130,6 +130,8 @@ pub(crate) struct Releases {
     drains: AtomicBool,
     /// The last answer of each member, by ID.
     told: Mutex<BTreeMap<u64, MemberDetails>>,
+    /// The replicas of data groups that each member last reported as unreachable.
+    silent_replicas: Mutex<BTreeMap<NodeId, Vec<u64>>>,
 }
 
 impl Releases {
@@ -142,6 +144,7 @@ impl Releases {
             level: AtomicU32::new(FeatureLevel::FIRST.0),
             drains: AtomicBool::new(false),
             told: Mutex::default(),
+            silent_replicas: Mutex::default(),
         }
     }
 
@@ -238,9 +241,22 @@ impl Releases {
                 .map(|told| told.warnings.clone())
                 .unwrap_or_default(),
         };
+        let silent = details.map(|told| told.silent_replicas.clone());
+        self.silent_replicas
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(heard.node, silent.unwrap_or_default());
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         told.insert(answer.node_id, heard.clone());
         heard
+    }
+
+    pub(super) fn silent_replicas(&self, reporter: NodeId) -> Vec<u64> {
+        let reports = self
+            .silent_replicas
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        reports.get(&reporter).cloned().unwrap_or_default()
     }
 
     /// The zone of a member, as it said last; `None` also if it has not been heard of.
@@ -278,6 +294,11 @@ impl Releases {
     pub(super) fn retain(&self, keep: impl Fn(u64) -> bool) {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         told.retain(|id, _| keep(*id));
+        let mut reports = self
+            .silent_replicas
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        reports.retain(|id, _| keep(id.0));
     }
 
     /// What a member said last, which does not answer now.

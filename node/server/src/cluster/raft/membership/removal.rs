@@ -14,7 +14,7 @@ use mainstay_core::{
     ids::NodeId,
     state::replica::{FeatureLevel, Replica},
 };
-use mainstay_proto::internal::v1::{CallerStanding, CheckRemovalRequest};
+use mainstay_proto::internal::v1::{CallerStanding, CheckEvacuationRequest, CheckRemovalRequest};
 use tonic::Code;
 
 use super::{member_details::ANSWER_WITHIN, state::MembershipState};
@@ -64,11 +64,20 @@ impl MembershipState {
             self.removal_objection(node, companions, leaves).await
         } else {
             let (_, mut leader) = self.shared.leader_client().ok_or(RemovalError::NoLeader)?;
-            let ask = leader.check_removal(CheckRemovalRequest {
+            let removal = CheckRemovalRequest {
                 group: GROUP,
                 node_id: node.0,
                 leaves,
-                companions: companions.iter().map(|node| node.0).collect(),
+            };
+            let ask = Box::pin(async {
+                if companions.is_empty() {
+                    return leader.check_removal(removal).await;
+                }
+                let evacuation = CheckEvacuationRequest {
+                    removal: Some(removal),
+                    companions: companions.iter().map(|node| node.0).collect(),
+                };
+                leader.check_evacuation(evacuation).await
             });
             let answer = tokio::time::timeout(self.shared.ask_timeout(), ask).await;
             match answer.map_err(|_| RemovalError::NoLeader)? {
