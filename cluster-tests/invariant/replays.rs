@@ -75,7 +75,9 @@ impl Simulation {
                 continue;
             }
             let id = record.id(&target.integration, offset);
-            let is_copy = |copy: &IntegrationRecord<'_>| copy.id(&target.integration, 0) == id;
+            let is_copy = |copy: &IntegrationRecord<'_>| {
+                copy.id(&target.integration, 0) == id && copy.hashed_key() == record.hashed_key()
+            };
             if copies.next_if(is_copy).is_some() {
                 *target.awaited_copies.entry((generation, id)).or_default() += 1;
                 copied += 1;

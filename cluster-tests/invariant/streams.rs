@@ -69,7 +69,7 @@ impl StreamHistory {
 
 impl StreamRecord {
     pub(super) fn decode(&self) -> IntegrationRecord<'_> {
-        IntegrationRecord::decode(&self.bytes).expect("it was decoded before")
+        IntegrationRecord::decode_from_stream(&self.bytes).expect("it was decoded before")
     }
 }
 
@@ -187,7 +187,7 @@ impl Simulation {
         let end = self.stream_history(stream.spool).end();
         let appended = partition.read_pending(end, usize::MAX, usize::MAX);
         for (offset, bytes) in appended.expect("the agreed state is in memory") {
-            let record = IntegrationRecord::decode(&bytes).unwrap_or_default();
+            let record = IntegrationRecord::decode_from_stream(&bytes).unwrap_or_default();
             let Some(message) = pub_of(record.body.payload) else {
                 return self.violate("codec", "a record that nobody sent");
             };

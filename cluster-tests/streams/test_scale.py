@@ -23,8 +23,8 @@ SEARCHES, ROUNDS = 100, 7
 MAX_GROWTH_BYTES = 50 * MB
 # For the noise in the CPU time of equal work.
 MAX_COST_RATIO = 1.1
-# Only a stream's record has the client ID, of 20 bytes here, and what makes up the event ID.
-MAX_EXTRA_BYTES = 42
+# Only a stream's record has the client ID, of about 20 bytes here.
+MAX_EXTRA_BYTES = 23
 FILL_SECONDS = 1_800
 
 pytestmark = pytest.mark.long

@@ -146,7 +146,7 @@ fn page(
         _ => DEFAULT_PAGE_SIZE,
     };
     let (mut messages, mut bytes) = (Vec::new(), 0);
-    let next = range.scan(records, SCAN_BYTES, |offset, record, _| {
+    let next = range.scan(records, SCAN_BYTES, |offset, record| {
         if messages.len() == size {
             return false;
         }

@@ -360,7 +360,8 @@ impl Shard {
             let block = large.entry(name).or_insert_with(|| record.to_block());
             appends.push_block(spool.partition(), block.clone(), waiter, requests);
         });
-        let mut large = None;
+        // Streams share the memory of a large record, and so do integrations.
+        let mut large = [None, None];
         let is_kept =
             !table.streams.is_empty() && table.integrations.find_stream(&space, topic).is_some();
         let provenance = is_kept.then(|| {
@@ -400,16 +401,17 @@ impl Shard {
                     .original
                     .map_or(record, |original| original.apply_to(record));
             }
-            let partition = integration.spool.partition();
+            let (spool, partition) = (integration.spool, integration.spool.partition());
             if message.body.bytes() < BLOCK_BYTES {
                 appends.push(
                     (partition, time),
-                    |out| record.encode(out),
+                    |out| record.encode_for(spool, out),
                     waiter,
                     requests,
                 );
             } else {
-                let block = large.get_or_insert_with(|| record.to_block(time));
+                let block = large[usize::from(spool.is_of_stream())]
+                    .get_or_insert_with(|| record.to_block_for(spool, time));
                 appends.push_block(partition, block.clone(), waiter, requests);
             }
         }

@@ -152,7 +152,7 @@ impl Reader {
                 return TurnEnd::Gap(first);
             }
             let bytes = Bytes::from(bytes);
-            let Some(record) = IntegrationRecord::decode(&bytes) else {
+            let Some(record) = IntegrationRecord::decode_from_stream(&bytes) else {
                 return TurnEnd::Gap(offset);
             };
             cursor.next = Some(offset + 1);

@@ -86,7 +86,7 @@ impl StreamRig {
                 body: payload.as_bytes().into(),
                 ..IntegrationRecord::default()
             };
-            let block = record.to_block(ClusterTime(0));
+            let block = record.to_block_for(partition.spool, ClusterTime(0));
             for chunk in (self.spools.append(partition, &block, AtLimit::DropOldest)).sealed {
                 chunk.set_file(Arc::new(OnDisk(chunk.in_memory().unwrap())));
             }

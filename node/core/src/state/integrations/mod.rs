@@ -13,6 +13,7 @@ mod integrations;
 mod provenance;
 mod record;
 mod status;
+mod stream_record;
 
 pub use edit::IntegrationEdit;
 pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};

@@ -49,20 +49,17 @@ impl Replica {
         }
         let max_bytes = limits.chunk_bytes().min(BATCH_BYTES);
         let (mut data, mut records) = (Vec::new(), 0);
-        let end = replay.range.scan(source, SCAN_BYTES, |_, record, bytes| {
+        let end = replay.range.scan(source, SCAN_BYTES, |_, record| {
             if !takes(integration, replay, &record) {
                 return true;
             }
-            let fits = (data.len() + bytes.len()) as u64 <= max_bytes && records < BATCH_RECORDS;
+            let start = data.len();
+            replayed(integration, record).encode(&mut data);
+            let fits = data.len() as u64 <= max_bytes && records < BATCH_RECORDS;
             if !fits && records > 0 {
+                data.truncate(start);
                 return false;
             }
-            let assigned_key = Some(IntegrationRecord::key_hash(bytes));
-            IntegrationRecord {
-                assigned_key,
-                ..replayed(integration, record)
-            }
-            .encode(&mut data);
             records += 1;
             true
         })?;

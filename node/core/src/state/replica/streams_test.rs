@@ -70,7 +70,7 @@ impl Scenario {
                 body: BodyRef::from(&[0; PAYLOAD][..]),
                 ..IntegrationRecord::default()
             };
-            let block = record.to_block(self.log.replica.time().unwrap());
+            let block = record.to_block_for(spool, self.log.replica.time().unwrap());
             let partition = spool.partition();
             self.run(Command::Append { partition, block });
         }
@@ -95,7 +95,7 @@ impl Scenario {
     fn times(&self, spool: SpoolId, from: StreamPosition, until: StreamPosition) -> Vec<i64> {
         let (records, mut times) = (self.records(spool), Vec::new());
         let range = StreamRange::new(records, from, until).unwrap();
-        let scanned = range.scan(records, usize::MAX, |_, record, _| {
+        let scanned = range.scan(records, usize::MAX, |_, record| {
             times.push(record.at.0);
             true
         });
@@ -128,7 +128,10 @@ impl Scenario {
     }
 
     fn deliver(&mut self, backlog: SpoolId) -> Vec<i64> {
-        let times = self.times(backlog, Earliest, Latest);
+        let records = self.records(backlog);
+        let pending = records.read_pending(0, usize::MAX, usize::MAX).unwrap();
+        let time = |bytes: &[u8]| IntegrationRecord::decode(bytes).unwrap().at.0;
+        let times = pending.iter().map(|(_, bytes)| time(bytes)).collect();
         let done = report(backlog, self.node, 0..self.records(backlog).next_offset());
         self.run(Command::Forwarded(Box::new(done)));
         times

@@ -45,7 +45,7 @@ impl SpoolId {
         self.0.0 >= Self::INTEGRATION | Self::STREAM
     }
 
-    /// Also true for a stream, which has the same records.
+    /// Also true for a stream, which gets its messages in the same way.
     pub fn is_of_integration(self) -> bool {
         self.0.0 & Self::INTEGRATION != 0
     }

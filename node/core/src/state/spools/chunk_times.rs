@@ -18,9 +18,10 @@ pub struct ChunkTimes {
 }
 
 impl ChunkTimes {
-    /// The time of a record in the format of integrations, which follows its length and key.
+    /// The time of a stream's record, which follows its length.
     pub fn of_record(record: &[u8]) -> Option<WallTime> {
-        Some(postcard::take_from_bytes(record.get(12..)?).ok()?.0)
+        let bytes = record.get(4..)?.first_chunk()?;
+        Some(WallTime(i64::from_le_bytes(*bytes)))
     }
 
     pub(super) fn new(mut data: &[u8], newest_block: ClusterTime) -> Self {

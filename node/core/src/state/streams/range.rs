@@ -57,7 +57,7 @@ impl StreamRange {
         Ok(Self { offsets, until })
     }
 
-    /// Passes its records to `take`, each with its offset and encoding, until `take` refuses one or `max_bytes` were scanned.
+    /// Passes its records to `take`, each with its offset, until `take` refuses one or `max_bytes` were scanned.
     /// Returns the offset at which to go on.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl StreamRange {
         &self,
         partition: &Partition,
         max_bytes: usize,
-        mut take: impl FnMut(u64, IntegrationRecord<'_>, &[u8]) -> bool,
+        mut take: impl FnMut(u64, IntegrationRecord<'_>) -> bool,
     ) -> Result<u64, ChunkReadError> {
         let is_late = |time: WallTime| self.until.is_some_and(|until| time >= until);
         let mut scanned = 0;
@@ -74,10 +74,10 @@ impl StreamRange {
             self.offsets.clone(),
             |times| is_late(times.earliest),
             |offset, _, bytes| {
-                let Some(record) = IntegrationRecord::decode(bytes) else {
+                let Some(record) = IntegrationRecord::decode_from_stream(bytes) else {
                     return ControlFlow::Break(Err(ChunkReadError));
                 };
-                if scanned >= max_bytes || !is_late(record.at) && !take(offset, record, bytes) {
+                if scanned >= max_bytes || !is_late(record.at) && !take(offset, record) {
                     return ControlFlow::Break(Ok(offset));
                 }
                 scanned += bytes.len();

@@ -199,9 +199,12 @@ impl Replica {
             username,
             ..*record
         };
-        let mut block: Option<Block> = None;
+        // One in the format of integrations, and one in that of streams.
+        let mut blocks: [Option<Block>; 2] = [None, None];
         for (spool, at_limit) in takers {
-            let copied = block.as_ref().map_or(0, |block| block.data.len());
+            let first = blocks.iter().flatten().next();
+            let copied = first.map_or(0, |block| block.data.len());
+            let block = &mut blocks[usize::from(spool.is_of_stream())];
             let is_held = at_limit == AtLimit::HoldPublishers && self.refuses_will(spool);
             if is_held || copied > *step.will_copy_bytes {
                 self.count_spool_drops(step, spool, 1);
@@ -212,7 +215,7 @@ impl Replica {
             self.append_to_spool(
                 step,
                 spool,
-                block.get_or_insert_with(|| record.to_block(now)),
+                block.get_or_insert_with(|| record.to_block_for(spool, now)),
             );
         }
     }

@@ -1,0 +1,203 @@
+//! A message as a stream stores it. Streams keep records for days, so this format omits absent fields and the derived key.
+//!
+//! Little-endian: the length of the rest (u32), the time (i64) and the serial number (u64). Then in postcard: the flags, the
+//! client ID, the topic, and the optional fields in the order of their flags. The properties and the payload follow.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    protocol::{body::BodyRef, codec::QoS},
+    state::{
+        integrations::{IntegrationRecord, Provenance},
+        spools::{Block, SpoolId},
+    },
+    time::{ClusterTime, WallTime},
+};
+
+// The flags of a client's message fit the first byte of the varint.
+const QOS: u16 = 0b11;
+const IS_RETAINED: u16 = 1 << 2;
+const HAS_DEVICE: u16 = 1 << 3;
+const HAS_USERNAME: u16 = 1 << 4;
+const HAS_EXPIRY: u16 = 1 << 5;
+const HAS_PROPERTIES: u16 = 1 << 6;
+const HAS_KEY: u16 = 1 << 7;
+const HAS_BRIDGE: u16 = 1 << 8;
+const IS_REPUBLISHED: u16 = 1 << 9;
+
+#[doc(hidden)]
+impl<'a> IntegrationRecord<'a> {
+    /// Encodes it in the format of `spool`, which is a stream or belongs to an integration.
+    pub fn encode_for(&self, spool: SpoolId, out: &mut Vec<u8>) {
+        match spool.is_of_stream() {
+            true => self.encode_for_stream(out),
+            false => self.encode(out),
+        }
+    }
+
+    /// A block of this record alone, in the format of `spool`.
+    pub fn to_block_for(&self, spool: SpoolId, time: ClusterTime) -> Block {
+        let mut data = Vec::new();
+        self.encode_for(spool, &mut data);
+        Block {
+            data: data.into(),
+            records: 1,
+            time,
+        }
+    }
+
+    fn encode_for_stream(&self, out: &mut Vec<u8>) {
+        debug_assert!(self.event.is_none() && self.failure.is_none());
+        let (start, body, origin) = (out.len(), self.body, self.provenance);
+        let username = Some(self.username).filter(|name| !name.is_empty());
+        let property_bytes = Some(body.properties.len()).filter(|length| *length > 0);
+        let bridge = origin.and_then(|origin| origin.bridge);
+        let flags = [
+            (self.is_retained, IS_RETAINED),
+            (self.device.is_some(), HAS_DEVICE),
+            (username.is_some(), HAS_USERNAME),
+            (body.expiry.is_some(), HAS_EXPIRY),
+            (property_bytes.is_some(), HAS_PROPERTIES),
+            (self.assigned_key.is_some(), HAS_KEY),
+            (bridge.is_some(), HAS_BRIDGE),
+            (origin.is_some_and(|one| one.is_republished), IS_REPUBLISHED),
+        ];
+        let flags = flags.iter().map(|(is_set, flag)| u16::from(*is_set) * flag);
+        let flags = flags.sum::<u16>() | self.qos as u16;
+
+        out.extend_from_slice(&[0; 4]);
+        out.extend_from_slice(&self.at.0.to_le_bytes());
+        out.extend_from_slice(&origin.map_or(0, |origin| origin.serial).to_le_bytes());
+        put(out, Some((flags, self.client_id, self.topic)));
+        put(out, self.device);
+        put(out, username);
+        put(out, body.expiry);
+        put(out, property_bytes);
+        put(out, self.assigned_key);
+        put(out, bridge);
+        out.extend_from_slice(body.properties);
+        out.extend_from_slice(body.payload);
+        let length = (out.len() - start - 4) as u32;
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
+
+    pub fn decode_from_stream(record: &'a [u8]) -> Option<Self> {
+        let (at, rest) = record.get(4..)?.split_first_chunk()?;
+        let (serial, rest) = rest.split_first_chunk()?;
+        let ((flags, client_id, topic), rest) = postcard::take_from_bytes(rest).ok()?;
+        let mut fields = OptionalFields { flags, rest };
+        let device = fields.take(HAS_DEVICE).ok()?;
+        let username = fields.take(HAS_USERNAME).ok()?.unwrap_or("");
+        let expiry = fields.take(HAS_EXPIRY).ok()?;
+        let property_bytes = fields.take(HAS_PROPERTIES).ok()?.unwrap_or(0);
+        let assigned_key = fields.take(HAS_KEY).ok()?;
+        let provenance = Provenance {
+            serial: u64::from_le_bytes(*serial),
+            bridge: fields.take(HAS_BRIDGE).ok()?,
+            is_republished: flags & IS_REPUBLISHED != 0,
+        };
+        let (properties, payload) = fields.rest.split_at_checked(property_bytes)?;
+        Some(Self {
+            at: WallTime(i64::from_le_bytes(*at)),
+            device,
+            username,
+            client_id,
+            topic,
+            qos: QoS::from_bits((flags & QOS) as u8)?,
+            is_retained: flags & IS_RETAINED != 0,
+            body: BodyRef {
+                payload,
+                properties,
+                expiry,
+            },
+            event: None,
+            failure: None,
+            assigned_key,
+            provenance: (provenance.serial != 0).then_some(provenance),
+        })
+    }
+}
+
+#[inline]
+fn put(out: &mut Vec<u8>, field: Option<impl Serialize>) {
+    if let Some(value) = field {
+        postcard::to_io(&value, out).expect("a Vec takes all bytes");
+    }
+}
+
+struct OptionalFields<'a> {
+    flags: u16,
+    rest: &'a [u8],
+}
+
+impl<'a> OptionalFields<'a> {
+    fn take<T: Deserialize<'a>>(&mut self, flag: u16) -> postcard::Result<Option<T>> {
+        if self.flags & flag == 0 {
+            return Ok(None);
+        }
+        let (value, rest) = postcard::take_from_bytes(self.rest)?;
+        self.rest = rest;
+        Ok(Some(value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        ids::{LogPosition, ResourceId},
+        state::spools::{ChunkTimes, SpoolRecord},
+    };
+
+    fn record(flags: u16) -> IntegrationRecord<'static> {
+        let has = |flag| flags & flag != 0;
+        IntegrationRecord {
+            at: WallTime(0x0102),
+            device: has(HAS_DEVICE).then_some(ResourceId::HIGHEST),
+            username: if has(HAS_USERNAME) { "user" } else { "" },
+            client_id: "id",
+            topic: "t",
+            qos: QoS::from_bits((flags & QOS).min(2) as u8).unwrap(),
+            is_retained: has(IS_RETAINED),
+            body: BodyRef {
+                payload: b"payload",
+                properties: if has(HAS_PROPERTIES) { b"PP" } else { b"" },
+                expiry: has(HAS_EXPIRY).then_some(5),
+            },
+            assigned_key: has(HAS_KEY).then_some(6),
+            provenance: Some(Provenance {
+                serial: 1 << 63 | 3,
+                bridge: has(HAS_BRIDGE).then_some(SpoolId(LogPosition(7))),
+                is_republished: has(IS_REPUBLISHED),
+            }),
+            ..IntegrationRecord::default()
+        }
+    }
+
+    fn encoded(flags: u16) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        record(flags).encode_for_stream(&mut bytes);
+        bytes
+    }
+
+    #[test]
+    fn every_combination_of_fields_round_trips() {
+        for flags in 0..2 * IS_REPUBLISHED {
+            let (bytes, record) = (encoded(flags), record(flags));
+            assert_eq!(SpoolRecord::split(&bytes), Some((&bytes[..], &[][..])));
+            assert_eq!(ChunkTimes::of_record(&bytes), Some(record.at));
+            assert_eq!(IntegrationRecord::decode_from_stream(&bytes), Some(record));
+            for end in 0..bytes.len() - record.body.payload.len() {
+                assert_eq!(IntegrationRecord::decode_from_stream(&bytes[..end]), None);
+            }
+        }
+    }
+
+    #[test]
+    fn the_stored_bytes_do_not_change() {
+        let plain = b"\x1d\0\0\0\x02\x01\0\0\0\0\0\0\x03\0\0\0\0\0\0\x80\x01\x02id\x01tpayload";
+        assert_eq!(encoded(1), plain);
+        let full = b"\xfe\x07\x02id\x01t\x14zzzzzzzzzzzzzzzzzzzz\x04user\x05\x02\x06\x07PPpayload";
+        assert_eq!(encoded(0x3fe)[20..], *full);
+    }
+}
