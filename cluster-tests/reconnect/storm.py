@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -34,7 +35,7 @@ def small_cluster(data_groups: int = 0, **settings: str) -> Iterator[Cluster]:
         try:
             yield cluster
         except BaseException:
-            print(*[line for line in cluster.output().splitlines() if '"WARN"' in line or '"ERROR"' in line][-60:], sep="\n")
+            print(*re.findall(r'^.*"(?:WARN|ERROR|leadership)".*', cluster.output(), re.MULTILINE)[-60:], sep="\n")
             raise
         assert not cluster.panics()
 
@@ -83,7 +84,7 @@ def undisturbed(cluster: Cluster, fleet: Fleet | None = None, max_wait: float = 
     longest = max(wait.result() for wait in waits)
     print(f"a bystander waited {longest:.2f} s")
     assert (fleet and fleet.counts()["lost"]) == lost, "devices were disconnected"
-    assert leader_changes() == changes
+    assert leader_changes() == changes, "there was an election"
     assert not any(admin.counted(node, "mainstay_fences_total", "cause") for node in cluster.nodes)
     assert longest < time_limit(max_wait)
 

@@ -58,6 +58,9 @@ use crate::{
 const RESULTS: usize = 256;
 /// Inputs of one kind handled in one go before others get their turn.
 const RUN: usize = 256;
+/// Raft gets the thread after this much work. Tokio would let control handle 128 batches first, which in a mass disconnect can
+/// outlast the election timeout.
+const YIELD_AFTER: Duration = Duration::from_millis(20);
 
 /// Runs of applied entries handled in one go; each is up to 64 entries of 512 commands.
 const APPLIED_RUNS: usize = 8;
@@ -228,8 +231,14 @@ impl Driver {
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_set_to = None;
         let mut were_proposals = false;
+        let (mut woke_at, mut since_yield) = (clock::nanos(), Duration::ZERO);
         loop {
             self.carry_out().await;
+            since_yield += Duration::from_nanos(clock::nanos().saturating_sub(woke_at));
+            if since_yield >= YIELD_AFTER {
+                since_yield = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
             let now = clock::now();
             // A deadline that is due gives a millisecond to whatever else is ready.
             let mut deadline = self
@@ -291,6 +300,7 @@ impl Driver {
             if is_released && self.reacquire_state(&input).await.is_none() {
                 return self.ended("the consensus");
             }
+            woke_at = clock::nanos();
             self.handle_input(input);
             if delays_requests {
                 let waiting = std::iter::from_fn(|| self.parts.inbox.requests.try_recv().ok());
