@@ -15,6 +15,20 @@ def test_an_evacuation_warns_if_no_failure_is_tolerated_afterwards():
         assert code == 0 and "tolerates no failure" in error, error
 
 
+def test_a_follower_evacuates_two_nodes_and_status_awaits_no_further_voter():
+    with Cluster(3) as cluster:
+        leader = cluster.leader()
+        staying, other = {0, 1, 2} - {leader}
+        code, _, error = cluster.run("node", "evacuate", f"n{leader}", f"n{other}", node=staying, seconds=2 * READY_SECONDS)
+        assert code == 0, error
+
+        def status():
+            return cluster.run("cluster", "status", node=staying)[1]
+
+        until(status, lambda: status().count("is evacuated: stop it") == 2, READY_SECONDS)
+        assert "voters so far" not in status()
+
+
 def test_the_last_member_stays_although_the_leader_changes_while_the_others_drain():
     # Long enough that all three ask before the first has finished its drain.
     with Cluster(3, default_timing=True, environment=os.environ | {"MAINSTAY_DRAIN_DELAY_SECONDS": "3"}) as cluster:

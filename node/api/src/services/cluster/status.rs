@@ -161,7 +161,14 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
         })
     }));
     under_way.extend(awaited_level(state.level(), &details));
-    let too_few_voters = too_few_vote(&members, raft.max_voters());
+    let may_vote = |member: &&ClusterMember| {
+        !matches!(
+            state.departure(NodeId(member.id)),
+            Some(Departure::Evacuated)
+        )
+    };
+    let candidates = members.iter().filter(may_vote).count();
+    let too_few_voters = too_few_vote(&members, raft.max_voters().min(candidates));
     let mut found = ClusterStatus {
         cluster_id: raft.cluster_id().unwrap_or_default(),
         leader,
