@@ -25,6 +25,8 @@ PROCESS_LOADS = {
 LONG_PROCESS_LOADS = {"members": HEAVY, "restart": EXCLUSIVE, "large_messages": EXCLUSIVE}
 # Only the long form asserts tight time limits.
 SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
+# It tests the default lease under load in both forms. Beside other jobs, its nodes can get as little as a tenth of a core each.
+FAN_OUT_JOB, FAN_OUT_TESTS = "reconnect-fan-out", "cluster-tests/reconnect/test_fan_out.py"
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
@@ -117,6 +119,8 @@ def all_jobs(is_long: bool) -> list[Job]:
     def in_form(job: Job) -> Job:
         if is_long or job.tier is Tier.LONG:
             return replace(job, timeout_seconds=max(job.timeout_seconds, 4 * HOUR))
+        if job.name == FAN_OUT_JOB:
+            return job
         # A job at a low priority gets only the CPU time that the others leave.
         timeout = max(job.timeout_seconds, HOUR if job.load is BACKGROUND else 0)
         return replace(job, load=SHORT_LOADS.get(job.load, job.load), timeout_seconds=timeout)
@@ -245,7 +249,9 @@ def suites(is_long: bool) -> list[Job]:
           for name, command in released_data().items()),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
         suite("released-interface", "released", interface, LIGHT),
-        suite("reconnect", "process", f"{USE_MQLOAD} {PYTEST} -s cluster-tests/reconnect", EXCLUSIVE, *mqload),
+        suite("reconnect", "process", f"{USE_MQLOAD} {PYTEST} -s cluster-tests/reconnect --ignore {FAN_OUT_TESTS}", EXCLUSIVE,
+              *mqload),
+        suite(FAN_OUT_JOB, "process", f"{PYTEST} -s {FAN_OUT_TESTS}", EXCLUSIVE),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
     ]

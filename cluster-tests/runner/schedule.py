@@ -34,7 +34,7 @@ class Load(Enum):
     BUSY = auto()
     # Keeps at least one core busy. Its weight lets only one run at a time.
     HEAVY = auto()
-    # Saturates the machine and asserts a time limit, so no other job runs, not even in the background. Long form only.
+    # Saturates the machine and asserts a time limit, so no other job runs, not even in the background.
     EXCLUSIVE = auto()
 
 

@@ -77,8 +77,10 @@ def test_no_build_delays_that_of_the_process_tests() -> None:
     assert [job.name for job in jobs if job.uses_cargo and not waits_for_build(job.name)] == ["cargo-deny"]
 
 
-def test_only_the_long_form_keeps_jobs_apart_for_their_time_limits() -> None:
-    def loads(is_long: bool) -> set[Load]:
-        return {job.load for job in select(all_jobs(is_long), ["all"], has_binary=True, is_long=is_long)}
+def test_the_short_form_keeps_only_one_job_apart_for_its_time_limits() -> None:
+    def kept_apart(is_long: bool) -> dict[str, Load]:
+        jobs = select(all_jobs(is_long), ["all"], has_binary=True, is_long=is_long)
+        return {job.name: job.load for job in jobs if job.load in (Load.TIMED, Load.EXCLUSIVE)}
 
-    assert loads(is_long=True) - loads(is_long=False) == {Load.TIMED, Load.EXCLUSIVE}
+    assert set(kept_apart(is_long=True).values()) == {Load.TIMED, Load.EXCLUSIVE}
+    assert kept_apart(is_long=False) == {"reconnect-fan-out": Load.EXCLUSIVE}
