@@ -128,6 +128,10 @@ struct RaftGroup {
 }
 
 impl RaftGroup {
+    fn silent_members(&self) -> Vec<u64> {
+        data_groups::replica_health::silent_members(&self.shared)
+    }
+
     fn new(
         shared: Arc<shared::SharedRaft>,
         consistency: Arc<consistency::Consistency>,

@@ -19,16 +19,8 @@ use mainstay_proto::internal::v1::{RenewRequest, ReplicaDetails};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    RaftGroup,
-    apply_lags::ApplyLags,
-    clocks::Clocks,
-    data_groups::replica_health::{committed_as_leader, members_as_leader},
-    disk::OwnDisk,
-    group_routes::GroupRoutes,
-    latency::Latency,
-    machine::AppliedRun,
-    member_places::MemberPlaces,
-    memory::Memories,
+    RaftGroup, apply_lags::ApplyLags, clocks::Clocks, disk::OwnDisk, group_routes::GroupRoutes,
+    latency::Latency, machine::AppliedRun, member_places::MemberPlaces, memory::Memories,
     proposals::Proposal,
 };
 use crate::cluster::transport::{CallStream, Channels, Endpoint};
@@ -92,16 +84,6 @@ impl SharedNode {
         let replicas = self.replicas().into_iter();
         replicas
             .map(|replica| replica.health.details(&replica.shared))
-            .collect()
-    }
-
-    /// The replicas that do not respond, in the data groups that this node leads with a majority.
-    pub(super) fn silent_replicas(&self) -> Vec<u64> {
-        let replicas = self.replicas().into_iter();
-        replicas
-            .filter(|replica| committed_as_leader(&replica.shared).is_some())
-            .flat_map(|leader| members_as_leader(&leader.shared))
-            .filter_map(|member| (!member.responds).then_some(member.id))
             .collect()
     }
 

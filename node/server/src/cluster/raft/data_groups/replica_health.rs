@@ -113,6 +113,16 @@ pub(in crate::cluster::raft) fn committed_as_leader(shared: &SharedRaft) -> Opti
     (is_followed && *committed.leader_id == metrics.current_term).then_some(committed.index)
 }
 
+/// The members that do not respond to this replica, if it leads with a majority.
+pub(in crate::cluster::raft) fn silent_members(shared: &SharedRaft) -> Vec<u64> {
+    if committed_as_leader(shared).is_none() {
+        return Vec::new();
+    }
+    let members = members_as_leader(shared).into_iter();
+    let silent = members.filter(|member| !member.responds);
+    silent.map(|member| member.id).collect()
+}
+
 pub(in crate::cluster::raft) fn members_as_leader(shared: &SharedRaft) -> Vec<GroupMember> {
     let metrics = shared.raft.metrics();
     let metrics = metrics.borrow_watched();

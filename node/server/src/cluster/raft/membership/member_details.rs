@@ -25,6 +25,7 @@ impl MembershipState {
         let status = self.shared.status();
         let (snapshot_received, snapshot_length) =
             self.shared.snapshot_progress.borrow().unwrap_or_default();
+        let replicas = self.shared.node.replicas().into_iter();
         let details = NodeDetails {
             timing_scale: self.shared.timing_scale,
             snapshot_received,
@@ -35,7 +36,9 @@ impl MembershipState {
             data_groups: self.data_groups.into(),
             spare_disk_bytes: self.shared.node.disk.spare(),
             replicas: self.shared.node.replica_details(),
-            silent_replicas: self.shared.node.silent_replicas(),
+            silent_replicas: replicas
+                .flat_map(|replica| replica.silent_members())
+                .collect(),
             ..self.releases.details(status.applied, status.committed)
         };
         ProbeResponse {
