@@ -98,6 +98,14 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
         let told = by_id.get(&node);
         told.is_some_and(|told| told.silent.is_some()) && !raft.was_heard_lately(node)
     };
+    let may_vote = |member: &&ClusterMember| {
+        !matches!(
+            state.departure(NodeId(member.id)),
+            Some(Departure::Evacuated)
+        )
+    };
+    let candidates = members.iter().filter(may_vote).count();
+    let too_few_voters = too_few_vote(&members, raft.max_voters().min(candidates));
     let mut under_way = Vec::new();
     if members.is_empty() {
         under_way
@@ -112,7 +120,7 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
             member.state == "down" || told.is_some_and(|told| told.silent.is_some())
         };
         under_way.extend(none_to_spare(&members, is_missing));
-        under_way.extend(too_few_vote(&members, raft.max_voters()));
+        under_way.extend(too_few_voters.clone());
         // One with a new disk has the name of its former self.
         let has_successor = |node: &NodeInfo<'_>| {
             let mut same = members.iter().filter(|member| *member.name == **node.name);
@@ -161,14 +169,6 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
         })
     }));
     under_way.extend(awaited_level(state.level(), &details));
-    let may_vote = |member: &&ClusterMember| {
-        !matches!(
-            state.departure(NodeId(member.id)),
-            Some(Departure::Evacuated)
-        )
-    };
-    let candidates = members.iter().filter(may_vote).count();
-    let too_few_voters = too_few_vote(&members, raft.max_voters().min(candidates));
     let mut found = ClusterStatus {
         cluster_id: raft.cluster_id().unwrap_or_default(),
         leader,
