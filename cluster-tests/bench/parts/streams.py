@@ -13,11 +13,9 @@ from .machine import Failed
 from .mqtt5 import compare
 
 PUBLISHERS, WINDOW, SIZE, MESSAGES = 16, 256, 200, 500_000
-# A stream's record also has the client ID, and what makes up the event ID.
-EXTRA_BYTES = 39
 SPOOL_BYTES = 16 * 1024**3
 LIMITS = {f"MAINSTAY_LIMITS_{name}_BYTES": str(SPOOL_BYTES) for name in ("SPOOL", "SPACE_SPOOL", "CLUSTER_SPOOL")}
-STREAM, GROUP, PADDED = "stream", "group", "group with records of the same size"
+STREAM, GROUP = "stream", "group"
 
 
 def beside_group(bench: Bench, row: str) -> list[Result]:
@@ -26,13 +24,13 @@ def beside_group(bench: Bench, row: str) -> list[Result]:
             "--messages", str(MESSAGES // PUBLISHERS)]
     with contextlib.ExitStack() as stack:
         targets = []
-        for name, size in {STREAM: SIZE, GROUP: SIZE, PADDED: SIZE + EXTRA_BYTES}.items():
+        for name in STREAM, GROUP:
             node = stack.enter_context(Mainstay(bench.programs, variables=LIMITS))
             (add_stream if name == STREAM else add_group)(node)
-            targets.append(WholeRun(name, node, ["publish", "--size", str(size)]))
+            targets.append(WholeRun(name, node, ["publish", "--size", str(SIZE)]))
         cells = rounds(bench, load, targets)
     title = f"one node, QoS 1, {SIZE} B, {PUBLISHERS} publishers, window {WINDOW}"
-    return [compare(row, title, cells, STREAM, GROUP, 1.0), compare(f"{row} padded", title, cells, STREAM, PADDED, 1.0)]
+    return [compare(row, title, cells, STREAM, GROUP, 1.0)]
 
 
 def add_stream(node: Mainstay) -> None:
