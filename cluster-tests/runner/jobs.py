@@ -25,7 +25,7 @@ PROCESS_LOADS = {
 LONG_PROCESS_LOADS = {"members": HEAVY, "restart": EXCLUSIVE, "large_messages": EXCLUSIVE}
 # Only the long form asserts tight time limits.
 SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
-# It tests the default lease under load in both forms. Beside other jobs, its nodes can get as little as a tenth of a core each.
+# It tests the default lease under load in both forms. Beside other jobs, its nodes can get too little CPU to keep it.
 FAN_OUT_JOB, FAN_OUT_TESTS = "reconnect-fan-out", "cluster-tests/reconnect/test_fan_out.py"
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
