@@ -1,5 +1,6 @@
 """One event queues about a million messages for persistent sessions, and costs no lease and no connection."""
 
+import contextlib
 import resource
 import selectors
 import signal
@@ -12,6 +13,7 @@ from storm import WAIT, measured, undisturbed
 from support import admin, packets
 from support.client import Client
 from support.cluster import Cluster
+from support.cores import quota
 from support.packets import PUBACK, PUBLISH, SUBACK, Message, Will
 
 WILLS, WILL_SESSIONS = 300, 2_500
@@ -87,14 +89,16 @@ def test_the_wills_of_a_killed_leader_match_many_sessions(cluster, broker):
     assert not any(admin.counted(cluster.nodes[node], "mainstay_fences_total", "cause") for node in survivors)
 
 
-def test_many_sessions_subscribe_to_many_retained_messages_at_once(cluster, broker):
+@pytest.mark.parametrize("cores", [None, pytest.param(0.25, marks=pytest.mark.long)])
+def test_many_sessions_subscribe_to_many_retained_messages_at_once(cluster, broker, cores):
     writer = connect(broker, 0, "writer")
     for first in range(0, RETAINED, BATCH):
         ids = [writer.publish(f"r/{number}", str(number), retain=True, wait=False) for number in range(first, first + BATCH)]
         for packet_id in ids:
             writer.expect_id(PUBACK, packet_id)
     clients = sessions(broker, range(3), RETAINED_SESSIONS)
-    with undisturbed(cluster), measured(f"{RETAINED} retained messages for {RETAINED_SESSIONS} sessions"):
+    limit = quota([node["pid"] for node in cluster.nodes], cores) if cores else contextlib.nullcontext()
+    with limit, undisturbed(cluster), measured(f"{RETAINED} retained messages for {RETAINED_SESSIONS} sessions"):
         for client in clients:
             client.send(packets.subscribe(1, ("r/#", 1)))
         receive_each_once(clients, RETAINED)

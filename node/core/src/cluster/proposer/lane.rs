@@ -165,8 +165,8 @@ impl<T> Queue<T> {
         self.unsent_bytes -= bytes;
         self.pacer.handle_sent(now, commands.len());
         if !self.round.is_zero() {
-            // Large messages fill an entry with few commands.
-            let filled = (weight.min(self.batch_commands) as f64 / self.batch_commands as f64)
+            // Large messages fill an entry with few commands, and one costly command can count as several entries.
+            let filled = (weight.min(self.max_weight()) as f64 / self.batch_commands as f64)
                 .max(bytes.min(BATCH_BYTES) as f64 / BATCH_BYTES as f64);
             self.paused_until = now + self.round.mul_f64(filled / BATCHES_IN_FLIGHT as f64);
         }
@@ -275,6 +275,11 @@ impl<T> Queue<T> {
         self.unsent() >= self.batch_commands || self.unsent_bytes >= BATCH_BYTES
     }
 
+    /// The weight in flight at which the next batch waits. It shrinks with the batches, because a costly command cannot be split.
+    fn max_weight(&self) -> usize {
+        BATCHES_IN_FLIGHT * self.batch_commands
+    }
+
     /// Whether commands wait, and the batches in flight allow another.
     fn has_batch(&self) -> bool {
         let allowed = match (self.failures, self.is_batch_full()) {
@@ -286,7 +291,7 @@ impl<T> Queue<T> {
         let in_flight = || self.sent_batches.iter().map(|batch| batch.weight);
         self.unsent() > 0
             && self.sent_batches.len() < allowed
-            && in_flight().sum::<usize>() < BATCHES_IN_FLIGHT * BATCH_COMMANDS
+            && in_flight().sum::<usize>() < self.max_weight()
     }
 
     /// Takes all batches for lost, and sends the commands again from the first unanswered one on.

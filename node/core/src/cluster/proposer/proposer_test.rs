@@ -77,6 +77,22 @@ fn costly_commands_fill_an_entry_and_limit_those_in_flight() {
 }
 
 #[test]
+fn pacing_slows_down_commands_that_outweigh_an_entry() {
+    for round in [0, 400] {
+        let mut proposer = started();
+        proposer.set_pace(16, Duration::from_millis(round));
+        for number in 0..100 {
+            submit(&mut proposer, Lane::Work, number..number + 1);
+            proposer.weigh_last(150);
+        }
+        assert_eq!(poll_all(&mut proposer, 0).len(), 1);
+        proposer.handle_answer(Lane::Work, 1);
+        let next = (0..1_000).find(|now| !poll_all(&mut proposer, *now).is_empty());
+        assert_eq!(next, Some(round));
+    }
+}
+
+#[test]
 fn liveness_goes_first_and_batches_are_bounded_in_commands_and_flights() {
     let mut proposer = started();
     let many = (BATCH_COMMANDS * (BATCHES_IN_FLIGHT + 2)) as u64;
