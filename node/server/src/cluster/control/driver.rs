@@ -60,7 +60,7 @@ const RESULTS: usize = 256;
 const RUN: usize = 256;
 /// Raft gets the thread after this much work. Tokio would let control handle 128 batches first, which in a mass disconnect can
 /// outlast the election timeout.
-const YIELD_AFTER: Duration = Duration::from_millis(20);
+const YIELD_AFTER: Duration = Duration::from_millis(50);
 
 /// Runs of applied entries handled in one go; each is up to 64 entries of 512 commands.
 const APPLIED_RUNS: usize = 8;
@@ -234,11 +234,6 @@ impl Driver {
         let (mut woke_at, mut since_yield) = (clock::nanos(), Duration::ZERO);
         loop {
             self.carry_out().await;
-            since_yield += Duration::from_nanos(clock::nanos().saturating_sub(woke_at));
-            if since_yield >= YIELD_AFTER {
-                since_yield = Duration::ZERO;
-                tokio::task::yield_now().await;
-            }
             let now = clock::now();
             // A deadline that is due gives a millisecond to whatever else is ready.
             let mut deadline = self
@@ -261,6 +256,12 @@ impl Driver {
             if is_released {
                 *self.control.state_mut() = Arc::clone(&self.placeholder);
                 self.shared.state.release();
+            }
+            // Only after the release, or apply would have to copy the state.
+            since_yield += Duration::from_nanos(clock::nanos().saturating_sub(woke_at));
+            if since_yield >= YIELD_AFTER {
+                since_yield = Duration::ZERO;
+                tokio::task::yield_now().await;
             }
             let inbox = &mut self.parts.inbox;
             let mut applied = Vec::new();
