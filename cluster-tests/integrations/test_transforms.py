@@ -416,8 +416,9 @@ def test_a_registry_republishes_only_to_its_own_topics(cluster: Cluster, registr
     commands, client = f"$devices/{device.id}/commands", device.client()
     assert client.subscribe(commands) == [1]
     refused = [b"alerts", f"$devices/{foreign.id}/commands".encode(), f"$registries/{foreign.registry.id}/commands".encode()]
-    device.publish([*refused, commands])
-    assert_errors(integration, dict.fromkeys(refused, "expected a topic of this registry"))
+    events = f"$registries/{registry.id}/events".encode()
+    device.publish([*refused, events, commands])
+    assert_errors(integration, dict.fromkeys(refused, "expected a topic of this registry") | {events: "only a device can"})
     assert [message.topic for message in client.receive()] == [commands]
 
 

@@ -11,8 +11,9 @@ from support.processes import has_ended
 
 def test_an_evacuation_warns_if_no_failure_is_tolerated_afterwards():
     with Cluster(3) as cluster:
-        code, _, error = cluster.run("node", "evacuate", "n2", seconds=2 * READY_SECONDS)
+        code, output, error = cluster.run("node", "evacuate", "n2", "n2", seconds=2 * READY_SECONDS)
         assert code == 0 and "tolerates no failure" in error, error
+        assert output.count("n2") == 1
 
 
 def test_a_follower_evacuates_two_nodes_and_status_awaits_no_further_voter():

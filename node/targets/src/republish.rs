@@ -128,7 +128,8 @@ pub(crate) fn refusal(space: SpaceId, topic: &str, error: ApiPublishError) -> St
             "expected a topic that does not begin with $".to_owned()
         }
         (ApiPublishError::Denied, SpaceId::Registry(_)) => {
-            "expected a topic of this registry or of one of its enabled devices".to_owned()
+            "expected a topic of this registry or of one of its enabled devices; only a device can publish the registry's \
+             events and state".to_owned()
         }
         _ => error.to_string(),
     };

@@ -1,6 +1,9 @@
 //! `mainstay node leave`, `node evacuate` and `cluster remove`: take a member out of the cluster.
 
-use std::io::{self, Write};
+use std::{
+    collections::BTreeSet,
+    io::{self, Write},
+};
 
 use mainstay_client::{output::Printer, record};
 use mainstay_proto::mainstay::v1::{
@@ -34,11 +37,13 @@ pub(super) struct Evacuate {
 
 pub(super) async fn evacuate(options: Evacuate, printer: &Printer) -> Result<(), Failure> {
     let Evacuate {
-        nodes,
+        mut nodes,
         ignore_unknown,
         cancel,
         target,
     } = options;
+    let mut seen = BTreeSet::new();
+    nodes.retain(|node| seen.insert(node.clone()));
     let mut request = EvacuateNodesRequest {
         nodes,
         ignore_unknown,
