@@ -13,6 +13,7 @@ fn links_lead_to_files_and_headings_that_exist() {
     let mut broken = Vec::new();
     let beside_tests = [
         "cluster-tests/bench/README.md",
+        "cluster-tests/bench/methods.md",
         "cluster-tests/mqtt/conformance.md",
         "cluster-tests/mqtt/v5/conformance.md",
     ];

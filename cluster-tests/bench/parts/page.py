@@ -1,4 +1,4 @@
-"""Renders a stored run: the marked blocks of the benchmarks page, the sizing page and the README, and the two charts."""
+"""Renders a stored run: the marked blocks of the benchmark pages, the sizing page and the README, and the two charts."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,6 +9,7 @@ from .machine import REPOSITORY, Failed
 from .record import Figure, Record, figure, number, ratio
 
 PAGE = REPOSITORY / "node/docs/reference/benchmarks.md"
+SCALING_PAGE = PAGE.with_name("scaling-benchmarks.md")
 SIZING = REPOSITORY / "node/docs/install/sizing.md"
 README = REPOSITORY / "README.md"
 BLOCK = re.compile(r"(<!--bench:([a-z-]+)-->\n).*?(<!--/bench-->)", re.DOTALL)
@@ -29,6 +30,7 @@ MESSAGES = {
 }
 CONNECTS = {"connect": "Plain connect", "tls-connect": "TLS connect, client certificate"}
 STORED = {"nats at 1,000/s": "1,000/s offered", "nats in bulk": "Window 64"}
+OPEN_SUITE = {"mqttbs-p2p": "Point to point", "mqttbs-fanout": "Fan-out", "mqttbs-fanin": "Fan-in"}
 SIZES = (3, 6, 9)
 LAYOUTS = ("3 nodes", "9 nodes", "9 nodes, 3 data groups")
 PARTITIONED = {"Shared group": "scale-partitioned records applied", "Kafka": "scale-partitioned-kafka records applied"}
@@ -63,6 +65,7 @@ def write(run: Record) -> None:
 def files(run: Record) -> dict[Path, str]:
     return {
         PAGE: fill(PAGE, blocks(run)),
+        SCALING_PAGE: fill(SCALING_PAGE, scaling_blocks(run)),
         SIZING: fill(SIZING, {"examples": examples(run)}),
         README: fill(README, {"performance": headline(run)}),
         PAGE.with_name("benchmarks-peers.svg"): peers_chart(run),
@@ -88,9 +91,6 @@ def pair(run: Record, result: str, key: str, unit: float = 1) -> list[Figure]:
 
 
 def blocks(run: Record) -> dict[str, str]:
-    def ours(result: str, key: str, unit: float = 1) -> Figure:
-        return figure(run, result, OURS, key, unit)
-
     def beside_session(result: str, name: str) -> list[Figure]:
         return [figure(run, result, name, CPU), ratio(run, result, name, SESSION, CPU)]
 
@@ -109,16 +109,41 @@ def blocks(run: Record) -> dict[str, str]:
             [MESSAGES[row], *pair(run, row, "lat_p50_us", 1000), *pair(run, row, "lat_p99_us", 1000)]
             for row in ("q0w1", "rate", "q1")
         ]),
+        "open-suite": open_suite(run),
         "stored": stored(run),
         "groups": table(["consumer", "CPU, µs", "ratio to one session"], [
             ["Group of nine, three nodes", *beside_session("group3", "group of 9")],
             *([f"{name.replace('Postgres', 'PostgreSQL')} integration, one node", *beside_session(row, name)]
               for row, name in targets.items()),
         ]),
+        "stream": (
+            f"A message costs {figure(run, 'stream', 'stream', CPU)} µs in the stream and {figure(run, 'stream', 'group', CPU)} "
+            f"µs in the group, a ratio of {ratio(run, 'stream', 'stream', 'group', CPU)}."
+        ),
         "transform": (
             f"With that transform a message costs {figure(run, 'integration-transform', 'Transform', CPU)} µs, workers included: "
             f"{ratio(run, 'integration-transform', 'Transform', 'Webhook', CPU)} times as much as without."
         ),
+        "memory": table(["resident memory", *SINGLE.values()], [
+            ["Empty broker, MiB", *pair(run, "idle", "rss_start_mb")],
+            ["Per idle connection, of 9,000, KiB", *pair(run, "idle", "rss_per_conn_b", 1024)],
+            ["Per idle TLS connection, of 1,000, KiB", *pair(run, "idle-tls", "rss_per_conn_b", 1024)],
+        ]),
+        "small": table(["one node, 50 clients", *SINGLE.values()], [
+            ["Anonymous memory, MB", *pair(run, "small", "anonymous_mb")],
+            ["Resident memory, with the program's file, MB", *pair(run, "small", "resident_mb")],
+            ["Wake-ups per second, idle", *pair(run, "small", "wakeups_per_s")],
+            ["CPU under load, ms/s", *pair(run, "small", "cpu_ms_per_s")],
+            ["Written to the device per message, kB", *pair(run, "small", "disk_kb_per_message")],
+        ]),
+    }
+
+
+def scaling_blocks(run: Record) -> dict[str, str]:
+    def ours(result: str, key: str, unit: float = 1) -> Figure:
+        return figure(run, result, OURS, key, unit)
+
+    return {
         "scaling": scaling(run),
         "data-groups": partitioned(run),
         "large-fleet": table(["", "a tenth", "full size"], [
@@ -131,18 +156,6 @@ def blocks(run: Record) -> dict[str, str]:
             ["Idle, nine nodes, ms/s", ours("idle9", "leader_ms_per_s")],
             ["Saturated, nine nodes, µs per stored message", ours("leader9-durable", "leader_us")],
             ["Saturated, nine nodes, µs per connect and disconnect", ours("leader9-connect", "leader_us")],
-        ]),
-        "memory": table(["resident memory", *SINGLE.values()], [
-            ["Empty broker, MiB", *pair(run, "idle", "rss_start_mb")],
-            ["Per idle connection, of 9,000, KiB", *pair(run, "idle", "rss_per_conn_b", 1024)],
-            ["Per idle TLS connection, of 1,000, KiB", *pair(run, "idle-tls", "rss_per_conn_b", 1024)],
-        ]),
-        "small": table(["one node, 50 clients", *SINGLE.values()], [
-            ["Anonymous memory, MB", *pair(run, "small", "anonymous_mb")],
-            ["Resident memory, with the program's file, MB", *pair(run, "small", "resident_mb")],
-            ["Wake-ups per second, idle", *pair(run, "small", "wakeups_per_s")],
-            ["CPU under load, ms/s", *pair(run, "small", "cpu_ms_per_s")],
-            ["Written to the device per message, kB", *pair(run, "small", "disk_kb_per_message")],
         ]),
         "fleet": (
             f"The import takes {ours('fleet', 'import_s')} s, and a device {ours('fleet', 'rss_per_device_b', 1024)} KiB of "
@@ -159,6 +172,15 @@ def setup(run: Record) -> str:
         "Mainstay {mainstay}, Mosquitto {mosquitto} and nats-server {nats}, measured on {date} on Linux with {cores} cores\n"
         "({processor}) and {memory_gib} GiB, with {rounds} alternating rounds for most figures. "
     ).format(**run["setup"]) + losses(run) + (f"\nMeasured with a later build: {amended}." if amended else "")
+
+
+def open_suite(run: Record) -> str:
+    columns = {"CPU, µs": (CPU, 1), "delivered/s": (RATE, 1), "p50 latency, ms": ("lat_p50_us", 1000),
+               "p99 latency, ms": ("lat_p99_us", 1000), "peak memory, MiB": ("rss_peak_mb", 1)}
+    return table(["scenario", "broker", *columns], [
+        [title, name, *(figure(run, row, broker, key, unit) for key, unit in columns.values())]
+        for row, title in OPEN_SUITE.items() for broker, name in SINGLE.items()
+    ], labels=2)
 
 
 def storm(run: Record) -> str:

@@ -21,12 +21,13 @@ STEPS = [
         "q0", "q1", "q0w1", "fanout", "rate", "v5-mosquitto", "group-mosquitto", "connect", "rules-q1", "group3", "tls-connect",
         "idle", "idle-tls", "small", "integration-kafka", "integration-webhook", "integration-postgres", "fleet", "nats",
         "integration-transform", "large-fleet", "storm", "scale-partitioned", "scale-partitioned-kafka",
+        "stream", "mqttbs-p2p", "mqttbs-fanout", "mqttbs-fanin",
     )),
     ["scale-live", "scale-group", "scale-tls", "idle3", "idle9", "leader9-durable", "leader9-connect"],
 ]
 ROWS = [row for step in STEPS for row in step]
-# The CPU time of nine nodes on a few cores varies widely.
-MORE_ROUNDS = {"scale-partitioned": 15, "scale-partitioned-kafka": 15}
+# The CPU time of nine nodes on a few cores varies widely, and a stream differs from a group by less than two rounds do.
+MORE_ROUNDS = {"scale-partitioned": 15, "scale-partitioned-kafka": 15, "stream": 15}
 # What a row must have in common with the run that it amends.
 MACHINE = ("processor", "cores", "memory_gib", "mosquitto", "nats", "rounds", "secs")
 PROGRESS = TARGET / "bench/progress.json"
@@ -38,7 +39,7 @@ KEYS = (
     "anonymous_mb", "resident_mb", "wakeups_per_s", "cpu_ms_per_s", "disk_kb_per_message",
     "busiest_records", "busiest_backlog_bytes", "busiest_log_bytes", "devices", "fleet_memory_b", "fleet_connect_us",
     "leader_connect_us", "device_b", "session_b", "peak_mb", "relogin_s", "wills", "messages",
-    "connect_s", "connect_online", "cut_s", "cut_online", "cut_us", "failover_s", "failover_us",
+    "connect_s", "connect_online", "cut_s", "cut_online", "cut_us", "failover_s", "failover_us", "rss_peak_mb",
 )
 
 Measure = Callable[[Bench, str], list[Result]]
