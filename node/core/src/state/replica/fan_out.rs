@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Incarnation, SessionKey, SpaceId},
+    ids::{Incarnation, Principal, SessionKey, SpaceId},
     protocol::{codec::QoS, topic::TopicFilter},
     state::{
+        catalog,
         persistent_sessions::PersistentSubscription,
         replica::{
             Claim, Command, Replica, SessionUpdate, StoredWill, apply::COPY_OVERHEAD,
@@ -74,7 +75,7 @@ impl Replica {
                 let retained = self.retained(key.principal.space);
                 subscriptions
                     .iter()
-                    .map(|one| max_retained(&retained, one))
+                    .map(|one| self.max_retained(&key.principal, &retained, one))
                     .sum()
             }),
             _ => 0,
@@ -121,25 +122,38 @@ impl Replica {
     fn copies_of_will(&self, key: &SessionKey, will: &StoredWill) -> usize {
         self.copies_of_message(&key.principal.space, will.topic.as_str(), will.qos)
     }
+
+    fn max_retained(
+        &self,
+        principal: &Principal,
+        retained: &SpaceRetained,
+        subscription: &PersistentSubscription,
+    ) -> usize {
+        if subscription.qos == QoS::AtMostOnce {
+            return 0;
+        }
+        let of_filter = |filter: &TopicFilter| match filter.has_wildcard() {
+            true => count_or_all(retained, retained.under(filter.literal_prefix(), None)),
+            false => 1,
+        };
+        let canonical: usize = subscription.canonical.iter().map(of_filter).sum();
+        if subscription.aliased.is_empty() {
+            return canonical;
+        }
+        // Apply also visits the aliases that have no retained message, so each is a step.
+        let aliases = catalog::readable(principal, &subscription.asked, None, &self.catalog);
+        let steps = aliases.flat_map(|(_, prefix)| {
+            let topics = prefix.map(|prefix| retained.under(prefix, None));
+            topics.into_iter().flatten().map(drop).chain([()])
+        });
+        canonical + count_or_all(retained, steps)
+    }
 }
 
-fn max_retained(retained: &SpaceRetained, subscription: &PersistentSubscription) -> usize {
-    let of_filter = |filter: &TopicFilter| {
-        if !filter.has_wildcard() {
-            return 1;
-        }
-        match retained
-            .under(filter.literal_prefix(), None)
-            .take(COUNTED_TOPICS)
-            .count()
-        {
-            COUNTED_TOPICS => retained.len(),
-            count => count,
-        }
-    };
-    match subscription.qos {
-        QoS::AtMostOnce => 0,
-        _ if subscription.aliased.is_empty() => subscription.canonical.iter().map(of_filter).sum(),
-        _ => retained.len() * (1 + subscription.canonical.len()),
+/// See [`COUNTED_TOPICS`].
+fn count_or_all(retained: &SpaceRetained, steps: impl Iterator) -> usize {
+    match steps.take(COUNTED_TOPICS).count() {
+        COUNTED_TOPICS => retained.len(),
+        count => count,
     }
 }
