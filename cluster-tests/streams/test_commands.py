@@ -47,9 +47,11 @@ def test_read_selects_by_position_topic_client_and_count(broker):
         sensor.publish("b", payload)
     kept = history.records()
     last_time = datetime.fromtimestamp(0, UTC) + timedelta(microseconds=kept[-1].time)
+    # Consecutive messages can share a millisecond.
+    earlier = [record for record in kept[-3:] if record.time < kept[-1].time]
     for arguments, records in [
         ([], kept),
-        (["b", "--from", "ago:1h", "--until", last_time.isoformat()], kept[-3:-1]),
+        (["b", "--from", "ago:1h", "--until", last_time.isoformat()], earlier),
         (["--client-id", "sensor"], kept[-3:]),
         (["--from", f"offset:{kept[5].offset}", "--count", "2"], kept[5:7]),
         (["--from", "latest"], []),
