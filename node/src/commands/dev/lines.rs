@@ -81,7 +81,10 @@ Subscribe in one terminal{subscriber}, then publish in another{publisher}:
         "User:",
         match &manifest.user_password {
             Some(password) => format!("{USER}, with the password {password}"),
-            None => format!("{mainstay} user add NAME --data {data}"),
+            None => format!(
+                "{mainstay} user add NAME --broker {} --data {data}",
+                manifest.broker.name
+            ),
         },
     );
     row("Credentials:", quoted(&directory.join("dev.json")));
@@ -217,6 +220,10 @@ mod tests {
                 assert!(text.contains(&row), "{text}");
             }
             assert_eq!(text.contains("kill -9 4194001 "), count >= 3, "{text}");
+            assert!(
+                text.contains("user add NAME --broker demo-broker "),
+                "{text}"
+            );
             assert!(text.contains(r"--data '/tmp/it'\''s here'"), "{text}");
         }
     }
