@@ -153,7 +153,7 @@ impl Replica {
 /// See [`COUNTED_TOPICS`].
 fn count_or_all(retained: &SpaceRetained, steps: impl Iterator) -> usize {
     match steps.take(COUNTED_TOPICS).count() {
-        COUNTED_TOPICS => retained.len(),
+        COUNTED_TOPICS => retained.len().max(COUNTED_TOPICS),
         count => count,
     }
 }
