@@ -6,7 +6,7 @@ use crate::{
     protocol::reason::CloseReason,
     shard::{
         Shard,
-        connection::{ANY_SILENCE, Connection, Phase, ReadPause},
+        connection::{ANY_SILENCE, Connection, Flag, Phase, ReadPause},
     },
     time::Moment,
 };
@@ -59,8 +59,10 @@ impl Shard {
         if let Some(connection) = self.connections.get_mut(slot)
             && connection.pause != ReadPause::None
         {
-            // Its packets are there and not read: it is not silent.
-            connection.last_input = now;
+            // Its packets are there and not read: it is not silent. A handover needs the true time, to see a stall.
+            if !connection.has(Flag::TakenOver) {
+                connection.last_input = now;
+            }
             let pause = connection.pause;
             self.handle_paused_member(now, slot, pause);
             if pause == ReadPause::Rate {
@@ -91,6 +93,7 @@ impl Shard {
     fn deadline(&self, slot: u32, connection: &Connection) -> Option<(Moment, CloseReason)> {
         let silent = match connection.phase {
             Phase::Live if connection.max_silence_ms == ANY_SILENCE => None,
+            Phase::Live if connection.has(Flag::TakenOver) => None,
             Phase::Live => {
                 let silence = Duration::from_millis(u64::from(connection.max_silence_ms));
                 Some((

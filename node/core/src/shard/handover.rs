@@ -18,8 +18,11 @@ use crate::{
     time::Moment,
 };
 
-/// How long a rate limit, a full backlog or a data group may hold the old connection.
+/// How long a rate limit or a full spool may hold the old connection.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it may wait for one answer that a full queue or a data group could withhold. The shard cannot tell that from a slow
+/// commit. Shorter than the time after which a further CONNECT is refused.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A quarter of the time after which control ends a handover that was not extended.
 pub(super) const EXTENSION_INTERVAL: Duration = Duration::from_millis(250);
 /// How long anything else may hold it. A receiver's node that hangs is declared down within this time.
@@ -87,14 +90,20 @@ impl Shard {
     pub(super) fn extend_handovers(&mut self, now: Moment) {
         let is_due = |(due, ..): &mut (Moment, Moment, _)| *due <= now;
         while let Some((_, began, of)) = self.schedule.handover_checks.pop_front_if(is_due) {
+            let may_get_no_answer =
+                self.holds_publishers(of.slot) || self.groups.has_unanswered_appends(of);
             let connection = self.connections.find(of);
             let Some(connection) = connection.filter(|found| !found.is_closing()) else {
                 continue;
             };
             let (epoch, pause) = (connection.epoch, connection.pause);
+            let stall_timeout = match pause {
+                ReadPause::Inflight | ReadPause::LogAnswer if may_get_no_answer => ANSWER_TIMEOUT,
+                _ => STALL_TIMEOUT,
+            };
             // Its turn comes, however slow the log is.
             let has_stalled = pause != ReadPause::Credit
-                && now.since(connection.last_input.max(began)) >= STALL_TIMEOUT;
+                && now.since(connection.last_input.max(began)) >= stall_timeout;
             if has_stalled || now.since(began) >= MAX_HANDOVER {
                 connection.set(Flag::SkipsPublishes, true);
                 self.resume(now, of.slot, pause);
@@ -106,20 +115,15 @@ impl Shard {
         }
     }
 
-    /// A rate limit, a full backlog or a data group can outlast the handover, and hide a DISCONNECT. The publishes before it are not
+    /// A rate limit or a full spool can outlast the handover, and hide a DISCONNECT. The publishes before it are not
     /// acknowledged, and would be lost with the connection anyway.
     pub(super) fn skip_overdue_publishes(&mut self, now: Moment, slot: u32) {
-        let connection = self.connections.get(slot);
+        let connection = self.connections.get_mut(slot);
         let Some(connection) = connection.filter(|found| found.has(Flag::Overdue)) else {
             return;
         };
         let pause = connection.pause;
-        let awaits_data_group = matches!(pause, ReadPause::Inflight | ReadPause::LogAnswer)
-            && self
-                .groups
-                .has_unanswered_appends(self.connections.reference(slot));
-        if (pause == ReadPause::Rate || awaits_data_group || self.may_wait_for_room(slot))
-            && let Some(connection) = self.connections.get_mut(slot)
+        if pause == ReadPause::Rate || pause == ReadPause::Link && connection.has(Flag::HeldBySpool)
         {
             connection.set(Flag::SkipsPublishes, true);
             self.resume(now, slot, pause);

@@ -140,3 +140,24 @@ fn a_client_with_something_in_its_queue_is_held_back_for_a_while_only() {
         "nobody waits for it"
     );
 }
+
+#[test]
+fn a_takeover_waits_two_seconds_for_an_answer_whatever_the_keep_alive() {
+    for seconds in [0, 1] {
+        let (mut rig, _) = begin(1);
+        let mut login = rig.login(broker(), "old");
+        login.keep_alive = std::time::Duration::from_secs(seconds);
+        let conn = rig.start(login);
+        rig.claim(conn);
+        rig.send(conn, &publish("t", b"logged", 0, true));
+        let epoch = rig.shard.epoch(conn.slot).unwrap();
+        rig.event(ShardEvent::TakenOver { conn, epoch });
+        let unread = publish("t", b"waits for the log", 0, false);
+        for _ in 0..8 {
+            assert_eq!(rig.feed(conn, &unread), 0);
+            rig.pass(super::handover::EXTENSION_INTERVAL);
+        }
+        assert_eq!(rig.feed(conn, &unread), unread.len(), "{seconds} s");
+        assert_eq!(rig.is_closed(conn), None);
+    }
+}
