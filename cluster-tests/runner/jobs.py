@@ -25,8 +25,11 @@ PROCESS_LOADS = {
 LONG_PROCESS_LOADS = {"members": HEAVY, "restart": EXCLUSIVE, "large_messages": EXCLUSIVE}
 # Only the long form asserts tight time limits.
 SHORT_LOADS = {TIMED: LIGHT, EXCLUSIVE: HEAVY}
-# It tests the default lease under load in both forms. Beside other jobs, its nodes can get too little CPU to keep it.
-FAN_OUT_JOB, FAN_OUT_TESTS = "reconnect-fan-out", "cluster-tests/reconnect/test_fan_out.py"
+# These test with the default lease in both forms. Beside other jobs, their nodes can get too little CPU to keep it.
+DEFAULT_LEASE_JOBS = {
+    "reconnect-fan-out": "cluster-tests/reconnect/test_fan_out.py",
+    "reconnect-handover": "cluster-tests/reconnect/test_handover.py",
+}
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # The files of cluster-tests/integrations that are not LIGHT.
@@ -119,7 +122,7 @@ def all_jobs(is_long: bool) -> list[Job]:
     def in_form(job: Job) -> Job:
         if is_long or job.tier is Tier.LONG:
             return replace(job, timeout_seconds=max(job.timeout_seconds, 4 * HOUR))
-        if job.name == FAN_OUT_JOB:
+        if job.name in DEFAULT_LEASE_JOBS:
             return job
         # A job at a low priority gets only the CPU time that the others leave.
         timeout = max(job.timeout_seconds, HOUR if job.load is BACKGROUND else 0)
@@ -227,6 +230,7 @@ def suites(is_long: bool) -> list[Job]:
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
     raft = f"{UNIT_TESTS} {RAFT_SIMULATION}{'' if is_long else ' --skip every_planted_bug'}"
     access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
+    reconnect = f"{PYTEST} -s cluster-tests/reconnect {' '.join(f'--ignore {path}' for path in DEFAULT_LEASE_JOBS.values())}"
     return [
         Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
         Job("raft-sim", "raft-sim", raft, BACKGROUND, ("test-build",)),
@@ -249,9 +253,8 @@ def suites(is_long: bool) -> list[Job]:
           for name, command in released_data().items()),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
         suite("released-interface", "released", interface, LIGHT),
-        suite("reconnect", "process", f"{USE_MQLOAD} {PYTEST} -s cluster-tests/reconnect --ignore {FAN_OUT_TESTS}", EXCLUSIVE,
-              *mqload),
-        suite(FAN_OUT_JOB, "process", f"{PYTEST} -s {FAN_OUT_TESTS}", EXCLUSIVE),
+        suite("reconnect", "process", f"{USE_MQLOAD} {reconnect}", EXCLUSIVE, *mqload),
+        *(suite(name, "process", f"{PYTEST} -s {path}", EXCLUSIVE) for name, path in DEFAULT_LEASE_JOBS.items()),
         Job("storm", "process", "python3 cluster-tests/mqtt/storm.py", EXCLUSIVE, ("build",)),
         Job("overload", "process", "python3 cluster-tests/mqtt/overload.py", HEAVY, ("build",)),
     ]

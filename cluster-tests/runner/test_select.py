@@ -83,4 +83,4 @@ def test_the_short_form_keeps_only_one_job_apart_for_its_time_limits() -> None:
         return {job.name: job.load for job in jobs if job.load in (Load.TIMED, Load.EXCLUSIVE)}
 
     assert set(kept_apart(is_long=True).values()) == {Load.TIMED, Load.EXCLUSIVE}
-    assert kept_apart(is_long=False) == {"reconnect-fan-out": Load.EXCLUSIVE}
+    assert kept_apart(is_long=False) == {"reconnect-fan-out": Load.EXCLUSIVE, "reconnect-handover": Load.EXCLUSIVE}

@@ -1,8 +1,9 @@
 //! The handovers of sessions that concern this node, and how long they may take.
 //!
 //! Part of [`super::pending_claims::PendingClaims`]. The old connection's node ends a handover when its shard has neither
-//! finished nor extended it in time. Another node ends it only when the log has had no command of the old node for that long, so
-//! a busy node loses nothing and a frozen one delays nothing for long. See `state/replica/apply/handover.rs`.
+//! finished nor extended it in time. Another node ends it only when the old node has been silent for that long, both in the log and
+//! on its link. So load, an election or a slow disk publishes no will, and a frozen node delays nothing for long.
+//! See `state/replica/apply/handover.rs`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +12,7 @@ use std::{
 
 use crate::{
     cluster::{
-        control::{Context, reply_target::ReplyTarget},
+        control::{Context, peers::Peers, reply_target::ReplyTarget},
         proposer::ProposerFull,
     },
     ids::{ConnId, Epoch, SessionKey},
@@ -19,10 +20,19 @@ use crate::{
     time::{ClockEstimate, Moment, Timing},
 };
 
+/// The timeout is counted in checks, so that a long pause of this process shows as a late check.
+const CHECKS_PER_TIMEOUT: u32 = 2;
+/// Limits the wait for a node that keeps its link and its lease, but gets no command into the log.
+const MAX_IDLE_CHECKS: u32 = 10 * CHECKS_PER_TIMEOUT;
+
 /// One second, times `timing.scale`: a handover includes commits, which take longer on slow links and disks. If the old node
 /// hangs, the will and the new connection's packets wait this long.
 fn timeout(timing: &Timing) -> Duration {
     2 * timing.retry_after
+}
+
+fn next_check(context: &Context<'_>) -> Moment {
+    context.now + timeout(&context.config.timing) / CHECKS_PER_TIMEOUT
 }
 
 /// By the epoch of the former owner.
@@ -47,6 +57,8 @@ pub(super) struct Handover {
     is_extended: bool,
     /// [`remote_progress`] when its deadline was set.
     progress: Option<u64>,
+    /// Consecutive checks that found no progress.
+    idle_checks: u32,
 }
 
 impl Handovers {
@@ -57,8 +69,7 @@ impl Handovers {
         former: Epoch,
     ) -> &mut Handover {
         self.watched.entry(former).or_insert_with(|| {
-            let deadline = context.now + timeout(&context.config.timing);
-            self.deadlines.push_back((deadline, former));
+            self.deadlines.push_back((next_check(context), former));
             Handover {
                 key: key.clone(),
                 successor: None,
@@ -66,6 +77,7 @@ impl Handovers {
                 release: None,
                 is_extended: false,
                 progress: remote_progress(context, key),
+                idle_checks: 0,
             }
         })
     }
@@ -104,9 +116,14 @@ impl Handovers {
     }
 
     /// Ends the handovers that have taken too long. No DISCONNECT was seen, so their wills are published.
-    pub(super) fn end_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
+    pub(super) fn end_late(
+        &mut self,
+        context: &mut Context<'_>,
+        peers: &Peers,
+        clock: Option<ClockEstimate>,
+    ) {
         let now = context.now;
-        while let Some((_, former)) = self
+        while let Some((due, former)) = self
             .deadlines
             .pop_front_if(|(at, former)| *at <= now || !self.watched.contains_key(former))
         {
@@ -115,12 +132,20 @@ impl Handovers {
             };
             let progress = remote_progress(context, &handover.key);
             let has_advanced = std::mem::replace(&mut handover.progress, progress) != progress;
-            let again = now + timeout(&context.config.timing);
+            let again = next_check(context);
+            // After a pause of this process, the reports of peers are still unread.
+            let was_paused = now.since(due) >= timeout(&context.config.timing) / 4;
             // A node that lags may not have seen the takeover, or the latest commands.
-            if std::mem::take(&mut handover.is_extended)
+            let is_active = std::mem::take(&mut handover.is_extended)
                 || has_advanced
-                || context.pace.is_lagging()
-            {
+                || was_paused
+                || context.pace.is_lagging();
+            handover.idle_checks = if is_active {
+                0
+            } else {
+                handover.idle_checks + 1
+            };
+            if !handover.is_late(context, peers) {
                 self.deadlines.push_back((again, former));
                 continue;
             }
@@ -139,6 +164,18 @@ impl Handovers {
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.deadlines.front().map(|(at, _)| *at)
+    }
+}
+
+impl Handover {
+    fn is_late(&self, context: &Context<'_>, peers: &Peers) -> bool {
+        let is_old_node_alive = || {
+            let former = context.state.former_owner(&self.key);
+            let heard_at = former.and_then(|former| peers.reported_at(former.incarnation));
+            heard_at.is_some_and(|at| context.now.since(at) < timeout(&context.config.timing))
+        };
+        self.idle_checks >= MAX_IDLE_CHECKS
+            || self.idle_checks >= CHECKS_PER_TIMEOUT && !is_old_node_alive()
     }
 }
 

@@ -258,7 +258,8 @@ impl Control {
         self.run_due_work(now);
     }
 
-    /// Another node has applied the log up to this index, and all its shards route by it.
+    /// Another node has applied the log up to this index, and all its shards route by it. A repeated index shows that the node
+    /// is alive.
     pub fn handle_report(
         &mut self,
         now: Moment,
@@ -268,7 +269,7 @@ impl Control {
     ) {
         self.check_lease(now);
         if let Some((running, ..)) = self.running_with_context(now) {
-            running.peers.handle_report(slot, incarnation, index);
+            running.peers.handle_report(now, slot, incarnation, index);
             running.reports.want(index);
         }
         self.run_due_work(now);

@@ -549,6 +549,43 @@ fn no_node_ends_a_handover_while_the_old_shard_extends_it() {
     }
 }
 
+/// Node 0 has taken over a session of node 1, whose commands do not reach the log.
+fn stalled_handover() -> TestCluster {
+    let (mut world, claim) = with_handovers(2);
+    connect(&mut world, 1, &claim);
+    world.nodes[1].does.propose = false;
+    connect(&mut world, 0, &claim);
+    world.nodes[1].does.report = false;
+    world
+}
+
+#[test]
+fn a_stalled_handover_lasts_while_the_old_node_reports_but_at_most_ten_timeouts() {
+    // A report comes just after a check, so it covers the next two.
+    for (reports, expected_checks) in [(0, 2), (6, 9), (100, 20)] {
+        let mut world = stalled_handover();
+        let checks = (1..100).find(|check| {
+            world.advance(500);
+            if *check <= reports {
+                world.deliver_report(1);
+            }
+            releases(&world) > 0
+        });
+        assert_eq!(checks, Some(expected_checks), "after {reports} reports");
+    }
+}
+
+#[test]
+fn a_pause_of_the_new_node_restarts_the_handover_timeout() {
+    let mut world = stalled_handover();
+    world.advance(900);
+    world.now = world.now + Duration::from_secs(1);
+    world.advance(900);
+    assert_eq!(releases(&world), 0);
+    world.advance(200);
+    assert_eq!(releases(&world), 1);
+}
+
 #[test]
 fn a_release_does_not_wait_until_its_delayed_will_is_due() {
     use crate::{

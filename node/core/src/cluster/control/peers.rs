@@ -29,6 +29,7 @@ struct KnownPeer {
     /// The last index that it has reported. At first that of its `NodeUp`: it has no clients before it has applied
     /// that.
     report: Index,
+    reported_at: Option<Moment>,
     link: LinkStatus,
 }
 
@@ -67,6 +68,7 @@ impl Peers {
             KnownPeer {
                 peer,
                 report,
+                reported_at: None,
                 link: LinkStatus::Never(now),
             },
         );
@@ -80,10 +82,24 @@ impl Peers {
         }
     }
 
-    pub(super) fn handle_report(&mut self, slot: NodeSlot, incarnation: Incarnation, index: Index) {
+    pub(super) fn handle_report(
+        &mut self,
+        now: Moment,
+        slot: NodeSlot,
+        incarnation: Incarnation,
+        index: Index,
+    ) {
         if let Some(known) = self.get_mut(slot, incarnation) {
             known.report = known.report.max(index);
+            known.reported_at = Some(now);
         }
+    }
+
+    /// When a peer last showed that it is alive. Its link repeats its report even while the log stands still.
+    pub(super) fn reported_at(&self, incarnation: Incarnation) -> Option<Moment> {
+        let mut all = self.known.values();
+        all.find(|known| known.peer.incarnation == incarnation)?
+            .reported_at
     }
 
     /// A link has changed; `false` if it leads to an incarnation that has ended.

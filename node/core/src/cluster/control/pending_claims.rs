@@ -15,7 +15,7 @@ use std::{
 
 use crate::{
     cluster::{
-        control::{Context, handovers::Handovers, reply_target::ReplyTarget},
+        control::{Context, handovers::Handovers, peers::Peers, reply_target::ReplyTarget},
         proposer::ProposerFull,
         shard_messages::{ResumedSession, ShardEvent},
     },
@@ -288,8 +288,13 @@ impl PendingClaims {
     }
 
     /// Tells the shards of claims that have waited too long, ends late handovers, and proposes the claims that are next.
-    pub(super) fn fail_late(&mut self, context: &mut Context<'_>, clock: Option<ClockEstimate>) {
-        self.handovers.end_late(context, clock);
+    pub(super) fn fail_late(
+        &mut self,
+        context: &mut Context<'_>,
+        peers: &Peers,
+        clock: Option<ClockEstimate>,
+    ) {
+        self.handovers.end_late(context, peers, clock);
         if self.progress.0 != context.proposer.answered() {
             let stalled_at = context.now + context.config.timing.fence_after;
             self.progress = (context.proposer.answered(), stalled_at);

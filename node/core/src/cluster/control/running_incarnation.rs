@@ -499,7 +499,8 @@ impl RunningIncarnation {
         self.credit_requests.grant_due(context);
         self.changed_queues.send_portions(context);
         self.claims.yields = self.releases.is_waiting();
-        self.claims.fail_late(context, self.duties.estimate());
+        self.claims
+            .fail_late(context, &self.peers, self.duties.estimate());
         self.propose_session_limits(context);
         if self.stage == IncarnationStage::Serving {
             self.spools.propose_limits(context);

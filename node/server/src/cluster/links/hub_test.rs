@@ -322,10 +322,10 @@ async fn nothing_leaves_without_a_lease_and_all_of_it_with_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_go_at_once_over_an_idle_link() {
+async fn reports_go_at_once_over_an_idle_link_and_are_repeated() {
     let mut pair = pair().await;
     pair.link().await;
-    for index in [40, 41] {
+    for index in [40, 41, 41, 41] {
         pair.a.hub.report(Index(index));
         let (slot, incarnation) = (A.slot, A.incarnation);
         pair.b

@@ -68,6 +68,9 @@ struct CarriedLink {
     wire: Option<LinkSocket>,
     /// The peer's report, as far as control knows it.
     reported: Index,
+    /// Bytes have arrived since the last [`Self::repeat_report`].
+    has_input: bool,
+    next_repeat: Moment,
 }
 
 /// What came over a link.
@@ -133,6 +136,8 @@ impl Links {
                     link,
                     wire: None,
                     reported: Index(0),
+                    has_input: false,
+                    next_repeat: Moment(0),
                 });
                 self.links.len() - 1
             }
@@ -240,6 +245,9 @@ impl Links {
             self.next_heartbeat = now + SIGN_PAUSE;
         }
         for carried in &mut self.links {
+            // A link that is not read cannot show that its peer is silent.
+            carried.has_input |= !self.was_read && carried.wire.is_some();
+            carried.repeat_report(now, &self.events);
             let Some(wire) = &mut carried.wire else {
                 continue;
             };
@@ -300,7 +308,7 @@ impl CarriedLink {
         let Some(wire) = &mut self.wire else {
             return Ok(());
         };
-        wire.read(buffer)?;
+        self.has_input |= wire.read(buffer)? > 0;
         let broken = |why: &dyn std::fmt::Display| StreamEnd::Broken(why.to_string());
         while let Some(frame) = wire.frames.next_frame()? {
             let frame = LinkFrame::decode(frame).map_err(|error| broken(&error))?;
@@ -313,6 +321,15 @@ impl CarriedLink {
             }
         }
         Ok(())
+    }
+
+    /// Shows control that the peer is alive while the log stands still. Only one link of a peer has a report.
+    fn repeat_report(&mut self, now: Moment, events: &mpsc::Sender<PeerEvent>) {
+        if now >= self.next_repeat && std::mem::take(&mut self.has_input) {
+            self.next_repeat = now + SIGN_PAUSE / 2;
+            self.reported = Index(0);
+            self.tell(events);
+        }
     }
 
     /// Tells control what the peer has applied, if that is new.

@@ -81,7 +81,7 @@ pub enum PeerEvent {
         incarnation: Incarnation,
         state: LinkState,
     },
-    /// What the peer has applied and adopted; for `handle_report`.
+    /// What the peer has applied and adopted; for `handle_report`. It is repeated as long as the peer sends anything.
     Report {
         slot: NodeSlot,
         incarnation: Incarnation,
