@@ -52,6 +52,7 @@ def test_read_selects_by_position_topic_client_and_count(broker):
     for arguments, records in [
         ([], kept),
         (["b", "--from", "ago:1h", "--until", last_time.isoformat()], earlier),
+        (["b", "--until", (last_time + timedelta(milliseconds=1)).isoformat()], kept[-3:]),
         (["--client-id", "sensor"], kept[-3:]),
         (["--from", f"offset:{kept[5].offset}", "--count", "2"], kept[5:7]),
         (["--from", "latest"], []),
