@@ -177,6 +177,11 @@ impl UnansweredPublishes {
         }
     }
 
+    /// What the oldest publish waits for.
+    pub(crate) fn oldest_wait(&self) -> Option<PublishWait> {
+        self.waiting.front().map(|entry| entry.state)
+    }
+
     /// Takes the oldest publish out if its answer is due.
     pub fn pop(&mut self) -> Option<Reply> {
         if self.waiting.front()?.state != PublishWait::EarlierAnswers {

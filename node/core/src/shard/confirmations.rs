@@ -98,6 +98,12 @@ impl Confirmations {
         }
     }
 
+    /// Whether a message waits only for connected subscribers, and not for a queue or a spool.
+    pub(super) fn is_stored(&mut self, key: u64) -> bool {
+        let message = self.messages.get_mut(key);
+        message.is_some_and(|message| message.appends == 0 && message.log.is_none())
+    }
+
     /// One spool has the message.
     pub(super) fn confirm_append(&mut self, key: u64) -> Option<Requester> {
         self.update(key, |message| message.appends -= 1)

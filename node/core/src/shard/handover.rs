@@ -11,6 +11,7 @@ use crate::{
     cluster::shard_messages::ControlRequest,
     ids::{ConnId, Epoch},
     protocol::{reason::CloseReason, topic::TopicFilter},
+    session::PublishWait,
     shard::{
         Shard,
         connection::{Flag, Phase, ReadPause},
@@ -97,7 +98,12 @@ impl Shard {
                 continue;
             };
             let (epoch, pause) = (connection.epoch, connection.pause);
+            let waits_for_subscribers = matches!(
+                connection.unanswered.oldest_wait(),
+                Some(PublishWait::Receivers(key)) if self.confirmations.is_stored(key)
+            );
             let stall_timeout = match pause {
+                ReadPause::Inflight if waits_for_subscribers => STALL_TIMEOUT,
                 ReadPause::Inflight | ReadPause::LogAnswer if may_get_no_answer => ANSWER_TIMEOUT,
                 _ => STALL_TIMEOUT,
             };

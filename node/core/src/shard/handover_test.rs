@@ -16,6 +16,7 @@ use crate::{
         codec::{ConnackCode, QoS},
         reason::DropReason,
     },
+    state::catalog::{FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Resource},
 };
 
 const DISCONNECT: [u8; 2] = [0xe0, 0];
@@ -203,6 +204,32 @@ fn a_handover_is_extended_until_its_connection_stalls_and_the_rest_is_counted() 
     assert_eq!(releases(&mut rig), [false]);
     assert_eq!(rig.shard.counters().dropped_for(DropReason::Qos0Slow), 1);
     assert!(!is_extended(&mut rig));
+}
+
+#[test]
+fn a_subscriber_on_a_hanging_node_is_not_taken_for_a_full_queue() {
+    let mut routes = Routes::default();
+    routes.set_nodes(broker().space, &filter("t"), NodeSet(0b10));
+    let mut table = Arc::unwrap_or_clone(table(1, vec![peer(1, 5)], routes));
+    let mut holding = Resource::broker(id("broker"), "folder".parse().unwrap(), "b");
+    let labels = &mut holding.settings.labels;
+    labels.insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
+    table.catalog.create(holding).unwrap();
+    let limits = Limits {
+        max_inbound_inflight: 1,
+        ..Limits::default()
+    };
+    let mut rig = Rig::new(1, limits, Arc::new(table));
+    let old = rig.client(broker(), "old");
+    assert!(rig.shard.holds_publishers(old.slot));
+    rig.send(old, &publish("t", b"unconfirmed", 1, false));
+    take_over(&mut rig, old);
+    let unread = publish("t", b"waits", 2, false);
+    for _ in 0..STALL_TIMEOUT.div_duration_f32(EXTENSION_INTERVAL) as u32 {
+        assert_eq!(rig.feed(old, &unread), 0);
+        assert!(is_extended(&mut rig));
+    }
+    assert_eq!(rig.feed(old, &unread), unread.len());
 }
 
 #[test]
