@@ -197,13 +197,29 @@ impl Params {
             params.overload(&mut own);
         } else if let Some(integrations) = &mut params.integrations {
             integrations.streams = own.chance(1, 3);
+            if params.data_groups.is_some() && own.chance(1, 6) {
+                params.stall_only_data_groups();
+            }
         }
         params
     }
 
-    fn overload(&mut self, rng: &mut Rng) {
+    fn remove_faults(&mut self) {
         (self.fault_every, self.members_every, self.stall_one_in) = (0, 0, u64::MAX);
         (self.loss, self.disorder, self.delay) = (0, 0, self.delay.min(5));
+    }
+
+    /// Any other fault would excuse a late record or a will, and so hide what a stalled group causes.
+    fn stall_only_data_groups(&mut self) {
+        self.remove_faults();
+        self.data_groups = Some(DataGroupParams {
+            change_every: 60_000,
+            fault_one_in: 100,
+        });
+    }
+
+    fn overload(&mut self, rng: &mut Rng) {
+        self.remove_faults();
         (self.active, self.think) = (12_000, 40);
         let costs = (0..self.nodes).map(|_| *rng.pick(&[100, 2_000, 6_000]));
         self.apply_costs = costs.collect();
