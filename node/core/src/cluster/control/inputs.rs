@@ -211,6 +211,13 @@ impl Control {
 
     /// A node, maybe this one, asks for a lease. [`Output::AnswerRenewal`] with the same `reply` follows.
     pub fn handle_renewal(&mut self, now: Moment, reply: u64, renewal: Renewal) {
+        self.queue_renewal(now, reply, renewal);
+        self.run_due_work(now);
+    }
+
+    /// As [`Self::handle_renewal`], but only the next input starts the confirmation, so that a batch of renewals shares one.
+    #[doc(hidden)]
+    pub fn queue_renewal(&mut self, now: Moment, reply: u64, renewal: Renewal) {
         self.check_lease(now);
         let Renewal {
             node,
@@ -234,7 +241,6 @@ impl Control {
             unreachable,
         };
         self.grantor.handle_renewal(now, reply, ask);
-        self.run_due_work(now);
     }
 
     /// The newest membership in this node's log, learners included. To be called whenever it changes.

@@ -53,6 +53,8 @@ struct WaitingRequest {
     reply: u64,
     ask: LeaseRequest,
     came: Moment,
+    /// The index that the node must have applied. Fixed on arrival, so that a slow confirmation does not count as its lag.
+    required: Index,
     /// The first round that began after it came.
     round: u64,
 }
@@ -154,6 +156,7 @@ impl Grantor {
             reply,
             ask,
             came: now,
+            required: self.required(now),
             round: self.next_round,
         };
         if self.bug.has(LeaseBug::UnconfirmedLeader) {
@@ -244,7 +247,7 @@ impl Grantor {
         let ask = &waiting.ask;
         self.floor = self.floor.or(read_index);
         let granted = read_index.is_some()
-            && ask.applied >= self.required(now, waiting.came)
+            && ask.applied >= waiting.required.max(self.floor.unwrap_or_default())
             && self.health.may_have_lease(ask.node, ask.incarnation);
         if granted {
             self.health.handle_granted(now, ask);
@@ -255,18 +258,10 @@ impl Grantor {
         });
     }
 
-    /// The index that a node must have applied: what was committed `stall_after` before its request came.
-    fn required(&self, now: Moment, came: Moment) -> Index {
-        let old_enough = |since: Moment, at: Moment| since.since(at) >= self.timing.stall_after;
-        let newest = self
-            .samples
-            .iter()
-            .rev()
-            .find(|(at, _)| old_enough(came, *at));
-        // That sample may have been removed while the request waited for its confirmation. The next one is stricter.
-        let next = self.samples.front().filter(|(at, _)| old_enough(now, *at));
-        let newest = newest.or(next);
-        let newest = newest.map_or(Index(0), |(_, index)| *index);
-        newest.max(self.floor.unwrap_or_default())
+    /// What was committed `stall_after` ago.
+    fn required(&self, now: Moment) -> Index {
+        let mut samples = self.samples.iter();
+        let newest = samples.rfind(|(at, _)| now.since(*at) >= self.timing.stall_after);
+        newest.map_or(Index(0), |(_, index)| *index)
     }
 }

@@ -174,7 +174,7 @@ fn a_slow_confirmation_does_not_hide_that_a_node_lags_behind() {
     for at in (1_000..4_000).step_by(10) {
         grantor.handle_applied(Moment(at), Index(101));
     }
-    for came in (4_000..5_000).step_by(10) {
+    for came in (4_000..20_000).step_by(160) {
         grantor.handle_renewal(Moment(came), came, ask(2));
         let later = came + 150;
         grantor.handle_applied(Moment(later), Index(101));
@@ -189,6 +189,22 @@ fn a_slow_confirmation_does_not_hide_that_a_node_lags_behind() {
             "at {came}"
         );
     }
+}
+
+#[test]
+fn a_slow_confirmation_does_not_count_as_lag() {
+    let mut grantor = leader();
+    grantor.handle_applied(Moment(1_000), Index(100));
+    grantor.handle_renewal(Moment(1_000), 1, ask(2));
+    assert_eq!(
+        drain(&mut grantor, 1_000),
+        [LeaseDecision::Confirm { id: 1 }]
+    );
+    for step in 1..=25 {
+        grantor.handle_applied(Moment(1_000 + step * 100), Index(100 + step));
+    }
+    grantor.handle_confirmed(Moment(3_500), 1, Some(Index(100)));
+    assert_eq!(drain(&mut grantor, 3_500), [grant(1, true)]);
 }
 
 #[test]

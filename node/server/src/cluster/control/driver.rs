@@ -53,8 +53,8 @@ use crate::{
     },
 };
 
-/// Results of read indexes, renewals and confirmations on their way back; each of these is bounded by
-/// core (one read round, one renewal, one confirmation), so the channel never holds its senders for long.
+/// Results of read indexes, renewals and confirmations on their way back. Core starts a few of each per second, and all
+/// time out, so the channel never holds its senders for long.
 const RESULTS: usize = 256;
 /// Inputs of one kind handled in one go before others get their turn.
 const RUN: usize = 256;
@@ -303,6 +303,8 @@ impl Driver {
             }
             woke_at = clock::nanos();
             self.handle_input(input);
+            self.take_waiting_renewals();
+            self.take_waiting_results();
             if delays_requests {
                 let waiting = std::iter::from_fn(|| self.parts.inbox.requests.try_recv().ok());
                 requests.extend(waiting.take(RUN));
@@ -380,11 +382,7 @@ impl Driver {
                 .for_each(|event| self.handle_group_event(event)),
             Input::Result(result) => self.handle_result(result),
             Input::GroupView => self.handle_group_view(),
-            Input::Renewal((renewal, reply)) => {
-                let name = self.name();
-                self.grants.insert(name, reply);
-                self.control.handle_renewal(clock::now(), name, renewal);
-            }
+            Input::Renewal(renewal) => self.queue_renewal(renewal),
             Input::Peers(events) => events.into_iter().for_each(|event| self.handle_peer(event)),
             Input::Install(install) => {
                 self.install = Some(install);
@@ -392,6 +390,30 @@ impl Driver {
             }
             Input::Asks(asks) => asks.into_iter().for_each(|ask| self.handle_ask(ask)),
             Input::Other => {}
+        }
+    }
+
+    fn queue_renewal(&mut self, (renewal, reply): raft::IncomingRenewal) {
+        let name = self.name();
+        self.grants.insert(name, reply);
+        self.control.queue_renewal(clock::now(), name, renewal);
+    }
+
+    /// A busy leader gets only a few turns a second. With one renewal per turn, the queue would grow until every lease has expired.
+    fn take_waiting_renewals(&mut self) {
+        for _ in 0..self.parts.inbox.renewals.len() {
+            if let Ok(renewal) = self.parts.inbox.renewals.try_recv() {
+                self.queue_renewal(renewal);
+            }
+        }
+    }
+
+    /// Confirmations and grants are among them, and must not wait for a turn each.
+    fn take_waiting_results(&mut self) {
+        for _ in 0..self.results.len() {
+            if let Ok(result) = self.results.try_recv() {
+                self.handle_result(result);
+            }
         }
     }
 
@@ -473,7 +495,11 @@ impl Driver {
                     .handle_peer_lag(self.parts.raft.peer_apply_lag());
                 self.control.handle_renewed(now, id, granted);
             }
-            Done::Confirmed(id, index) => self.control.handle_confirmed(now, id, index),
+            Done::Confirmed(id, index) => {
+                // This starts the next round, which then covers them too.
+                self.take_waiting_renewals();
+                self.control.handle_confirmed(clock::now(), id, index);
+            }
             Done::SeparationChecked(are_reachable) => {
                 self.is_checking_separation = false;
                 self.control.handle_separation_checked(now, are_reachable);

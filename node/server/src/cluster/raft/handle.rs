@@ -42,9 +42,6 @@ use super::{
 };
 use crate::{cluster::transport::Endpoint, runtime::tasks::clock};
 
-/// A renewal that has timed out is abandoned after this many further timeouts.
-const LATE_RENEWAL_TIMEOUTS: u32 = 3;
-
 /// The consensus, as other modules see it.
 #[derive(Clone)]
 pub struct RaftHandle {
@@ -89,7 +86,8 @@ impl RaftHandle {
         if !self.leads() {
             return None;
         }
-        self.shared.read_index_here().await
+        let within = self.shared.renewal_timeout();
+        self.shared.confirm_leadership(within).await
     }
 
     /// Asks the leader for a lease; on the leader itself, the local control.
@@ -123,13 +121,11 @@ impl RaftHandle {
                 .unwrap_or_else(PoisonError::into_inner)
                 .call(&leader, request)
         };
-        let (mut ask, within) = (Box::pin(ask), self.shared.ask_timeout());
-        let Ok(answer) = timeout(within, &mut ask).await else {
-            // Dropping the call would fail the later renewals on its stream, which may still be in time.
-            tokio::spawn(timeout(within * LATE_RENEWAL_TIMEOUTS, ask));
+        // Longer than the leader waits, since dropping the call also fails the later renewals on its stream.
+        let within = self.shared.renewal_timeout() + self.shared.ask_timeout();
+        let Ok(Ok(answer)) = timeout(within, ask).await else {
             return false;
         };
-        let Ok(answer) = answer else { return false };
 
         let lags = &self.shared.node.apply_lags;
         lags.note(clock::now(), None, answer.peer_apply_lag_ms);

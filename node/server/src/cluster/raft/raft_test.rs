@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::{
     VotingRole,
-    testing::{DEADLINE, Node, Nodes, entry, eventually},
+    testing::{DEADLINE, Node, Nodes, SLOW_GRANT, entry, eventually},
 };
 use crate::cluster::transport::{ClusterListener, Endpoint, SharedClusterId, testing::TestServer};
 
@@ -245,6 +245,11 @@ async fn followers_read_renew_and_hand_the_leadership_over() {
             .await
     );
     assert_eq!(leads.seen.borrow().renewals, 2);
+    let slow = Renewal {
+        applied: SLOW_GRANT,
+        ..renewal
+    };
+    assert!(follower.handle.renew(slow).await, "a late grant counts");
     assert!(
         !follower
             .handle

@@ -48,8 +48,10 @@ use crate::{
     storage::spools::ChunkStore,
 };
 
-/// An answer of the leader is waited for this long; control asks again after half a second anyway.
+/// How long a read or another question waits for the leader; control asks again after half a second anyway.
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The default length of a lease. A lease counts from its request, so a grant is safe and useful until then.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A voter that lacks more entries takes the leadership only if no other can.
 pub(super) const HANDOVER_LAG: u64 = 1_000;
@@ -90,6 +92,10 @@ impl SharedRaft {
 
     pub(super) fn ask_timeout(&self) -> Duration {
         ASK_TIMEOUT * self.timing_scale
+    }
+
+    pub(super) fn renewal_timeout(&self) -> Duration {
+        RENEWAL_TIMEOUT * self.timing_scale
     }
 
     /// Proposes an entry through the leader of the metadata log; the index once it is committed and applied there.
@@ -183,14 +189,15 @@ impl SharedRaft {
     }
 
     pub(super) async fn read_index_here(&self) -> Option<Index> {
+        self.confirm_leadership(self.ask_timeout()).await
+    }
+
+    /// Returns the read index.
+    pub(super) async fn confirm_leadership(&self, within: Duration) -> Option<Index> {
         // A majority must answer a heartbeat that goes out after this call: no earlier answer counts.
-        let option =
-            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.ask_timeout());
+        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(within);
         let ask = self.raft.get_read_linearizer(option);
-        let linearizer = tokio::time::timeout(self.ask_timeout(), ask)
-            .await
-            .ok()?
-            .ok()?;
+        let linearizer = tokio::time::timeout(within, ask).await.ok()?.ok()?;
         Some(Index(linearizer.read_log_id().index()))
     }
 
@@ -199,7 +206,7 @@ impl SharedRaft {
         if self.node.renewals.send((renewal, answer)).await.is_err() {
             return false;
         }
-        tokio::time::timeout(self.ask_timeout(), granted)
+        tokio::time::timeout(self.renewal_timeout(), granted)
             .await
             .is_ok_and(|granted| granted.unwrap_or(false))
     }

@@ -36,6 +36,9 @@ use tempfile::TempDir;
 /// Everything that a test waits for comes within this, on a busy machine too.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
+/// A renewal with this applied index is granted later than a read would time out.
+pub(crate) const SLOW_GRANT: Index = Index(u64::MAX);
+
 /// What a node's control has been given.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
@@ -291,7 +294,10 @@ async fn control(mut feeds: ControlFeeds, seen: watch::Sender<AppliedState>) {
                 seen.send_modify(|seen| seen.installs += 1);
                 let _ = prepare.answer.send(());
             }
-            Some((_, answer)) = feeds.renewals.recv() => {
+            Some((renewal, answer)) = feeds.renewals.recv() => {
+                if renewal.applied == SLOW_GRANT {
+                    tokio::time::sleep(super::shared::ASK_TIMEOUT * 6 / 5).await;
+                }
                 seen.send_modify(|seen| seen.renewals += 1);
                 let _ = answer.send(true);
             }
