@@ -6,7 +6,7 @@ from storm import WAIT, fleet_of, measured, undisturbed
 from support.cluster import Cluster
 from support.cores import quota
 
-NODES, DEVICES, LEADER_CORES = 9, 15_000, 0.05
+NODES, DEVICES = 9, 15_000
 
 
 @pytest.fixture
@@ -17,12 +17,13 @@ def cluster():
 
 
 @pytest.mark.long
-def test_a_slow_leader_renews_every_lease(cluster, broker):
+@pytest.mark.parametrize("cores", [0.07, 0.05])
+def test_a_slow_leader_renews_every_lease(cluster, broker, cores):
     leader = cluster.nodes[cluster.wait_leader()]
     with (
         fleet_of(broker, DEVICES) as fleet,
         undisturbed(cluster, fleet),
-        quota([leader["pid"]], LEADER_CORES),
+        quota([leader["pid"]], cores),
         measured("connects with a slow leader", fleet),
     ):
         fleet.reconnect(WAIT)
