@@ -81,6 +81,20 @@ fn nodes_200_ms_apart_serve_by_default() {
 }
 
 #[test]
+fn a_burst_of_latency_closes_no_client() {
+    run_test(TEST, async {
+        let cluster = ServedCluster::start("latency-burst", 3, "").await;
+        let client = Connecting::new(&cluster.mqtt(0), &cluster.broker(), "idle");
+        let client = client.open_within(SOON).await;
+        set_round_trip(&cluster, 400);
+        tokio::time::sleep(Duration::from_millis(3_500)).await;
+        set_round_trip(&cluster, 0);
+        let sent = client.publish1("later", b"1", true).await;
+        sent.expect("it is sent").await.expect("a PUBACK");
+    });
+}
+
+#[test]
 fn nodes_300_ms_apart_serve_with_the_setting_that_the_status_names() {
     run_test(TEST, async {
         let mut cluster = ServedCluster::start("300-ms", 3, "").await;

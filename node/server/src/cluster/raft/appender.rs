@@ -28,8 +28,10 @@ const BURST: u8 = 4;
 const QUEUE: usize = 1_024;
 /// After this the outcome of a proposal is unknown. It is longer than an election.
 pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A new leader refuses writes until a round of heartbeats has established its lease.
+/// A new leader refuses writes until a round of heartbeats has established its lease. So does a busy one whose heartbeats are late,
+/// so the pause grows with the wait: the retries would otherwise take the time that the heartbeats need.
 const LEASE_PAUSE: Duration = Duration::from_millis(5);
+const MAX_LEASE_PAUSE: Duration = Duration::from_millis(100);
 const LEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an entry waits for the relay; below [`PROPOSE_TIMEOUT`]. Its repetition would name a later end, and wait as long again.
@@ -100,7 +102,8 @@ impl Appender {
         entry: Bytes,
         order: RelayOrder,
     ) -> Result<Index, ProposeError> {
-        let until = Instant::now() + LEASE_TIMEOUT * self.timing_scale;
+        let began = Instant::now();
+        let until = began + LEASE_TIMEOUT * self.timing_scale;
         let attempts = async {
             loop {
                 let (responder, committed) = ProgressResponder::complete_only();
@@ -119,7 +122,9 @@ impl Appender {
                         leader_id: None,
                         reason: ForwardReason::LeaseExpired,
                         ..
-                    })) if Instant::now() < until => sleep(LEASE_PAUSE).await,
+                    })) if Instant::now() < until => {
+                        sleep(began.elapsed().clamp(LEASE_PAUSE, MAX_LEASE_PAUSE)).await
+                    }
                     Err(ClientWriteError::LogEntryDiscarded(_)) => {
                         return Err(ProposeError::Unknown);
                     }

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// A follower that has not taken a chunk or an entry for this long is not waited for.
 pub(super) const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// For how many election timeouts late responses count.
+const LATE_PERIODS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Followers {
@@ -31,6 +33,8 @@ struct Term {
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
     responded: Option<Instant>,
+    /// The same, without late heartbeats.
+    responded_in_time: Option<Instant>,
     acknowledged: Option<u64>,
     /// From the beginning of a snapshot until it has caught up: the last entry that it has or is being sent, and when it last
     /// made progress.
@@ -61,12 +65,26 @@ impl Followers {
             return;
         };
         let (known, now) = (term.followers.entry(follower).or_default(), Instant::now());
-        known.responded = Some(now);
+        (known.responded, known.responded_in_time) = (Some(now), Some(now));
         known.acknowledged = known.acknowledged.max(entry);
         if let (Some((has, _)), Some(entry)) = (known.catching_up, entry)
             && entry >= has
         {
             known.catching_up = Some((entry, now));
+        }
+    }
+
+    /// As [`Self::note_response`], for a heartbeat that took longer than the interval. A burst of load must not cost the
+    /// leadership, but such responses alone must not keep it for long: they may be too late for openraft to accept writes.
+    pub(super) fn note_late_response(&self, term: u64, follower: u64, entry: Option<u64>) {
+        let Some(mut term) = self.in_term(term) else {
+            return;
+        };
+        let began = term.began;
+        let known = term.followers.entry(follower).or_default();
+        known.acknowledged = known.acknowledged.max(entry);
+        if known.responded_in_time.unwrap_or(began).elapsed() < self.election * LATE_PERIODS {
+            known.responded = Some(Instant::now());
         }
     }
 

@@ -41,6 +41,7 @@ pub mod metrics;
 mod missing_node;
 mod network;
 mod node_file;
+mod patient_runtime;
 mod pod_seeds;
 mod proposals;
 mod quorum;

@@ -44,6 +44,7 @@ use super::{
     machine::NewestSnapshot,
     member_places::MemberPlaces,
     metrics,
+    settings::HEARTBEAT,
     snapshot::{self, SnapshotFiles, SnapshotOf},
     types::{LogEntry, LogId, MemberAddress, NodeId, TypeConfig, Vote},
     wire::{self, GROUP, Kind},
@@ -231,8 +232,16 @@ impl Connection {
             acknowledged,
             ..self.request(Kind::Append, append)?
         };
+        let sent = Instant::now();
         let response = self.call(request, bulk).await?;
-        let followers = &self.network.followers;
+        let (followers, took) = (&self.network.followers, sent.elapsed());
+        let note_response = |entry| {
+            if !append.entries.is_empty() || took <= HEARTBEAT * self.network.timing_scale {
+                followers.note_response(term, self.target, entry);
+            } else {
+                followers.note_late_response(term, self.target, entry);
+            }
+        };
         match &response {
             AppendEntriesResponse::Success => {
                 let last = append
@@ -240,7 +249,7 @@ impl Connection {
                     .last()
                     .map(|entry| entry.log_id)
                     .or(append.prev_log_id);
-                followers.note_response(term, self.target, last.map(|id| id.index));
+                note_response(last.map(|id| id.index));
                 // Entries that are not committed may be truncated under a later leader.
                 let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
                 self.network
@@ -258,7 +267,7 @@ impl Connection {
                 return Err(unreachable("the node has lost log entries"));
             }
             AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {
-                followers.note_response(term, self.target, None);
+                note_response(None);
             }
             AppendEntriesResponse::HigherVote(vote) => self.check_vote(vote).await?,
         }

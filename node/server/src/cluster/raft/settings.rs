@@ -8,7 +8,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 use super::{disk::MinFree, memory::MemoryLimit, pod_seeds::PodSeeds};
 use crate::cluster::transport::Endpoint;
 
-/// Between two heartbeats of the leader. openraft also cancels a heartbeat after this, so it limits the round trip between nodes.
+/// Between two heartbeats of the leader. A response that takes longer is late: see `followers`.
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(250);
 /// Without a heartbeat for the longer of these (the leader's lease) and then a time between them, a voter starts an election.
 pub(super) const ELECTION: (Duration, Duration) =

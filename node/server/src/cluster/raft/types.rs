@@ -8,6 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::patient_runtime::PatientRuntime;
 use crate::cluster::transport::Endpoint;
 
 openraft::declare_raft_types!(
@@ -22,11 +23,10 @@ openraft::declare_raft_types!(
 );
 
 #[cfg(not(test))]
-type Runtime = openraft::impls::TokioRuntime;
+type Runtime = PatientRuntime;
 /// Tokio, with election timeouts drawn from a seed, so that the simulation repeats.
 #[cfg(test)]
-pub(super) type Runtime =
-    openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
+pub(super) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<PatientRuntime>;
 
 /// openraft's name of a node: random, made once and kept in the data folder, never used again.
 pub type NodeId = u64;

@@ -154,8 +154,22 @@ fn a_leader_that_sends_but_does_not_receive_is_replaced() {
 fn a_leader_that_is_far_from_the_others_is_replaced() {
     scenario(Params::default(), async |cluster, _, _, leader| {
         cluster.change_links(leader.host, |link| link.delay = 150..155);
-        leader_is_replaced(cluster, &leader, seconds(4)).await;
+        leader_is_replaced(cluster, &leader, seconds(8)).await;
         cluster.heal().await;
+    });
+}
+
+#[test]
+fn a_leader_is_confirmed_during_a_burst_of_late_heartbeats() {
+    scenario(Params::default(), async |cluster, _, _, leader| {
+        let term = leader.handle.status().term;
+        cluster.change_links(leader.host, |link| link.delay = 250..255);
+        for _ in 0..3 {
+            assert!(leader.handle.confirm().await.is_some());
+        }
+        cluster.heal().await;
+        sleep(seconds(5)).await;
+        assert_eq!(leader.handle.status().term, term);
     });
 }
 
