@@ -39,8 +39,8 @@ pub struct Grantor {
     round: Option<(u64, Moment)>,
     next_round: u64,
     committed: Index,
-    /// The first read index of this node's term. It covers all that earlier leaders committed, and this node does not
-    /// know for how long that has been so: every node must have applied that much.
+    /// Covers all that earlier leaders committed. This node does not know for how long that has been so: every node must
+    /// have applied that much.
     floor: Option<Index>,
     /// What was committed at which time, oldest first.
     samples: VecDeque<(Moment, Index)>,
@@ -245,7 +245,10 @@ impl Grantor {
 
     fn answer(&mut self, now: Moment, waiting: &WaitingRequest, read_index: Option<Index>) {
         let ask = &waiting.ask;
-        self.floor = self.floor.or(read_index);
+        // The entry at a read index is of this term. Waiting for it would use up the time that an election leaves of a lease.
+        self.floor = self
+            .floor
+            .or(read_index.map(|index| Index(index.0.saturating_sub(1))));
         let granted = read_index.is_some()
             && ask.applied >= waiting.required.max(self.floor.unwrap_or_default())
             && self.health.may_have_lease(ask.node, ask.incarnation);

@@ -257,7 +257,11 @@ fn a_new_leader_requires_what_was_committed_before_its_term_though_it_knows_of_i
         }
         drain(&mut grantor, at).contains(&grant(at, true))
     };
-    assert!(!confirm(1_100, 100, 101));
+    assert!(!confirm(1_100, 99, 101));
+    assert!(
+        confirm(1_150, 100, 101),
+        "the term's own entry is not required"
+    );
     assert!(confirm(1_200, 101, 150), "only the first read index counts");
 }
 

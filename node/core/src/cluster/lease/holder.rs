@@ -132,6 +132,10 @@ impl Holder {
         };
         let counts_from_answer = self.bug.has(LeaseBug::CountsFromAnswer);
         let sent = if counts_from_answer { now } else { sent };
+        // An election takes half of a lease, and a new leader refuses until this node has caught up.
+        if !granted && id + 1 == self.next_id && self.is_held(now) {
+            self.next_send = self.next_send.min(now + self.timing.renew / 4);
+        }
         if !granted || self.is_fenced(now) {
             return;
         }
@@ -264,6 +268,20 @@ mod tests {
             Moment(4_300),
             "a repeated answer is none"
         );
+    }
+
+    #[test]
+    fn a_refusal_is_retried_early_only_to_keep_a_lease() {
+        let (mut holder, _) = held_at_zero();
+        for (at, granted, next) in [
+            (1_000, false, 1_300),
+            (1_300, true, 1_600),
+            (1_600, false, 1_675),
+        ] {
+            let id = holder.poll(Moment(at)).unwrap();
+            holder.handle_renewed(Moment(at), id, granted);
+            assert_eq!(holder.next_deadline(), Some(Moment(next)));
+        }
     }
 
     #[test]
