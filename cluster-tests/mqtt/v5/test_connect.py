@@ -25,6 +25,13 @@ def test_connack_announces_the_servers_limits(case):
             })
 
 
+@pytest.mark.long
+def test_an_optional_proxy_header_does_not_shorten_the_time_for_a_connect(case):
+    client = case.dial()
+    time.sleep(6)
+    client.connect(case.id())
+
+
 def test_the_first_packet_must_be_a_connect(case):
     """[MQTT-3.1.0-1] [MQTT-3.14.0-1]"""
     for first in [PING, packet(packets.AUTH, b""), packets.disconnect(0, {}), packets.publish("a", properties={})]:

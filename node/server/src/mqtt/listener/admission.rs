@@ -235,6 +235,11 @@ async fn open(
             ));
         }
         (mode, true) => {
+            // A direct client sends no header, and has the whole connect timeout for its first bytes.
+            if mode == ProxyProtocol::Optional {
+                // The read below reports an error.
+                let _ = socket.registered()?.readable().await;
+            }
             let certificates = listener.options.proxy_client_certificates;
             let header = proxied::read_header(socket.registered()?, &mut first, mode, certificates);
             let header = timeout(PROXY_TIMEOUT, header).await;
