@@ -40,9 +40,10 @@ impl ClientListener {
     ) -> io::Result<()> {
         let listener = Arc::new(Self::new(options, context));
         metrics::limit(listener.kind(), &listener.context.gate.bounds);
-        let logins = listener.context.gate.logins.clone();
+        let context = listener.context.clone();
         listener.context.tasks.spawn(Kind::Acceptor, async move {
-            logins.serve().await;
+            let logins = context.gate.logins.clone();
+            logins.serve(move || context.handshake_pause()).await;
             Ok::<(), Infallible>(())
         });
         for socket in sockets {
