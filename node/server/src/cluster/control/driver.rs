@@ -10,7 +10,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::{
     cluster::{
         control::{Config, Control, GroupProposal, Output},
@@ -31,7 +31,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{stall_watch::StallWatch, thread_delay::ThreadDelay};
+use super::stall_watch::StallWatch;
 use crate::{
     cluster::{
         control::{
@@ -170,7 +170,6 @@ impl Driver {
         let shared = Arc::new(SharedControl {
             lease_end: parts.lease_end.clone(),
             timing: config.timing,
-            thread_delay: ThreadDelay::new(&config.timing),
             serving: AtomicBool::new(false),
             served_once: AtomicBool::new(false),
             cluster_time: AtomicU64::new(0),
@@ -409,11 +408,8 @@ impl Driver {
         }
     }
 
-    /// If each waited for a turn of its own, grants would expire and committed entries would be proposed again.
+    /// Confirmations and grants are among them, and must not wait for a turn each.
     fn take_waiting_results(&mut self) {
-        while let Some(Some(result)) = self.proposals.next().now_or_never() {
-            self.handle_result(result);
-        }
         for _ in 0..self.results.len() {
             if let Ok(result) = self.results.try_recv() {
                 self.handle_result(result);
@@ -639,10 +635,6 @@ impl Driver {
                 raft.set_apply_lag(self.control.apply_lag());
                 let raft = raft.clone();
                 self.start(async move { Done::Renewed(id, raft.renew(renewal).await) });
-                let (shared, spawned) = (Arc::clone(&self.shared), Instant::now());
-                self.parts
-                    .runtime
-                    .spawn(async move { shared.thread_delay.measure(spawned).await });
             }
             Output::Confirm { id } => {
                 let raft = raft.clone();

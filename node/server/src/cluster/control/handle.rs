@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     cluster::{
-        control::{inbox::HandleRequest, thread_delay::ThreadDelay},
+        control::inbox::HandleRequest,
         raft::{RaftHandle, SharedState},
     },
     runtime::tasks::clock,
@@ -70,7 +70,6 @@ pub struct Handle {
 pub(super) struct SharedControl {
     pub(super) lease_end: LeaseEnd,
     pub(super) timing: Timing,
-    pub(super) thread_delay: ThreadDelay,
     pub(super) serving: AtomicBool,
     pub(super) served_once: AtomicBool,
     pub(super) cluster_time: AtomicU64,
@@ -111,11 +110,6 @@ impl Handle {
         let half = self.shared.timing.fence_after / 2;
         self.shared.serving.load(Ordering::Relaxed)
             && self.shared.lease_end.is_open(clock::now() + half)
-    }
-
-    /// See [`ThreadDelay::handshake_pause`].
-    pub(crate) fn handshake_pause(&self) -> Duration {
-        self.shared.thread_delay.handshake_pause()
     }
 
     /// Whether the node has served since it started.

@@ -9,7 +9,6 @@ pub mod metrics;
 mod own_replicas;
 mod removal;
 mod stall_watch;
-mod thread_delay;
 mod unready;
 
 pub use driver::{Driver, Parts};

@@ -40,10 +40,9 @@ impl ClientListener {
     ) -> io::Result<()> {
         let listener = Arc::new(Self::new(options, context));
         metrics::limit(listener.kind(), &listener.context.gate.bounds);
-        let context = listener.context.clone();
+        let logins = listener.context.gate.logins.clone();
         listener.context.tasks.spawn(Kind::Acceptor, async move {
-            let logins = context.gate.logins.clone();
-            logins.serve(move || context.handshake_pause()).await;
+            logins.serve().await;
             Ok::<(), Infallible>(())
         });
         for socket in sockets {

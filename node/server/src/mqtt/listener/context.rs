@@ -6,7 +6,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use mainstay_core::{
@@ -116,11 +115,6 @@ pub struct ListenerContext {
 }
 
 impl ListenerContext {
-    pub(super) fn handshake_pause(&self) -> Duration {
-        let control = self.connected.control.as_ref();
-        control.map_or(Duration::ZERO, control::Handle::handshake_pause)
-    }
-
     /// Whether a client may come in above the limit, since it may replace a connection of its own.
     pub(super) fn may_exceed_limit(&self, attempt: &Attempt<'_>, client_id: &str) -> bool {
         let is_connected = |principal| {

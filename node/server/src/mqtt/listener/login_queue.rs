@@ -14,7 +14,7 @@ use mainstay_core::ids::FolderId;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
     task::yield_now,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout},
 };
 
 use crate::runtime::overload;
@@ -75,8 +75,6 @@ struct State {
     withheld: Vec<OwnedSemaphorePermit>,
     last_slow_claim: Option<Instant>,
     turns: TurnRate,
-    /// No handshake gets a turn before this. Other logins do.
-    next_handshake: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -87,13 +85,14 @@ struct TurnRate {
 }
 
 impl TurnRate {
-    /// The turns of the previous second.
-    fn per_second(&mut self, now: Instant) -> usize {
+    /// Counts a turn, and returns how many the previous second had.
+    fn count(&mut self, now: Instant) -> usize {
         let age = (now - *self.second.get_or_insert(now)).as_secs();
         if age > 0 {
             self.previous = if age == 1 { self.current } else { 0 };
             (self.second, self.current) = (Some(now), 0);
         }
+        self.current += 1;
         self.previous
     }
 }
@@ -108,7 +107,6 @@ struct TenantQueue {
 
 #[derive(Debug)]
 struct Waiter {
-    class: Class,
     since: Instant,
     turn: oneshot::Sender<OwnedSemaphorePermit>,
 }
@@ -140,7 +138,7 @@ impl LoginQueue {
     pub(super) async fn wait(&self, tenant: Tenant, class: Class) -> Option<OwnedSemaphorePermit> {
         let (turn, granted) = oneshot::channel();
         let since = Instant::now();
-        self.lock().push(tenant, Waiter { class, since, turn });
+        self.lock().push(tenant, class, Waiter { since, turn });
         self.0.arrival.notify_one();
         let place = timeout(QUEUE_TIMEOUT, granted).await;
         if place.is_err() {
@@ -149,25 +147,19 @@ impl LoginQueue {
         place.ok()?.ok()
     }
 
-    /// Gives free places to waiting connections, with `handshake_pause` between two handshakes. It never returns.
-    pub(super) async fn serve(self, handshake_pause: impl Fn() -> Duration) {
+    /// Gives free places to waiting connections. It never returns.
+    pub(super) async fn serve(self) {
         loop {
             for _ in 0..TURNS_PER_ROUND {
                 while self.lock().waiting.is_empty() {
                     self.0.arrival.notified().await;
                 }
                 let place = self.0.places.clone().acquire_owned().await;
-                let next = self.lock().pop(Instant::now(), handshake_pause());
-                // Without a connection, the place is free again before the wait.
-                let Some((place, next)) = place.ok().zip(next) else {
-                    let resume = self.lock().next_handshake;
-                    if let Some(resume) = resume {
-                        let _ = timeout_at(resume, self.0.arrival.notified()).await;
-                    }
-                    continue;
-                };
-                // If its connection has just given up, the place is free again.
-                let _ = next.turn.send(place);
+                let next = self.lock().pop(Instant::now());
+                if let (Ok(place), Some(next)) = (place, next) {
+                    // If its connection has just given up, the place is free again.
+                    let _ = next.turn.send(place);
+                }
             }
             yield_now().await;
         }
@@ -187,54 +179,44 @@ impl LoginQueue {
 }
 
 impl State {
-    fn push(&mut self, tenant: Tenant, waiter: Waiter) {
+    fn push(&mut self, tenant: Tenant, class: Class, waiter: Waiter) {
         let has_recovered = |at: &mut Instant| waiter.since - *at >= RECOVERY;
         if self.last_slow_claim.take_if(has_recovered).is_some() {
             self.withheld.clear();
         }
-        let queue = &mut self.waiting.entry(tenant).or_default().classes[waiter.class as usize];
+        let queue = &mut self.waiting.entry(tenant).or_default().classes[class as usize];
         drop_abandoned(queue);
         queue.push_back(waiter);
     }
 
     /// Tenants take turns in the order of their IDs.
-    fn pop(&mut self, now: Instant, handshake_pause: Duration) -> Option<Waiter> {
-        let drainable = self.turns.per_second(now) * DRAIN_SECONDS / self.waiting.len().max(1);
-        self.next_handshake.take_if(|at| *at <= now);
-        let paused = self.next_handshake.map(|_| Class::Handshake);
-        for _ in 0..self.waiting.len() {
+    fn pop(&mut self, now: Instant) -> Option<Waiter> {
+        let drainable = self.turns.count(now) * DRAIN_SECONDS / self.waiting.len().max(1);
+        loop {
             let later = (Bound::Excluded(&self.last_served), Bound::Unbounded);
             let next = self.waiting.range::<Tenant, _>(later).next();
             self.last_served = next.or(self.waiting.first_key_value())?.0.clone();
             let queue = self.waiting.get_mut(&self.last_served)?;
-            let waiter = queue.pop(now, drainable, paused);
+            let waiter = queue.pop(now, drainable);
             if queue.classes.iter().all(VecDeque::is_empty) {
                 self.waiting.remove(&self.last_served);
             }
-            if let Some(waiter) = waiter {
-                self.turns.current += 1;
-                if waiter.class == Class::Handshake && !handshake_pause.is_zero() {
-                    self.next_handshake = Some(now + handshake_pause);
-                }
-                return Some(waiter);
+            if waiter.is_some() {
+                return waiter;
             }
         }
-        None
     }
 }
 
 impl TenantQueue {
     /// `drainable`: how many connections of a tenant get a turn within [`DRAIN_SECONDS`].
-    fn pop(&mut self, now: Instant, drainable: usize, paused: Option<Class>) -> Option<Waiter> {
+    fn pop(&mut self, now: Instant, drainable: usize) -> Option<Waiter> {
         let is_short = self.classes.iter().map(VecDeque::len).sum::<usize>() <= drainable;
         (0..ROTATION.len()).find_map(|_| {
             let queue = &mut self.classes[ROTATION[self.next] as usize];
             self.next = (self.next + 1) % ROTATION.len();
             drop_abandoned(queue);
-            let oldest = queue
-                .front()
-                .filter(|oldest| Some(oldest.class) != paused)?;
-            match now - oldest.since < STANDING_QUEUE || is_short {
+            match now - queue.front()?.since < STANDING_QUEUE || is_short {
                 true => queue.pop_front(),
                 false => queue.pop_back(),
             }
@@ -281,7 +263,7 @@ mod tests {
     impl Full {
         fn new() -> Self {
             let (queue, (turns, taken)) = (LoginQueue::new(), mpsc::channel(16));
-            tokio::spawn(queue.clone().serve(Duration::default));
+            tokio::spawn(queue.clone().serve());
             Self {
                 places: take_all(&queue),
                 queue,
@@ -346,52 +328,20 @@ mod tests {
         assert!(full.queue.lock().waiting.is_empty());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn handshakes_pause_for_all_listeners_and_other_logins_pass_them() {
-        let (queue, pause) = (LoginQueue::new(), Duration::from_millis(100));
-        for _ in 0..2 {
-            tokio::spawn(queue.clone().serve(move || pause));
-        }
-        let start = Instant::now();
-        let turn = async |(arrival, class)| {
-            sleep(Duration::from_millis(arrival)).await;
-            assert!(queue.wait(None, class).await.is_some());
-            start.elapsed().as_millis()
-        };
-        let clients = [
-            (0, Handshake),
-            (1, Handshake),
-            (2, Handshake),
-            (3, New),
-            (4, Returning),
-        ];
-        let turns = futures_util::future::join_all(clients.map(&turn)).await;
-        assert_eq!(turns, [0, 100, 200, 3, 4]);
-    }
-
     #[test]
     fn a_standing_queue_that_will_empty_soon_serves_the_oldest() {
         let (mut state, start) = (State::default(), Instant::now());
         let since = |number| start + Duration::from_millis(number);
         let arrive = |number| {
             let (since, (turn, granted)) = (since(number), oneshot::channel());
-            state.push(
-                None,
-                Waiter {
-                    class: New,
-                    since,
-                    turn,
-                },
-            );
+            state.push(None, New, Waiter { since, turn });
             granted
         };
         let _clients = Vec::from_iter((0..10).map(arrive));
         // Two turns a second empty a queue of six.
         let turns = [(2, 9), (2, 8), (3, 7), (3, 6), (4, 0), (4, 1)];
         for (second, number) in turns {
-            let served = state
-                .pop(start + Duration::from_secs(second), Duration::ZERO)
-                .unwrap();
+            let served = state.pop(start + Duration::from_secs(second)).unwrap();
             assert_eq!(served.since, since(number));
         }
     }
@@ -399,7 +349,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_log_lowers_the_number_of_places_until_it_recovers() {
         let queue = LoginQueue::new();
-        tokio::spawn(queue.clone().serve(Duration::default));
+        tokio::spawn(queue.clone().serve());
         let claim_all = async |time| {
             let places = take_all(&queue).into_iter();
             let claims: Vec<_> = places.map(|place| queue.begin_claim(Some(place))).collect();
