@@ -24,8 +24,7 @@ WAYS = {"one": (1, 0), "n0": (3, 0), "n1": (3, 1), "n2": (3, 2)}
 THREADS = 24
 OWN_CLUSTERS = 6
 OUTCOME = pytest.StashKey()
-# A copy, because pytest changes the environment while the threads start clusters. Without the PROXY protocol, which `dev` turns
-# on, a client's first byte need not arrive within 5 s.
+# A copy, because pytest changes the environment while the threads start clusters. Only `dev` turns the PROXY protocol on.
 ENVIRONMENT = os.environ | {f"MAINSTAY_LISTENERS_{name.upper()}_PROXY_PROTOCOL": "off" for name in TRANSPORTS}
 
 

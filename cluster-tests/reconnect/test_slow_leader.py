@@ -17,7 +17,7 @@ def cluster():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("cores", [0.07, 0.05])
+@pytest.mark.parametrize("cores", [0.25, 0.07, 0.05])
 def test_a_slow_leader_renews_every_lease(cluster, broker, cores):
     leader = cluster.nodes[cluster.wait_leader()]
     with (

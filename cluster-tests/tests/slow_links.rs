@@ -81,13 +81,15 @@ fn nodes_200_ms_apart_serve_by_default() {
 }
 
 #[test]
+#[ignore = "long form: leaves a heartbeat only 100 ms to spare"]
 fn a_burst_of_latency_closes_no_client() {
     run_test(TEST, async {
         let cluster = ServedCluster::start("latency-burst", 3, "").await;
         let client = Connecting::new(&cluster.mqtt(0), &cluster.broker(), "idle");
         let client = client.open_within(SOON).await;
-        set_round_trip(&cluster, 400);
-        tokio::time::sleep(Duration::from_millis(3_500)).await;
+        // Above 600 ms, the leader takes no writes, whose responses would confirm it too.
+        set_round_trip(&cluster, 650);
+        tokio::time::sleep(Duration::from_millis(3_800)).await;
         set_round_trip(&cluster, 0);
         let sent = client.publish1("later", b"1", true).await;
         sent.expect("it is sent").await.expect("a PUBACK");

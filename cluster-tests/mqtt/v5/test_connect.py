@@ -26,6 +26,7 @@ def test_connack_announces_the_servers_limits(case):
 
 
 @pytest.mark.long
+@pytest.mark.own_cluster("one", listeners_mqtt_proxy_protocol="optional")
 def test_an_optional_proxy_header_does_not_shorten_the_time_for_a_connect(case):
     client = case.dial()
     time.sleep(6)
