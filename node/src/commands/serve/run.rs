@@ -6,10 +6,17 @@ use std::{
     time::Duration,
 };
 
+use tokio::runtime::{Builder, Runtime};
+
 use super::{Options, lock, service_manager::ServiceManager};
 use crate::{
-    commands::serve::{DataLock, Error, FileProblems, signals::Signals, start::start},
+    commands::serve::{
+        DataLock, Error, FileProblems,
+        signals::Signals,
+        start::{Runtimes, start},
+    },
     config::Config,
+    runtime::tasks::lower_priority,
     storage::{queued_messages, raft_log},
 };
 
@@ -60,22 +67,25 @@ pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Err
         // A pod that is one too many has to leave the cluster, also if it is told to end while it starts.
         signals.hold_end();
     }
-    let general = build_runtime("general", None)?;
-    let raft_runtime = build_runtime("raft", Some(RAFT_THREADS))?;
+    let general = build_runtime("general", |builder| builder)?;
+    let raft_runtime = build_runtime("raft", |builder| builder.worker_threads(RAFT_THREADS))?;
+    // At an equal priority, the handshakes of a reconnect storm delay lease renewals until nodes close their connected clients too.
+    let logins = build_runtime("login", |builder| builder.on_thread_start(lower_priority))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let integrations =
-        (0..cores.min(INTEGRATION_THREADS)).map(|_| build_runtime("integrations", Some(1)));
+    let integrations = (0..cores.min(INTEGRATION_THREADS))
+        .map(|_| build_runtime("integrations", |builder| builder.worker_threads(1)));
     let integrations = integrations.collect::<Result<Vec<_>, _>>()?;
-    let handles = integrations
-        .iter()
-        .map(|runtime| runtime.handle().clone())
-        .collect();
+    let runtimes = Runtimes {
+        raft: raft_runtime.handle().clone(),
+        logins: logins.handle().clone(),
+        integrations: integrations.iter().map(Runtime::handle).cloned().collect(),
+    };
     let outcome = general.block_on(async {
-        let mut node = start(&config, &data, raft_runtime.handle(), handles, &signals).await?;
+        let mut node = start(&config, &data, runtimes, &signals).await?;
         node.run(options, signals, &manager).await
     });
     // What still waits on a socket or the disk is not waited for: everything that was promised is synced.
-    for runtime in integrations {
+    for runtime in integrations.into_iter().chain([logins]) {
         runtime.shutdown_background();
     }
     general.shutdown_timeout(Duration::from_millis(100));
@@ -106,16 +116,12 @@ fn prepare_data(path: &Path) -> Result<PathBuf, Error> {
     path.canonicalize().map_err(data_error)
 }
 
+/// By default it has a thread per core.
 fn build_runtime(
     what: &'static str,
-    threads: Option<usize>,
-) -> Result<tokio::runtime::Runtime, Error> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.thread_name(what).enable_all();
-    if let Some(threads) = threads {
-        builder.worker_threads(threads);
-    }
-    builder
+    configure: impl FnOnce(&mut Builder) -> &mut Builder,
+) -> Result<Runtime, Error> {
+    configure(Builder::new_multi_thread().thread_name(what).enable_all())
         .build()
         .map_err(|source| Error::Start { what, source })
 }

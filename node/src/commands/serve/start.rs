@@ -84,6 +84,14 @@ const ACTIVITY: &str = "device-activity";
 /// Between two merges of histogram samples: at some thousand samples a second some hundred KiB wait.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
+/// The runtimes beside the general one, on which the node starts.
+pub(super) struct Runtimes {
+    pub(super) raft: runtime::Handle,
+    /// Accepts and authenticates MQTT clients, at a low priority.
+    pub(super) logins: runtime::Handle,
+    pub(super) integrations: Arc<[runtime::Handle]>,
+}
+
 /// Starts a node; it serves clients as soon as the cluster lets it.
 ///
 /// # Errors
@@ -91,8 +99,7 @@ const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 pub(super) async fn start(
     config: &Config,
     data: &Path,
-    raft_runtime: &runtime::Handle,
-    integration_runtimes: Arc<[runtime::Handle]>,
+    runtimes: Runtimes,
     signals: &Signals,
 ) -> Result<Node, Error> {
     let started = Instant::now();
@@ -100,7 +107,7 @@ pub(super) async fn start(
     let start = Start {
         config,
         data,
-        raft_runtime,
+        raft_runtime: &runtimes.raft,
         signals,
         name: config.node.name.as_deref().unwrap_or_default().into(),
         tasks: Tasks::new(runtime::Handle::current()),
@@ -158,7 +165,7 @@ pub(super) async fn start(
             dialler: consensus.dialler,
             directory: Arc::new(move |node| members.endpoint(node)),
             shards: Arc::new(shards.clone()),
-            runtime: raft_runtime.clone(),
+            runtime: runtimes.raft.clone(),
             trust_refused: config
                 .cluster
                 .as_ref()
@@ -184,8 +191,12 @@ pub(super) async fn start(
         .iter()
         .map(|network| (*network).into());
     let secrets = SecretDirectory::new(config.secrets.directory.clone(), &start.name);
-    let forwarding = Forwarding::new(start.tasks.clone(), integration_runtimes, allowed.collect())
-        .with_secrets(secrets);
+    let forwarding = Forwarding::new(
+        start.tasks.clone(),
+        runtimes.integrations,
+        allowed.collect(),
+    )
+    .with_secrets(secrets);
     forwarding.start(integrations::Parts {
         control: control.clone(),
         publisher: shards::Publisher::new(shards.clone()),
@@ -197,8 +208,9 @@ pub(super) async fn start(
     let connected = ConnectedClients::of_node(&control);
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
     gate.set_level_rising(true);
+    let logins = tasks.with_runtime(runtimes.logins);
     open_listeners(
-        config, tasks, &shards, &auth, &hangups, connected, accepting,
+        config, &logins, &shards, &auth, &hangups, connected, accepting,
     )?;
     let admin = start
         .probes(&control, raft.node(), metrics, traffic.clone())

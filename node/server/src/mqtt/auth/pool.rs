@@ -22,7 +22,7 @@ use super::{
 };
 use crate::runtime::{
     overload,
-    tasks::{Kind, Tasks, clock},
+    tasks::{Kind, Tasks, clock, lower_priority},
 };
 
 /// How long a login waits for its hash before it is told that the server is unavailable: below the CONNECT
@@ -36,8 +36,6 @@ const LATE: Duration = Duration::from_secs(2);
 const MAX_THREADS: usize = 8;
 /// A thread that has had no work for this long frees its memory. Getting it again costs about half a hash.
 const IDLE: Duration = Duration::from_secs(1);
-/// Nice value of the threads of low priority.
-const NICENESS: i32 = 10;
 
 /// The hash was not done in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -183,8 +181,7 @@ impl Shared {
 
     fn work(&self, priority: Priority, remembered: Option<&KnownPasswords>) {
         if priority == Priority::Low {
-            // Best effort: without it logins only compete harder with the shards.
-            let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+            lower_priority();
         }
         let mut scratch = None;
         while let Some((tenant, job)) = self.next(priority, &mut scratch) {

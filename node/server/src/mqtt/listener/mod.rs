@@ -1,7 +1,7 @@
 //! Where clients come in: accepting, PROXY header, TLS handshake, the request of a WebSocket, CONNECT, password; then
 //! a shard goes on.
 //!
-//! Runs on the general runtime. Everything before the login is bounded by [`Bounds`]; a storm of connects fills
+//! Runs on the login runtime. Everything before the login is bounded by [`Bounds`]; a storm of connects fills
 //! the backlog and not the memory. Nothing here looks at a packet but the first.
 
 mod accept;

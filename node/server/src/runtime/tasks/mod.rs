@@ -8,10 +8,14 @@ mod blocking;
 pub mod clock;
 pub mod clock_offset;
 mod kind;
+mod priority;
 mod spawn;
 
 pub use aligned::sleep_aligned;
 pub(crate) use blocking::block_in_place;
 pub use blocking::blocking;
 pub use kind::{Kind, OnFailure, OnStop};
+#[doc(hidden)]
+pub use priority::lower_priority;
+pub(crate) use priority::run_at_low_priority;
 pub use spawn::{Failure, Tasks};

@@ -35,12 +35,12 @@ pub struct Failure {
 /// Starts tasks and threads, and knows which still run. A clone shares everything.
 #[derive(Clone, Debug)]
 pub struct Tasks {
+    runtime: Handle,
     inner: Arc<Inner>,
 }
 
 #[derive(Debug)]
 struct Inner {
-    runtime: Handle,
     stop: CancellationToken,
     running: AtomicUsize,
     /// Those of them that end with a last write.
@@ -53,7 +53,6 @@ impl Tasks {
     /// Tasks on `runtime`, none yet.
     pub fn new(runtime: Handle) -> Self {
         let inner = Inner {
-            runtime,
             stop: CancellationToken::new(),
             running: AtomicUsize::new(0),
             saving: AtomicUsize::new(0),
@@ -61,7 +60,17 @@ impl Tasks {
             failure: Mutex::new(None),
         };
         Self {
+            runtime,
             inner: Arc::new(inner),
+        }
+    }
+
+    /// A clone whose [`Self::spawn`] uses another runtime.
+    #[doc(hidden)]
+    pub fn with_runtime(&self, runtime: Handle) -> Self {
+        Self {
+            runtime,
+            inner: Arc::clone(&self.inner),
         }
     }
 
@@ -71,16 +80,16 @@ impl Tasks {
     }
 
     pub fn runtime(&self) -> &Handle {
-        &self.inner.runtime
+        &self.runtime
     }
 
-    /// Starts a task on the general runtime.
+    /// Starts a task on [`Self::runtime`].
     pub fn spawn<F, E>(&self, kind: Kind, future: F)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<Cause>,
     {
-        self.spawn_on(&self.inner.runtime, kind, future);
+        self.spawn_on(&self.runtime, kind, future);
     }
 
     /// Starts a task on the given runtime.

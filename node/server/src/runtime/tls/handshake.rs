@@ -1,4 +1,4 @@
-//! The handshake and the first plain bytes, on the general runtime.
+//! The handshake and the first plain bytes, on the login runtime.
 //!
 //! Called by `listener` with an overall deadline around it. Afterwards the session and what has arrived beyond
 //! the first packet go to a shard; the buffers here are dropped.

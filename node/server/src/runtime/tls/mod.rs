@@ -1,7 +1,7 @@
 //! TLS of client connections: server certificates, client certificates, and one connection's records on bytes.
 //!
 //! rustls' unbuffered API: a [`TlsSession`] holds keys and nothing else while the connection is idle; the caller
-//! brings the buffers. `listener` shakes hands on the general runtime, `shards` goes on with the same session.
+//! brings the buffers. `listener` shakes hands on the login runtime, `shards` goes on with the same session.
 //! Nothing here touches a socket but `handshake`. Other TLS listeners take their configuration from
 //! [`ServerCertificates`].
 

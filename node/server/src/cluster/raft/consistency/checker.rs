@@ -25,7 +25,7 @@ use crate::{
     },
     runtime::{
         causes::WithCauses,
-        tasks::{blocking, clock},
+        tasks::{blocking, clock, run_at_low_priority},
     },
 };
 
@@ -110,8 +110,14 @@ impl Checker {
             replica,
             membership,
         } = state;
-        let digest = blocking(move || Digest::of(&replica)).await;
-        let digest = digest.unwrap_or_else(|error| Err(error.into()));
+        // All nodes do this at once, also in the middle of a failover: a new replica of a data group asks for a check.
+        let mut work = blocking(|| run_at_low_priority("digest", move || Digest::of(&replica)));
+        let digest = loop {
+            match timeout(MAX_PAUSE, &mut work).await {
+                Ok(digest) => break digest.unwrap_or_else(|error| Err(error.into())),
+                Err(_) => self.consistency.markers.drop_old_states(),
+            }
+        };
         let digest = digest.inspect_err(|error| {
             tracing::error!(error = %WithCauses(error), "cannot compute the digest of the state");
         });

@@ -1,0 +1,79 @@
+"""Logins and state checks run at a lower priority than consensus, connected clients and probes."""
+
+import collections
+import contextlib
+import os
+import re
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from support.client import Client, certificate_context
+from support.cluster import Cluster, binary
+from support.polling import until
+
+OPERATORS_NICE = 2
+NORMAL = min(os.nice(0) + OPERATORS_NICE, 19)
+LOW = min(NORMAL + 10, 19)
+
+Thread = collections.namedtuple("Thread", "name nice cpu_ns")
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    program = tmp_path / "mainstay"
+    program.write_text(f'#!/bin/sh\nexec nice -n {OPERATORS_NICE} {shlex.quote(binary())} "$@"\n')
+    program.chmod(0o755)
+    with Cluster(1, program=program) as cluster:
+        yield cluster
+
+
+def threads(cluster):
+    """Names are without their numbers."""
+    found = []
+    for task in Path(f"/proc/{cluster.nodes[0]['pid']}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            name = re.sub(r"-\d+$", "", (task / "comm").read_text().strip())
+            cpu_ns = int((task / "schedstat").read_text().split()[0])
+            found.append(Thread(name, os.getpriority(os.PRIO_PROCESS, int(task.name)), cpu_ns))
+    return found
+
+
+def test_handshakes_run_at_the_low_priority(cluster, broker):
+    def cpu_ns(name):
+        return sum(thread.cpu_ns for thread in threads(cluster) if thread.name == name)
+
+    broker.client(broker.own)
+    context, login, general = certificate_context(cluster.ca, None), cpu_ns("login"), cpu_ns("general")
+    for number in range(100):
+        client = Client(cluster.nodes[0]["mqtts"], broker.own, context=context)
+        client.connect(f"device-{number}")
+        client.disconnect()
+    assert cpu_ns("login") - login > cpu_ns("general") - general
+
+    found = threads(cluster)
+    assert {thread.nice for thread in found if thread.name == "login"} == {LOW}
+    # A thread inherits the priority of the thread that starts it.
+    assert {thread.name for thread in found if thread.nice != NORMAL} <= {"login", "password-hash", "digest"}
+    assert {thread.name for thread in found} >= {"raft", "log-writer", "shard", "general"}
+
+
+def test_a_state_check_runs_at_the_low_priority(cluster, broker):
+    # So that a digest takes long enough to be seen.
+    client = Client(cluster.nodes[0]["mqtt"], broker.own)
+    client.connect("filler")
+    for number in range(100):
+        client.publish(f"large/{number}", bytes(200_000), retain=True)
+
+    def verify_and_watch():
+        seen = set()
+        with ThreadPoolExecutor(1) as pool:
+            verify = pool.submit(cluster.local, "cluster", "verify")
+            while not verify.done():
+                seen |= {thread.nice for thread in threads(cluster) if thread.name == "digest"}
+        assert "consistent" in verify.result().split()
+        return LOW in seen
+
+    until("a thread of the low priority computes a digest", verify_and_watch, 30)
