@@ -1,4 +1,4 @@
-"""Logins and state checks run at a lower priority than consensus, connected clients and probes."""
+"""Logins over TLS and state checks run at a lower priority than consensus, connected clients and probes."""
 
 import collections
 import contextlib
@@ -41,17 +41,19 @@ def threads(cluster):
     return found
 
 
-def test_handshakes_run_at_the_low_priority(cluster, broker):
+@pytest.mark.parametrize(("listener", "busy", "idle"), [("mqtts", "login", "general"), ("mqtt", "general", "login")])
+def test_only_logins_over_tls_run_at_the_low_priority(cluster, broker, listener, busy, idle):
     def cpu_ns(name):
         return sum(thread.cpu_ns for thread in threads(cluster) if thread.name == name)
 
     broker.client(broker.own)
-    context, login, general = certificate_context(cluster.ca, None), cpu_ns("login"), cpu_ns("general")
+    context = certificate_context(cluster.ca, None) if listener == "mqtts" else None
+    before = {name: cpu_ns(name) for name in (busy, idle)}
     for number in range(100):
-        client = Client(cluster.nodes[0]["mqtts"], broker.own, context=context)
+        client = Client(cluster.nodes[0][listener], broker.own, context=context)
         client.connect(f"device-{number}")
         client.disconnect()
-    assert cpu_ns("login") - login > cpu_ns("general") - general
+    assert cpu_ns(busy) - before[busy] > cpu_ns(idle) - before[idle]
 
     found = threads(cluster)
     assert {thread.nice for thread in found if thread.name == "login"} == {LOW}

@@ -1,6 +1,6 @@
 //! The listeners for MQTT clients that the configuration names.
 
-use tokio::sync::watch;
+use tokio::{runtime, sync::watch};
 
 use crate::{
     commands::serve::Error,
@@ -17,9 +17,12 @@ use crate::{
 };
 
 /// Opens the listeners. Who connects before the node serves gets CONNACK 3.
+///
+/// Only those with TLS use `tls_runtime`. A plain login is cheap, and at a low priority its client would give up in the kernel's
+/// backlog before the login queue can prefer the newest.
 pub(super) fn open_listeners(
     config: &Config,
-    tasks: &Tasks,
+    (tasks, tls_runtime): (&Tasks, &runtime::Handle),
     shards: &Shards,
     auth: &Authenticator,
     hangups: &watch::Receiver<()>,
@@ -57,7 +60,9 @@ pub(super) fn open_listeners(
             (None, ListenerKind::Wss) => (server(ClientAuth::Offered)?, server(ClientAuth::Off)?),
             _ => (server(ClientAuth::Offered)?, None),
         };
+        let mut context = context.clone();
         if let Some(certificates) = certificates {
+            context.tasks = tasks.with_runtime(tls_runtime.clone());
             tasks.spawn(Kind::Watch, certificates.watch(hangups.clone()));
         }
         let options = listener::Options {
@@ -77,7 +82,7 @@ pub(super) fn open_listeners(
                 "listening"
             );
         }
-        listener::ClientListener::spawn(sockets, options, context.clone()).map_err(|source| {
+        listener::ClientListener::spawn(sockets, options, context).map_err(|source| {
             Error::Start {
                 what: "listener",
                 source,

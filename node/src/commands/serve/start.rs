@@ -87,7 +87,7 @@ const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 /// The runtimes beside the general one, on which the node starts.
 pub(super) struct Runtimes {
     pub(super) raft: runtime::Handle,
-    /// Accepts and authenticates MQTT clients, at a low priority.
+    /// Accepts and authenticates the clients of listeners with TLS, at a low priority.
     pub(super) logins: runtime::Handle,
     pub(super) integrations: Arc<[runtime::Handle]>,
 }
@@ -208,9 +208,14 @@ pub(super) async fn start(
     let connected = ConnectedClients::of_node(&control);
     let (tasks, hangups, accepting) = (&start.tasks, signals.hangups(), gate.clone());
     gate.set_level_rising(true);
-    let logins = tasks.with_runtime(runtimes.logins);
     open_listeners(
-        config, &logins, &shards, &auth, &hangups, connected, accepting,
+        config,
+        (tasks, &runtimes.logins),
+        &shards,
+        &auth,
+        &hangups,
+        connected,
+        accepting,
     )?;
     let admin = start
         .probes(&control, raft.node(), metrics, traffic.clone())
