@@ -1,8 +1,8 @@
 //! Where clients come in: accepting, PROXY header, TLS handshake, the request of a WebSocket, CONNECT, password; then
 //! a shard goes on.
 //!
-//! Runs on the login runtime. Everything before the login is bounded by [`Bounds`]; a storm of connects fills
-//! the backlog and not the memory. Nothing here looks at a packet but the first.
+//! Runs on the general runtime, or with TLS on the login runtime. Everything before the login is bounded by [`Bounds`]; a
+//! storm of connects fills the backlog and not the memory. Nothing here looks at a packet but the first.
 
 mod accept;
 mod admission;
