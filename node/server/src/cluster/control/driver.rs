@@ -633,8 +633,10 @@ impl Driver {
             }
             Output::Renew { id, renewal } => {
                 raft.set_apply_lag(self.control.apply_lag());
-                let raft = raft.clone();
-                self.start(async move { Done::Renewed(id, raft.renew(renewal).await) });
+                let (raft, timing) = (raft.clone(), self.shared.timing);
+                self.start(async move {
+                    Done::Renewed(id, raft.renew_and_watch_leader(renewal, timing).await)
+                });
             }
             Output::Confirm { id } => {
                 let raft = raft.clone();

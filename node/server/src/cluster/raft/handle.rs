@@ -19,7 +19,7 @@ use mainstay_core::{
         data_groups::{DataGroupId, ReplicaId},
         replica::{Entry, FeatureLevel, Replica},
     },
-    time::WallTime,
+    time::{Timing, WallTime},
 };
 use mainstay_proto::internal::v1::{RenewRequest, ReplicaDetails};
 use openraft::async_runtime::WatchReceiver;
@@ -142,6 +142,15 @@ impl RaftHandle {
             clocks.compare(clock::now(), &leader.name, between, WallTime(theirs));
         }
         self.shared.note_renewal(sent, answer.granted)
+    }
+
+    /// As [`Self::renew`], and replaces a leader that responds too slowly for leases of this length.
+    pub(crate) async fn renew_and_watch_leader(&self, renewal: Renewal, timing: Timing) -> bool {
+        tokio::select! {
+            biased;
+            granted = self.renew(renewal) => granted,
+            never = self.shared.watch_renewal(timing) => match never {},
+        }
     }
 
     /// For the next renewal.

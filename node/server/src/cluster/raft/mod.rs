@@ -51,6 +51,7 @@ mod settings;
 mod shared;
 mod shared_node;
 mod shared_state;
+mod slow_leader;
 mod snapshot;
 mod snapshot_receiver;
 mod start;

@@ -9,6 +9,7 @@ use mainstay_core::{
     cluster::control::Renewal,
     ids::{Incarnation, Index, LogPosition, NodeId, NodeSet},
     state::replica::{Command, Entry, FeatureLevel, Lane, Replica},
+    time::Timing,
 };
 use tokio::sync::mpsc;
 
@@ -266,6 +267,65 @@ async fn followers_read_renew_and_hand_the_leadership_over() {
         .group_view(|now| now.leader.is_some_and(|id| id != leader))
         .await;
     assert!(leads.write(2).await > index);
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_majority_of_the_voters_replaces_a_slow_leader() {
+    // With these timeouts, a busy machine causes no ordinary election and makes no voter unresponsive.
+    let cluster = Nodes::new(3, |settings| settings.timing_scale = 5).await;
+    let nodes = cluster.start_all().await;
+    let leader = nodes[0].leader().await;
+    let (leads, followers) = split(&nodes, leader);
+    let index = nodes[leads].write(1).await;
+    for node in &nodes {
+        node.seen("the write", |seen| seen.index >= index).await;
+    }
+    let timing = Timing {
+        fence_after: Duration::from_secs(2),
+        renew: Duration::from_secs(1),
+        ..Timing::default()
+    };
+    let renew_slowly = async |at: usize| {
+        let handle = &nodes[at].handle;
+        let renewal = Renewal {
+            node: handle.node(),
+            incarnation: Incarnation(LogPosition(1)),
+            applied: SLOW_GRANT,
+            unreachable: NodeSet::default(),
+            knows: FeatureLevel::FIRST,
+        };
+        handle.renew_and_watch_leader(renewal, timing).await
+    };
+    let term = || nodes[leads].handle.group_view().borrow().term;
+    let first_term = term();
+
+    // The leader's own renewal lasts until the follower's report has expired.
+    for &follower in &followers {
+        assert!(renew_slowly(follower).await);
+        assert!(renew_slowly(leads).await);
+        assert_eq!(term(), first_term);
+    }
+
+    // Of two equal logs, that of the higher ID would win.
+    let (stays, drains) =
+        match nodes[followers[0]].handle.node() < nodes[followers[1]].handle.node() {
+            true => (followers[0], followers[1]),
+            false => (followers[1], followers[0]),
+        };
+    nodes[drains].handle.set_drains(true);
+    let renew_both = async {
+        while term() == first_term {
+            tokio::join!(renew_slowly(stays), renew_slowly(drains));
+        }
+    };
+    let replaced = tokio::time::timeout(DEADLINE, renew_both).await;
+    replaced.expect("an election");
+    let view = nodes[leads].group_view(|now| now.leader.is_some_and(|id| id != leader));
+    assert_eq!(view.await.leader, Some(nodes[stays].handle.node()));
+    assert!(nodes[leads].write(2).await > index);
     for node in nodes {
         node.stop().await;
     }

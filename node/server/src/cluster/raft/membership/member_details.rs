@@ -44,6 +44,7 @@ impl MembershipState {
         ProbeResponse {
             name: self.shared.channels.name().to_owned(),
             node_id: self.shared.me.0,
+            is_leader_slow: self.shared.slow_leader.is_reported(status.term),
             cluster_id: cluster.map(|id| id.as_str().to_owned()).unwrap_or_default(),
             incarnation: self.shared.incarnation().0.0,
             feature_level: FeatureLevel::NEWEST.0,
