@@ -52,6 +52,7 @@ mod shared;
 mod shared_node;
 mod shared_state;
 mod slow_leader;
+mod slow_leader_report;
 mod snapshot;
 mod snapshot_receiver;
 mod start;

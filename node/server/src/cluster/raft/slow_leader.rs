@@ -6,12 +6,7 @@
 //! Only voters that are responsive themselves count. If all nodes or links are slow, another leader would be no faster, and its
 //! election could cost the rest of the leases.
 
-use std::{
-    convert::Infallible,
-    future::pending,
-    sync::{Mutex, MutexGuard, PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{convert::Infallible, future::pending, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::join_all;
 use mainstay_core::{ids::NodeId, time::Timing};
@@ -25,21 +20,6 @@ const MAX_DELAY: Duration = Duration::from_millis(50);
 /// Between two timers that measure that delay, and between two rounds of probes.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// This voter's report that the leader of a term is slow, and when it expires.
-#[derive(Debug, Default)]
-pub(super) struct SlowLeader(Mutex<Option<(u64, Instant)>>);
-
-impl SlowLeader {
-    pub(super) fn is_reported(&self, term: u64) -> bool {
-        self.lock()
-            .is_some_and(|(reported, until)| reported == term && Instant::now() < until)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl SharedRaft {
     /// Runs beside a renewal, and is dropped when the leader responds.
     pub(super) async fn watch_renewal(&self, timing: Timing) -> Infallible {
@@ -50,7 +30,7 @@ impl SharedRaft {
         let until = Instant::now() + overdue + timing.renew;
         if is_responsive_until(overdue, self.timing_scale).await && self.is_voting_follower(term) {
             let period = CHECK_PERIOD * self.timing_scale;
-            *self.slow_leader.lock() = Some((term, until + period));
+            self.slow_leader.report(term, until + period);
             while Instant::now() < until && self.is_voting_follower(term) {
                 if self.is_successor(term).await {
                     self.replace_leader(term).await;
