@@ -350,6 +350,11 @@ fn a_leader_that_nobody_can_call_hands_over() {
     run_test(TEST_TIMEOUT, async {
         let cluster = ServedCluster::start("firewall", 3, "").await;
         let [former, a, b] = roles(&cluster).await;
+        // Closer followers would replace the leader themselves, as in the next test.
+        for (from, to) in [(a, b), (b, a)] {
+            let one_way = Wire::Delay(Duration::from_millis(30));
+            cluster.proxy().set(from, to, one_way);
+        }
         cluster.proxy().drop_incoming(former);
         let name = format!("n{former}");
         let is_replaced =
@@ -378,6 +383,27 @@ fn a_leader_that_nobody_can_call_hands_over() {
         .await;
         cluster.proxy().heal();
         cluster.ready(former, SOON).await;
+    });
+}
+
+#[test]
+#[ignore = "long form: the followers must respond to each other within 50 ms"]
+fn followers_replace_a_leader_that_they_cannot_call_and_keep_their_clients() {
+    run_test(TEST_TIMEOUT, async {
+        let cluster = ServedCluster::start("firewall-followers", 3, "").await;
+        let [former, a, b] = roles(&cluster).await;
+        let clients = [
+            subscribed_client(&cluster, a).await,
+            subscribed_client(&cluster, b).await,
+        ];
+        cluster.proxy().drop_incoming(former);
+        wait_for_log(&cluster, "replacing a slow leader").await;
+        holds_for(CYCLE, async || {
+            for client in &clients {
+                publish(client).await;
+            }
+        })
+        .await;
     });
 }
 
