@@ -158,7 +158,8 @@ def first_tier(is_long: bool) -> list[Job]:
         Job("core", "core", f'PROPTEST_CASES=16 {RUN_TESTS} "$TARGET/core-tests.json" --quiet', BUSY, ("core-build",)),
         cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
         Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
-        suite("mqtt", HEAVY if is_long else BUSY, "cluster-tests/mqtt"),
+        # Its longest handover waits for 2,000 commits, which beside other jobs can exceed the broker's limit of 5 minutes.
+        suite("mqtt", EXCLUSIVE if is_long else BUSY, "cluster-tests/mqtt"),
         suite("permissions", LIGHT, *FIRST_TIER_ACCESS),
         suite("durability", LIGHT, "cluster-tests/durability"),
     ]
