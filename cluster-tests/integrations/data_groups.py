@@ -53,15 +53,16 @@ def wait_for_groups(cluster: Cluster, states: list[str]) -> None:
     until(lambda: f"the groups are {states}: {cluster.status()}", lambda: groups(cluster, "state") == states, WAIT, 0.2)
 
 
+def hosts(cluster: Cluster) -> list[str]:
+    """The numbers of each group's nodes, such as "012", with "?" for a replica that is not up."""
+    def shown(replica: dict[str, Any]) -> str:
+        return str(replica["node"][1:] if replica["state"] == "up" else "?")
+
+    return ["".join(map(shown, replicas)) for replicas in groups(cluster, "replicas")]
+
+
 def wait_for_hosts(cluster: Cluster, *expected: str, seconds: float = WAIT) -> None:
-    """Each of `expected` has the numbers of a group's nodes, such as "012"."""
-    def hosts() -> list[str]:
-        def shown(replica: dict[str, Any]) -> str:
-            return str(replica["node"][1:] if replica["state"] == "up" else "?")
-
-        return ["".join(map(shown, replicas)) for replicas in groups(cluster, "replicas")]
-
-    until(lambda: f"the groups are on {expected}: {cluster.status()}", lambda: hosts() == list(expected), seconds, 0.2)
+    until(lambda: f"the groups are on {expected}: {cluster.status()}", lambda: hosts(cluster) == list(expected), seconds, 0.2)
 
 
 def wait_for_warning(cluster: Cluster, text: str) -> None:

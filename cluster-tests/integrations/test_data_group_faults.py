@@ -21,6 +21,7 @@ from data_groups import (
     empty,
     fill,
     groups,
+    hosts,
     leave_worker,
     two_groups,
     wait_for_hosts,
@@ -202,6 +203,15 @@ def test_a_clone_of_the_leader_stops_and_the_group_goes_on(tmp_path: Path) -> No
         assert_needed_for_quorum(cluster, fleet, node)
 
 
+def wait_for_one_replica_each(cluster: Cluster, nodes: str, seconds: float) -> None:
+    """In any division: a group may move to a freed node before the other group has returned to it."""
+    def is_settled() -> bool:
+        first, second = hosts(cluster)
+        return len(first) == len(second) and sorted(first + second) == list(nodes)
+
+    until(lambda: f"the groups divide the nodes {nodes}: {cluster.status()}", is_settled, seconds, 0.2)
+
+
 def test_disks_are_replaced_in_turn_by_readiness_alone_and_the_nodes_then_leave(tmp_path: Path) -> None:
     with two_groups(9, tmp_path / "dev") as cluster, devices(cluster) as fleet, fleet.publishing_at(RATE):
         for node in (*HOSTS, 0, 1, 2):
@@ -209,12 +219,12 @@ def test_disks_are_replaced_in_turn_by_readiness_alone_and_the_nodes_then_leave(
             empty(cluster, node)
             cluster.start_node(node)
             cluster.wait_ready(node)
-        wait_for_hosts(cluster, "012", "345", seconds=REPLACED_WITHIN)
+        wait_for_one_replica_each(cluster, "012345", REPLACED_WITHIN)
         for node in HOSTS:
             code, _, error = cluster.run("node", "leave", f"n{node}", node=node, seconds=2 * WAIT)
             assert code == 0, error
             wait_for_progress(fleet)
-        wait_for_hosts(cluster, "012", "678")
+        wait_for_one_replica_each(cluster, "012678", WAIT)
 
 
 def test_a_rolling_restart_moves_each_device_once(tmp_path: Path) -> None:
