@@ -322,6 +322,10 @@ def test_cargo_installs_the_commit_and_the_crates(tmp_path):
     # What both need of others is built once, and not for the checkout's own program.
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "installs"
     for source in [["--git", f"file://{ROOT}", "mainstay"], ["--path", tmp_path / "crates" / "mainstay"]]:
+        # Cargo never checks the files of a Git checkout for changes, so it would reuse the crates of an earlier commit.
+        for pattern in ("mainstay-*", "base2histogram-*"):
+            for fingerprint in target.glob(f"release/.fingerprint/{pattern}"):
+                shutil.rmtree(fingerprint)
         place = tmp_path / source[0].strip("-")
         command = ["cargo", "install", "--quiet", "--locked", "--root", place, "--target-dir", target, *source]
         subprocess.run(command, check=True, cwd=tmp_path)
