@@ -66,8 +66,9 @@ class Fleet:
                 yield
             finally:
                 done.set()
-            for future in futures:
-                future.result()
+                # Also if the block failed: a publisher that gave up may be the cause.
+                for future in futures:
+                    future.result()
 
     def wait_drained(self, seconds: float) -> None:
         for integration in self.integrations.values():

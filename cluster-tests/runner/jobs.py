@@ -38,6 +38,8 @@ INTEGRATION_LOADS = {
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
     "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": EXCLUSIVE, "jq": BUSY, "replays": BUSY,
 }
+# Its nine nodes have the default timeouts in the long form, and lose their leases if they share a core with other jobs.
+LONG_INTEGRATION_LOADS = {"data_group_changes": EXCLUSIVE}
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
 FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --release --target-dir "$TARGET/first"'
@@ -263,13 +265,14 @@ def suites(is_long: bool) -> list[Job]:
 
 def integration_tests(is_long: bool) -> list[Job]:
     jobs = []
+    loads = INTEGRATION_LOADS | (LONG_INTEGRATION_LOADS if is_long else {})
     for path in sorted(Path("cluster-tests/integrations").glob("test_*.py")):
         name = path.stem.removeprefix("test_")
         if name == "data_group_faults":  # Among the long checks.
             continue
         # Its long forms are jobs of their own.
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
-        load, job = INTEGRATION_LOADS.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
+        load, job = loads.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
         needs = ("build", "python", *(["released-binary"] if is_long and name == "secrets" else []))
         needs += ("jq",) if name == "jq" else ()
         jobs.append(Job(job, "integrations", command, load, needs, after=("packages",)))
