@@ -1,4 +1,8 @@
-"""Generates jq programs, and payloads like those of devices. Numbers stay small, since jq rounds large integers."""
+"""Generates jq programs, and payloads like those of devices.
+
+They avoid the differences in node/docs/integrate/jq.md: large integers, a negated zero, years below 1000, and a `reduce` with
+several initial values.
+"""
 
 import json
 import random
@@ -39,12 +43,12 @@ OF_STRINGS = [
 VALID_TIME = "select(. <= -3 or . > -1)"
 OF_TIMES = [
     "todate", "gmtime", f"{VALID_TIME} | gmtime | mktime", f"{VALID_TIME} | todate | fromdate", "gmtime | .[2] += 40 | todate",
-    'strftime("%A %e %B %Y %j %H:%M:%S %Z %z|%c|%x|%r|%U %V %u %s %%c")', ". * 1000 | tostring",
+    'numbers | strftime("%A %e %B %Y %j %H:%M:%S %Z %z|%c|%x|%r|%U %V %u %s %%c")', ". * 1000 | tostring",
     'strftime("%d.%m.%y %T") | strptime("%d.%m.%y %T")',
 ]
 LEAVES = ["P", "P", "P", "P", "N", "T", ".", "null", "true", "false", "[]", "{}", ".5"]
 TEMPLATES = [
-    "E | F", "E | F", "P | F", "P | F", "P | F", "P | F?", "E | E", "E, E", "[E]", "[P | F?]", "(E)?", "-(E)",
+    "E | F", "E | F", "P | F", "P | F", "P | F", "P | F?", "E | E", "E, E", "[E]", "[P | F?]", "(E)?", "-((E) | select(. != 0))",
     "try (E) catch null",
     *(f"(E) {operator} (E)" for operator in ["+", "-", "*", "/", "%", "==", "!=", "<", ">=", "and", "or", "//"]),
     "P * N + N", "P * N % N", "N + P / N % N", "P = P // N", "P // P |= N", "P == N or P < N and P",
@@ -54,7 +58,7 @@ TEMPLATES = [
     "{K: (E)}", "{K, K: (E)}", "{(P): (E)}", "{K: (E), K: (E)}", r'"\(E) x \(E)"', r'@uri "a=\(E)"', r'@csv "\([E])"',
     "if E then E else E end", "if E then E elif E then E end", "select(E)", "(E) as $v | [$v, (E)]",
     ". as {K: $v, K: [$w]} | [$v, $w]", "[. as [$v] ?// {K: $v} ?// $w | [$v, $w, (E)]]", "def f($v): [v, $v, (E)]; f(E)",
-    "label $out | (E), break $out, 1", "reduce (E) as $v (E; . + $v)", "reduce .[]? as $v (0; E)",
+    "label $out | (E), break $out, 1", "reduce (E) as $v (first(E); . + $v)", "reduce .[]? as $v (0; E)",
     "[foreach .[]? as $v (0; E; [$v, .])]", "[foreach (E) as $v (0; . + 1)]",
     *(f"{name}(E)" for name in WITH_ARGUMENT),
     "with_entries(select(.value | E))", "with_entries(.value |= (E))", "with_entries(.key |= (E))",

@@ -18,7 +18,7 @@ CASES = 100_000 if LONG else 5_000
 PROGRAMS, PAYLOADS = 10, 10
 # A string times a Unix time takes gigabytes in jq too, which is beyond a transform's limit.
 JQ_MEMORY = 64 << 20
-# Each differed in 0.4.0.
+# Each differed in 0.4.0, or the generated programs avoid it.
 KNOWN = [
     ('[.[] | try tonumber catch "no"]', '["-05.3", "", "#N/A", "1 013", "2024-01-05", "192.168.1.17", "21,5", "1e3", " 1"]'),
     ('split(",") | map(tonumber)', '"21.5,,1013"'), ("fromjson", '"1 2"'),
@@ -36,6 +36,7 @@ KNOWN = [
     ('gsub("[^[:print:]]"; ""), gsub("[[:^alpha:]]"; ""), gsub("[[:punct:]]"; "")', r'"Küche\t21° «a»"'),
     (r'gsub("\\W"; "_"), [scan("[\\w-.]+")], test("g{,2}")', '"µg/m³ a-b.c"'),
     ("[.[] | type]", "[NaN, nan, 007, +5, Infinity]"), ("-(fromdate)", '"1970-01-01T00:00:00Z"'),
+    ("[.[] | -., -(. * 1)]", "[0, 0.0]"),
 ]
 
 
@@ -91,6 +92,7 @@ def test_generated_programs(jq, broker):
 @pytest.mark.parametrize(("extension", "result"), [
     ("[9007199254740993 + 0, 18446744073709551615 % 10, 1700000000 * 1e9]", "[9007199254740993,5,1700000000000000000]"),
     ('"2026-01-01T01:00:00.5+01:00" | fromdate', "1767225600.5"),
+    ("5 | [reduce . as $v (1, 2; . + $v)]", "[6,7]"),
     ('"B+g=" | @base64d | [(tobytes | .[1], length), @base64, try explode catch "refused"]', '[232,2,"B+g=","refused"]'),
 ])
 def test_the_documented_extensions(broker, extension, result):
