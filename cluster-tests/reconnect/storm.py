@@ -93,8 +93,8 @@ def undisturbed(
     print(f"a bystander waited {longest:.2f} s")
     assert (fleet and fleet.counts()["lost"]) == lost, "devices were disconnected"
     elections = max(after - before for before, after in zip(changes, leader_changes(), strict=True))
-    replaced = replacements() - replaced
-    assert elections <= min(replaced, 1), f"{elections} elections and {replaced} replacements of a slow leader"
+    allowed = min(replacements() - replaced, 1)
+    assert elections <= allowed, f"leader changes: {elections}, allowed: {allowed}"
     assert not any(admin.counted(node, "mainstay_fences_total", "cause") for node in cluster.nodes)
     assert longest < time_limit(max_wait)
 
