@@ -54,18 +54,10 @@ def measured(what: str, fleet: Fleet | None = None) -> Iterator[Timing]:
 
 
 @contextlib.contextmanager
-def undisturbed(
-    cluster: Cluster, fleet: Fleet | None = None, max_wait: float = WAIT, *, may_replace_leader: bool = False
-) -> Iterator[None]:
-    """A bystander on each node sends itself ten messages a second through its persistent session. `fleet` loses no connection.
-
-    There is no election either, except that `may_replace_leader` allows the followers to replace a slow leader once.
-    """
-    def leader_changes() -> list[int]:
-        return [sum(admin.counted(node, "mainstay_raft_leader_changes_total", "group_kind").values()) for node in cluster.nodes]
-
-    def replacements() -> int:
-        return cluster.output().count("replacing a slow leader") if may_replace_leader else 0
+def undisturbed(cluster: Cluster, fleet: Fleet | None = None, max_wait: float = WAIT) -> Iterator[None]:
+    """A bystander on each node sends itself ten messages a second through its persistent session. `fleet` loses no connection."""
+    def leader_changes() -> list[dict[str, int]]:
+        return [admin.counted(node, "mainstay_raft_leader_changes_total", "group_kind") for node in cluster.nodes]
 
     def longest_wait(client: Client, topic: str) -> float:
         longest = 0.0
@@ -78,7 +70,7 @@ def undisturbed(
         return longest
 
     done, waits, space = threading.Event(), [], Space(cluster)
-    changes, replaced, lost = leader_changes(), replacements(), fleet and fleet.counts()["lost"]
+    changes, lost = leader_changes(), fleet and fleet.counts()["lost"]
     with ThreadPoolExecutor(len(cluster.nodes)) as pool:
         try:
             for node in cluster.nodes:
@@ -92,9 +84,7 @@ def undisturbed(
     longest = max(wait.result() for wait in waits)
     print(f"a bystander waited {longest:.2f} s")
     assert (fleet and fleet.counts()["lost"]) == lost, "devices were disconnected"
-    elections = max(after - before for before, after in zip(changes, leader_changes(), strict=True))
-    allowed = min(replacements() - replaced, 1)
-    assert elections <= allowed, f"leader changes: {elections}, allowed: {allowed}"
+    assert leader_changes() == changes, "there was an election"
     assert not any(admin.counted(node, "mainstay_fences_total", "cause") for node in cluster.nodes)
     assert longest < time_limit(max_wait)
 

@@ -98,9 +98,7 @@ def test_many_sessions_subscribe_to_many_retained_messages_at_once(cluster, brok
             writer.expect_id(PUBACK, packet_id)
     clients = sessions(broker, range(3), RETAINED_SESSIONS)
     limit = quota([node["pid"] for node in cluster.nodes], cores) if cores else contextlib.nullcontext()
-    # A snapshot takes much of a limited leader's CPU, so its renewals can be late enough for the followers to replace it.
-    bystanders = undisturbed(cluster, may_replace_leader=cores is not None)
-    with limit, bystanders, measured(f"{RETAINED} retained messages for {RETAINED_SESSIONS} sessions"):
+    with limit, undisturbed(cluster), measured(f"{RETAINED} retained messages for {RETAINED_SESSIONS} sessions"):
         for client in clients:
             client.send(packets.subscribe(1, ("r/#", 1)))
         receive_each_once(clients, RETAINED)

@@ -18,6 +18,7 @@ use mainstay_proto::mainstay::v1::{
     BackupDescription, BackupPart, ConfirmBackupRequest, ConfirmBackupResponse,
     CreateBackupRequest, backup_part::Part, backup_service_server::BackupService,
 };
+use mainstay_server::runtime::tasks::ThrottledWriter;
 use tokio::{
     runtime::Handle,
     sync::{
@@ -144,13 +145,9 @@ pub async fn create(cluster: &dyn ClusterState) -> Result<BackupParts, Status> {
     Ok(ReceiverStream::new(taken).map(Ok).chain(end).boxed())
 }
 
-fn write(
-    state: &Replica,
-    description: BackupDescription,
-    mut sender: PartSender,
-) -> io::Result<()> {
+fn write(state: &Replica, description: BackupDescription, sender: PartSender) -> io::Result<()> {
     sender.send(Part::Description(description))?;
-    state.write_backup_with(&mut sender, read_repaired)
+    state.write_backup_with(&mut ThrottledWriter::new(sender), read_repaired)
 }
 
 /// A failed read makes the node fetch the file from a peer, within about a second.

@@ -63,7 +63,7 @@ use crate::{
         logging,
         open_files::Files,
         overload, process, random,
-        tasks::{Kind, Tasks, sleep_aligned},
+        tasks::{Kind, Tasks, sleep_aligned, throttle_for_lease},
         tls,
     },
     storage::{connection_log, queued_messages, raft_log, spools},
@@ -116,6 +116,7 @@ pub(super) async fn start(
         passwords: passwords::open(data, config.login.remember_passwords).await,
     };
     let lease_end = LeaseEnd::default();
+    throttle_for_lease(lease_end.clone(), config.timing());
     let (requests, shard_requests) = mpsc::channel(shards::REQUESTS);
     let (reports, peer_events) = mpsc::channel(PEER_EVENTS);
 

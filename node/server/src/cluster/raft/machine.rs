@@ -711,13 +711,13 @@ impl Builder {
         }
     }
 
-    async fn write(&self) -> io::Result<SnapshotFiles> {
+    async fn write(&self) -> io::Result<(SnapshotFiles, Duration)> {
         let (replica, chunks) = (self.replica.clone(), self.chunks.clone());
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
-        let written = blocking(move || -> io::Result<SnapshotFiles> {
-            let snapshot = snapshot::write(&replica, &meta, &snapshots, &chunks)?;
+        let written = blocking(move || -> io::Result<_> {
+            let (snapshot, paused) = snapshot::write(&replica, &meta, &snapshots, &chunks)?;
             remove_older(&snapshots, &snapshot.state);
-            Ok(snapshot)
+            Ok((snapshot, paused))
         });
         written.await?
     }
@@ -728,7 +728,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let mut start;
-        let snapshot = loop {
+        let (snapshot, paused) = loop {
             start = clock::nanos();
             let built = self.write().await;
             metrics::snapshot(self.group, metrics::Direction::Built, built.is_ok());
@@ -746,7 +746,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             }
         };
         let (cost, covered) = &self.replay_cost;
-        cost.handle_snapshot(*covered, clock::nanos().saturating_sub(start));
+        // Pauses cost no CPU, so they must not postpone the next snapshot.
+        let took = clock::nanos().saturating_sub(start + paused.as_nanos() as u64);
+        cost.handle_snapshot(*covered, took);
         let replaced = {
             let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
             // One of the leader's may have been installed meanwhile.

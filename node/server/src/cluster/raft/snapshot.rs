@@ -3,7 +3,10 @@
 //! The machine writes and reads files, the network sends them, `snapshot_receiver` receives them. The spool chunks that a snapshot names are durable before it
 //! gets its own name.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use mainstay_core::state::replica::Replica;
@@ -15,7 +18,7 @@ use super::{
     codec,
     types::{SnapshotMeta, TypeConfig, Vote},
 };
-use crate::runtime::tasks::blocking;
+use crate::runtime::tasks::{ThrottledWriter, blocking};
 use crate::storage::{
     queued_messages::ContentCache,
     raft_log::{self, Index, Snapshot, SnapshotReader, SnapshotWriter, Snapshots},
@@ -44,20 +47,22 @@ pub(super) struct Head {
     pub(super) length: u64,
 }
 
-/// Writes the state to a file that is whole and durable at the return; blocks on the disk.
+/// Writes the state to a file that is whole and durable at the return; blocks on the disk. Also returns how long it was throttled.
 pub(super) fn write(
     replica: &Replica,
     meta: &SnapshotMeta,
     snapshots: &Snapshots,
     store: &ChunkStore,
-) -> io::Result<SnapshotFiles> {
+) -> io::Result<(SnapshotFiles, Duration)> {
     let index = Index(meta.last_log_id.map_or(0, |id| id.index));
     let chunks = store.keep_all(replica.spools().chunks())?;
     #[cfg(test)]
     let replica = &super::simulation::state_to_snapshot(replica, index.0);
     let mut sink = Sink(snapshots.create(index, &codec::encode(meta)?)?);
-    replica.write_snapshot_to(&mut sink)?;
-    Ok(finish(sink.0, index, chunks, store)?)
+    let mut throttled = ThrottledWriter::new(&mut sink);
+    replica.write_snapshot_to(&mut throttled)?;
+    let paused = throttled.paused();
+    Ok((finish(sink.0, index, chunks, store)?, paused))
 }
 
 /// Makes the chunks durable, and then the snapshot.

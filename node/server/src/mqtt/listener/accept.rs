@@ -18,13 +18,19 @@ use super::{
 use crate::{
     mqtt::listener::reject::Reject,
     runtime::{
-        logging, sockets,
-        tasks::{Kind, clock},
+        logging::{self, Throttle},
+        sockets,
+        tasks::{Kind, clock, is_renewal_late},
     },
 };
 
 /// Between two tries when accepting fails for want of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Between two connections while lease renewals are late. Even refusing a storm can take half of a small node's CPU.
+const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
+/// So many throttled connections in a row take 5 s, which is longer than an election.
+const THROTTLED_BEFORE_WARNING: u32 = 250;
+static THROTTLE_WARNINGS: Throttle = Throttle::per_minute();
 
 impl ClientListener {
     /// Accepts on the sockets that [`super::bind()`] opened, until the node stops. Between [`Gate::close`](super::Gate::close)
@@ -71,7 +77,9 @@ impl ClientListener {
 
     async fn accept(self: &Arc<Self>, mut backlog: Backlog<'_>) {
         let gate = &self.context.gate;
+        let mut throttled = 0;
         loop {
+            self.pause_for_renewals(&mut throttled).await;
             let (stream, peer) = match backlog.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -96,6 +104,26 @@ impl ClientListener {
             };
             self.admit(stream, newcomer);
         }
+    }
+
+    /// `throttled` counts the pauses since renewals were last on time.
+    async fn pause_for_renewals(&self, throttled: &mut u32) {
+        if !is_renewal_late() {
+            *throttled = 0;
+            return;
+        }
+        *throttled += 1;
+        let listener = self.kind().label();
+        if throttled.is_multiple_of(THROTTLED_BEFORE_WARNING)
+            && let Some(left_out) = THROTTLE_WARNINGS.take(listener)
+        {
+            tracing::warn!(
+                listener,
+                left_out,
+                "accepting connections slowly because lease renewals are late; check the CPU of this node and the leader, and the network between them"
+            );
+        }
+        tokio::time::sleep(THROTTLE_PAUSE).await;
     }
 
     fn admit(self: &Arc<Self>, stream: TcpStream, newcomer: admission::NewConnection) {

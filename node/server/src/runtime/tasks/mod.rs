@@ -10,6 +10,7 @@ pub mod clock_offset;
 mod kind;
 mod priority;
 mod spawn;
+mod throttling;
 
 pub use aligned::sleep_aligned;
 pub(crate) use blocking::block_in_place;
@@ -19,3 +20,6 @@ pub use kind::{Kind, OnFailure, OnStop};
 pub use priority::lower_priority;
 pub(crate) use priority::run_at_low_priority;
 pub use spawn::{Failure, Tasks};
+pub(crate) use throttling::is_renewal_late;
+#[doc(hidden)]
+pub use throttling::{ThrottledWriter, throttle_for_lease};

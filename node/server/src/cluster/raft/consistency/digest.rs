@@ -4,7 +4,10 @@ use std::{fmt, io};
 
 use mainstay_core::state::replica::Replica;
 
-use crate::storage::backup_file::{StateDigest, StateHasher};
+use crate::{
+    runtime::tasks::ThrottledWriter,
+    storage::backup_file::{StateDigest, StateHasher},
+};
 
 /// SHA-256 of [`Replica::write_digest_input`]. Another algorithm needs a new [`Replica::DIGEST_VERSION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,7 +17,7 @@ impl Digest {
     /// Blocks: it reads the whole state, with the contents that are on disk.
     pub(super) fn of(replica: &Replica) -> io::Result<Self> {
         let mut hasher = StateHasher::default();
-        replica.write_digest_input(&mut hasher)?;
+        replica.write_digest_input(&mut ThrottledWriter::new(&mut hasher))?;
         Ok(Self(hasher.finish()))
     }
 }

@@ -366,7 +366,7 @@ pub(super) fn make(
         link_chunks(files, from, &new.join(SPOOLS))?;
     }
     let written = snapshot::write(&state, &meta, &snapshots, &chunks);
-    let written = written.map_err(RestoreError::Write)?;
+    let (written, _) = written.map_err(RestoreError::Write)?;
     // Two states may be more than memory has room for.
     drop(state);
     // As the node will at its start.
