@@ -1,6 +1,7 @@
 """After a failover, the other nodes log in the failed node's devices without verifying their passwords again."""
 
 import signal
+import statistics
 from pathlib import Path
 
 import pytest
@@ -78,29 +79,42 @@ def test_a_verified_password_is_shared_until_it_is_deleted():
 def failover_seconds(space, firmware, passwords):
     cluster, what = space.cluster, f"{passwords} passwords"
     with fleet_of(space, DEVICES, firmware) as fleet:
-        with measured(f"the first connect, {what}", fleet):
+        with measured(f"the connect, {what}", fleet):
             fleet.reconnect(WAIT)
         wait_cached(cluster, range(3), passwords)
         leader = cluster.wait_leader()
         count = sum(admin.counted(cluster.nodes[leader], "mainstay_connections", "listener").values())
         fleet.avoid(cluster.nodes[leader]["mqtt"])
+        survivors = [node for number, node in enumerate(cluster.nodes) if number != leader]
+        hashing = sum(map(hashing_nanoseconds, survivors))
         with measured(f"the failover, {what}", fleet) as timing:
             cluster.end_node(leader, signal.SIGKILL)
             fleet.wait_for("lost", count, WAIT)
             fleet.wait_for("online", DEVICES, WAIT)
         assert fleet.counts()["lost"] == count
+        # The median would hide one failover with hashes, which take about a minute for all of the node's devices.
+        hashing_seconds = (sum(map(hashing_nanoseconds, survivors)) - hashing) / 1e9
+        print(f"hashing: {hashing_seconds:.2f} s")
+        assert hashing_seconds < 1
+    cluster.start_node(leader)
+    cluster.wait_ready(leader)
     return timing.seconds
+
+
+def median_failover_seconds(space, firmware, passwords):
+    """Single failovers of the same fleet differ by nearly as much as the test allows between two fleets."""
+    return statistics.median(failover_seconds(space, firmware, passwords) for _ in range(5))
 
 
 @pytest.mark.long
 def test_a_failover_with_a_password_for_each_device_takes_little_longer(tmp_path):
     with small_cluster() as cluster, Space(cluster) as space:
-        shared = failover_seconds(space, Firmware(lambda _: space.own), 1)
+        shared = median_failover_seconds(space, Firmware(lambda _: space.own), 1)
     with small_cluster() as cluster, Space(cluster) as space:
         for first in range(0, DEVICES, BATCH):
             users = "".join(f'[[broker.user]]\nname = "{name}"\npassword = "Password-{name}"\nroles = ["readwrite"]\n'
                             for name in device_names(DEVICES)[first:first + BATCH])
             (file := tmp_path / "users.toml").write_text(f'[[broker]]\nid = "{space.id}"\nname = "{space.name}"\n{users}')
             cluster.local("apply", file, seconds=WAIT)
-        own = failover_seconds(space, Firmware(lambda name: space.login(name, f"Password-{name}")), DEVICES)
+        own = median_failover_seconds(space, Firmware(lambda name: space.login(name, f"Password-{name}")), DEVICES)
     assert own <= 1.5 * shared
