@@ -230,6 +230,33 @@ def test_a_member_can_also_have_an_ordinary_persistent_subscription(case, kind):
     assert [m.payload for m in again if m.topic == group.topic] == numbered(10, 10)
 
 
+@pytest.mark.ways("one")
+def test_a_member_gets_a_whole_batch_where_the_packet_ids_of_its_group_and_its_queue_meet(case):
+    """The queue's IDs count from 1, and the group's from a number that differs for each connection."""
+    group, publisher, own = Group(case), case.client(), case.topic("own")
+    member = group.join(PERSISTENT_5)
+    member.subscribe(own)
+    publisher.publish(group.topic, b"first")
+    for _ in range(1_000):
+        if (first := group.next().message).packet_id in range(10, 3_000):
+            break
+        member = group.resume(group.disconnect(member))
+    else:
+        pytest.fail("no connection began with a low packet ID")
+    member.answer(first)
+    filler, earlier = case.v3.client(), numbered(first.packet_id - 5)
+    for payload in earlier:
+        filler.publish(own, payload, wait=False)
+    assert payloads(group.receive(len(earlier))) == earlier
+
+    group.publish(publisher, numbered(10))
+    batch = group.take(10)
+    for payload in numbered(10):
+        publisher.publish(own, payload)
+    batch += group.take(10)
+    assert len({message.packet_id for _, message in batch}) == 20
+
+
 @kinds("5")
 def test_a_session_gets_a_copy_for_each_group_and_one_for_its_ordinary_subscriptions(case, kind):
     """Each has the identifier of its own subscription. [MQTT-3.3.4-3] [MQTT-3.3.4-5]"""

@@ -148,10 +148,10 @@ impl QueueDelivery {
         self.sent.unacked() + shared.len() < usize::from(self.window)
     }
 
-    /// Whether a message of the queue has this identifier, or had it on an earlier connection and is not acknowledged.
-    pub(super) fn reserves(&self, id: PacketId) -> bool {
+    /// Whether this identifier belongs to a sent message that is not consumed, or to one of the next `ahead` messages.
+    pub(super) fn reserves(&self, id: PacketId, ahead: u16) -> bool {
         u64::from(Backlog::packet_id(self.consumed).steps_to(id))
-            < self.sent_below().saturating_sub(self.consumed)
+            < self.sent_below().saturating_sub(self.consumed) + u64::from(ahead)
     }
 
     /// Whether the queue has no room for more.
@@ -379,7 +379,7 @@ impl QueueDelivery {
                 DeliveryStep::Nothing
             } else {
                 if entry.qos != QoS::AtMostOnce
-                    && (!self.has_room(shared) || shared.may_contain(id_of(position)))
+                    && (!self.has_room(shared) || shared.contains(id_of(position)))
                 {
                     break;
                 }

@@ -152,6 +152,11 @@ impl UnackedMessages {
 
     /// Skips the identifiers that are in use elsewhere. Returns whether [`Self::take`] then has one.
     pub(super) fn skip_reserved(&mut self, is_reserved: impl Fn(PacketId) -> bool) -> bool {
+        // Stepping to the end of the reserved range would give different connections the same first identifier.
+        if self.sent.is_empty() && is_reserved(self.next) {
+            let opposite = self.next.value().wrapping_add(u16::MAX / 2);
+            self.next = PacketId::new(opposite).unwrap_or(PacketId::MIN);
+        }
         for _ in 0..u16::MAX {
             if !self.has_room() || !is_reserved(self.next) {
                 return self.has_room();
@@ -159,14 +164,6 @@ impl UnackedMessages {
             self.next = self.next.next();
         }
         false
-    }
-
-    /// Whether an identifier lies between the oldest one in use and the next.
-    #[inline]
-    pub(super) fn may_contain(&self, id: PacketId) -> bool {
-        self.sent.front().is_some_and(|oldest| {
-            oldest.id == self.next || oldest.id.steps_to(id) < oldest.id.steps_to(self.next)
-        })
     }
 
     /// The client has a message of QoS 2; whether that was news.
@@ -180,8 +177,16 @@ impl UnackedMessages {
     }
 
     /// Whether a message has this identifier.
+    #[inline]
     pub fn contains(&self, id: PacketId) -> bool {
-        self.sent.iter().any(|sent| sent.id == id)
+        // Identifiers are given out in a circle that never passes the oldest.
+        self.sent.front().is_some_and(|oldest| {
+            let steps = |id| oldest.id.steps_to(id);
+            let found = self
+                .sent
+                .binary_search_by_key(&steps(id), |sent| steps(sent.id));
+            found.is_ok()
+        })
     }
 
     /// The last acknowledgement of a message came, a PUBACK, a PUBCOMP or a PUBREC that refuses it; whether one waited for it.

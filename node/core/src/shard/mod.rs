@@ -87,6 +87,8 @@ mod missing_contents_test;
 #[cfg(test)]
 mod node_suspension_test;
 #[cfg(test)]
+mod packet_ids_test;
+#[cfg(test)]
 mod path_change_test;
 #[cfg(test)]
 mod persistent_test;

@@ -1,0 +1,87 @@
+//! The queue of a persistent session and its groups use the same packet identifiers.
+
+use super::{persistent_test::Home, test_rig::Rig};
+use crate::{
+    protocol::codec::QoS,
+    session::{AwaitedAck, ConnectOptions, Outbound, Pool, QueueDelivery},
+    state::{injected_bug::InjectedBug, persistent_sessions::Backlog},
+    time::ClusterTime,
+};
+
+const WINDOW: u16 = 8;
+const QOS: QoS = QoS::AtLeastOnce;
+
+/// The next message of a group gets this identifier, unless it is reserved.
+fn outbound_at(next: u16) -> Outbound {
+    let mut outbound = Outbound::new(ConnectOptions::default(), WINDOW);
+    for _ in 1..next {
+        let id = outbound.unacked().take(QOS).unwrap();
+        outbound.unacked().handle_last(id, AwaitedAck::Puback);
+    }
+    outbound
+}
+
+#[test]
+fn a_client_that_acknowledges_nothing_gets_a_full_window_wherever_the_identifiers_meet() {
+    for start in [65_534, 65_535, 1, 3, WINDOW, WINDOW + 1] {
+        for of_groups in 1..WINDOW {
+            let mut home = Home::open(&mut Rig::alone());
+            for _ in 0..WINDOW {
+                home.push("own", QOS);
+            }
+            let backlog = home.queues.backlog(home.number).unwrap();
+            let mut queue = QueueDelivery::new(backlog, false, WINDOW, InjectedBug::default());
+            let mut outbound = outbound_at(start);
+            let mut taken = Vec::new();
+            for _ in 0..of_groups {
+                assert!(outbound.prepare_shared(QOS, Some(&queue)));
+                taken.push(outbound.unacked().take(QOS).unwrap());
+            }
+            assert!(taken.iter().all(|id| outbound.unacked().contains(*id)));
+
+            let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
+            let sent = queue.pump(output, &mut Pool::default(), &[], time, |_| true);
+
+            let of_queue = u64::from(WINDOW - of_groups);
+            assert_eq!(sent.published[1], of_queue, "{of_groups} from {start}");
+            let mut ids = (0..of_queue).map(Backlog::packet_id);
+            assert!(!ids.any(|id| taken.contains(&id)));
+        }
+    }
+}
+
+/// Or a late acknowledgement from the previous connection would count for another message.
+#[test]
+fn connections_that_begin_at_different_reserved_identifiers_stay_different() {
+    let home = Home::open(&mut Rig::alone());
+    let backlog = home.queues.backlog(home.number).unwrap();
+    // A device's queue has no window of its own.
+    let queue = QueueDelivery::new(backlog, false, u16::MAX, InjectedBug::default());
+    let first_id = |start| {
+        let mut outbound = outbound_at(start);
+        assert!(outbound.prepare_shared(QOS, Some(&queue)));
+        outbound.unacked().take(QOS).unwrap()
+    };
+    assert_ne!(first_id(1), first_id(2));
+}
+
+#[test]
+fn the_queue_waits_for_an_identifier_that_a_message_of_a_group_has_kept() {
+    let mut home = Home::open(&mut Rig::alone());
+    for _ in 0..4 {
+        home.push("own", QOS);
+    }
+    let backlog = home.queues.backlog(home.number).unwrap();
+    let mut queue = QueueDelivery::new(backlog, false, WINDOW, InjectedBug::default());
+    let mut outbound = outbound_at(3);
+    let kept = outbound.unacked().take(QOS).unwrap();
+    let mut pump = |outbound: &mut Outbound| {
+        let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
+        let sent = queue.pump(output, &mut Pool::default(), &[], time, |_| true);
+        sent.published[1]
+    };
+
+    assert_eq!(pump(&mut outbound), 2);
+    outbound.unacked().handle_last(kept, AwaitedAck::Puback);
+    assert_eq!(pump(&mut outbound), 2);
+}
