@@ -29,7 +29,7 @@ def probe(node, count):
     return time.monotonic() - begun
 
 
-def test_accepts_are_throttled_only_while_renewals_are_late():
+def test_accepts_are_throttled_once_renewals_are_late():
     # A third node would elect another leader.
     with Cluster(2, environment=os.environ | LONG_LEASE, default_timing=True) as cluster, Space(cluster) as space:
         leader = cluster.wait_leader()
