@@ -190,16 +190,38 @@ def test_status_of_one_broker_has_no_generated_id_and_follows_certificates_queue
         publisher.drop()
 
 
-def test_a_lost_quorum_is_listed_by_the_node_that_is_left() -> None:
+def kill_both_at_once(cluster: Cluster) -> None:
+    # A node serves before its links are open, but a SUBACK waits for a report over a link from each peer.
+    with Space(cluster) as space:
+        assert space.client(space.own).subscribe("any") == [1]
+    # While n2 is paused, there is no quorum that could declare n1 down.
+    cluster.signal(2, signal.SIGSTOP)
+    for node in (1, 2):
+        cluster.signal(node, signal.SIGKILL)
+
+
+def kill_one_after_the_other(cluster: Cluster) -> None:
+    # A follower first, so that no election can cost n0 its lease.
+    first, second = (2, 1) if cluster.leader() == 1 else (1, 2)
+    cluster.end_node(first, signal.SIGKILL)
+    until("it is declared down", lambda: any(member["state"] == "down" for member in cluster.status()["members"]), WAIT)
+    cluster.end_node(second, signal.SIGKILL)
+
+
+@pytest.mark.parametrize(("kill", "cause", "text"), [
+    (kill_both_at_once, "links_lost", "lost its links"),
+    # A node that was declared down may still vote, so its missing link does not end the lease.
+    (kill_one_after_the_other, "no_lease", "no leader renewed its lease"),
+])
+def test_a_lost_quorum_is_listed_by_the_node_that_is_left(kill: Callable[[Cluster], None], cause: str, text: str) -> None:
     with Cluster(3, default_timing=True) as cluster:
         until("the cluster is healthy", lambda: cluster.status()["health"] == "healthy", WAIT, 0.25)
-        for node in (1, 2):
-            cluster.end_node(node, signal.SIGKILL)
+        kill(cluster)
         found = wait_for(lambda: [item for item in items(cluster.apis[0]) if item["kind"] != "cluster_warning"],
                          ["no_quorum", "node_unhealthy", "node_unhealthy", "node_fenced"])
         assert found[0]["kind"] == "no_quorum" and found[0]["advice"] and {item["node"] for item in found[1:3]} == {"n1", "n2"}
-        assert (found[3]["node"], found[3]["reason"]) == ("n0", "links_lost") and "lost its links" in found[3]["description"]
-        assert admin.counted(cluster.nodes[0], "mainstay_fences_total", "cause") == {"links_lost": 1}
+        assert (found[3]["node"], found[3]["reason"]) == ("n0", cause) and text in found[3]["description"]
+        assert admin.counted(cluster.nodes[0], "mainstay_fences_total", "cause") == {cause: 1}
         until("the cause is logged once", lambda: cluster.output().count("the node closes all its clients") == 1, WAIT)
         code, out, err = cluster.run("status")
         assert code == 0 and out.startswith("cluster: unavailable"), (out, err)
