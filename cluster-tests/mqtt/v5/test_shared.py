@@ -231,30 +231,22 @@ def test_a_member_can_also_have_an_ordinary_persistent_subscription(case, kind):
 
 
 @pytest.mark.ways("one")
-def test_a_member_gets_a_whole_batch_where_the_packet_ids_of_its_group_and_its_queue_meet(case):
-    """The queue's IDs count from 1, and the group's from a number that differs for each connection."""
+def test_the_packet_ids_of_a_group_are_far_ahead_of_those_of_the_queue(case):
+    """The queue's IDs count from 1, and the group's from a number that differs for each connection. Where they meet, the
+    queue waits, and after a reconnect a late PUBACK for the group's message would count for the queue's."""
     group, publisher, own = Group(case), case.client(), case.topic("own")
     member = group.join(PERSISTENT_5)
     member.subscribe(own)
-    publisher.publish(group.topic, b"first")
-    for _ in range(1_000):
-        if (first := group.next().message).packet_id in range(10, 3_000):
-            break
+    publisher.publish(group.topic, b"job")
+    ids = []
+    for _ in range(20):
+        ids.append(group.next().message.packet_id)
         member = group.resume(group.disconnect(member))
-    else:
-        pytest.fail("no connection began with a low packet ID")
-    member.answer(first)
-    filler, earlier = case.v3.client(), numbered(first.packet_id - 5)
-    for payload in earlier:
-        filler.publish(own, payload, wait=False)
-    assert payloads(group.receive(len(earlier))) == earlier
+    assert min(ids) > 32_768 and len(set(ids)) > 1, ids
 
-    group.publish(publisher, numbered(10))
-    batch = group.take(10)
     for payload in numbered(10):
         publisher.publish(own, payload)
-    batch += group.take(10)
-    assert len({message.packet_id for _, message in batch}) == 20
+    assert sorted(message.packet_id for _, message in group.take(11))[:10] == list(range(1, 11))
 
 
 @kinds("5")

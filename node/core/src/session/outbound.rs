@@ -201,11 +201,8 @@ impl Outbound {
                 _ if qos == QoS::AtMostOnce => true,
                 None => self.unacked.has_room(),
                 Some(queue) => {
-                    // The queue's identifiers are fixed, so it would wait for a message that took one of its next window.
-                    // A client that acknowledges in batches would then wait for the queue.
-                    let window = self.unacked.window();
                     queue.has_room(&self.unacked)
-                        && self.unacked.skip_reserved(|id| queue.reserves(id, window))
+                        && self.unacked.skip_reserved(|id| queue.reserves(id))
                 }
             }
     }

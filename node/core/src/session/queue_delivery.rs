@@ -23,6 +23,11 @@ use crate::{
     time::{ClusterTime, Moment},
 };
 
+/// The identifiers from the first unconsumed message on that groups must not use: half of all, and twice the largest window.
+/// A queued message has a fixed identifier and waits while a group's message has it, so this is how far the queue can
+/// advance, from that position, while the client works on a message of a group.
+const RESERVED_IDS: u32 = 32_768;
+
 /// How much of the queue one connection has sent, and what was acknowledged.
 ///
 /// - `sent` are positions in order, all below `next`, within the window of the queue.
@@ -148,10 +153,9 @@ impl QueueDelivery {
         self.sent.unacked() + shared.len() < usize::from(self.window)
     }
 
-    /// Whether this identifier belongs to a sent message that is not consumed, or to one of the next `ahead` messages.
-    pub(super) fn reserves(&self, id: PacketId, ahead: u16) -> bool {
-        u64::from(Backlog::packet_id(self.consumed).steps_to(id))
-            < self.sent_below().saturating_sub(self.consumed) + u64::from(ahead)
+    /// Whether groups must not use this identifier; see [`RESERVED_IDS`].
+    pub(super) fn reserves(&self, id: PacketId) -> bool {
+        Backlog::packet_id(self.consumed).steps_to(id) < RESERVED_IDS
     }
 
     /// Whether the queue has no room for more.

@@ -153,7 +153,7 @@ impl UnackedMessages {
     /// Skips the identifiers that are in use elsewhere. Returns whether [`Self::take`] then has one.
     pub(super) fn skip_reserved(&mut self, is_reserved: impl Fn(PacketId) -> bool) -> bool {
         // Stepping to the end of the reserved range would give different connections the same first identifier.
-        if self.sent.is_empty() && is_reserved(self.next) {
+        if !self.has_any && self.sent.is_empty() && is_reserved(self.next) {
             let opposite = self.next.value().wrapping_add(u16::MAX / 2);
             self.next = PacketId::new(opposite).unwrap_or(PacketId::MIN);
         }

@@ -1,7 +1,10 @@
 //! The queue of a persistent session and its groups use the same packet identifiers.
 
+use std::collections::BTreeSet;
+
 use super::{persistent_test::Home, test_rig::Rig};
 use crate::{
+    ids::{Epoch, LogPosition},
     protocol::codec::QoS,
     session::{AwaitedAck, ConnectOptions, Outbound, Pool, QueueDelivery},
     state::{injected_bug::InjectedBug, persistent_sessions::Backlog},
@@ -57,12 +60,29 @@ fn connections_that_begin_at_different_reserved_identifiers_stay_different() {
     let backlog = home.queues.backlog(home.number).unwrap();
     // A device's queue has no window of its own.
     let queue = QueueDelivery::new(backlog, false, u16::MAX, InjectedBug::default());
-    let first_id = |start| {
-        let mut outbound = outbound_at(start);
+    let first_id = |epoch| {
+        let mut outbound = Outbound::new(ConnectOptions::default(), WINDOW);
+        outbound
+            .unacked()
+            .share_with_groups(Epoch(LogPosition(epoch)));
+        assert!(outbound.prepare_shared(QOS, Some(&queue)));
+        outbound.unacked().take(QOS).unwrap().value()
+    };
+    assert_eq!((1..=50).map(first_id).collect::<BTreeSet<_>>().len(), 50);
+}
+
+#[test]
+fn overlapping_messages_of_groups_stay_half_the_identifiers_ahead_of_the_queue() {
+    let home = Home::open(&mut Rig::alone());
+    let backlog = home.queues.backlog(home.number).unwrap();
+    let queue = QueueDelivery::new(backlog, false, WINDOW, InjectedBug::default());
+    let mut outbound = outbound_at(65_534);
+    let ids = [(); 4].map(|()| {
         assert!(outbound.prepare_shared(QOS, Some(&queue)));
         outbound.unacked().take(QOS).unwrap()
-    };
-    assert_ne!(first_id(1), first_id(2));
+    });
+    assert_eq!(ids.map(|id| id.value()), [65_534, 65_535, 32_769, 32_770]);
+    assert!(ids.iter().all(|id| outbound.unacked().contains(*id)));
 }
 
 #[test]
