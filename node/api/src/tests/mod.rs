@@ -6,6 +6,7 @@ mod test_integrations;
 mod test_resources;
 
 mod access;
+mod apply;
 mod backup;
 mod bindings;
 mod conditions;

@@ -46,6 +46,8 @@ struct Inner {
     now: WallTime,
     /// Runs once, before the next change is applied.
     before: Option<Change>,
+    /// Run once, before the next proposed command.
+    before_command: Vec<Command>,
     has_quorum: bool,
     /// Whether another node has not applied yet what this one has.
     others_lag: bool,
@@ -69,6 +71,7 @@ impl SingleNodeCluster {
             incarnation: Incarnation(LogPosition::new(Index(1), 0)),
             now: START,
             before: None,
+            before_command: Vec::new(),
             has_quorum: true,
             others_lag: false,
             published: Vec::new(),
@@ -99,6 +102,10 @@ impl SingleNodeCluster {
     /// Has another client's change applied right before the next one.
     pub(super) fn set_before(&self, change: Change) {
         self.0.lock().unwrap().before = Some(change);
+    }
+
+    pub(super) fn set_before_command(&self, commands: Vec<Command>) {
+        self.0.lock().unwrap().before_command = commands;
     }
 
     /// Lets the cluster use all that this build knows. Tests begin at the first level.
@@ -190,6 +197,9 @@ impl ClusterState for SingleNodeCluster {
     async fn propose_command(&self, command: Command) -> Result<Outcome, Unavailable> {
         let mut inner = self.0.lock().unwrap();
         if inner.has_quorum {
+            for earlier in std::mem::take(&mut inner.before_command) {
+                inner.apply_command(earlier);
+            }
             Ok(inner.apply_command(command))
         } else {
             Err(Unavailable::NoQuorum)

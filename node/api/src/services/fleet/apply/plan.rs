@@ -59,6 +59,8 @@ pub(super) struct Step {
     pub(super) is_change: bool,
     /// It is proposed even without edits, since the state has a deferral or a difference for the object.
     pub(super) is_tracked: bool,
+    /// The file lists an object whose deletion or change is deferred, and so withdraws or renews the deferral.
+    pub(super) meets_deferral: bool,
 }
 
 impl Plan {
@@ -244,6 +246,9 @@ impl Step {
                     is_made = true;
                     continue;
                 }
+                Ok(_) if self.is_overtaken(&cluster.newest()) => {
+                    Status::aborted("its deferred change was completed during the request")
+                }
                 Ok(Outcome::Unchanged) => continue,
                 Ok(Outcome::Refused(refusal)) => {
                     refused(refusal, self.edits.first(), cluster.newest().catalog())
@@ -258,6 +263,11 @@ impl Step {
             self.change(is_made && (is_guarded || self.is_change)),
             Ok(()),
         )
+    }
+
+    /// For a step that had no effect: whether the deferral has ended since the plan was made.
+    fn is_overtaken(&self, state: &Replica) -> bool {
+        self.meets_deferral && !state.managed().deferred.contains_key(&self.object)
     }
 
     /// A user that is spared instead of deleted is updated: it is disabled.

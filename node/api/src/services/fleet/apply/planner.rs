@@ -130,6 +130,7 @@ impl Planner<'_> {
             keys: Vec::new(),
             is_change: false,
             is_tracked: false,
+            meets_deferral: false,
         });
         &mut self.plan.steps[index]
     }
@@ -155,7 +156,7 @@ impl Planner<'_> {
         }
         let name = object.name().to_owned();
         let step = self.begin(action, object, &name, id);
-        (step.is_change, step.is_tracked) = (resumes, is_tracked);
+        (step.is_change, step.is_tracked, step.meets_deferral) = (resumes, is_tracked, resumes);
         !exists || self.mode == Mode::Apply
     }
 
