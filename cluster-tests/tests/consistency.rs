@@ -15,6 +15,7 @@ use cluster_tests::harness::{
     released_mainstay, run_test, until,
 };
 use serde::Deserialize;
+use tokio::task::JoinSet;
 
 const TEST_WITHIN: Duration = Duration::from_secs(240);
 /// For a node to start or stop, and for a diverged one to be out of service.
@@ -262,6 +263,25 @@ fn a_fork_in_released_data_is_found_by_the_upgrade() {
         recover(&cluster, 2).await;
         cluster.start_node(2);
         assert_eq!(retained(&cluster, 2).await, damaged_value);
+    });
+}
+
+/// Members skip a marker that another one follows at once.
+#[test]
+fn simultaneous_checks_all_find_a_healthy_cluster_consistent() {
+    run_test(TEST_WITHIN, async {
+        let cluster = ServedCluster::start("simultaneous-checks", 3, "").await;
+        all_consistent(&cluster, 0).await;
+        let mut callers = JoinSet::new();
+        for caller in 0..9 {
+            let data = cluster.data(caller % 3);
+            callers.spawn(async move {
+                for _ in 0..20 {
+                    succeed(&data, &["cluster", "verify"]).await;
+                }
+            });
+        }
+        callers.join_all().await;
     });
 }
 

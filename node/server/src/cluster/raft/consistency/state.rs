@@ -44,6 +44,8 @@ const KEPT_DIGESTS: usize = 8;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// `cluster verify` waits this long for digests. The check itself continues.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
+/// `cluster verify` waits for at most this many checks. A member that cannot compute a digest skips all of them.
+const VERIFY_CHECKS: usize = 8;
 /// A diverged node stays in Raft at most this long, to hand over leadership and commit the end of its incarnation. Otherwise
 /// publishers on the other nodes would wait for an election and for its lease to expire.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -171,27 +173,50 @@ impl Consistency {
         warnings
     }
 
-    /// Runs a check now, and waits for its result.
+    /// Runs a check now, and waits for its result. A member skips a marker if another one follows at once, as when a node
+    /// starts, or if it installs a snapshot. The result is then that of a later marker.
     pub(crate) async fn verify(&self) -> Result<CheckResult, VerifyError> {
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
+        let mut result = self.check(None, deadline).await?;
+        for _ in 1..VERIFY_CHECKS {
+            let is_skipped = result.members.iter().any(|one| one.verdict.is_skipped());
+            if !is_skipped || Instant::now() >= deadline {
+                break;
+            }
+            // A new marker could make members skip the one that another caller waits for.
+            let later = Some(self.markers.newest()).filter(|newest| *newest > result.index);
+            result = self.check(later, deadline).await?;
+        }
+        Ok(result)
+    }
+
+    /// Waits for the check at `marker`, or at a new one.
+    async fn check(
+        &self,
+        marker: Option<Index>,
+        deadline: Instant,
+    ) -> Result<CheckResult, VerifyError> {
         let result = |marker, missing| {
             let members = self.shared.status().members;
             self.findings.borrow().result(marker, members, missing)
         };
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let leader_deadline = Instant::now() + LEADER_TIMEOUT;
         let marker = loop {
             if self.divergence().is_some() {
                 let missing = "this node is out of service; run the command on another node";
                 return Ok(result(Index(u64::MAX), missing));
             }
+            if let Some(marker) = marker {
+                break marker;
+            }
             match self.shared.propose(&MARKER).await {
                 Ok(index) => break index,
-                Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                Err(_) if Instant::now() < leader_deadline => sleep(RETRY_PAUSE).await,
                 Err(_) => return Err(VerifyError),
             }
         };
         let mut findings = self.findings.subscribe();
         let complete = findings.wait_for(|found| found.is_diverged || found.is_complete(marker));
-        let deadline = Instant::now() + VERIFY_TIMEOUT;
         drop(timeout_at(deadline, complete).await);
         let mut result = result(
             marker,

@@ -10,6 +10,8 @@ use mainstay_proto::internal::v1::StateReport;
 
 use super::digest::Digest;
 
+const SKIPPED: &str = "it skipped this check while it started or caught up";
+
 /// How a member's state compares with those of the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -44,6 +46,11 @@ impl Verdict {
             _ => None,
         }
     }
+
+    /// Whether the member, or its replica of a data group, passed the marker without a digest.
+    pub(super) fn is_skipped(&self) -> bool {
+        self.reason().is_some_and(|text| text.ends_with(SKIPPED))
+    }
 }
 
 /// What one member says about one marker.
@@ -74,7 +81,7 @@ impl Report {
                 Self::Incomparable("its release computes another digest version")
             }
             _ if report.done_through < marker.0 => Self::Pending,
-            _ => Self::Incomparable("it skipped this check while it started or caught up"),
+            _ => Self::Incomparable(SKIPPED),
         }
     }
 
