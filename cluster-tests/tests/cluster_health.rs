@@ -421,7 +421,40 @@ async fn start_data_groups(test: &str) -> (ServedCluster, Login) {
     (cluster, login)
 }
 
-/// A node that cannot call a data group's leader has its messages forwarded, and a leader that nobody can call hands over.
+/// The nodes whose replicas of the data group with this index are up.
+fn replicas_of(status: &Status, group: usize) -> Vec<usize> {
+    let group = status.data_groups.get(group);
+    let replicas = group.and_then(|group| group["replicas"].as_array());
+    let replicas = replicas.into_iter().flatten();
+    let up = replicas.filter(|replica| replica["state"] == "up");
+    up.filter_map(|replica| replica["node"].as_str()?.strip_prefix('n')?.parse().ok())
+        .collect()
+}
+
+/// Waits until each node has one replica, and the second data group has a partition and a leader that stays.
+async fn wait_for_group_leader(cluster: &ServedCluster) -> (Status, usize) {
+    let leader_of = |status: &Status| {
+        let group = status.data_groups.get(1);
+        let group = group.filter(|group| group["partitions"] == 1)?;
+        // The leader hands over to a node that does not consume.
+        let name = group["leader"].as_str();
+        let name = name.filter(|name| group["consumer"] != *name)?;
+        name.strip_prefix('n')?.parse::<usize>().ok()
+    };
+    let what = "each node has one replica, and group 2 a leader";
+    let status = wait_for_status(cluster, 0, what, |status| {
+        // A node that was wiped may return in the other group.
+        let (first, second) = (replicas_of(status, 0), replicas_of(status, 1));
+        let is_spread = (first.len(), second.len()) == (3, 3)
+            && !first.iter().any(|node| second.contains(node));
+        is_spread && leader_of(status).is_some()
+    })
+    .await;
+    let leader = leader_of(&status).unwrap();
+    (status, leader)
+}
+
+/// A node that cannot call a data group's leader has its messages forwarded.
 #[test]
 fn a_data_group_takes_messages_across_one_way_firewalls() {
     run_test(TEST_TIMEOUT, async {
@@ -430,50 +463,14 @@ fn a_data_group_takes_messages_across_one_way_firewalls() {
             .open_within(SOON)
             .await;
         worker.subscribe_all(&["$share/workers/topic"]).await;
-        let leader_of = |status: &Status| {
-            let group = status
-                .data_groups
-                .get(1)
-                .filter(|group| group["partitions"] == 1)?;
-            // The leader hands over to a node that does not consume.
-            let name = group["leader"]
-                .as_str()
-                .filter(|name| group["consumer"] != *name)?;
-            name.strip_prefix('n')?.parse::<usize>().ok()
-        };
-        // A node that was wiped may return in the other group.
-        let replicas_of = |status: &Status, group: usize| -> Vec<usize> {
-            let replicas = status
-                .data_groups
-                .get(group)
-                .and_then(|group| group["replicas"].as_array());
-            let up = replicas
-                .into_iter()
-                .flatten()
-                .filter(|replica| replica["state"] == "up");
-            up.filter_map(|replica| replica["node"].as_str()?.strip_prefix('n')?.parse().ok())
-                .collect()
-        };
-        let (caller, leader, replicas) = loop {
-            let status = wait_for_status(
-                &cluster,
-                0,
-                "each node has one replica, and group 2 a leader",
-                |status| {
-                    let (first, second) = (replicas_of(status, 0), replicas_of(status, 1));
-                    let is_spread = (first.len(), second.len()) == (3, 3)
-                        && !first.iter().any(|node| second.contains(node));
-                    is_spread && leader_of(status).is_some()
-                },
-            )
-            .await;
-            let replicas = replicas_of(&status, 1);
-            let (leader, members) = (leader_of(&status).unwrap(), status.members);
+        let (caller, leader) = loop {
+            let (status, leader) = wait_for_group_leader(&cluster).await;
+            let members = status.members;
             // Of two nodes, the one with the lower ID opens their link, which must stand.
             match (0..6).find(|node| {
                 members[*node].id > members[leader].id && members[*node].role != "leader"
             }) {
-                Some(caller) => break (caller, leader, replicas),
+                Some(caller) => break (caller, leader),
                 None => {
                     cluster.kill_node(leader).await;
                     cluster.wipe_node(leader);
@@ -496,9 +493,22 @@ fn a_data_group_takes_messages_across_one_way_firewalls() {
         }
         let warning = format!("n{caller} cannot connect to n{leader}, the leader of data group 2");
         wait_for_warning(&cluster, 0, &warning).await;
+    });
+}
 
-        cluster.proxy().heal();
+#[test]
+fn the_leader_of_a_data_group_hands_over_if_no_follower_can_call_it() {
+    run_test(TEST_TIMEOUT, async {
+        let (cluster, login) = start_data_groups("group-uncalled").await;
+        let worker = Connecting::new(&cluster.mqtt(0), &login, "worker")
+            .open_within(SOON)
+            .await;
+        worker.subscribe_all(&["$share/workers/topic"]).await;
+        let (status, leader) = wait_for_group_leader(&cluster).await;
+        let replicas = replicas_of(&status, 1);
         for follower in replicas.into_iter().filter(|node| *node != leader) {
+            // Cut off from the leader of the metadata log, the node would lose its lease first, and hand over for that reason.
+            assert_eq!(status.members[follower].role, "learner");
             cluster.proxy().drop_calls(follower, leader);
         }
         wait_for_log(&cluster, "no follower can connect to this node").await;
