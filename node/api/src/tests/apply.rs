@@ -1,4 +1,4 @@
-//! A file lists an object again, and the leader completes its deferred deletion between the plan and the first change.
+//! A file lists an object again, and the leader continues its deferred deletion between the plan and the first change.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use mainstay_core::{
         config_file::{FileCommand, ObjectKey},
         groups::{GroupName, GroupSubscription},
         replica::{Claim, Command, GroupJoin, Outcome, SessionRequest},
-        spools::SpoolRecord,
+        spools::{SpoolId, SpoolRecord},
     },
     time::ClusterTime,
 };
@@ -46,6 +46,10 @@ fn user() -> ObjectKey {
 
 fn role() -> ObjectKey {
     ObjectKey::Role(space(), "reader".into())
+}
+
+fn resolve(object: ObjectKey) -> Command {
+    Command::File(Box::new(FileCommand::Resolve { at: START, object }))
 }
 
 /// Gives the user a group with one message. Returns the command that acknowledges it.
@@ -94,6 +98,11 @@ fn add_backlog(node: &TestNode) -> Command {
         window: 8,
     })));
     let spool = node.cluster.newest().groups().iter().next().unwrap().0;
+    append(node, spool)
+}
+
+/// Adds the first message to a spool. Returns the command that acknowledges it.
+fn append(node: &TestNode, spool: SpoolId) -> Command {
     let record = SpoolRecord {
         time: ClusterTime(0),
         key: 1,
@@ -116,7 +125,6 @@ async fn node_with_deferred_deletions(objects: &[ObjectKey]) -> TestNode {
     let acknowledge = add_backlog(&node);
     apply(&node, "").await;
     assert_eq!(node.cluster.newest().managed().deferred.len(), 2);
-    let resolve = |object| Command::File(Box::new(FileCommand::Resolve { at: START, object }));
     let commands = [acknowledge]
         .into_iter()
         .chain(objects.iter().cloned().map(resolve));
@@ -138,4 +146,28 @@ async fn a_role_that_was_deleted_is_created_again() {
     let node = node_with_deferred_deletions(&[user(), role()]).await;
     apply(&node, ROLE).await;
     assert!(node.cluster.newest().object_values(&role()).is_some());
+}
+
+#[tokio::test]
+async fn an_integration_that_was_closed_gets_its_topics_again() {
+    let node = TestNode::new();
+    node.cluster.raise_level();
+    let table = "[[broker.integration]]\nname = \"hook\"\nmqtt_topics = [\"t\"]\n\
+        target.webhook.url = \"http://hooks.invalid/in\"\n";
+    let hook = || {
+        let state = node.cluster.newest();
+        let found = state.integrations().named(&space(), "hook").unwrap();
+        (found.id, found.spool, found.settings.filters.len())
+    };
+    apply(&node, table).await;
+    let (id, spool, _) = hook();
+    // The dead letter keeps it from being deleted once it has caught up.
+    append(&node, spool.dead_letters());
+    let acknowledge = append(&node, spool);
+    apply(&node, "").await;
+    assert_eq!(hook(), (id, spool, 1));
+    let close = resolve(ObjectKey::Integration(space(), "hook".into()));
+    node.cluster.set_before_command(vec![acknowledge, close]);
+    apply(&node, table).await;
+    assert_eq!(hook(), (id, spool, 1));
 }

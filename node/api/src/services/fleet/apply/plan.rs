@@ -96,9 +96,10 @@ impl Plan {
                 let proposals = batch
                     .iter()
                     .map(|step| step.propose(cluster, self.is_guarded, version));
-                for (change, result) in join_all(Vec::from_iter(proposals)).await {
+                let results = join_all(Vec::from_iter(proposals)).await;
+                for (step, (change, result)) in batch.iter().zip(results) {
                     done.extend(change);
-                    failure = failure.or(result.err());
+                    failure = failure.or(self.check_current(step, cluster).and(result).err());
                 }
             } else {
                 failure = Some(Status::aborted("this node is no longer the leader"));
@@ -112,6 +113,25 @@ impl Plan {
         }
         // Also without changes: an earlier attempt may have failed while a node still had to close connections.
         Ok(cluster.wait_for_all_nodes().await?)
+    }
+
+    /// After a step: fails if the leader has continued the object's deferred change since the plan was made, which the step's
+    /// edits do not undo. A new plan cannot fail in the same way, since the deferral is gone.
+    fn check_current(&self, step: &Step, cluster: &dyn ClusterState) -> Result<(), Status> {
+        if !step.meets_deferral {
+            return Ok(());
+        }
+        let (state, object) = (cluster.newest(), &step.object);
+        if state.managed().deferred.contains_key(object)
+            || state.object_values(object) == self.result.object_values(object)
+        {
+            return Ok(());
+        }
+        Err(Status::aborted(format!(
+            "{} {}: a deferred change took effect during the request",
+            step.kind,
+            quoted(&step.name)
+        )))
     }
 
     /// `state` is from after the changes.
@@ -246,9 +266,6 @@ impl Step {
                     is_made = true;
                     continue;
                 }
-                Ok(_) if self.is_overtaken(&cluster.newest()) => {
-                    Status::aborted("its deferred change was completed during the request")
-                }
                 Ok(Outcome::Unchanged) => continue,
                 Ok(Outcome::Refused(refusal)) => {
                     refused(refusal, self.edits.first(), cluster.newest().catalog())
@@ -263,11 +280,6 @@ impl Step {
             self.change(is_made && (is_guarded || self.is_change)),
             Ok(()),
         )
-    }
-
-    /// For a step that had no effect: whether the deferral has ended since the plan was made.
-    fn is_overtaken(&self, state: &Replica) -> bool {
-        self.meets_deferral && !state.managed().deferred.contains_key(&self.object)
     }
 
     /// A user that is spared instead of deleted is updated: it is disabled.
