@@ -21,6 +21,15 @@ pub struct CheckResult {
     pub group_warnings: Vec<String>,
 }
 
+impl CheckResult {
+    /// Whether a member has skipped the marker. A difference is final, since a later check may not show it.
+    pub(super) fn needs_another_check(&self) -> bool {
+        let verdicts = || self.members.iter().map(|member| &member.verdict);
+        verdicts().any(Verdict::is_skipped)
+            && !verdicts().any(|one| matches!(one, Verdict::Diverged | Verdict::Conflict))
+    }
+}
+
 /// One member in a [`CheckResult`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberResult {

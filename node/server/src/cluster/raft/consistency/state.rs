@@ -174,18 +174,20 @@ impl Consistency {
     }
 
     /// Runs a check now, and waits for its result. A member skips a marker if another one follows at once, as when a node
-    /// starts, or if it installs a snapshot. The result is then that of a later marker.
+    /// starts. The result is then that of a later marker.
     pub(crate) async fn verify(&self) -> Result<CheckResult, VerifyError> {
         let deadline = Instant::now() + VERIFY_TIMEOUT;
         let mut result = self.check(None, deadline).await?;
         for _ in 1..VERIFY_CHECKS {
-            let is_skipped = result.members.iter().any(|one| one.verdict.is_skipped());
-            if !is_skipped || Instant::now() >= deadline {
+            if !result.needs_another_check() || Instant::now() >= deadline {
                 break;
             }
             // A new marker could make members skip the one that another caller waits for.
             let later = Some(self.markers.newest()).filter(|newest| *newest > result.index);
-            result = self.check(later, deadline).await?;
+            match self.check(later, deadline).await {
+                Ok(next) if Instant::now() < deadline => result = next,
+                _ => break,
+            }
         }
         Ok(result)
     }
@@ -196,15 +198,13 @@ impl Consistency {
         marker: Option<Index>,
         deadline: Instant,
     ) -> Result<CheckResult, VerifyError> {
-        let result = |marker, missing| {
-            let members = self.shared.status().members;
-            self.findings.borrow().result(marker, members, missing)
-        };
+        let members = || self.shared.status().members;
         let leader_deadline = Instant::now() + LEADER_TIMEOUT;
         let marker = loop {
             if self.divergence().is_some() {
                 let missing = "this node is out of service; run the command on another node";
-                return Ok(result(Index(u64::MAX), missing));
+                let found = self.findings.borrow().clone();
+                return Ok(found.result(Index(u64::MAX), members(), missing));
             }
             if let Some(marker) = marker {
                 break marker;
@@ -217,11 +217,13 @@ impl Consistency {
         };
         let mut findings = self.findings.subscribe();
         let complete = findings.wait_for(|found| found.is_diverged || found.is_complete(marker));
-        drop(timeout_at(deadline, complete).await);
-        let mut result = result(
-            marker,
-            "it was not part of this check; run the command again",
-        );
+        // These very findings: those of the next marker may replace them at once.
+        let found = match timeout_at(deadline, complete).await {
+            Ok(Ok(found)) => found.clone(),
+            _ => self.findings.borrow().clone(),
+        };
+        let missing = "it was not part of this check; run the command again";
+        let mut result = found.result(marker, members(), missing);
         self.verify_groups(&mut result, deadline).await;
         Ok(result)
     }
