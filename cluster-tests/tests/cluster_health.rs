@@ -436,10 +436,11 @@ async fn wait_for_group_leader(cluster: &ServedCluster) -> (Status, usize) {
     let leader_of = |status: &Status| {
         let group = status.data_groups.get(1);
         let group = group.filter(|group| group["partitions"] == 1)?;
-        // The leader hands over to a node that does not consume.
+        // The leader hands over to a node that neither consumes nor leads the metadata log.
         let name = group["leader"].as_str();
         let name = name.filter(|name| group["consumer"] != *name)?;
-        name.strip_prefix('n')?.parse::<usize>().ok()
+        let leader = name.strip_prefix('n')?.parse::<usize>().ok()?;
+        (status.members.get(leader)?.role != "leader").then_some(leader)
     };
     let what = "each node has one replica, and group 2 a leader";
     let status = wait_for_status(cluster, 0, what, |status| {
@@ -504,11 +505,18 @@ fn the_leader_of_a_data_group_hands_over_if_no_follower_can_call_it() {
             .open_within(SOON)
             .await;
         worker.subscribe_all(&["$share/workers/topic"]).await;
+        // Cut off from the leader of the metadata log, a node would lose its lease first, and hand over for that reason.
+        wait_for_status(&cluster, 0, "group 2 is on learners", |status| {
+            let replicas = replicas_of(status, 1).into_iter();
+            replicas
+                .filter(|node| status.members[*node].role == "learner")
+                .count()
+                == 3
+        })
+        .await;
         let (status, leader) = wait_for_group_leader(&cluster).await;
         let replicas = replicas_of(&status, 1);
         for follower in replicas.into_iter().filter(|node| *node != leader) {
-            // Cut off from the leader of the metadata log, the node would lose its lease first, and hand over for that reason.
-            assert_eq!(status.members[follower].role, "learner");
             cluster.proxy().drop_calls(follower, leader);
         }
         wait_for_log(&cluster, "no follower can connect to this node").await;
