@@ -451,7 +451,7 @@ async fn wait_for_group_leader(cluster: &ServedCluster) -> (Status, usize) {
         is_spread && leader_of(status).is_some()
     })
     .await;
-    let leader = leader_of(&status).unwrap();
+    let leader = leader_of(&status).expect("the status has one");
     (status, leader)
 }
 
