@@ -301,4 +301,7 @@ def test_consuming_the_backlog_that_filled_a_group_ends_the_shortage(tmp_path: P
             assert messages, f"{len(missing)} messages are missing: {cluster.status()}"
             missing -= {message.payload.rstrip() for message in messages}
         until(lambda: f"the disks have room: {cluster.status()}", lambda: not cluster.status()["low_disks"], WAIT, 0.2)
+        # The replicas report to their group's leader twice a second, independently of the reports behind the status.
+        refused = counts.index(min(counts))
+        until("the group stores again", lambda: publish_until_refused(broker, refused, "t/large", 1), 5, 0.2)
         assert [publish_until_refused(broker, key, "t/large", 5) for key in range(KEYS)] == [5] * KEYS
