@@ -316,14 +316,13 @@ def check_webhook(cluster, part, hook, report, targets):
     if hook["dead_letters"]:
         call(cluster, "POST", f"/integrations/{hook['id']}/deadLetters:replay", {})
         drain(cluster, hook["id"], report, f"{what}, after a replay")
-    rows = (
-        hook["backlog"] + hook["dead_letters"]
-    )  # [payload, event ID, time, number of its shape]; ID and time are unknown after a kill
-    keys, has_ids = {key for row in rows for key in part["shapes"][row[3]]}, all(row[1] for row in rows)
+    # [payload, event ID, time, number of its shape]. ID and time are unknown if the message was never sent.
+    rows = hook["backlog"] + hook["dead_letters"]
+    keys, unknown = {key for row in rows for key in part["shapes"][row[3]]}, {row[0] for row in rows if not row[1]}
 
     def line(payload, id, at, shape):
         return json.dumps(
-            [payload, *([id, at] if has_ids else []), {k: v for k, v in shape.items() if k in keys}],
+            [payload, *([] if payload in unknown else [id, at]), {k: v for k, v in shape.items() if k in keys}],
             sort_keys=True,
             ensure_ascii=False,
         )

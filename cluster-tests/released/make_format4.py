@@ -6,6 +6,7 @@ It extends make_format3.py, and is made in the same two halves. Registries and b
 import glob
 import json
 import os
+from typing import Any
 
 from check_data import mark
 from check_format3 import V1, client_path
@@ -146,7 +147,7 @@ class Format4(Format3):
     def __init__(self, cluster, make, killed, data_groups):
         super().__init__(cluster, make, killed)
         self.data_groups, self.separate = data_groups, []
-        self.new = {
+        self.new: dict[str, Any] = {
             "secrets": {},
             "old_broker": {"passwords": {}, "asked": []},
             **{key: [] for key in "webhooks republished services suspended limits applied".split()},
@@ -238,15 +239,16 @@ class Format4(Format3):
         super().fill(h)
 
     def snapshot_data_groups(self):
-        """Between the halves: writes to a group that drops its oldest messages, until each replica has a snapshot."""
+        """Between the halves: writes to a group that drops its oldest messages, until each replica has a new snapshot."""
         if not self.data_groups:
             return
         member = self.connect(self.foreman, "ballast", clean=False, session_expiry=LONG)
         member.subscribe("$share/ballast/ballast", 1)
         member.disconnect()
         publishers = [self.connect(self.foreman, f"feeder-{key}") for key in range(KEYS)]
+        earlier = self.all_snapshots()
         for _ in range(300):
-            if all(self.files("groups/*/snapshots/*.snapshot")):
+            if all(set(own) - earlier for own in self.files("groups/*/snapshots/*.snapshot")):
                 break
             for publisher in publishers:
                 publisher.publish("ballast", bytes(250_000))
@@ -924,10 +926,13 @@ class Format4(Format3):
         )
         self.new["applied"].append(one)
 
+    def watched_text(self, version):
+        return WATCHED.format(folder=self.folder, version=version)
+
     def watched(self, h):
         """The nodes follow `apply.file` through two versions, whose digests are stored. The check writes a third."""
         self.secret("followed", "Password-of-always", "Password-of-always")
-        content, later = (WATCHED.format(folder=self.folder, version=version) for version in (h, 2))
+        content, later = self.watched_text(h), self.watched_text(2)
         write(self.cluster.environment["MAINSTAY_APPLY_FILE"], content)
         wait(
             "the watched file is applied",
@@ -995,8 +1000,7 @@ class Format4(Format3):
                 raise RuntimeError(f"{folder} has the value of a secret reference, or no spool file")
 
         backlogs = ["tasks-{}/", "orders-{}/", "lines-{}/", "sensors-{}/", "typed-{}/", "held-{}/"]
-        for node in range(self.cluster.count):
-            folder = os.path.join(self.cluster.data, f"n{node}")
+        for folder in self.halved():
             halves(
                 folder,
                 [
@@ -1013,5 +1017,7 @@ class Format4(Format3):
                     *([] if self.data_groups else backlogs),
                 ],
             )
-            for replica in glob.glob(f"{folder}/groups/*"):
-                halves(replica, backlogs)
+        if len({os.path.basename(replica) for replica in self.halved("groups/*")}) < self.data_groups:
+            raise RuntimeError("every replica of a data group has written a second snapshot")
+        for replica in self.halved("groups/*"):
+            halves(replica, backlogs)
