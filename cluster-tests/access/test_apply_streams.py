@@ -173,6 +173,7 @@ def test_edits_by_hand_differ_from_a_watched_file_until_it_changes():
         assert not attention(cluster, "file_difference") and not cluster.panics()
 
 
+@pytest.mark.long
 def test_streams_are_refused_below_feature_level_9():
     environment = os.environ | {"MAINSTAY_CLUSTER_FINALIZE": "manual"}
     with Cluster(1, program=released_binary("0.4.0"), environment=environment) as cluster:

@@ -202,6 +202,7 @@ def test_an_error_shows_once_and_a_script_can_wait_for_the_file(three_nodes):
     assert status == 400 and "no node has this text" in body["message"] and login(cluster, "bob") == 4
 
 
+@pytest.mark.long
 def test_an_upgrade_keeps_edits_by_hand_and_shows_them():
     with Cluster(1, default_timing=True, program=released_binary("0.4.0")) as cluster:
         watch(cluster, text("leaked", "other"))
@@ -271,6 +272,7 @@ def test_applying_the_watched_text_by_hand_succeeds_beside_the_leader(one_node):
     assert not attention(one_node, "file_difference")
 
 
+@pytest.mark.long
 def test_a_restored_cluster_can_be_confirmed_below_feature_level_9():
     environment = os.environ | {"MAINSTAY_CLUSTER_FINALIZE": "manual"}
     with Cluster(1, default_timing=True, program=released_binary("0.4.0"), environment=environment) as cluster:

@@ -137,7 +137,8 @@ def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
     (_, export, serve), (_, add), (publish, subscribe), *_ = commands("README.md", "Quick start")
     machine.export(export)
     node, status = machine.serve(serve)
-    assert "feature level 9" in status
+    newest = re.search(r"feature levels 1 to (\d+)", subprocess.check_output([binary(), "--version"], text=True))[1]
+    assert f"feature level {newest}" in status
     assert machine.ports() == {1883, 9464}
     for login in ["", "-u alice", "-u alice -P guess"]:
         refused = machine.attempt(f"mosquitto_pub {login} -t a -m b")

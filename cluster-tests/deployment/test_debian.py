@@ -4,6 +4,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from support.cluster import binary
 from support.released import LATEST, released_binary
 
@@ -11,17 +13,18 @@ ROOT = Path(__file__).parents[2]
 LOGIN = "-u alice -P $(cat /root/password)"
 
 
-def released_package(package, directory):
+def released_package(package, version, directory):
     """As the release's own files build it, but without its licence notices."""
-    commit = subprocess.check_output([ROOT / "cluster-tests/released/program", "--commit", LATEST], text=True).strip()
+    commit = subprocess.check_output([ROOT / "cluster-tests/released/program", "--commit", version], text=True).strip()
     directory.mkdir()
     files = subprocess.check_output(["git", "-C", ROOT, "archive", commit, "deploy", "node/docs", "LICENSE"])
     subprocess.run(["tar", "-x", "-C", directory], input=files, check=True)
     (directory / "THIRD-PARTY-NOTICES").touch()
-    return package("deb", shutil.copy(released_binary(LATEST), directory / "mainstay"), directory)
+    return package("deb", shutil.copy(released_binary(version), directory / "mainstay"), directory)
 
 
-def test_the_package_upgrades_from_the_last_release(debian, package, tmp_path):
+@pytest.mark.parametrize("version", [LATEST, "0.4.0"])
+def test_the_package_upgrades_from_an_earlier_release(debian, package, tmp_path, version):
     def install(file):
         with file.open("rb") as content:
             debian("cat > /tmp/mainstay.deb; apt-get install -y /tmp/mainstay.deb", content)
@@ -32,7 +35,7 @@ def test_the_package_upgrades_from_the_last_release(debian, package, tmp_path):
     def running_version():
         return debian(f"/proc/{unit('mainstay', 'MainPID')}/exe -V").split()[1]
 
-    install(released_package(package, tmp_path / "released"))
+    install(released_package(package, version, tmp_path / "released"))
     debian(f"""
         echo '# edited' >> /etc/mainstay/mainstay.toml
         systemctl enable --now mainstay mainstay-backup.timer
@@ -42,11 +45,13 @@ def test_the_package_upgrades_from_the_last_release(debian, package, tmp_path):
         for n in $(seq 20); do mainstay pub {LOGIN} -t queued -m $n -q 1; done
     """)
     config = debian("cat /etc/mainstay/mainstay.toml")
-    assert running_version() == LATEST
-    assert (unit("mainstay", "OOMPolicy"), unit("mainstay-backup", "TimeoutStartUSec")) == ("stop", "infinity")
+    assert running_version() == version
+    # Its units differ, which shows below that systemd has reloaded them.
+    if version == "0.4.0":
+        assert (unit("mainstay", "OOMPolicy"), unit("mainstay-backup", "TimeoutStartUSec")) == ("stop", "infinity")
 
     install(package("deb", binary()))
-    assert running_version() == subprocess.check_output([binary(), "-V"], text=True).split()[1] != LATEST
+    assert running_version() == subprocess.check_output([binary(), "-V"], text=True).split()[1] != version
     assert (unit("mainstay", "OOMPolicy"), unit("mainstay-backup", "TimeoutStartUSec")) == ("continue", "4h")
     assert unit("mainstay-backup.timer", "ActiveState") == "active"
     assert debian("cat /etc/mainstay/mainstay.toml") == config

@@ -13,7 +13,14 @@ from scenarios import LATEST, ORDER
 
 SCENARIOS = {one.__name__: one for one in ORDER + MISTAKES}
 # The release that a scenario starts from.
-STARTS_FROM = {"data_groups": LATEST, "upgrade": LATEST, "refused_value": LATEST, "upgrade_0_3": "0.3.0", "upgrade_0_2": "0.2.0"}
+STARTS_FROM = {
+    "data_groups": LATEST,
+    "upgrade": LATEST,
+    "upgrade_0_4": "0.4.0",
+    "upgrade_0_3": "0.3.0",
+    "upgrade_0_2": "0.2.0",
+    "refused_value": "0.4.0",
+}
 
 
 def run(name: str, helm: int, logs: Path) -> tuple[list[Step], bool]:

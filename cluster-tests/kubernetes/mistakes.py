@@ -8,7 +8,7 @@ from typing import Any
 
 from ledger import INTERRUPTED
 from release import ROOT, Release, blocks, replaced
-from scenarios import HELM_UPGRADE, LATEST, README, REGISTRY, certificates, check_out_release, install_chart
+from scenarios import HELM_UPGRADE, README, REGISTRY, certificates, check_out_release, install_chart
 from support.packets import Login
 
 CHANGES = ROOT / "node/docs/operate/kubernetes-changes.md"
@@ -50,7 +50,8 @@ def still_running(release: Release, *ordinals: int) -> Iterator[None]:
 
 
 def refused_value(release: Release) -> None:
-    check_out_release(release, LATEST)
+    # The last release whose pods read their configuration from the shared ConfigMap.
+    check_out_release(release, "0.4.0")
     install_chart(release, readme=release.directory / "helm/mainstay/README.md")
     release.check_out(ROOT)
     show_reason, try_on_one = blocks(CHANGES, "A value that the nodes refuse")
@@ -73,7 +74,7 @@ def refused_value(release: Release) -> None:
     with release.step("a host name as a network is refused"), still_running(release, 0, 1, 2):
         said = release.attempt(f"{HELM_UPGRADE} --set 'config.integrations.allowed_networks={{db.example.org}}'")
         assert "expected an IP address" in said
-    mistype(f"pods of {LATEST}")
+    mistype("pods of 0.4.0")
     mistype("new pods")
     with release.step("a missing image and another name for the objects are refused"), still_running(release, 0, 1, 2):
         assert "pre-upgrade hooks failed" in release.attempt(f"{HELM_UPGRADE} --set image.tag=missing --timeout 20s")
@@ -129,7 +130,7 @@ def rendered(release: Release) -> None:
         release.run(f"{template} -f argocd.yaml | kubectl apply -f -")
         wait_for_update(release)
         release.run(f"{template} -f argocd.yaml | kubectl diff -f -")
-    with release.step(f"a rendering replaces no certificate that Helm or {LATEST} created"):
+    with release.step("a rendering replaces no certificate that Helm or 0.4.0 created"):
         release.run("""
             for name in mainstay-ca mainstay-tls mainstay-peer-tls; do
               kubectl get secret $name -o yaml | sed 's,^type: .*,type: kubernetes.io/tls,' > secret.yaml

@@ -219,6 +219,7 @@ def test_a_reader_that_was_ahead_of_a_restored_backup_misses_no_new_message():
         assert "missed" not in history.page(f"offset:{saved[-1].offset}")
 
 
+@pytest.mark.long
 def test_streams_wait_for_the_finalization_of_an_upgrade():
     with Cluster(1, program=released_binary("0.4.0")) as cluster, Space(cluster) as broker:
         cluster.stop()
