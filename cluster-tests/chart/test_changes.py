@@ -21,7 +21,7 @@ from test_chart import (
     volumes_of,
 )
 from test_operations import named, notes
-from test_upgrade import cluster, upgrade  # noqa: F401
+from test_upgrade import Installed, cluster, upgrade  # noqa: F401
 
 CONTENT = {"apply": {"content": '[[broker]]\nname = "home"\n'}}
 LIMIT = {"config": {"limits": {"max_connections": 5}}}
@@ -117,6 +117,39 @@ def test_no_ready_pod_is_stopped_while_a_lower_one_is_down(helm_upgrade, states,
 @pytest.mark.parametrize("held", [{"updatePartition": 2}, {"updateStrategy": {"type": "OnDelete"}}], ids=str)
 def test_a_held_update_does_not_continue_while_a_pod_is_down(helm_upgrade, held):
     assert "while mainstay-0 is not ready" in helm_upgrade(held, {}, more=live_pods("URR"))
+
+
+# The stand-in API can only be installed into, so a template runs the check as an upgrade to another name would.
+RENAMED = """
+{{- $release := dict "IsUpgrade" true "Name" .Release.Name "Namespace" .Release.Namespace }}
+{{- $values := set (deepCopy .Values) "fullnameOverride" "other" }}
+{{- include "mainstay.checkUpgrade" (dict "Release" $release "Values" $values "Chart" .Chart) }}
+"""
+
+
+@pytest.mark.parametrize(
+    "path, values",
+    [
+        ("/api/v1/namespaces/iot/pods/mainstay-0", LIMIT),
+        ("/apis/apps/v1/namespaces/iot/statefulsets", {"extraObjects": [RENAMED]}),
+        ("/api/v1/namespaces/iot/secrets", GENERATE),
+        ("/api/v1/namespaces/iot/configmaps/own", {"existingConfigMap": "own"}),
+    ],
+    ids=["pod", "stateful-sets", "secrets", "config-map"],
+)
+def test_without_the_checks_an_upgrade_reads_no_more_than_that_of_0_4_0(helm_upgrade, monkeypatch, path, values):
+    monkeypatch.setattr(Installed, "forbidden", {path})
+    assert f"403 for {path}" in helm_upgrade({}, values)
+    said = helm_upgrade({}, values | {"upgradeChecks": False})
+    assert path not in Installed.asked and "template" not in said and "schema" not in said, said
+
+
+def test_without_the_checks_an_upgrade_creates_no_pod(helm_upgrade):
+    assert shown(helm_upgrade({}, LIMIT | {"upgradeChecks": False} | showing("check.yaml"))) == []
+
+
+def test_the_checks_are_on_if_reused_values_lack_the_key(helm_upgrade):
+    assert "while mainstay-0 is not ready" in helm_upgrade({}, LIMIT | {"upgradeChecks": None}, more=live_pods("URR"))
 
 
 @pytest.mark.parametrize(

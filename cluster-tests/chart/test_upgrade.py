@@ -1,9 +1,9 @@
 """Whether installations can upgrade: what Kubernetes never lets change stays, and whoever changes it is told before.
 
-released.json has the chart's default values of 0.1.0 and of the latest release, and what those charts rendered for the values
-of several installations. Only the long form upgrades from 0.1.0. To add a release:
+released.json has the chart's default values of 0.1.0 and of each release since 0.4.0, and what those charts rendered for the
+values of several installations. The short form upgrades only from the latest. To add a release:
 
-    git archive COMMIT helm | tar x -C DIRECTORY && PYTHONPATH=.. python test_upgrade.py DIRECTORY/helm/mainstay
+    git archive COMMIT helm | tar x -C DIRECTORY && MAINSTAY_LONG=1 PYTHONPATH=.. python test_upgrade.py DIRECTORY/helm/mainstay
 """
 
 import http.server
@@ -285,6 +285,7 @@ class Installed(http.server.BaseHTTPRequestHandler):
     SERVICE = "/api/v1/namespaces/iot/services/mainstay-api"
     objects: dict[str, dict] = {}
     asked: set[str] = set()
+    forbidden: set[str] = set()
 
     def answer(self, path):
         def resources(group, *kinds):
@@ -306,8 +307,10 @@ class Installed(http.server.BaseHTTPRequestHandler):
         path = self.path.split("?")[0]
         self.asked.add(path)
         answer = self.answer(path)
-        body = json.dumps(answer or {"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404}).encode()
-        self.send_response(200 if answer else 404)
+        code = 403 if path in self.forbidden else 200 if answer else 404
+        failure = {"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "message": f"{code} for {path}"}
+        body = json.dumps(answer if code == 200 else failure).encode()
+        self.send_response(code)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

@@ -378,6 +378,8 @@ minReadySeconds: 15
 updatePartition: 0
 # -- Replaces the whole update strategy, including the partition, such as `{type: OnDelete}`
 updateStrategy: {}
+# -- Set to false if the account that runs Helm may not read or create pods, list StatefulSets or Secrets, or read `existingConfigMap`. An upgrade then does not check that all pods are ready, that the nodes accept the new configuration, or that the objects keep their names. See node/docs/reference/chart-values.md#upgrades-with-few-permissions
+upgradeChecks: true
 # -- Number of old StatefulSet revisions to keep
 revisionHistoryLimit: 10
 

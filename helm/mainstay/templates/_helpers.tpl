@@ -33,6 +33,7 @@ with it.
 {{- end -}}
 {{- $_ := set .Values "api" $api -}}
 {{- if not (hasKey .Values.persistence "enabled") }}{{ $_ := set .Values.persistence "enabled" true }}{{ end -}}
+{{- if kindIs "invalid" .Values.upgradeChecks }}{{ $_ := set .Values "upgradeChecks" true }}{{ end -}}
 {{- $backup := dict "enabled" false "schedule" "17 2 * * *" "keep" 14 "existingClaim" "" "size" "10Gi" "storageClass" "" "browse" false "activeDeadlineSeconds" 14400 -}}
 {{- range $name, $defaults := dict "scaling" (dict "enabled" true "createRole" true) "recovery" (dict "enabled" false) "restore" (dict "enabled" false) "token" (dict "existingSecret" "") "apply" (dict "content" "") "secrets" (dict "existingSecret" "") "backup" $backup "jobs" dict -}}
 {{- $values := default dict (index $.Values $name) -}}
@@ -447,7 +448,7 @@ spec:
 {{- define "mainstay.hadDataGroups" -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "mainstay.fullname" .) -}}
 {{- $own := dict -}}
-{{- with .Values.existingConfigMap }}{{ $own = lookup "v1" "ConfigMap" $.Release.Namespace . }}{{ end -}}
+{{- with and .Values.upgradeChecks .Values.existingConfigMap }}{{ $own = lookup "v1" "ConfigMap" $.Release.Namespace . }}{{ end -}}
 {{- $isInOwnFile := dig "data" "mainstay.toml" "" $own | regexMatch "(?m)^[^#\n]*\\bdata_groups\\s*=\\s*[1-9]" -}}
 {{- if or $isInOwnFile (include "mainstay.dataGroups" . | int) (dig "metadata" "annotations" "mainstay/had-data-groups" "" $installed) }}true{{ end -}}
 {{- end }}
@@ -523,7 +524,7 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- else -}}
 {{- /* Under another name, Helm would delete the nodes and start an empty cluster with new CAs. */ -}}
-{{- range and .Release.IsUpgrade (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items | default list -}}
+{{- range and .Release.IsUpgrade .Values.upgradeChecks (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items | default list -}}
 {{- $isOfRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
 {{- if and $isOfRelease (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .)) -}}
 {{- fail (printf "the StatefulSet %s would be replaced by an empty cluster called %s: restore the previous nameOverride and fullnameOverride" .metadata.name (include "mainstay.fullname" $)) -}}
@@ -532,11 +533,11 @@ Refuses what Kubernetes would refuse of a change to the set that is there: all b
 {{- end -}}
 {{- end }}
 
-{{/* The pods that the installed StatefulSet should have, by ordinal, as JSON. Empty where manifests are rendered without the cluster. */}}
+{{/* The pods that the installed StatefulSet should have, by ordinal, as JSON. Empty without the cluster or `upgradeChecks`. */}}
 {{- define "mainstay.pods" -}}
 {{- $fullname := include "mainstay.fullname" . -}}
 {{- $pods := list -}}
-{{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "spec" "replicas" 0 | int | until -}}
+{{- range and .Values.upgradeChecks (lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "spec" "replicas" 0) | int | until -}}
 {{- $name := printf "%s-%d" $fullname . -}}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace $name -}}
 {{- $isReady := false -}}

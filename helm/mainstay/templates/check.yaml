@@ -6,8 +6,8 @@ cannot start, Kubernetes gives it to every pod that is recreated, not only to th
 {{- $fullname := include "mainstay.fullname" . }}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
 {{- /* The hook runs before the upgrade has created anything, so it depends only on objects that exist. */}}
-{{- $hasFile := or (not .Values.existingConfigMap) (lookup "v1" "ConfigMap" .Release.Namespace .Values.existingConfigMap) }}
-{{- if and (dig "spec" "replicas" 0 $installed) $hasFile (not (include "mainstay.isStopped" .)) }}
+{{- $canCheck := and .Values.upgradeChecks (or (not .Values.existingConfigMap) (lookup "v1" "ConfigMap" .Release.Namespace .Values.existingConfigMap)) }}
+{{- if and (dig "spec" "replicas" 0 $installed) $canCheck (not (include "mainstay.isStopped" .)) }}
 {{- $set := include (print $.Template.BasePath "/statefulset.yaml") . | fromYaml }}
 {{- if ne (get $set.metadata.annotations "checksum/pods") (dig "metadata" "annotations" "checksum/pods" "" $installed) }}
 {{- $template := $set.spec.template }}

@@ -69,7 +69,7 @@ would keep renewed certificates from the pods.
 {{- $type := $secret.type }}
 {{- if not $type }}
 {{- $own := printf "mainstay/tls-%s" (toJson $secret.data | sha256sum | trunc 16) }}
-{{- $type = lookup "v1" "Secret" $.Release.Namespace "" | empty | ternary $own "kubernetes.io/tls" }}
+{{- $type = and $.Values.upgradeChecks (lookup "v1" "Secret" $.Release.Namespace "") | empty | ternary $own "kubernetes.io/tls" }}
 {{- end }}
 ---
 apiVersion: v1
