@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the public items of the Rust crates with those of the latest release. Needs cargo-semver-checks and git's history.
 
-The status is 0 only if no item is gone or incompatible. New variants and fields are listed for the changelog."""
+The status is 0 only if no item is gone or incompatible. A new variant or field must be #[doc(hidden)] or generated."""
 
 import argparse
 import json
@@ -19,13 +19,10 @@ ROOT = Path(__file__).resolve().parents[2]
 RUSTDOCFLAGS = "-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow"
 # The status of cargo-semver-checks if a lint fails.
 LINT_FAILED = 100
-# Commands, settings and Protobuf messages can be extended only in these ways.
-ADDITIONS = {
-    "constructible_struct_adds_field",
-    "constructible_struct_adds_private_field",
-    "enum_struct_variant_field_added",
-    "enum_variant_added",
-}
+# These lints also report hidden and generated members, without which commands and Protobuf messages could not grow.
+ADDITIONS = {"constructible_struct_adds_field", "enum_struct_variant_field_added", "enum_variant_added"}
+# One finding of those lints, such as `  variant Command:Second in src/lib.rs:3` or `  field a of variant B::C in src/lib.rs:4`.
+FINDING = re.compile(r"^  ((?:variant \w+:|field \w+\.|field )(\w+).*?) in (.+):(\d+)$", re.MULTILINE)
 
 
 def published_crates(workspace: Path) -> set[str]:
@@ -71,6 +68,31 @@ def public_paths(file: Path) -> dict[str, bool]:
     return dict(members(index[str(crate["root"])], file.stem))
 
 
+def exempt_members(file: Path) -> set[tuple[str, str, int]]:
+    """Name, file name and line of each item that is #[doc(hidden)], or that a build script has generated."""
+    members = set()
+    for item in json.loads(file.read_text())["index"].values():
+        if span := item["span"]:
+            source = Path(span["filename"])
+            if "#[doc(hidden)]" in str(item["attrs"]) or source.parent.name == "out":
+                members.add((item["name"], source.name, span["begin"][0]))
+    return members
+
+
+def lint_failures(report: str, new: Path) -> list[str]:
+    """The failures in the output of cargo-semver-checks, without the additions that README.md allows."""
+    exempt, failures = exempt_members(new), []
+    for section in re.split(r"^--- (?=failure )", report, flags=re.MULTILINE)[1:]:
+        lint = section.split()[1].removesuffix(":")
+        findings = FINDING.findall(section) if lint in ADDITIONS else []
+        if not findings:
+            failures.append(lint)
+        for what, name, source, line in findings:
+            if (name, Path(source).name, int(line)) not in exempt:
+                failures.append(f"the new {what} must be #[doc(hidden)]")
+    return failures
+
+
 def compare(old: Path, new: Path) -> list[str]:
     """What is incompatible in one crate."""
     # Without the release type, the step from 0.4 to 0.5 would allow everything.
@@ -78,15 +100,12 @@ def compare(old: Path, new: Path) -> list[str]:
     command += [f"--baseline-rustdoc={old}", f"--current-rustdoc={new}"]
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout, end="", flush=True)
-    lints = re.findall(r"^--- failure (\w+):", done.stdout, re.MULTILINE)
-    if done.returncode != (LINT_FAILED if lints else 0):
+    if done.returncode != (LINT_FAILED if "--- failure " in done.stdout else 0):
         return [f"cargo-semver-checks exited with status {done.returncode}"]
     # cargo-semver-checks does not see re-exports of other crates.
     paths = public_paths(new)
     gone = [f"{path} is gone" for path, is_foreign in public_paths(old).items() if is_foreign and path not in paths]
-    # Each new RPC is a method of a generated trait.
-    allowed = ADDITIONS | ({"trait_method_added"} if new.stem == "mainstay_proto" else set())
-    return [lint for lint in lints if lint not in allowed] + gone
+    return lint_failures(done.stdout, new) + gone
 
 
 def main() -> int:

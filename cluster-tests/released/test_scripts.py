@@ -11,7 +11,21 @@ from support.released import LATEST, NO_HISTORY
 
 HERE = Path(__file__).parent
 WAIT = 300
-LIBRARY = "pub use base2histogram::Histogram;\npub fn kept() {}\npub enum Command { First }\n"
+LIBRARY = """\
+pub use base2histogram::Histogram;
+pub fn kept() {}
+pub enum Command { First }
+pub enum Event { Closed { code: u8 } }
+pub struct Counters { pub sent: u8 }
+pub trait Service { fn get(&self); }
+include!(concat!(env!("OUT_DIR"), "/message.rs"));
+"""
+GENERATOR = """\
+fn main() {
+    let file = std::env::var("OUT_DIR").unwrap() + "/message.rs";
+    std::fs::write(file, "pub struct Message { pub id: u8 }").unwrap();
+}
+"""
 
 
 class Checkout:
@@ -63,6 +77,7 @@ def write_workspace(root, version):
         "Cargo.lock": f'version = 4\n\n[[package]]\nname = "base2histogram"\nversion = "0.2.3"\n\n[[package]]\n{lock}',
         "node/Cargo.toml": f'[package]\nname = "mainstay"\nversion = "{version}"\nedition = "2024"\n'
         '[dependencies]\nbase2histogram.path = "histogram"\n',
+        "node/build.rs": GENERATOR,
         "node/src/lib.rs": LIBRARY,
         "node/src/main.rs": 'fn main() { println!("mainstay {} {}", env!("CARGO_PKG_VERSION"), base2histogram::NAME) }',
         "node/histogram/Cargo.toml": '[package]\nname = "base2histogram"\nversion = "0.2.3"\nedition = "2024"\npublish = false\n',
@@ -139,7 +154,18 @@ def test_a_path_dependency_that_has_changed_is_not_reused(checkout):
 @pytest.mark.parametrize(
     "old, new, failure",
     [
-        ("First", "First, Second", None),
+        ("First", "First, Second", "the new variant Command:Second must be #[doc(hidden)]"),
+        ("First", "First, #[doc(hidden)] Second", None),
+        ("First", "First, #[doc(hidden)] Second, Third", "the new variant Command:Third must be #[doc(hidden)]"),
+        ("code: u8", "code: u8, by: u8", "the new field by of variant Event::Closed must be #[doc(hidden)]"),
+        ("code: u8", "code: u8, #[doc(hidden)] by: u8", None),
+        ("sent: u8", "sent: u8, pub lost: u8", "the new field Counters.lost must be #[doc(hidden)]"),
+        ("sent: u8", "sent: u8,\n#[doc(hidden)]\npub lost: u8", None),
+        ("sent: u8", "sent: u8, lost: u8", "constructible_struct_adds_private_field"),
+        ("id: u8", "id: u8, pub name: u8", None),
+        ("get(&self);", "get(&self); fn put(&self);", "trait_method_added"),
+        ("get(&self);", "get(&self); fn put(&self) {}", None),
+        ("pub enum Command", "#[non_exhaustive] pub enum Command", "enum_marked_non_exhaustive"),
         ("pub fn kept", "fn kept", "function_missing"),
         ("kept()", "kept(_: u8)", "function_parameter_count_changed"),
         ("pub use", "use", "mainstay::Histogram is gone"),
@@ -149,7 +175,7 @@ def test_an_incompatible_item_fails_the_comparison(checkout, old, new, failure):
     # A new minor version, for which cargo-semver-checks allows everything by default.
     write_workspace(checkout.root, "0.99.0")
     write(checkout.root / "node/src/lib.rs", LIBRARY.replace(old, new))
+    write(checkout.root / "node/build.rs", GENERATOR.replace(old, new))
     status, out, error = checkout.run("check_rust_items.py")
     failures = [line for line in out.splitlines() if line.startswith("FAIL")]
     assert (status, failures) == ((1, [f"FAIL mainstay: {failure}"]) if failure else (0, [])), out + error
-    assert failure or "enum_variant_added" in out
