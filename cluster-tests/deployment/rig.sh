@@ -22,7 +22,6 @@ wait_for() {
 # Installs the tools and the base system, a Debian 12 from the mirror that apt uses, and leaves an empty state directory.
 prepare() {
   [ "$(id -u)" = 0 ] || unavailable "the rig needs root"
-  [ -d /sys/fs/cgroup/memory ] || unavailable "the rig needs cgroup v1"
   ! first_pid >/dev/null || fail "the rig is already running"
   (cd "$rig/../../.." && cluster-tests/runner/install rigs)
   mkdir -p "$MAINSTAY_RIGS_DIR"
@@ -46,32 +45,10 @@ first_pid() {
   read -r pid started 2>/dev/null <"$state/pid" && [ "$(cut -d' ' -f22 "/proc/$pid/stat" 2>/dev/null)" = "$started" ] && echo "$pid"
 }
 
-# start COMMAND...: runs it in new namespaces without a route out, and in cgroups below those of the caller.
+# start COMMAND...: runs it in namespaces and cgroups of its own.
 start() {
-  local controllers path parent file pid
-  while IFS=: read -r _ controllers path; do
-    [ -n "$controllers" ] || continue
-    parent=/sys/fs/cgroup/${controllers#name=}${path%/}
-    mkdir "$parent/rig-$$"
-    echo "$parent/rig-$$" >>"$state/cgroups"
-    [ "$controllers" != cpuset ] || for file in cpuset.{cpus,mems}; do cat "$parent/$file" >"$parent/rig-$$/$file"; done
-  done </proc/self/cgroup
-  (
-    while read -r path; do echo $BASHPID >"$path/cgroup.procs"; done <"$state/cgroups"
-    # shellcheck disable=SC2016
-    exec setsid env -i PATH="$PATH" unshare --net --mount --uts --ipc --cgroup --pid --fork --mount-proc catatonit -- bash -ec '
-      mount -t tmpfs run /run
-      mount -t sysfs sys /sys
-      mount -t tmpfs cgroups /sys/fs/cgroup
-      for controllers in $(cut -d: -f2 /proc/self/cgroup); do
-        mount --mkdir -t cgroup -o "${controllers/name=/none,name=}" cgroup "/sys/fs/cgroup/${controllers#name=}"
-      done
-      mount --make-rshared /
-      ip link set lo up
-      exec "$@"' - "$@"
-  ) </dev/null >"$state/log" 2>&1 &
-  wait_for 10 pgrep -P $!
-  pid=$(pgrep -P $!)
+  local pid
+  pid=$("$rig/../../runner/isolate" "$state" "$state/log" bash -ec 'ip link set lo up; exec "$@"' - "$@")
   echo "$pid $(cut -d' ' -f22 "/proc/$pid/stat")" >"$state/pid"
 }
 
