@@ -14,11 +14,12 @@ from support.client import Client, certificate_context
 from support.cluster import Cluster, binary
 from support.polling import until
 
+LOGINS = 100
 OPERATORS_NICE = 2
 NORMAL = min(os.nice(0) + OPERATORS_NICE, 19)
 LOW = min(NORMAL + 10, 19)
 
-Thread = collections.namedtuple("Thread", "name nice cpu_ns")
+Thread = collections.namedtuple("Thread", "name nice wakeups")
 
 
 @pytest.fixture
@@ -36,24 +37,25 @@ def threads(cluster):
     for task in Path(f"/proc/{cluster.nodes[0]['pid']}/task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             name = re.sub(r"-\d+$", "", (task / "comm").read_text().strip())
-            cpu_ns = int((task / "schedstat").read_text().split()[0])
-            found.append(Thread(name, os.getpriority(os.PRIO_PROCESS, int(task.name)), cpu_ns))
+            wakeups = int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", (task / "status").read_text(), re.MULTILINE)[1])
+            found.append(Thread(name, os.getpriority(os.PRIO_PROCESS, int(task.name)), wakeups))
     return found
 
 
-@pytest.mark.parametrize(("listener", "busy", "idle"), [("mqtts", "login", "general"), ("mqtt", "general", "login")])
-def test_only_logins_over_tls_run_at_the_low_priority(cluster, broker, listener, busy, idle):
-    def cpu_ns(name):
-        return sum(thread.cpu_ns for thread in threads(cluster) if thread.name == name)
+@pytest.mark.parametrize("listener", ["mqtts", "mqtt"])
+def test_only_logins_over_tls_run_at_the_low_priority(cluster, broker, listener):
+    def wakeups():
+        return sum(thread.wakeups for thread in threads(cluster) if thread.name == "login")
 
     broker.client(broker.own)
     context = certificate_context(cluster.ca, None) if listener == "mqtts" else None
-    before = {name: cpu_ns(name) for name in (busy, idle)}
-    for number in range(100):
+    before = wakeups()
+    for number in range(LOGINS):
         client = Client(cluster.nodes[0][listener], broker.own, context=context)
         client.connect(f"device-{number}")
         client.disconnect()
-    assert cpu_ns(busy) - before[busy] > cpu_ns(idle) - before[idle]
+    # Between two logins, their thread has nothing to do.
+    assert (wakeups() - before >= LOGINS // 2) == (listener == "mqtts")
 
     found = threads(cluster)
     assert {thread.nice for thread in found if thread.name == "login"} == {LOW}
