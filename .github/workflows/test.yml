@@ -6,6 +6,10 @@ on:
   pull_request:
   workflow_call:
     inputs:
+      names:
+        description: The arguments of cluster-tests/run
+        type: string
+        required: true
       long:
         description: Run the long form
         type: boolean
@@ -17,18 +21,27 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.long && 360 || 90 }}
+    timeout-minutes: ${{ inputs.long && 360 || 240 }}
     container:
       image: rust:1.95-bookworm
       # The tests create network and mount namespaces, and cgroups beside their own.
       options: --privileged --init --cgroupns=host
+      volumes:
+        # The container's own file system is an overlay, on which Podman and containerd cannot mount theirs.
+        - tmp:/tmp
+        - /lib/modules:/lib/modules:ro
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     steps:
+      # A runner guarantees only 14 GB.
+      - name: Free disk space
+        run: find /unused -mindepth 2 -delete && df -h . /tmp
       - uses: actions/checkout@v5
         with:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -37,13 +50,13 @@ jobs:
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
           apt-get update
-          apt-get install --yes --no-install-recommends python3-venv default-jdk-headless maven npm systemd
+          apt-get install --yes --no-install-recommends python3-venv default-jdk-headless maven npm systemd iproute2
       # Its key has the compiler's version and the hash of Cargo.lock. It leaves out the workspace's own crates.
       - uses: Swatinem/rust-cache@v2
         with:
           cache-on-failure: true
       # Apart from the dependencies, because that action removes whatever else the target directory holds.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: target/released/mainstay-*
           key: released-${{ hashFiles('cluster-tests/released/program') }}
@@ -52,11 +65,15 @@ jobs:
         with:
           go-version-file: cluster-tests/api/go/v2/go.mod
           cache: false
-      - run: .ci/run
+      # Kubernetes needs it, and Docker no longer loads it.
+      - name: Load br_netfilter
+        if: inputs.long
+        run: apt-get install --yes --no-install-recommends kmod && modprobe br_netfilter
+      - run: .ci/run ${{ inputs.names }}
         env:
           MAINSTAY_LONG: ${{ inputs.long && '1' || '0' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         if: failure()
         with:
-          name: test-logs
+          name: test-logs-${{ inputs.names || 'all' }}
           path: target/test-logs

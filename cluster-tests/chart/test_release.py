@@ -19,6 +19,8 @@ PACKAGE = ROOT / "deploy" / "package"
 KINDS = ["deb", "archive", "image", "chart", "checksums"]
 REPOSITORY = "registry.example.org:5000/iot/mainstay"
 NOTICES = "THIRD-PARTY-NOTICES"
+# The start of such a file.
+MACH_O_ARM64 = bytes.fromhex("cffaedfe0c000001")
 # Compression would take most of the time.
 ENVIRONMENT = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP": "-1", "SOURCE_DATE_EPOCH": "1700000000"}
 
@@ -212,6 +214,47 @@ def test_the_notices_cover_all_that_is_linked(rootfs: Path) -> None:
     assert [name for name, text in texts.items() if text not in notices] == []
 
 
+def components(sbom: Path) -> set[tuple[str, str]]:
+    return {(component["name"], component["version"]) for component in json.loads(sbom.read_text())["components"]}
+
+
+def test_the_sbom_lists_what_is_in_the_binary(unpacked: Path, version: str, tmp_path: Path) -> None:
+    run(PACKAGE, "image", "sbom", "--binary", unpacked / "mainstay", "--out", tmp_path)
+    listed = components(tmp_path / f"mainstay-{version}-linux-{os.uname().machine}.cdx.json")
+    # A crate that can panic leaves the path of its source. Those in /rust/deps are part of the standard library.
+    paths = re.findall(rb"(?<!/rust/deps)/([\w-]+?)-(\d+\.\d+\.\d+[\w.+-]*)/src/", (unpacked / "mainstay").read_bytes())
+    found = {(name.decode(), number.decode()) for name, number in paths}
+    assert len(found) > 100 and found - listed == set()
+    names = {name for name, _ in listed}
+    assert {"mainstay-core", "tikv-jemalloc-sys", "rust-std", "glibc"} <= names
+    # Of tests, build scripts, macros and other platforms.
+    assert names.isdisjoint({"proptest", "cc", "syn", "windows-sys"})
+
+
+def test_the_archive_for_macos_has_its_own_notices_and_sbom(version: str, tmp_path: Path) -> None:
+    program, name = tmp_path / "program", f"mainstay-{version}-macos-aarch64"
+    program.write_bytes(MACH_O_ARM64)
+    run(PACKAGE, "macos", "sbom", "checksums", "--binary", program, "--out", tmp_path)
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=tmp_path).split() == [f"{name}.cdx.json:", "OK", f"{name}.tar.gz:", "OK"]
+    run("tar", "-C", tmp_path, "-xf", tmp_path / f"{name}.tar.gz")
+    assert contents(tmp_path / name)[Path("mainstay")] == (0o100755, MACH_O_ARM64)
+    notices = (tmp_path / name / NOTICES).read_text()
+    own = ("mainstay", "base2histogram")
+    crates = {crate for crate in components(tmp_path / f"{name}.cdx.json") if not crate[0].startswith(own)}
+    assert len(crates) > 100 and [crate for crate, number in crates if f"Crate {crate} {number}: " not in notices] == ["rust-std"]
+    assert "linux-raw-sys" not in notices and "It is linked statically" not in notices
+
+
+@pytest.mark.parametrize("arguments, message", [
+    (["macos"], "macos needs --binary"),
+    (["macos", "--binary", "/bin/true"], "is not a program for macOS on arm64"),
+    (["sbom"], "name deb, archive, macos or image before it"),
+])
+def test_a_package_without_its_binary_is_refused(arguments: list[str], message: str, tmp_path: Path) -> None:
+    refused = subprocess.run([PACKAGE, *arguments, "--out", tmp_path], capture_output=True, text=True)
+    assert refused.returncode != 0 and message in refused.stderr
+
+
 def test_the_chart_installs_the_image_of_its_release(release: Path, version: str) -> None:
     package = release / f"mainstay-{version}.tgz"
     with tarfile.open(package) as files:
@@ -238,7 +281,8 @@ def test_an_unfit_output_directory_is_refused(unpacked: Path, tmp_path: Path, ki
 def test_the_workflows_call_only_scripts_that_the_tests_run() -> None:
     jobs = [job for file in ROOT.glob(".github/workflows/*") for job in yaml.safe_load(file.read_text())["jobs"].values()]
     commands = "\n".join(step.get("run", "") for job in jobs for step in job.get("steps", []))
-    assert {word for word in commands.split() if os.path.isfile(f"{ROOT}/{word}")} == {
-        ".ci/run", "deploy/book/build.py", "deploy/package",
+    assert {word for word in commands.split() if os.path.isfile(f"{ROOT}/{word}") and not word.startswith("target/")} == {
+        ".ci/run", ".github/release-notes", "cluster-tests/run", "cluster-tests/runner/try-dev", "deploy/book/build.py",
+        "deploy/package",
     }
-    assert " ".join(re.findall(r"deploy/package((?: [a-z]+)+)", commands)).split() == KINDS
+    assert set(" ".join(re.findall(r"deploy/package((?: [a-z]+)+)", commands)).split()) == {*KINDS, "macos", "sbom"}

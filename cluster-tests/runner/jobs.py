@@ -80,6 +80,11 @@ RUST_ITEMS = "cluster-tests/released/check_rust_items.py"
 CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
+CHECK_MACOS = """
+export PATH="$TOOLS-macos/bin:$TOOLS-macos/zig/bin:$PATH"
+cargo-zigbuild check $LOCKED -p mainstay --target aarch64-apple-darwin --target-dir "$TARGET/macos"
+"""
+
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
 
 # Cargo repeats the warnings of a build that is up to date, and otherwise prints only its waits for locks. A warning thus fails
@@ -172,9 +177,9 @@ def builds(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *needs: str) -> Job:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
-    older = ["0.3.0", "0.2.0", "0.1.0"] if is_long else []
+    older = ["0.4.0", "0.3.0", "0.2.0", "0.1.0"] if is_long else []
     releases = "\n".join(map(RELEASED_BINARY.format, ["--require-reuse", *older]))
-    tools = ["packages", "python", "npm", "actionlint", "mdbook", "jq"]
+    tools = ["packages", "python", "npm", "actionlint", "mdbook", "jq", "syft"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'
     test_build = f'{CARGO_TEST} {LIST_EXECUTABLES} >"$TARGET/unit-tests.json"'
     return [
@@ -232,12 +237,13 @@ def suites(is_long: bool) -> list[Job]:
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
     raft = f"{UNIT_TESTS} {RAFT_SIMULATION}{'' if is_long else ' --skip every_planted_bug'}"
-    access = f"{PYTEST} cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
+    access = f"{PYTEST} -s cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
     reconnect = f"{PYTEST} -s cluster-tests/reconnect {' '.join(f'--ignore {path}' for path in DEFAULT_LEASE_JOBS.values())}"
     return [
         Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
         Job("raft-sim", "raft-sim", raft, BACKGROUND, ("test-build",)),
-        suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny"),
+        suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny", "syft"),
+        suite("dev", "process", 'cluster-tests/runner/try-dev "$MAINSTAY_BIN"', LIGHT),
         suite("api-server", "api", server, BUSY, "packages"),
         *(suite(f"api-{name}", "api", f"{PYTEST} cluster-tests/api/{name}.py", load, "packages") for name, load in api.items()),
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
@@ -282,10 +288,11 @@ def integration_tests(is_long: bool) -> list[Job]:
 def released_data() -> dict[str, str]:
     """A command for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
     commands = {}
-    for manifest in sorted(Path("cluster-tests/released/data").glob("*.json")):
-        cases = [manifest.stem, *sorted(backup.name for backup in manifest.parent.glob(f"{manifest.stem}.backup*"))]
+    for manifest in sorted(Path("cluster-tests/released/data").glob("*.json.gz")):
+        name = manifest.name.removesuffix(".json.gz")
+        cases = [name, *sorted(backup.name for backup in manifest.parent.glob(f"{name}.backup*"))]
         options = " ".join(f"--case {case}" for case in cases)
-        commands[manifest.stem] = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {options}'
+        commands[name] = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {options}'
     return commands
 
 
@@ -323,6 +330,8 @@ def long_checks() -> list[Job]:
         Job("cargo-semver-checks", "tools", "cluster-tests/runner/install cargo-semver-checks", BACKGROUND, uses_cargo=True,
             after=("build",)),
         Job("rust-items", "released", RUST_ITEMS, BACKGROUND, ("cargo-semver-checks",), uses_cargo=True),
+        Job("macos-tools", "tools", "cluster-tests/runner/install macos-tools", LIGHT),
+        Job("macos", "macos", CHECK_MACOS, BACKGROUND, ("macos-tools",), uses_cargo=True, after=("build",)),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         Job("sim-plants", "sim", plants, BACKGROUND, uses_cargo=True, after=("build",)),
     ]

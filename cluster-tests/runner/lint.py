@@ -14,7 +14,7 @@ TYPED = [
         "access", "console/run.py", "groups/failover.py", "groups/member.py", "integrations", "kubernetes", "monitoring",
         "reconnect", "released/check_rust_items.py", "runner", "soak", "support",
     )
-] + ["deploy/book/build.py"]
+] + ["deploy/book/build.py", "deploy/sbom"]
 TESTS = "/(test_|conftest)"
 GENERATED = {".git", ".venv", "node_modules", "target"}
 

@@ -20,6 +20,8 @@ FAILURE_LINES = 120
 SKIP = re.compile(r"SKIPPED(: | \[\d+\] ).*")
 # `quick` is an earlier name of the first tier.
 TIERS = {"first": {Tier.FIRST}, "quick": {Tier.FIRST}, "rest": {Tier.ALL}, "all": {Tier.FIRST, Tier.ALL}, "long": set(Tier)}
+# What a release waits for: the jobs of `all` that can pass on a shared machine.
+GATE = "gate"
 # The variables for the tests. Any other with the prefix would configure the brokers and commands under test.
 TEST_VARIABLES = re.compile(r"MAINSTAY_(LONG|SEED|STEPS|KEEP|DISTURB|WRITE|COMMIT|OLD_.*|RAFT_SEEDS|POWER_CUT.*|KUBE.*|RIGS_DIR)")
 BUILD_TOOLS = {"cargo": "Rust", "cc": "a C compiler", "make": "make"}
@@ -67,13 +69,15 @@ def parse_arguments() -> list[str]:
     parser = argparse.ArgumentParser(
         prog="cluster-tests/run",
         description="Runs tests. The tiers are first (the default), all (the first and the rest) and long. "
+        "gate is what a release waits for: all without the jobs that need an idle machine. "
         "The exit status is 0 only if nothing failed and nothing was skipped.",
         epilog=f"Parts: {' '.join(parts)}. Jobs: {' '.join(job.name for job in everything if job.name not in parts)}.",
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="first, rest, all, long, a part or a job")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="first, rest, all, gate, long, a part or a job")
     names: list[str] = parser.parse_args().names
-    for name in set(names) - TIERS.keys() - set(parts) - {job.name for job in everything}:
-        parser.error(f"no tier or part '{name}'; there are: first rest all long {' '.join(parts)} (--help also lists the jobs)")
+    for name in set(names) - {*TIERS, GATE} - set(parts) - {job.name for job in everything}:
+        known = f"first rest all gate long {' '.join(parts)}"
+        parser.error(f"no tier or part '{name}'; there are: {known} (--help also lists the jobs)")
     return names
 
 
@@ -91,6 +95,7 @@ def select(everything: list[Job], names: list[str], has_binary: bool, is_long: b
     pending = [
         job for job in everything
         if job.tier in tiers or job.name in names or (job.part in names and (is_long or job.tier is not Tier.LONG))
+        or (GATE in names and job.tier is not Tier.LONG and not job.needs_idle_machine)
     ]
     wanted = set()
     while pending:

@@ -73,6 +73,10 @@ class Job:
     # The job is then stopped and fails. This only ends a hang, so it is far above the job's time on a busy machine.
     timeout_seconds: float = 30 * 60
 
+    @property
+    def needs_idle_machine(self) -> bool:
+        return self.load in (Load.TIMED, Load.EXCLUSIVE)
+
 
 @dataclass(frozen=True)
 class Result:

@@ -14,7 +14,7 @@ LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
     "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
     "codec-long", "cargo-install", "rust-items", "cargo-semver-checks", "deployment", "integrations-data-group-faults",
-    "test-core",
+    "test-core", "macos", "macos-tools",
 }
 
 
@@ -25,6 +25,10 @@ def selected(*names: str, is_long: bool = False) -> set[str]:
 def test_the_first_tier_is_the_default_and_the_rest_does_not_repeat_it() -> None:
     assert selected() == selected("first") == selected("quick") == FIRST_JOBS
     assert selected("rest") == selected("all") - FIRST_JOBS
+
+
+def test_the_gate_leaves_out_only_the_tests_with_the_default_lease() -> None:
+    assert selected("gate") == selected("all") - {"reconnect-fan-out", "reconnect-handover"}
 
 
 def test_the_first_tier_has_no_job_at_a_low_priority() -> None:
@@ -54,9 +58,9 @@ def test_the_long_form_adds_the_long_jobs() -> None:
 
 
 def test_a_long_job_runs_when_it_is_named() -> None:
+    needs = dict.fromkeys(SCALE_JOBS, "scale-build") | {"rust-items": "cargo-semver-checks", "macos": "macos-tools"}
     for name in LONG_JOBS:
-        needs = {"scale-build"} if name in SCALE_JOBS else {"cargo-semver-checks"} if name == "rust-items" else set()
-        assert selected(name) & LONG_JOBS == {name, *needs}
+        assert selected(name) & LONG_JOBS == {name, needs.get(name, name)}
 
 
 def test_the_long_builds_start_after_those_that_other_tests_need() -> None:
