@@ -2,6 +2,7 @@
 
 Each device has a persistent session and a retained will. At every connect it subscribes to its commands and publishes its status.
 It waits 10 s for each response, reconnects at once after a lost connection, and otherwise retries after 1 to 3 s.
+A refused subscription fails the attempt, as a refused CONNECT does.
 """
 
 import collections
@@ -30,6 +31,7 @@ DEVICES_PER_PROCESS = 15_000
 # So that a burst of connects does not keep a process from reading responses.
 CONNECTS_PER_TURN = 500
 IP_BIND_ADDRESS_NO_PORT = 24
+SUBSCRIPTION_FAILURE = 0x80
 # What a device waits for, besides the types of packets.
 ESTABLISHED, NOTHING = -1, -2
 # A device answers this command with `REPORTS` retained messages at once.
@@ -128,7 +130,7 @@ class Generator:
             data = connection.recv(4_096)
             device.buffer += data
             while packet := packets.take(device.buffer):
-                if packet[0] == CONNACK and packet[1][1] != 0:
+                if is_refusal(*packet):
                     return self.fail(device, "refusals")
                 if response := self.respond(device, *packet):
                     connection.send(response)
@@ -179,6 +181,11 @@ class Generator:
             device.connection.close()
         device.connection, device.awaits = None, NOTHING
         device.buffer.clear()
+
+
+def is_refusal(first: int, body: bytes) -> bool:
+    """In MQTT 3.1.1, a CONNACK has its code after the flags, and a SUBACK one for each filter after the packet ID."""
+    return (first == CONNACK and body[1] != 0) or (first == SUBACK and SUBSCRIPTION_FAILURE in body[2:])
 
 
 def device_names(count: int) -> list[str]:

@@ -4,9 +4,10 @@
 """
 import contextlib
 import dataclasses
+import functools
 import subprocess
 
-from .brokers import Mainstay, Mosquitto, Other, Relay
+from .brokers import FlashMQ, Mainstay, Mosquitto, Other, Relay
 from .load import noise
 
 
@@ -21,6 +22,8 @@ class Result:
     unit: str = "times"
     # The figure must not be below the bound, in place of above it.
     is_least: bool = False
+    # Whether --check fails on a missed bound: only for counts, bytes and memory. Times, and ratios of times, depend on the machine.
+    is_enforced: bool = False
     lost: int = 0
     noise: tuple = (0.0, 0.0)
     # What else the row says, as text by column or as one remark; and everything, for the JSON file.
@@ -34,6 +37,9 @@ class Result:
             return False
         return self.figure < self.bound if self.is_least else self.figure > self.bound
 
+    def fails(self, checks_bounds):
+        return bool(self.lost) or self.figure is None or checks_bounds and self.is_enforced and self.is_out()
+
     def side(self):
         """How a figure that is out lies to its bound."""
         return "below" if self.is_least else "above"
@@ -42,12 +48,14 @@ class Result:
 class Bench:
     """The state of one run; brokers that several rows use are started when first asked for."""
 
-    def __init__(self, programs, rounds, secs, patience, before=(), others=(), has_peers=True, has_relay=True):
+    def __init__(self, programs, rounds, secs, patience, before=(), others=(), has_peers=True, has_relay=True,
+                 mosquitto=None, flashmq=None):
         self.programs, self.rounds, self.secs, self.patience = programs, rounds, secs, patience
         # Earlier builds of the broker, to be measured beside this one; each is known by its file's name.
         self.before = {path.name: {"mainstay": path} for path in before}
         self.other_programs = others
-        # Whether Mosquitto and the relay are measured.
+        self.mosquitto_program, self.flashmq_program = mosquitto, flashmq
+        # Whether the single-node peers and the relay are measured.
         self.has_peers, self.has_relay = has_peers, has_relay
         self.stack = contextlib.ExitStack()
         self.kept = {}
@@ -77,9 +85,22 @@ class Bench:
         for name in set(self.kept) - set(names):
             self.drop(name)
 
+    def peer_starts(self, inflight=20, **settings):
+        """By name, a function that starts Mosquitto with the settings of a `Peer`, and one for FlashMQ if it was given."""
+        starts = {Mosquitto.name: functools.partial(Mosquitto, self.mosquitto_program, inflight=inflight, **settings)}
+        if self.flashmq_program:
+            starts[FlashMQ.name] = functools.partial(FlashMQ, self.flashmq_program, **settings)
+        return starts
+
+    @contextlib.contextmanager
+    def fresh_peers(self, **settings):
+        with contextlib.ExitStack() as stack:
+            yield [stack.enter_context(start()) for start in self.peer_starts(**settings).values()]
+
     @property
-    def mosquitto(self):
-        return self.keep("mosquitto", Mosquitto)
+    def peers(self):
+        """The single-node peers with their default settings, by name; none with --no-peers."""
+        return {name: self.keep(name, start) for name, start in self.peer_starts().items()} if self.has_peers else {}
 
     @property
     def relay(self):

@@ -23,6 +23,8 @@ from support.processes import ProcessGroup
 from .machine import Failed, descendants, settle
 
 READY_SECONDS = 60
+# A peer's `buffer` where few clients send many messages, and where many clients send few.
+BULK_BUFFER, SMALL_BUFFER = 16_384, 256
 
 
 class Broker:
@@ -38,10 +40,10 @@ class Broker:
         self.pids = []
         self.login = []
 
-    def start(self, command):
+    def start(self, command, environment=None):
         """Starts the process in the folder, and waits until it listens."""
         try:
-            self.process = self.group.spawn([str(word) for word in command], cwd=self.folder)
+            self.process = self.group.spawn([str(word) for word in command], environment, cwd=self.folder)
             self.pids = [self.process.pid]
             self.wait_until(self.listens)
         except BaseException:
@@ -98,42 +100,30 @@ def mosquitto_program() -> str | None:
     return shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin:/usr/local/sbin")
 
 
-class Mosquitto(Broker):
-    """Debian's mosquitto: no limit of connections, errors alone in the log, no login; TLS on a second port.
+def has_packet_buffer(program) -> bool:
+    """Mosquitto 1 and 2.0 refuse the setting."""
+    usage = subprocess.run([program, "-h"], capture_output=True, text=True).stdout
+    return not usage.startswith(("mosquitto version 1.", "mosquitto version 2.0."))
 
-    `server` is its certificate and key, made unless given; with `client` it takes connections with that certificate
-    only. `passwords` makes a password file in a folder; then nobody gets in without one. `inflight` is its bound of
-    messages under way to or from a client.
+
+class Peer(Broker):
+    """A single-node broker that logs only errors and needs no login, with TLS on a second port.
+
+    Both subclasses take these settings. `server` is a certificate and its key, which are created unless given. With
+    `client`, the TLS port accepts only that certificate. `nodelay` turns off Nagle's algorithm, and `persists` saves the state.
+    `buffer` is the size of each client's buffer; the default is the peer's own.
     """
 
-    name = "mosquitto"
-
-    def __init__(self, server=None, client=None, passwords=None, inflight=20, persists=False):
-        program = mosquitto_program()
-        if not program:
-            raise Failed("mosquitto is missing (Debian's package of that name)")
+    def __init__(self, server):
         super().__init__()
-        port, tls_port = free_port(), free_port()
-        # max_connections belongs to the listener named before it.
-        lines = ["log_type error", f"allow_anonymous {'false' if passwords else 'true'}",
-                 f"max_inflight_messages {inflight}", f"listener {port} 127.0.0.1", "max_connections -1"]
-        self.addresses, self.tls = [f"127.0.0.1:{port}"], None
-        server = server or self.make_certificate()
-        if server:
-            self.tls = f"127.0.0.1:{tls_port}"
-            lines += [f"listener {tls_port} 127.0.0.1", "max_connections -1", f"certfile {server[0]}",
-                      f"keyfile {server[1]}"]
-        if client:
-            lines += [f"cafile {client}", "require_certificate true"]
-        if passwords:
-            lines.append(f"password_file {passwords(self.folder)}")
-        if persists:
-            lines += ["persistence true", f"persistence_location {self.folder}/"]
-        # Started by root it would give up its rights, and could not read its key.
-        if os.geteuid() == 0:
-            lines.insert(0, "user root")
+        self.port, self.tls_port = free_port(), free_port()
+        self.server = server or self.make_certificate()
+        self.addresses = [f"127.0.0.1:{self.port}"]
+        self.tls = f"127.0.0.1:{self.tls_port}" if self.server else None
+
+    def configure_and_start(self, program, lines, environment=None):
         (self.folder / "conf").write_text("\n".join(lines) + "\n")
-        self.start([program, "-c", self.folder / "conf"])
+        self.start([program, "-c", self.folder / "conf"], environment)
 
     def make_certificate(self):
         if not shutil.which("openssl"):
@@ -143,6 +133,64 @@ class Mosquitto(Broker):
              "-days", "2", "-subj", "/CN=localhost", "-keyout", self.folder / "key.pem",
              "-out", self.folder / "cert.pem"], capture_output=True)
         return (self.folder / "cert.pem", self.folder / "key.pem") if made.returncode == 0 else None
+
+
+class Mosquitto(Peer):
+    """`inflight` limits the unacknowledged messages to or from a client.
+
+    `passwords` creates a password file in a directory; then every client needs a login.
+    """
+
+    name = "mosquitto"
+
+    def __init__(self, program, server=None, client=None, nodelay=False, persists=False, buffer=4096, inflight=20, passwords=None):
+        if not program:
+            raise Failed("mosquitto is not on PATH; install it, or give its path with --mosquitto")
+        super().__init__(server)
+        # max_connections belongs to the listener named before it.
+        lines = ["log_type error", f"allow_anonymous {'false' if passwords else 'true'}",
+                 f"max_inflight_messages {inflight}", f"set_tcp_nodelay {str(nodelay).lower()}",
+                 # More than the default saves no CPU time.
+                 *([f"packet_buffer_size {buffer}"] if buffer < 4096 and has_packet_buffer(program) else []),
+                 f"listener {self.port} 127.0.0.1", "max_connections -1"]
+        if self.server:
+            lines += [f"listener {self.tls_port} 127.0.0.1", "max_connections -1", f"certfile {self.server[0]}",
+                      f"keyfile {self.server[1]}"]
+        if client:
+            lines += [f"cafile {client}", "require_certificate true"]
+        if passwords:
+            lines.append(f"password_file {passwords(self.folder)}")
+        if persists:
+            lines += ["persistence true", f"persistence_location {self.folder}/"]
+        # Started by root it would give up its rights, and could not read its key.
+        if os.geteuid() == 0:
+            lines.insert(0, "user root")
+        self.configure_and_start(program, lines)
+
+
+class FlashMQ(Peer):
+    name = "flashmq"
+
+    def __init__(self, program, server=None, client=None, nodelay=False, persists=False, buffer=1024):
+        super().__init__(server)
+
+        def listener(port, *more):
+            return ["listen {", "protocol mqtt", "inet_protocol ip4", "inet4_bind_address 127.0.0.1", f"port {port}",
+                    f"tcp_nodelay {str(nodelay).lower()}", *more, "}"]
+
+        # One thread is cheapest per message, but handshakes gain from more.
+        threads = os.cpu_count() if client else 1
+        lines = [f"log_file {self.group.log}", "log_level error", "allow_anonymous true", f"thread_count {threads}",
+                 f"client_initial_buffer_size {buffer}",
+                 # A message above these limits is dropped, not queued.
+                 "max_qos_msg_pending_per_client 65535", f"max_qos_bytes_pending_per_client {2**26}", *listener(self.port)]
+        if self.server:
+            lines += listener(self.tls_port, f"fullchain {self.server[0]}", f"privkey {self.server[1]}",
+                              *([f"client_verification_ca_file {client}"] if client else []))
+        if persists:
+            lines.append(f"storage_dir {self.folder}")
+        # Only one FlashMQ can run for each home directory.
+        self.configure_and_start(program, lines, {**os.environ, "HOME": str(self.folder)})
 
 
 class Relay(Broker):
@@ -244,12 +292,12 @@ class Mainstay(Broker):
         return None
 
 
-def rss(pids):
-    """Resident memory of each process, in MB."""
+def rss(pids, field="VmRSS"):
+    """Resident memory of each process, or the part of it that `field` names, in MiB."""
     found = []
     for pid in pids:
         lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-        found.append(next(int(line.split()[1]) for line in lines if line.startswith("VmRSS:")) / 1024)
+        found.append(next(int(line.split()[1]) for line in lines if line.startswith(f"{field}:")) / 1024)
     return found
 
 

@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from .bench import Result, faults, noise_of, raw
-from .brokers import Mainstay, Mosquitto
+from .brokers import Mainstay
 from .load import Target, ratios, rounds
 from .machine import Failed
 from .traffic import against_earlier
@@ -42,7 +42,9 @@ def connect(bench, row):
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))
         server, client = certificate(folder, "server", newkey), certificate(folder, "client", newkey)
-        brokers = {"mosquitto": stack.enter_context(Mosquitto(server=server, client=client[0]))}
+        # With Nagle's algorithm, each connect would wait 40 ms for a delayed ACK.
+        peers = stack.enter_context(bench.fresh_peers(server=server, client=client[0], nodelay=True))
+        brokers = {peer.name: peer for peer in peers}
         for name, programs in {"Mainstay": bench.programs, **bench.before}.items():
             ours = brokers[name] = stack.enter_context(Mainstay(programs))
             ours.show(server)

@@ -15,11 +15,11 @@ line, polyline { stroke: currentColor; fill: none }
 .back { fill: #ffffff }
 .grid { opacity: 0.15 }
 .perfect { stroke-dasharray: 5 5 }
-.s0 { color: #0969da } .s1 { color: #bc4c00 } .s2 { color: #1a7f37 } .s3 { color: #8250df }
+.s0 { color: #0969da } .s1 { color: #bc4c00 } .s2 { color: #1a7f37 } .s3 { color: #8250df } .s4 { color: #bf3989 }
 @media (prefers-color-scheme: dark) {
 svg { color: #e6edf3 }
 .back { fill: #0d1117 }
-.s0 { color: #4493f8 } .s1 { color: #db6d28 } .s2 { color: #3fb950 } .s3 { color: #ab7df8 }
+.s0 { color: #4493f8 } .s1 { color: #db6d28 } .s2 { color: #3fb950 } .s3 { color: #ab7df8 } .s4 { color: #db61a2 }
 }"""
 
 

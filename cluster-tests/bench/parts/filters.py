@@ -13,7 +13,7 @@ COST = "us_per_msg_at_most_filters"
 
 def filters(bench, row):
     """Each run subscribes 1,000 filters, probes, subscribes up to 100,000, probes again."""
-    brokers = {**({"mosquitto": bench.mosquitto} if bench.has_peers else {}), "Mainstay": bench.single, **bench.earlier}
+    brokers = {**bench.peers, "Mainstay": bench.single, **bench.earlier}
     targets = [Target(name, broker, broker.options()) for name, broker in brokers.items()]
     cells = rounds(bench, [*SCENARIO, "--probe-secs", str(bench.secs)], targets)
     words, figure, lost, errors = [], None, sum(cell.lost for cell in cells.values()), faults(cells)

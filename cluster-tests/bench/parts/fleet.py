@@ -79,8 +79,7 @@ def backup(broker):
 
 
 def fleet(bench, row):
-    for name in ("mosquitto", "relay", "single", "cluster"):
-        bench.drop(name)
+    bench.drop_all_but()
     with Mainstay(bench.programs, nodes=3) as broker:
         export, secrets = broker.folder / "export", broker.folder / "secrets"
         run(bench.programs["fleet"], "make", export, "--registries", REGISTRIES, "--devices", DEVICES, "--aliases", 1,

@@ -1,7 +1,7 @@
-"""The rows of shared subscriptions: CPU per message of a group, beside one persistent session and beside Mosquitto."""
+"""The rows of shared subscriptions: CPU per message of a group, beside one persistent session and beside the peers."""
 
 from .bench import Bench, Result
-from .brokers import Broker, Mosquitto
+from .brokers import BULK_BUFFER, Broker
 from .load import Cell, Target, rounds
 from .mqtt5 import compare
 
@@ -23,8 +23,8 @@ def beside_session(bench: Bench, row: str, broker: Broker) -> Result:
 
 
 def beside_mosquitto(bench: Bench, row: str) -> Result:
-    with Mosquitto(inflight=WINDOW) as mosquitto:
-        cells = measure(bench, [Target(broker.name, broker, broker.options()) for broker in (mosquitto, bench.single)])
+    with bench.fresh_peers(inflight=WINDOW, buffer=BULK_BUFFER) as peers:
+        cells = measure(bench, [Target(broker.name, broker, broker.options()) for broker in (*peers, bench.single)])
     found = compare(row, f"{GROUP}, {LOAD}", cells, "Mainstay", "mosquitto", MOSQUITTO_LIMIT)
     found.remark += "".join(shares(name, cell) for name, cell in cells.items())
     return found

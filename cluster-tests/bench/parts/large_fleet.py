@@ -108,6 +108,10 @@ def large_fleet(bench: Bench, row: str) -> list[Result]:
     bench.drop_all_but()
     devices = scaled(DEVICES)
     cells = {name: measure(bench, count, ROWS[row]) for name, count in ((TENTH, max(1, devices // 10)), (FULL, devices))}
+    return report(row, cells)
+
+
+def report(row: str, cells: Mapping[str, Cell]) -> list[Result]:
     tenth, full = cells[TENTH].results[0], cells[FULL].results[0]
     remark = (f"{full['wills']:,} wills, {full['messages']:,} messages, {full['repeats']:,} repeats; "
               f"the killed leader's devices were back in {full['relogin_s']:.0f} s, after {full['failed_connects']:,} failed "
@@ -116,10 +120,10 @@ def large_fleet(bench: Bench, row: str) -> list[Result]:
     lost = sum(cell.lost for cell in cells.values())
     errors = [f"{cell.results[0]['devices']:,} devices: {error}" for cell in cells.values() for error in cell.errors]
     return [
-        Result(row, f"{devices:,} devices on {NODES} nodes, leader killed: violations", lost, 0, unit="", lost=lost,
+        Result(row, f"{full['devices']:,} devices on {NODES} nodes, leader killed: violations", lost, 0, unit="", lost=lost,
                remark=remark, errors=errors, data={"cells": raw(cells)}),
         *(Result(f"{row} {what}", f"The same: {what} of all nodes / at a tenth of the size", full[key] / tenth[key],
-                 GROWTH_LIMIT, remark=f"{full[key]:,.0f} and {tenth[key]:,.0f} {unit}")
+                 GROWTH_LIMIT, is_enforced=key == MEMORY, remark=f"{full[key]:,.0f} and {tenth[key]:,.0f} {unit}")
           for key, what, unit in ((MEMORY, "memory per connection", "B"), (CONNECT_CPU, "CPU per connect", "us"))),
     ]
 

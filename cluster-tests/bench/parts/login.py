@@ -43,13 +43,13 @@ def login(bench, row):
     """Rounds that alternate; each cold one has devices that nobody saw before."""
     title, count = LOGIN[row]
     is_cold = row == "login-cold"
-    for name in ("mosquitto", "relay", "single", "cluster"):
-        bench.drop(name)
+    bench.drop_all_but()
     # A repeated run would not be cold, so noise is only told.
     numbers = range(bench.rounds if is_cold else 1)
     every = list(itertools.chain.from_iterable(devices(number, count)[0] for number in numbers))
     cells = {"mosquitto": Cell(), "Mainstay": Cell()}
-    with Mainstay(bench.programs) as ours, Mosquitto(passwords=lambda folder: hashed(folder, every)) as theirs:
+    with (Mainstay(bench.programs) as ours,
+          Mosquitto(bench.mosquitto_program, passwords=lambda folder: hashed(folder, every)) as theirs):
         for number in numbers:
             text = f'[[registry]]\nid = "{REGISTRY}"\nname = "login"\n'
             for one in devices(number, count)[0]:
@@ -75,13 +75,13 @@ def login(bench, row):
     words = [f"{name} {cell.median(COST):,.0f} us, {cell.median('conns_per_s'):,.0f}/s, "
              f"p50 {cell.median('connect_p50_ms'):.1f} ms" for name, cell in cells.items() if cell.results]
     return Result(row, f"{title}, CPU: Mainstay / mosquitto", ratio and ratio[0], None, noise=noise_of(cells),
+                  lost=sum(cell.lost for cell in cells.values()),
                   remark="; ".join(words), errors=errors, data={"range": ratio and ratio[1:], "cells": raw(cells)})
 
 
 def back(bench, row):
     """All devices of a fleet come to a node that was killed and started again; it learned their passwords before."""
-    for name in ("mosquitto", "relay", "single", "cluster"):
-        bench.drop(name)
+    bench.drop_all_but()
     prefix = "arebenchfleet"
     names = [f"{prefix}{one:07}" for one in range(BACK)]
     cells = {"first": Cell(), "back": Cell()}
@@ -107,4 +107,4 @@ def back(bench, row):
     words = "; ".join(f"{name}: {rate:,.0f}/s" for name, rate in rates.items())
     return Result(row, f"{FLEET:,} devices with passwords of their own are back after a restart, by the rate of {BACK:,}",
                   seconds, LIMIT_SECONDS, unit="s", noise=noise_of(cells), remark=words, errors=errors,
-                  data={"cells": raw(cells)})
+                  lost=sum(cell.lost for cell in cells.values()), data={"cells": raw(cells)})

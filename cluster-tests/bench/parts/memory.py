@@ -2,7 +2,7 @@
 import functools
 
 from .bench import Result, faults, noise_of, raw
-from .brokers import Mainstay, Mosquitto
+from .brokers import SMALL_BUFFER, Mainstay, rss
 from .load import ONCE, Cell, Target, run_quiet
 from .traffic import against_earlier
 
@@ -24,7 +24,7 @@ def idle(bench, row):
     scenario = [*CONNECT, "--n", str(count), *(["--tls"] if tls else [])]
     builds = [(name, functools.partial(Mainstay, programs))
               for name, programs in {"Mainstay": bench.programs, **bench.before}.items()]
-    runs = [("mosquitto", Mosquitto)] if bench.has_peers else []
+    runs = list(bench.peer_starts(buffer=SMALL_BUFFER).items()) if bench.has_peers else []
     runs = (runs + builds) * min(bench.rounds, ROUNDS)
     cells = {}
     for name, make in runs:
@@ -37,8 +37,11 @@ def idle(bench, row):
             broker.settle(quiet=2)
             if tls:
                 broker.addresses = [broker.tls]
+            anonymous, count_before = sum(rss(broker.pids, "RssAnon")), len(cell.results)
             # Memory is not noisy, and a second attempt would meet memory that the broker kept.
             run_quiet(bench.programs["mqload"], scenario, Target(name, broker, broker.options()), cell, ONCE)
+            for run in cell.results[count_before:]:
+                run["anonymous_start_mb"] = anonymous
     errors = faults(cells)
     for name, cell in cells.items():
         alive = cell.median("alive_after_hold")
@@ -48,9 +51,10 @@ def idle(bench, row):
     for name, cell in cells.items():
         if cell.results:
             words.append(f"{name} {cell.median('rss_per_conn_b'):,.0f} B, {cell.median('conns_per_s'):,.0f} logins/s, "
-                         f"{cell.median('broker_us_per_conn'):,.0f} us each, start {cell.median('rss_start_mb'):.1f} MB, "
+                         f"{cell.median('broker_us_per_conn'):,.0f} us each, start {cell.median('rss_start_mb'):.1f} MiB "
+                         f"({cell.median('anonymous_start_mb'):.1f} anonymous), "
                          f"idle {cell.median('idle_cores'):.3f} cores")
     found = Result(row, title, cells["Mainstay"].median("rss_per_conn_b"), bound, unit="B", noise=noise_of(cells),
-                   lost=sum(cell.lost for cell in cells.values()),
+                   is_enforced=True, lost=sum(cell.lost for cell in cells.values()),
                    remark="; ".join(words), errors=errors, data={"cells": raw(cells)})
     return [found, *against_earlier(bench, row, cells, "rss_per_conn_b", unit="B")]

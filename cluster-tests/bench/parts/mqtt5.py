@@ -1,7 +1,7 @@
-"""The rows of MQTT 5: CPU per delivered message beside 3.1.1 on the same node, and beside Mosquitto."""
+"""The rows of MQTT 5: CPU per delivered message beside 3.1.1 on the same node, and beside the peers."""
 
 from .bench import Bench, Result
-from .brokers import Mosquitto
+from .brokers import BULK_BUFFER, FlashMQ
 from .load import Cell, Target, rounds
 from .traffic import PEERS, QOS1, result
 
@@ -24,15 +24,17 @@ def versions(bench: Bench, row: str) -> list[Result]:
 
 
 def beside_mosquitto(bench: Bench, row: str) -> Result:
-    # Its default Receive Maximum of 20 would shrink the publishers' window of 64.
-    with Mosquitto(inflight=64) as mosquitto:
-        targets = [Target(broker.name, broker, broker.options()) for broker in (mosquitto, bench.single)]
+    # Mosquitto's default Receive Maximum of 20 would shrink the publishers' window of 64.
+    with bench.fresh_peers(inflight=64, buffer=BULK_BUFFER) as peers:
+        targets = [Target(broker.name, broker, broker.options()) for broker in (*peers, bench.single)]
         cells = rounds(bench, [*QOS1, *MQTT5, "--secs", str(bench.secs)], targets)
     return compare(row, f"MQTT 5, {PEERS['q1'][0]}", cells, "Mainstay", "mosquitto", MOSQUITTO_LIMIT)
 
 
 def compare(row: str, title: str, cells: dict[str, Cell], over: str, under: str, limit: float) -> Result:
-    found = result(row, f"{title}: {over} / {under}", {name: cells[name] for name in (over, under)}, over, under, limit)
+    """The result keeps the cells of `over` and `under`, and FlashMQ's beside them."""
+    kept = {name: cells[name] for name in (over, under, FlashMQ.name) if name in cells}
+    found = result(row, f"{title}: {over} / {under}", kept, over, under, limit)
     if found.data["range"]:
         found.remark += "; range {:.3f} to {:.3f}".format(*found.data["range"])
     return found

@@ -1,13 +1,13 @@
-"""The traffic scenarios of the Open MQTT Benchmark Suite (https://github.com/emqx/mqttbs) on one node, beside Mosquitto.
+"""The traffic scenarios of the Open MQTT Benchmark Suite (https://github.com/emqx/mqttbs) on one node, beside the peers.
 
-The suite's enterprise set is scaled down to 20,000 open files per process, and to what both brokers deliver on two cores.
+The suite's enterprise set is scaled down to 20,000 open files per process, and to what all brokers deliver on two cores.
 """
 
 import functools
 from collections.abc import Callable
 
 from .bench import Bench, Result, summarize
-from .brokers import Broker, Mainstay, Mosquitto
+from .brokers import SMALL_BUFFER, Broker, Mainstay
 from .lists import scaled
 from .load import Cell, Target, run_quiet
 from .traffic import COST, against_earlier
@@ -46,14 +46,14 @@ def fan_in() -> Scenario:
 ROWS: dict[str, Callable[[], Scenario]] = {"mqttbs-p2p": point_to_point, "mqttbs-fanout": fan_out, "mqttbs-fanin": fan_in}
 
 
-def beside_mosquitto(bench: Bench, row: str) -> list[Result]:
+def beside_peers(bench: Bench, row: str) -> list[Result]:
     """Each run has a fresh broker, so that its memory is that of the scenario."""
     bench.drop_all_but()
     title, arguments = ROWS[row]()
     starts: dict[str, Callable[[], Broker]] = {
         name: functools.partial(Mainstay, programs) for name, programs in bench.builds.items()}
     if bench.has_peers:
-        starts["mosquitto"] = Mosquitto
+        starts |= bench.peer_starts(buffer=SMALL_BUFFER)
     cells = {name: Cell() for name in starts}
     for number in range(bench.rounds):
         for name in starts if number % 2 == 0 else reversed(starts):

@@ -16,10 +16,11 @@ from .rotation import Cells, Row
 from .traffic import COST
 
 NODES = 3
+# Each MQTT subscription at QoS 1 is a consumer, and by default a stream allows 1,000 of them.
 CONFIG = """\
 server_name: n{index}
 listen: 127.0.0.1:{port}
-jetstream {{ store_dir: n{index}, {sync} }}
+jetstream {{ store_dir: n{index}, limits {{ default_max_consumers: -1 }}, {sync} }}
 cluster {{ name: bench, listen: 127.0.0.1:{route}, routes: [{routes}] }}
 mqtt {{ listen: "{mqtt}", stream_replicas: {nodes} }}
 """

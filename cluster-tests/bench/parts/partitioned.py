@@ -196,10 +196,16 @@ def counted(run: Run) -> Run:
 def report(row: str, cells: Mapping[Layout, Cell]) -> list[Result]:
     named = {layout.name: cell for layout, cell in cells.items()}
     found = [Result(f"{row} {name}", f"{ROWS[row]}: gain in {name} of the busiest node with data groups",
-                    scaling.gain(cells[THREE], cells[GROUPS], key), least, is_least=True, noise=noise_of(named),
+                    scaling.gain(cells[THREE], cells[GROUPS], key), least, is_least=True, is_enforced=key != CPU,
+                    noise=noise_of(named),
                     remark=scaling.describe("3 nodes, 9 nodes, 9 with data groups:", list(cells.values()), key, unit))
              for key, (name, unit, least) in GAINS.items()]
     found[0].lost = sum(cell.lost for cell in cells.values())
     found[0].errors, found[0].data = faults(named), {"cells": raw(named)}
-    return [*found, Result(f"{row} metadata", f"{ROWS[row]}: metadata log bytes / data log bytes", cells[GROUPS].median(METADATA),
-                           METADATA_PERCENT, unit="%")]
+    outages = sum(len(cell.errors) + cell.total("conn_lost") for cell in cells.values())
+    return [
+        *found,
+        Result(f"{row} metadata", f"{ROWS[row]}: metadata log bytes / data log bytes", cells[GROUPS].median(METADATA),
+               METADATA_PERCENT, unit="%", is_enforced=True),
+        Result(f"{row} outages", f"{ROWS[row]}: failed runs and lost connections", outages, 0, unit="", is_enforced=True),
+    ]

@@ -1,4 +1,4 @@
-"""The stored result of a published run: its setup, and the value of each figure in each round."""
+"""The published results: the machine, the run that measured each row, and the value of each figure in each round."""
 
 import dataclasses
 import json
@@ -12,7 +12,10 @@ FILE = Path(__file__).resolve().parents[1] / "results.json"
 
 
 class Record(TypedDict):
+    # The machine, and the number and length of the rounds.
     setup: dict[str, Any]
+    # By row: the date, the build of Mainstay and the versions of the peers.
+    runs: dict[str, dict[str, str]]
     # By result and broker: the counts `lost` and `discarded`, and for each figure a list with one value per round.
     results: dict[str, dict[str, dict[str, Any]]]
 
@@ -34,6 +37,15 @@ def number(value: float) -> str:
         return "0"
     rounded = float(f"{value:.3g}" if abs(value) >= 100 else f"{value:.2g}")
     return f"{rounded:,.{max(0, 1 - math.floor(math.log10(abs(rounded))))}f}"
+
+
+def row_of(result: str) -> str:
+    """A row can have several results, such as `nats in bulk`."""
+    return result.split()[0]
+
+
+def has(record: Record, result: str, broker: str, key: str) -> bool:
+    return key in record["results"][result].get(broker, {})
 
 
 def figure(record: Record, result: str, broker: str, key: str, unit: float = 1) -> Figure:

@@ -10,14 +10,15 @@ def digits(result):
 
 
 def peers_table(results):
-    """Mainstay beside mosquitto and the relay."""
-    names = ("mosquitto", "relay", "Mainstay")
+    """Mainstay beside the peers and the relay."""
+    flashmq = ["flashmq"] if any("flashmq" in r.columns for r in results) else []
+    names = ("mosquitto", *flashmq, "relay", "Mainstay")
     print("\nCPU us a delivered message, medians; messages a second and p50 latency beside it; noise is CPU used by "
           "other programs during the kept runs, in cores, median and most\n")
     print("| row | " + " | ".join(f"{name} us" for name in names)
           + " | Mainstay / mosquitto (range) | bound | lost | " + " | ".join(f"{name} msg/s, p50 us" for name in names)
           + " | noise |")
-    print("|---|" + "---:|" * 10)
+    print("|---|" + "---:|" * (2 * len(names) + 4))
     for r in results:
         costs = [r.columns.get(name, (None,) * 3) for name in names]
         low, high = r.data["range"] or (None, None)
@@ -50,7 +51,8 @@ def summary(results):
             print(f"! {r.row}: {error}")
     out = [r for r in results if r.is_out()]
     for r in out:
-        print(f"{r.side()} its bound: {r.row} ({r.title}): {number(r.figure, digits(r))} {r.unit}, bound {r.bound:,}")
+        print(f"{r.side()} its bound: {r.row} ({r.title}): {number(r.figure, digits(r))} {r.unit}, bound {r.bound:,}"
+              + ("" if r.is_enforced else "; only reported"))
     missing = [r.row for r in results if r.figure is None]
     if missing:
         print("not measured: " + " ".join(missing))

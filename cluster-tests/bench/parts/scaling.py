@@ -92,7 +92,8 @@ def report(bench: Bench, row: str, loads: list[Cells]) -> list[Result]:
     every = {f"{name}, {nodes} nodes": cell for name, cells in by_build.items() for nodes, cell in zip(SIZES, cells, strict=True)}
     ours = by_build["Mainstay"]
     found = [Result(f"{row} {what}", f"{TITLES[row]}: gain in {what} of the busiest node from 3 to 9 nodes",
-                    gain(ours[0], ours[-1], key), LIMITS.get((row, key)), is_least=True, noise=noise_of(every),
+                    gain(ours[0], ours[-1], key), LIMITS.get((row, key)), is_least=True, is_enforced=key != CPU,
+                    noise=noise_of(every),
                     remark="3, 6 and 9 nodes: " + "; ".join(describe(name, cells, key, unit) for name, cells in by_build.items()))
              for key, what, unit in ((CPU, "CPU", "us"), (BYTES, "bytes", "B"))]
     found[0].lost = sum(cell.lost for cell in every.values())

@@ -18,8 +18,7 @@ STEP_SECONDS = 350
 
 
 def sessions(bench, row):
-    for name in ("mosquitto", "relay", "single", "cluster"):
-        bench.drop(name)
+    bench.drop_all_but()
     with Mainstay(bench.programs, nodes=3) as broker:
         run = f"sessions-{random.getrandbits(32):x}"
 
@@ -56,7 +55,7 @@ def sessions(bench, row):
              f"made in {made['secs']:.0f} s ({made['per_s']:,.0f}/s), messages {given['per_s']:,.0f}/s",
              f"ready {back:.1f} s after kill -9 of all",
              f"taken in {taken['secs']:.0f} s ({taken['per_s']:,.0f} sessions/s)"]
-    return Result(row, f"{SESSIONS:,} persistent sessions on three nodes: RSS a session and node", each, AIM, unit="B",
+    return Result(row, f"{SESSIONS:,} persistent sessions on three nodes: RSS a session and node", each, AIM, unit="B", is_enforced=True,
                   lost=taken["lost"], noise=(min(f["other_cores"] for f in (made, given, taken)),
                                              max(f["other_cores"] for f in (made, given, taken))),
                   remark="; ".join(words), errors=errors,

@@ -33,5 +33,5 @@ def subscribe(bench: Bench, row: str) -> list[Result]:
 
 
 def measure(bench: Bench, scenario: list[str]) -> dict[str, Cell]:
-    brokers = {**({"mosquitto": bench.mosquitto} if bench.has_peers else {}), "Mainstay": bench.single, **bench.earlier}
+    brokers = {**bench.peers, "Mainstay": bench.single, **bench.earlier}
     return rounds(bench, scenario, [Target(name, broker, broker.options()) for name, broker in brokers.items()])

@@ -13,7 +13,7 @@ from support.packets import Login
 from support.ports import free_port
 
 from .bench import Bench, Result, summarize
-from .brokers import Broker, Mosquitto
+from .brokers import Broker
 from .load import Cell
 from .machine import Failed, cpu_seconds, disk_bytes
 
@@ -47,7 +47,7 @@ class Served(Broker):
 
 def small(bench: Bench, row: str) -> list[Result]:
     bench.drop_all_but()
-    brokers: dict[str, Callable[[], Broker]] = {"mosquitto": lambda: Mosquitto(persists=True)} if bench.has_peers else {}
+    brokers: dict[str, Callable[[], Broker]] = bench.peer_starts(persists=True) if bench.has_peers else {}
     brokers |= {name: functools.partial(Served, programs["mainstay"]) for name, programs in bench.builds.items()}
     cells = {name: Cell() for name in brokers}
     for _ in range(min(bench.rounds, ROUNDS)):
@@ -58,7 +58,8 @@ def small(bench: Bench, row: str) -> list[Result]:
                          {"cpu_ms_per_s": "{:.1f} ms/s", "resident_mb": "{:.0f} MB resident"})]
     for key, (title, limit, unit) in FIGURES.items():
         remark = "; ".join(f"{name} {cell.median(key):.1f}" for name, cell in cells.items() if cell.values(key))
-        results.append(Result(f"{row} {title}", f"The same: {title}", cells["Mainstay"].median(key), limit, unit, remark=remark))
+        results.append(Result(f"{row} {title}", f"The same: {title}", cells["Mainstay"].median(key), limit, unit,
+                              is_enforced=True, remark=remark))
     return results
 
 

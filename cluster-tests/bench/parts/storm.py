@@ -1,4 +1,4 @@
-"""The row of a reconnect storm: a fleet connects and is cut, on Mainstay, Mosquitto and NATS. Mainstay then loses its leader."""
+"""The row of a reconnect storm: a fleet connects and is cut, on Mainstay and on its peers. Mainstay then loses its leader."""
 
 import contextlib
 import functools
@@ -14,7 +14,7 @@ from support.polling import Timeout
 
 from . import nats
 from .bench import Bench, Result, summarize
-from .brokers import Broker, Mainstay, Mosquitto
+from .brokers import Broker, Mainstay
 from .lists import scaled
 from .load import Cell
 from .machine import Failed, cpu_seconds, say
@@ -24,6 +24,8 @@ DEVICES = 15_000
 ROUNDS = 3
 # A broker that needs longer for a step gets no further one, and if that is the first connect, no further round.
 STEP_SECONDS = 60
+# How many devices connect at once in each step; `None` is all. The paced step fits Mosquitto's listen backlog of 100.
+STEPS = {"connect": None, "cut": None, "paced": 64}
 
 Figures = dict[str, float]
 
@@ -35,7 +37,7 @@ def storm(bench: Bench, row: str) -> Result:
     if bench.has_peers:
         if not nats.program():
             raise Failed("nats-server 2.10 or later is not on PATH")
-        brokers |= {"mosquitto": Mosquitto, "nats-server": nats.PEERS["nats-server"]}
+        brokers |= {**bench.peer_starts(), "nats-server": nats.PEERS["nats-server"]}
     cells, count = {name: Cell() for name in brokers}, scaled(DEVICES)
     for _ in range(min(ROUNDS, bench.rounds)):
         for name, start in list(brokers.items()):
@@ -48,7 +50,7 @@ def storm(bench: Bench, row: str) -> Result:
     ours.lost = sum(count - int(run.get("failover_online", 0)) for run in ours.results)
     return summarize(row, f"{count:,} devices are back after a cut, brokers on one core", cells, "cut_s", "s", {
         "connect_online": "{:,.0f} online", "connect_s": "in {:.1f} s", "cut_s": "cut {:.1f} s",
-        "cut_attempts": "{:.1f} attempts each", "failover_s": "failover {:.1f} s"})
+        "cut_attempts": "{:.1f} attempts each", "paced_s": "paced {:.1f} s", "failover_s": "failover {:.1f} s"})
 
 
 def measure(start: Callable[[], Broker], count: int) -> Figures:
@@ -59,8 +61,8 @@ def measure(start: Callable[[], Broker], count: int) -> Figures:
         login = Login(*broker.login[1::2]) if broker.login else None
         fleet = stack.enter_context(Fleet(count, broker.addresses, Firmware(lambda _: login)))
         figures: Figures = {"devices": count}
-        for name in ("connect", "cut"):
-            figures |= step(name, fleet, broker.pids, count, lambda: fleet.reconnect(STEP_SECONDS))
+        for name, concurrency in STEPS.items():
+            figures |= step(name, fleet, broker.pids, count, functools.partial(fleet.reconnect, STEP_SECONDS, concurrency))
             if figures[f"{name}_online"] < count:
                 return figures
             broker.settle()
@@ -83,13 +85,14 @@ def failover(broker: Mainstay, fleet: Fleet) -> Mapping[str, float]:
 
 def step(name: str, fleet: Fleet, pids: Sequence[int], connecting: int, run: Callable[[], None]) -> Figures:
     """Attempts, and the CPU time of the busiest process, are per connecting device."""
-    begun, attempts, cpu = time.monotonic(), fleet.counts()["attempts"], {pid: cpu_seconds([pid]) for pid in pids}
+    begun, before, cpu = time.monotonic(), fleet.counts(), {pid: cpu_seconds([pid]) for pid in pids}
     with contextlib.suppress(Timeout):
         run()
     counts = fleet.counts()
     return {
         f"{name}_s": time.monotonic() - begun,
         f"{name}_online": counts["online"],
-        f"{name}_attempts": (counts["attempts"] - attempts) / connecting,
-        f"{name}_us": max(cpu_seconds([pid]) - before for pid, before in cpu.items()) * 1e6 / connecting,
+        f"{name}_refusals": counts["refusals"] - before["refusals"],
+        f"{name}_attempts": (counts["attempts"] - before["attempts"]) / connecting,
+        f"{name}_us": max(cpu_seconds([pid]) - used for pid, used in cpu.items()) * 1e6 / connecting,
     }

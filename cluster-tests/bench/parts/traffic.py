@@ -5,7 +5,7 @@ Rows that compare Mainstay with itself (two nodes against one, registry space ag
 import dataclasses
 
 from .bench import Result, faults, noise_of, raw
-from .brokers import Mosquitto, login
+from .brokers import BULK_BUFFER, login
 from .load import Target, ratios, rounds
 from .machine import Failed
 
@@ -36,9 +36,11 @@ DEVICE, REGISTRY, PASSWORD = "arebenchdevice00000", "arebenchregistry0000", "Ben
 
 
 def peers(bench, row):
-    """Mainstay against mosquitto, with the relay and earlier builds beside them."""
-    theirs = [bench.mosquitto, *([bench.relay] if bench.has_relay else [])] if bench.has_peers else []
-    return beside(bench, row, *theirs, bench.single)
+    """Mainstay against mosquitto, with FlashMQ, the relay and earlier builds beside them."""
+    if not bench.has_peers:
+        return beside(bench, row, bench.single)
+    with bench.fresh_peers(buffer=BULK_BUFFER) as theirs:
+        return beside(bench, row, *theirs, *([bench.relay] if bench.has_relay else []), bench.single)
 
 
 def qos2(bench, row):
@@ -46,8 +48,8 @@ def qos2(bench, row):
     above its bound of 20, and leaves it lying when the publisher ends."""
     if not bench.has_peers:
         return beside(bench, row, bench.single)
-    with Mosquitto(inflight=64) as theirs:
-        return beside(bench, row, theirs, bench.single)
+    with bench.fresh_peers(inflight=64, buffer=BULK_BUFFER) as theirs:
+        return beside(bench, row, *theirs, bench.single)
 
 
 def beside(bench, row, *brokers):
@@ -76,7 +78,7 @@ def against_earlier(bench, row, cells, cost, ours="Mainstay", unit="us"):
         now, before = (cells[of].median(cost) for of in (ours, name))
         remark = f"{now:,.3f} {unit}, {before:,.3f} {unit}; range {ratio[1]:.2f} to {ratio[2]:.2f}" if ratio else ""
         found.append(Result(f"{row} / {name}", f"{row}: this build / {name}", ratio and ratio[0], EARLIER,
-                            noise=noise_of(cells), remark=remark))
+                            is_enforced=unit in ("B", "instructions"), noise=noise_of(cells), remark=remark))
     return found
 
 
