@@ -18,6 +18,19 @@ CASES = 100_000 if LONG else 5_000
 PROGRAMS, PAYLOADS = 10, 10
 # A string times a Unix time takes gigabytes in jq too, which is beyond a transform's limit.
 JQ_MEMORY = 64 << 20
+# The documented results where jq has an error. All else that these functions return is still jq's.
+LENIENT = """
+def is_text: type == "string";
+def jq_tonumber: tonumber; def tonumber: if is_text then trim end | jq_tonumber;
+def jq_toboolean: toboolean; def toboolean: if is_text then trim end | jq_toboolean;
+def jq_ltrimstr($s): ltrimstr($s); def ltrimstr($s): if is_text and ($s | is_text) then jq_ltrimstr($s) end;
+def jq_rtrimstr($s): rtrimstr($s); def rtrimstr($s): if is_text and ($s | is_text) then jq_rtrimstr($s) end;
+def jq_join($s): join($s); def join($s): map((arrays, objects | tojson) // .) | jq_join($s);
+def jq_from_entries: from_entries;
+def from_entries: map(([.] | jq_from_entries?) // {(first((.key, .name | values), null) | tostring): .value})
+  | add // {};
+def with_entries(f): to_entries | map(f) | from_entries;
+"""
 # Each differed in 0.4.0, or the generated programs avoid it.
 KNOWN = [
     ('[.[] | try tonumber catch "no"]', '["-05.3", "", "#N/A", "1 013", "2024-01-05", "192.168.1.17", "21,5", "1e3", " 1"]'),
@@ -52,7 +65,8 @@ def differences(jq, broker, programs, payloads):
     """Runs each program on each payload. Results are compared as text, so the digits and the order of keys count."""
     outcomes = ", ".join(f'([try (({one}) | [.]) catch "error"] | tojson)' for one in programs)
     combined, text = f"[.[] | [{outcomes}]]", f"[{','.join(payloads)}]".encode()
-    done = subprocess.run(["prlimit", f"--as={JQ_MEMORY}", jq, combined], input=text, capture_output=True, check=False)
+    command = ["prlimit", f"--as={JQ_MEMORY}", jq, LENIENT + combined]
+    done = subprocess.run(command, input=text, capture_output=True, check=False)
     if done.returncode and b"cannot allocate memory" in done.stderr:
         raise MemoryError(programs)
     done.check_returncode()
@@ -92,6 +106,12 @@ def test_generated_programs(jq, broker):
 @pytest.mark.parametrize(("extension", "result"), [
     ("[9007199254740993 + 0, 18446744073709551615 % 10, 1700000000 * 1e9]", "[9007199254740993,5,1700000000000000000]"),
     ('"2026-01-01T01:00:00.5+01:00" | fromdate', "1767225600.5"),
+    (r'"21.5, 40\r\n" | split(",") | map(tonumber)', "[21.5,40]"),
+    (r'[("", " ", "1 2" | try tonumber catch "refused"), ("true\n" | toboolean)]', '["refused","refused","refused",true]'),
+    ('[null, 5, "ab"] | map(ltrimstr("a") | rtrimstr("a") | trimstr(1))', '[null,5,"b"]'),
+    ('[{k: "a", v: 1}, {K: "b", value: false}, {key: 7, v: 2}] | from_entries', '{"a":1,"b":false,"7":2}'),
+    ('["a"] | with_entries(.)', '{"0":"a"}'),
+    ('[1, null, [2]] | join(",")', '"1,,[2]"'),
     ("5 | [reduce . as $v (1, 2; . + $v)]", "[6,7]"),
     ('"B+g=" | @base64d | [(tobytes | .[1], length), @base64, try explode catch "refused"]', '[232,2,"B+g=","refused"]'),
 ])

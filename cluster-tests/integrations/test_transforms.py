@@ -153,6 +153,15 @@ def test_nothing_is_sent_that_the_program_removed(broker, hook, program, payload
     assert (payloads(hook), status.filtered, status.dead_letters) == (sent, 1 - len(sent), 0)
 
 
+def test_a_payload_is_a_number_only_if_it_is_standard_json(broker, hook):
+    texts = ["0012345678", "00E5", "+4917012345", "nan", "Infinity", ".5", "007"]
+    others = {b"21.50\r\n": 21.5, b"-1e2": -100, b"\xef\xbb\xbf5": 5, b"[007]": [7], b"true": True}
+    integration = create(broker, "{payload: {tag: .payload}}", to(hook))
+    broker.publish("t", [*map(str.encode, texts), *others])
+    assert errors(integration) == {}
+    assert [json.loads(one)["tag"] for one in payloads(hook)] == [*texts, *others.values()]
+
+
 def test_a_failure_or_an_invalid_result_makes_the_original_a_dead_letter(broker: Broker, hook: Webhook) -> None:
     program = """
         if .payload == "error" then ., error("no such sensor") elif .payload == "many" then {payload: range(10001)}

@@ -17,9 +17,10 @@ def inputs: empty;
 # Types
 def toarray: if isarray then . else [.] end;
 def toboolean:
-  if . == "true" or . == true then true
-  elif . == "false" or . == false then false
-  else error("\(tojson) cannot be parsed as a boolean") end;
+  (if isstring then trim end) as $word
+  | if $word == "true" or $word == true then true
+    elif $word == "false" or $word == false then false
+    else error("\(tojson) cannot be parsed as a boolean") end;
 def have_decnum: true;
 def have_literal_numbers: true;
 def recurse_down: recurse;
@@ -49,9 +50,11 @@ def pick(f): . as $all | reduce path(f) as $path (null; setpath($path; $all | ge
 def leaf_paths: paths(scalars);
 
 # Objects
+# Beyond jq 1.8, it reads `k`, `K` and `v`, and writes a key of another type as JSON.
 def from_entries:
-  reduce .[] as $entry ({};
-    . + ($entry | {(.key // .Key // .name // .Name): (if has("value") then .value else .Value end)}));
+  def key: (.key // .Key // .name // .Name | strings) // ([.key, .k, .name, .Name, .Key, .K | values][0] | tostring);
+  def value: if has("value") then .value elif has("Value") then .Value else .v end;
+  reduce .[] as $entry ({}; . + ($entry | {(key): value}));
 def with_entries(f): to_entries | map(f) | from_entries;
 def map_values(f): .[] |= f;
 def walk(f): def visit: if isobject then .[] |= visit elif isarray then map(visit) end | f; visit;
@@ -80,10 +83,14 @@ def indices($part):
   else .[$part] end;
 def index($part): indices($part)[0];
 def rindex($part): indices($part)[-1:][0];
+def _ltrimstr($part): ltrimstr($part);
+def ltrimstr($part): if isstring and ($part | isstring) then _ltrimstr($part) end;
+def _rtrimstr($part): rtrimstr($part);
+def rtrimstr($part): if isstring and ($part | isstring) then _rtrimstr($part) end;
 def trimstr($part): ltrimstr($part) | rtrimstr($part);
 def ascii: [.] | implode;
 def join($separator):
-  def item: if isboolean or isnumber then tojson else . // "" end;
+  def item: if isstring then . elif . == null then "" else tojson end;
   reduce (.[] | item) as $item (null; if . == null then "" else . + $separator end + $item) // "";
 
 # Regular expressions

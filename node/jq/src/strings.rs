@@ -30,10 +30,13 @@ pub(crate) fn text(value: &Val) -> Result<Cow<'_, str>, String> {
     }
 }
 
+/// Unlike jq, it accepts white space around the number, such as the end of a line.
 pub(crate) fn to_number(value: &Val) -> Result<Val, String> {
     let parsed = match value {
         Val::Num(number) => Some(number.clone()),
-        other => text(other).ok().and_then(|text| number::parse(&text)),
+        other => text(other)
+            .ok()
+            .and_then(|text| number::parse(text.trim_ascii())),
     };
     let refused = || format!("{} cannot be parsed as a number", describe(value));
     parsed.map(Val::Num).ok_or_else(refused)

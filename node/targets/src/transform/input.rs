@@ -10,6 +10,7 @@ use mainstay_core::{
     state::integrations::IntegrationRecord,
 };
 use mainstay_jq::{Map, Rc, Val, parse_json_bytes};
+use serde_json::value::RawValue;
 
 use super::protocol::JobMessage;
 use crate::json;
@@ -48,7 +49,7 @@ impl<'a> Input<'a> {
         };
         let (payload, payload_base64) = match is_read {
             true => (
-                parse_json_bytes(&bytes).or_else(text),
+                parse_payload(&bytes).or_else(text),
                 Val::utf8_str(STANDARD.encode(&bytes)),
             ),
             false => (Some(Val::Null), Val::Null),
@@ -107,6 +108,15 @@ impl<'a> Input<'a> {
         }
         Rc::clone(&object.0)
     }
+}
+
+/// jq also reads `007`, `+49170` and `nan` as numbers. As a whole payload, these are identifiers or words.
+fn parse_payload(bytes: &Bytes) -> Option<Val> {
+    let value = parse_json_bytes(bytes)?;
+    let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let is_text =
+        matches!(value, Val::Num(_)) && serde_json::from_slice::<&RawValue>(text).is_err();
+    (!is_text).then_some(value)
 }
 
 /// The publish time in nanoseconds, whose last six digits count the messages of the backlog instead. A repeat or a replay

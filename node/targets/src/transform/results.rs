@@ -193,7 +193,7 @@ impl Run<'_> {
         result.keys().any(is_of_input) || result.is_empty() && result.capacity() > 0
     }
 
-    /// Whether the program has rebuilt a payload that only jq reads as JSON, such as `{"a":007}` or `+5`.
+    /// Whether the program has rebuilt a payload that only jq reads as JSON, such as `{"a":007}`, or a number after a byte order mark.
     fn repairs(&mut self, payload: &Val, number: usize) -> bool {
         let is_json = |text| serde_json::from_str::<&RawValue>(text).is_ok();
         let is_lenient = || !std::str::from_utf8(&self.input.bytes).is_ok_and(is_json);
