@@ -195,13 +195,18 @@ def test_banned_devices_do_not_lock_out_the_known_ones_of_their_fleet(broker, se
     (Reply(401, challenge="Bearer"), ["--header", "Authorization=Token rotated"], UNAVAILABLE),
     (Reply(401, challenge="Basic"), [], BAD_CREDENTIAL),
     (Reply(401), ["--bearer-token", "valid"], BAD_CREDENTIAL),
+    (Reply(404, b"x" * 100_000, "text/html"), [], UNAVAILABLE),
     (Reply(404, {"result": "deny"}), [], BAD_CREDENTIAL),
+    (Reply(404, {"error": "no such user"}), [], BAD_CREDENTIAL),
+    (Reply(401, {"error": "no such user"}, challenge="Bearer"), ["--bearer-token", "valid"], BAD_CREDENTIAL),
     (Reply(404), ["--http-reply", "status"], BAD_CREDENTIAL),
 ])
-def test_an_error_of_the_proxy_is_no_wrong_password(broker, service, reply, flags, expected):
+def test_an_error_of_the_proxy_is_no_wrong_password_and_admits_no_cached_login(broker, service, reply, flags, expected):
     set_issuer(broker, service, "--cache", "0s", "--cache-on-error", "1h", *flags)
     service.reply = allow()
     broker.client(broker.login("known"), "known")
     service.reply = reply
     assert broker.connect(broker.login("new")).code == expected
-    assert broker.connect(broker.login("known"), "known").code == (ACCEPTED if expected == UNAVAILABLE else BAD_CREDENTIAL)
+    assert broker.connect(broker.login("known"), "known").code == expected
+    service.reply = Reply(503)
+    assert broker.connect(broker.login("known"), "known").code != ACCEPTED, "a later outage does not bring the user back"

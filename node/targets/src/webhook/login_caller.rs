@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, header, uri::PathAndQuery};
+use http::{HeaderValue, Request, Response, StatusCode, header, uri::PathAndQuery};
 use http_body_util::Full;
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::mainstay::v1::WebhookTarget;
@@ -56,6 +56,17 @@ impl HttpCaller {
         call: &HttpCall,
         max_bytes: usize,
     ) -> Result<Response<Vec<u8>>, String> {
+        self.call_with_status(call, max_bytes, &mut None).await
+    }
+
+    /// As [`Self::call`]. `status` is set as soon as it arrives, so also if the body is too large or never ends.
+    #[doc(hidden)]
+    pub async fn call_with_status(
+        &self,
+        call: &HttpCall,
+        max_bytes: usize,
+        status: &mut Option<StatusCode>,
+    ) -> Result<Response<Vec<u8>>, String> {
         let origin = self.endpoint.url.origin();
         let failed = |error| format!("the request to {origin} failed: {}", describe(&error));
         // The server may have closed an idle connection, so a failure on one does not count.
@@ -76,6 +87,7 @@ impl HttpCaller {
             }
         };
         let (head, body) = response.into_parts();
+        *status = Some(head.status);
         let body = connection.read_all(body, max_bytes).await.map_err(failed)?;
         let body = body
             .ok_or_else(|| format!("the response of {origin} has more than {max_bytes} bytes"))?;

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use http::StatusCode;
 use mainstay_files::secret::SecretDirectory;
 use mainstay_outbound::AddressPolicy;
 use mainstay_proto::mainstay::v1::{Target, WebhookTarget, http_trust::Reply, target::Kind};
@@ -107,7 +108,16 @@ impl Checker {
     /// # Errors
     /// Why the login is refused, or why there is no answer within the issuer's timeout.
     pub async fn check(&self, credentials: &Credentials<'_>) -> Answer {
-        match timeout(self.timeout, Box::pin(self.ask(credentials))).await {
+        self.check_with_status(credentials, &mut None).await
+    }
+
+    /// `status` is set to that of an HTTP response, also if its body does not arrive.
+    pub(super) async fn check_with_status(
+        &self,
+        credentials: &Credentials<'_>,
+        status: &mut Option<StatusCode>,
+    ) -> Answer {
+        match timeout(self.timeout, Box::pin(self.ask(credentials, status))).await {
             Ok(Err(ServiceRefusal::Failed(why))) => {
                 Err(ServiceRefusal::failed(self.scrubber.scrub(&why)))
             }
@@ -119,7 +129,7 @@ impl Checker {
         }
     }
 
-    async fn ask(&self, credentials: &Credentials<'_>) -> Answer {
+    async fn ask(&self, credentials: &Credentials<'_>, status: &mut Option<StatusCode>) -> Answer {
         let (caller, template, reply) = match &self.protocol {
             Protocol::Http(http) => &**http,
             Protocol::Mqtt(server) => return old_broker::check(server, credentials).await,
@@ -128,7 +138,7 @@ impl Checker {
             .call(credentials)
             .map_err(ServiceRefusal::refused)?;
         let response = caller
-            .call(&call, RESPONSE_BYTES)
+            .call_with_status(&call, RESPONSE_BYTES, status)
             .await
             .map_err(ServiceRefusal::failed)?;
         let username = self.names_by_client_id.then_some(credentials.username);

@@ -31,27 +31,25 @@ pub(super) fn answer(
     let responded = format!("the login service responded {status}");
     let refused = |why: &str| Err(ServiceRefusal::refused(format_args!("{responded}{why}")));
     let failed = |why: &str| ServiceRefusal::failed(format_args!("{responded}{why}"));
-    let is_overloaded = matches!(
-        status,
-        StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT
-    );
-    // These come from a proxy or a router, and say nothing about the client's password.
+    // A proxy or a router sends these without JSON, and says nothing about the client's password.
     let is_of_proxy =
-        || matches!(format, Reply::Emqx | Reply::Unspecified) && result(response).is_none();
+        || matches!(format, Reply::Emqx | Reply::Unspecified) && !is_of_service(response);
     let is_challenge =
         sends_credentials && response.headers().contains_key(header::WWW_AUTHENTICATE);
     match status.as_u16() {
         200..300 => {}
         404 | 405 if is_of_proxy() => {
-            return Err(failed(" without a result; check the URL and the method"));
+            return Err(failed(
+                " without a result or other JSON; check the URL and the method",
+            ));
         }
         401 if is_challenge && is_of_proxy() => {
             return Err(failed(
                 " with WWW-Authenticate; check the issuer's own credentials",
             ));
         }
-        300..400 => return Err(failed("; redirects are not followed")),
-        400..500 if !is_overloaded => return refused(""),
+        _ if status.is_redirection() => return Err(failed("; redirects are not followed")),
+        _ if is_rejection(status) => return refused(""),
         _ => return Err(failed("")),
     }
     let object = || {
@@ -100,9 +98,21 @@ pub(super) fn answer(
     Ok(acceptance)
 }
 
-fn result(response: &Response<Vec<u8>>) -> Option<Value> {
-    let body = form(response).or_else(|| serde_json::from_slice(response.body()).ok());
-    body?.remove("result")
+/// Whether a status may mean that the credentials are no longer valid.
+pub(super) fn is_rejection(status: StatusCode) -> bool {
+    let is_overload = matches!(
+        status,
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT
+    );
+    status.is_client_error() && !is_overload
+}
+
+/// Whether the body is JSON, or a form with a result.
+fn is_of_service(response: &Response<Vec<u8>>) -> bool {
+    let body = response.body();
+    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    serde_json::from_slice::<Value>(json).is_ok()
+        || form(response).is_some_and(|form| form.contains_key("result"))
 }
 
 /// How services for EMQX 4 and 5 refuse a login with the status 200.

@@ -25,7 +25,7 @@ use tokio::{
 use super::{
     answer::{Acceptance, Answer, Credentials, OwnedCredentials},
     checker::Checker,
-    metrics,
+    http_reply, metrics,
     recent::Recent,
     settings::{CLIENT_ID_FIELD, ServiceSettings},
     turns::{NoTurn, Turn, Turns},
@@ -369,7 +369,7 @@ impl LoginServices {
         let (credentials, tags) = (OwnedCredentials::from(login.credentials), tags.clone());
         tokio::spawn(async move {
             let credentials = credentials.borrowed();
-            let answer = services.request(&service, &credentials, &turn).await;
+            let answer = services.request(&service, &credentials, &tags, &turn).await;
             services.remember(&service, &tags, &answer);
             drop(turn);
             let checked = match answer {
@@ -417,12 +417,18 @@ impl LoginServices {
         &self,
         service: &Service,
         credentials: &Credentials<'_>,
+        tags: &Tags,
         turn: &Turn,
     ) -> Answer {
+        let mut status = None;
         let answer = match self.checker(service).await {
-            Ok(checker) => checker.check(credentials).await,
+            Ok(checker) => checker.check_with_status(credentials, &mut status).await,
             Err(why) => Err(ServiceRefusal::failed(why)),
         };
+        // A 404 that counts as a failure may still mean a deleted user, which the cache must not admit.
+        if status.is_some_and(http_reply::is_rejection) {
+            self.forget_acceptance(tags);
+        }
         let timeout = answer.is_err().then(|| service.settings.timeout());
         service.turns.handle_end(turn, timeout);
         metrics::answered(&answer);
@@ -476,14 +482,18 @@ impl LoginServices {
                     .insert_large(tags.request, cached, bytes / GRANT_BYTES, clock::now());
             }
             Err(refusal @ ServiceRefusal::Refused(_)) => {
-                self.accepted.remove(tags.request);
-                self.late.remove(tags.request);
+                self.forget_acceptance(tags);
                 self.refused
                     .insert(tags.request, refusal.clone(), clock::now());
                 self.count_guess(tags);
             }
             Err(ServiceRefusal::Failed(_)) => {}
         }
+    }
+
+    fn forget_acceptance(&self, tags: &Tags) {
+        self.accepted.remove(tags.request);
+        self.late.remove(tags.request);
     }
 
     fn count_guess(&self, tags: &Tags) {
