@@ -1,13 +1,16 @@
 """A file gives nobody more than it shows, says what outlives its lines, and takes no mistyped reference for a secret."""
 
 import json
+import signal
 
 import pytest
 from login_service import allow
 from test_apply import apply, attempt, ids
 from test_seed import code
 
+from support.cluster import Cluster, binary
 from support.ports import free_port
+from support.released import released_binary
 from support.spaces import cli, unique
 
 ROLE = '[[broker.role]]\nname = "sensor"\nrules = ["deny all ${attr.room}/secret", "allow all sensors/#"]\n'
@@ -118,18 +121,55 @@ ISSUER = '[[broker.issuer]]\nname = "i"\nhttp.url = "http://127.0.0.1:1/?user=${
 @pytest.mark.parametrize("tables, said", [
     (WEBHOOK + 'target.webhook.username = "u"\ntarget.webhook.password = "${secrets.hidden}"', "webhook.password: it looks like"),
     (WEBHOOK + 'target.webhook.signing_secret = "${HIDDEN}"', "webhook.signing_secret: it looks like"),
-    (WEBHOOK + 'target.webhook.headers.Authorization = "Bearer ${HIDDEN}"', "webhook.headers: it looks like"),
+    (WEBHOOK + 'target.webhook.headers.Authorization = "Bearer ${secrets.hidden}"', "webhook.headers: it looks like"),
     (INTEGRATION + 'target.postgres = { url = "postgres://u:${HIDDEN}@127.0.0.1:1/d", table = "t" }', "url: it looks like"),
     (ISSUER + 'http.bearer_token = "$secret.hidden"', "http.bearer_token: it looks like"),
-    ('[[stream_connection]]\ndatabase = "/d"\nkafka = { bootstrap_servers = ["127.0.0.1:1"], password = "${HIDDEN}" }',
+    ('[[stream_connection]]\ndatabase = "/d"\nkafka.bootstrap_servers = ["127.0.0.1:1"]\nkafka.sasl_mechanism = "PLAIN"\n'
+     'kafka.username = "u"\nkafka.password = "${HIDDEN}"',
      "kafka.password: it looks like"),
-    ('[[broker.user]]\nname = "u"\npassword = "{{secret.hidden}}"', "password: expected ${secret.NAME}"),
+    ('[[broker.user]]\nname = "u"\npassword = "{{secret.hidden}}"', "password: it looks like"),
     (ISSUER + 'http.reply = "status"', "STATUS, JSON"),
     (WEBHOOK + 'delivery.full_backlog = "hold"', "DROP_OLDEST, HOLD_PUBLISHERS"),
 ])
 def test_a_slip_is_refused_with_what_was_expected(cluster, tables, said):
     status, _, error = attempt(cluster, f'[[broker]]\nname = "slips"\n{tables}')
     assert status == 1 and "line " in error and said in error and "hidden" not in error.lower(), error
+
+
+@pytest.mark.parametrize("secret", ["$ECRET_PASS", "{{Winter2026}}", "#secret.garden9", "x9${a}Kq2-long"])
+def test_a_real_secret_that_resembles_a_variable_is_used_with_a_warning(cluster, secret):
+    name = unique("broker")
+    text = f'[[broker]]\nname = "{name}"\n[[broker.user]]\nname = "u"\npassword = "{secret}"\n{WEBHOOK}'
+    text += f'target.webhook.username = "u"\ntarget.webhook.password = "{secret}"\ntarget.webhook.headers.Lang = "{{{{lang}}}}"\n'
+    said = warnings(cluster, text)
+    assert "webhook.password looks like a variable" in said and "webhook.headers looks like" in said and secret not in said
+    assert (f'user "{name}/u": password looks like' in said) == (secret[0] != "x")
+    assert not warnings(cluster, text)
+    assert code(cluster, f"{cli(cluster, 'broker', 'get', name)['id']}/u", secret) == 0
+    flags = ["--webhook", "http://127.0.0.1:1/", "--username", "u", "--password", secret, "--broker", name]
+    status, _, said = cluster.run("integration", "add", "other", *flags)
+    assert status == 0 and "looks like a variable" in said and secret not in said, said
+
+
+def test_the_password_that_an_object_has_is_never_refused(cluster):
+    name, secret = unique("broker"), "${PASSWORD}"
+    text = f'[[broker]]\nname = "{name}"\n[[broker.user]]\nname = "u"\npassword = "{secret}"\n'
+    assert attempt(cluster, text)[0] == 1
+    apply(cluster, f'[[broker]]\nname = "{name}"\n')
+    cli(cluster, "user", "add", "u", "--password", secret, "--broker", name)
+    assert "looks like" not in warnings(cluster, text)
+
+
+@pytest.mark.long
+def test_a_file_of_0_4_with_such_secrets_is_still_applied():
+    secret = "${secrets.real}"
+    text = f'[[broker]]\nname = "b"\npassword = "{secret}"\n[[broker.user]]\nname = "u"\npassword = "{secret}"\n'
+    text += f'{WEBHOOK}target.webhook.bearer_token = "{secret}"\n{ISSUER}http.bearer_token = "{secret}"\n'
+    with Cluster(1, default_timing=True, program=released_binary("0.4.0")) as cluster:
+        apply(cluster, text)
+        cluster.program = binary()
+        cluster.restart(0, signal.SIGTERM)
+        assert len(apply(cluster, text + '[[broker.user]]\nname = "new"\npassword = "p"\n')) == 1
 
 
 def test_commands_refuse_a_mistyped_reference_too(broker):

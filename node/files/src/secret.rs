@@ -56,32 +56,61 @@ pub fn reference(text: &str) -> Result<Option<&str>, InvalidReference> {
         .ok_or(InvalidReference)
 }
 
-/// Whether a new secret is meant as a reference and is none, such as `${secrets.NAME}` or `Bearer ${TOKEN}`. Taken literally, it
-/// would be a secret that every reader of the file knows. Stored secrets are not checked.
+/// How much a literal secret resembles a variable. Nothing expands one, so every reader of the file would know the secret.
 #[doc(hidden)]
-pub fn is_mistyped(text: &str) -> bool {
-    let is_variable = |rest: &str| {
-        let name = rest.split_once('}').map(|(name, _)| name.trim());
-        name.is_some_and(|name| is_name(name.trim_start_matches('_')))
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lookalike {
+    /// A real secret can look like this, such as `$ECRET_PASS` or `{{Winter2026}}`.
+    Possible,
+    /// A whole `${NAME}`, or a near miss of a reference, such as `${secrets.NAME}` or `{{secret.NAME}}`.
+    Certain,
+}
+
+/// `None` for a reference, and for an ordinary secret.
+#[doc(hidden)]
+pub fn lookalike(text: &str) -> Option<Lookalike> {
+    if text.contains(PREFIX) {
+        return None;
+    }
+    let (text, lowercase) = (text.trim(), text.trim().to_ascii_lowercase());
+    let between = |start: &str, end: &str| text.strip_prefix(start)?.strip_suffix(end);
+    let is_variable = |name: &str| is_name(name.trim().trim_start_matches('_'));
+    let names_secret = |rest: &str, separators: &[char]| {
+        let rest = rest.trim_start().strip_prefix("secret");
+        rest.is_some_and(|rest| {
+            rest.strip_prefix('s')
+                .unwrap_or(rest)
+                .starts_with(separators)
+        })
     };
-    let lowercase = text.trim().to_ascii_lowercase();
     let bare = lowercase.trim_start_matches(['$', '#', '{', '(', ' ']);
-    let is_within =
-        |(start, end): (&str, &str)| lowercase.starts_with(start) && lowercase.ends_with(end);
-    let is_shell_variable = text.trim().strip_prefix('$').is_some_and(|name| {
+    let sigils = &lowercase[..lowercase.len() - bare.len()];
+    let mut expansions = lowercase.split("${").skip(1);
+    if between("${", "}").is_some_and(is_variable)
+        || sigils.contains(['$', '{']) && names_secret(bare, &['.'])
+        || expansions
+            .clone()
+            .any(|rest| names_secret(rest, &['.', ':', '/']))
+    {
+        return Some(Lookalike::Certain);
+    }
+    let is_shell_variable = text.strip_prefix('$').is_some_and(|name| {
         name.contains('_')
             && name
                 .bytes()
                 .all(|byte| byte.is_ascii_uppercase() || byte == b'_')
     });
-    !text.contains(PREFIX)
-        && ([("${", "}"), ("$(", ")"), ("{{", "}}")]
+    let brackets = [("${", "}"), ("$(", ")"), ("{{", "}}")];
+    let is_possible = is_shell_variable
+        || brackets
             .into_iter()
-            .any(is_within)
-            || is_shell_variable
-            || lowercase.contains("${secret")
-            || text.split("${").skip(1).any(is_variable)
-            || bare != lowercase && (bare.starts_with("secret.") || bare.starts_with("secrets.")))
+            .any(|(start, end)| between(start, end).is_some())
+        || !sigils.is_empty() && names_secret(bare, &['.'])
+        || expansions.any(|rest| {
+            rest.split_once('}')
+                .is_some_and(|(name, _)| is_variable(name))
+        });
+    is_possible.then_some(Lookalike::Possible)
 }
 
 /// The argument of a flag that takes a file, if it is meant as a reference.
@@ -163,26 +192,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_only_looks_like_a_reference_is_mistyped() {
-        for text in [
+    fn only_a_whole_variable_or_a_near_miss_is_certainly_a_mistake() {
+        let certain = [
             "${secrets.hook}",
             "${HOOK_PASSWORD}",
-            "${PASSWORD:-x}",
-            "Bearer ${TOKEN}",
             "${ secret.hook }",
             "$secret.hook",
             "{{secret.hook}}",
             "$(secrets.hook)",
             "${Secret.hook",
-            "$(HOOK)",
             "#{secret.hook}",
-            "https://example.org/?key=${secret:hook}",
-            "$HOOK_PASSWORD",
+            "key=${secret:hook}",
+        ];
+        let possible = [
+            "${PASSWORD:-x}",
+            "Bearer ${TOKEN}",
+            "$(HOOK)",
+            "$ECRET_PASS",
             "{{ .Values.password }}",
-        ] {
-            assert!(is_mistyped(text), "{text}");
-        }
-        for text in [
+            "{{Winter2026}}",
+            "#secret.garden9",
+            "x9${a}Kq2-long",
+        ];
+        let ordinary = [
             "${secret.hook}",
             "secret.1",
             "pa$$word",
@@ -190,8 +222,16 @@ mod tests {
             "a${b",
             "x${%}y",
             "{json}",
+            "${secretary",
+        ];
+        for (texts, expected) in [
+            (&certain[..], Some(Lookalike::Certain)),
+            (&possible, Some(Lookalike::Possible)),
+            (&ordinary, None),
         ] {
-            assert!(!is_mistyped(text), "{text}");
+            for text in texts {
+                assert_eq!(lookalike(text), expected, "{text}");
+            }
         }
     }
 

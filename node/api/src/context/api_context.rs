@@ -34,7 +34,7 @@ use crate::{
         node_services::{ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring},
         repeated_request::Comparison,
         resource_kind::ResourceKind,
-        to_proto,
+        secret_lookalikes, to_proto,
     },
     identity::{
         caller::TokenIdentity,
@@ -246,6 +246,7 @@ impl ApiContext {
                 return Ok(done);
             }
             let (resource, folder, plan) = plan(&state)?;
+            let mut warnings = secret_lookalikes::check(&state, &plan.edit)?;
             request.changed.get_or_init(|| resource);
             let at = self.cluster().now();
             let operation = Operation {
@@ -271,9 +272,10 @@ impl ApiContext {
             let (outcome, state) = self.cluster().change(change).await?;
             match outcome {
                 Outcome::Done(_) => {
-                    request.set_warnings(consequences::warnings(
+                    warnings.extend(consequences::warnings(
                         &before, &state, &plan.edit, &operation,
                     ));
+                    request.set_warnings(warnings);
                     return to_proto::operation(&operation);
                 }
                 Outcome::Unchanged => {

@@ -17,6 +17,7 @@ pub(crate) mod permissions;
 pub(crate) mod prose;
 pub(crate) mod repeated_request;
 pub(crate) mod resource_kind;
+pub(crate) mod secret_lookalikes;
 pub(crate) mod sorted_list;
 pub(crate) mod split_group;
 pub(crate) mod stalls;

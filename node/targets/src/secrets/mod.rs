@@ -8,7 +8,7 @@ mod secrets_test;
 
 pub use fields::{MASK, masked, present, redact, redact_literals, redact_url};
 #[doc(hidden)]
-pub use references::check_not_mistyped;
+pub use references::literals;
 pub(crate) use references::marker;
 pub use references::{disguise_literals, has_references, references, resolve, with_placeholders};
 pub use scrubber::Scrubber;

@@ -67,48 +67,26 @@ pub fn with_placeholders(target: &Target) -> Result<Target, InvalidTarget> {
     Ok(replaced)
 }
 
-/// Refuses a secret that looks like a reference and is none, unless `stored` has the same.
-///
-/// # Errors
-/// The first such field.
+/// Each secret that is not a reference, with the path of its field.
 #[doc(hidden)]
-pub fn check_not_mistyped(target: &Target, stored: Option<&Target>) -> Result<(), InvalidTarget> {
-    let mistyped = |target: &Target| {
-        let mut found = Vec::new();
-        for (path, secrecy, value) in fields(&mut target.clone()) {
+pub fn literals(target: &Target) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    for (path, secrecy, value) in fields(&mut target.clone()) {
+        for text in secrets_in(secrecy, value) {
             // The query of a login service has placeholders, whose names are checked elsewhere.
-            let secrets = match secrecy {
-                Secrecy::Whole => vec![value.as_str()],
-                _ => secrets_in(secrecy, value),
+            let placeholders: &[&str] = match secrecy {
+                Secrecy::WebhookUrl => {
+                    &["${username}", "${password}", "${clientid}", "${peerhost}"]
+                }
+                _ => &[],
             };
-            let known = ["${username}", "${password}", "${clientid}", "${peerhost}"];
-            let bare = |text: &str| match secrecy {
-                Secrecy::WebhookUrl => known
-                    .iter()
-                    .fold(text.to_owned(), |text, name| text.replace(name, "")),
-                _ => text.to_owned(),
-            };
-            if secrets
-                .into_iter()
-                .any(|text| secret::is_mistyped(&bare(text)))
-            {
-                found.push((path, value.clone()));
-            }
+            let bare = placeholders
+                .iter()
+                .fold(text.to_owned(), |text, name| text.replace(name, ""));
+            found.extend((!bare.contains(secret::PREFIX)).then_some((path, bare)));
         }
-        found
-    };
-    let stored = stored.map(mistyped).unwrap_or_default();
-    match mistyped(target)
-        .into_iter()
-        .find(|new| !stored.contains(new))
-    {
-        Some((path, _)) => Err(InvalidTarget::new(
-            path,
-            "it looks like a variable, and none is expanded; expected ${secret.NAME} as the whole value of a field that takes \
-             a reference. If this is the secret itself, put it in a file of secrets.directory",
-        )),
-        None => Ok(()),
     }
+    found
 }
 
 /// Alters each text that would be taken for a reference, in a target that has none. Returns the path of the first.

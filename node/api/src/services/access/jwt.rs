@@ -97,7 +97,7 @@ fn reference_in(material: &Material) -> Option<&str> {
         Material::SecretReference(text) => Some(text),
         Material::Secret(bytes) => str::from_utf8(bytes)
             .ok()
-            .filter(|text| text.contains(secret::PREFIX) || secret::is_mistyped(text)),
+            .filter(|text| text.contains(secret::PREFIX)),
         Material::PublicKey(_) => None,
     }
 }

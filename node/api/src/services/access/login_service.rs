@@ -76,7 +76,6 @@ pub(super) fn trust(
         );
         return Err(invalid(field.replacen("webhook.", "http.", 1), why));
     }
-    let stored_target = earlier.as_ref().map(ServiceSettings::target);
     let sample = secrets::with_placeholders(&target)
         .map_err(|error| Status::invalid_argument(Checker::describe(&error)))?;
     check_references(&settings, is_admin)?;
@@ -94,8 +93,6 @@ pub(super) fn trust(
         };
     Checker::new(&settings, &sample, login_field, policy(is_trusted))
         .map_err(Status::invalid_argument)?;
-    secrets::check_not_mistyped(&target, stored_target.as_ref())
-        .map_err(|error| Status::invalid_argument(Checker::describe(&error)))?;
     Ok(ServiceTrust {
         kind,
         encoded,

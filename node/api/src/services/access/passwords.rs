@@ -4,7 +4,10 @@ use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use mainstay_core::{state::catalog::Password, time::WallTime};
-use mainstay_files::password_hash::PasswordHash;
+use mainstay_files::{
+    password_hash::PasswordHash,
+    secret::{self, Lookalike},
+};
 use mainstay_proto::mainstay::v1::{NewPassword, UserPassword, new_password::Value};
 use tonic::Status;
 
@@ -99,7 +102,7 @@ impl NewPasswords {
 impl Secret {
     fn check(requested: &NewPassword) -> Result<Self, String> {
         let plain = match &requested.value {
-            Some(Value::Text(text)) if text.starts_with("${secret") => {
+            Some(Value::Text(text)) if is_meant_as_reference(text) => {
                 let problem = "expected the password itself; only a file of `mainstay apply` can reference a secret, as ${secret.NAME}";
                 return Err(problem.to_owned());
             }
@@ -114,6 +117,11 @@ impl Secret {
         check_existing_password(&plain)?;
         Ok(Self::Plain(plain))
     }
+}
+
+fn is_meant_as_reference(text: &str) -> bool {
+    text.starts_with(secret::PREFIX)
+        || text.starts_with("${secret") && secret::lookalike(text) == Some(Lookalike::Certain)
 }
 
 impl fmt::Debug for Secret {

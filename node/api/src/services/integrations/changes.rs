@@ -50,7 +50,6 @@ pub(super) async fn create(
         settings::check_level(state)?;
         check_kafka(caller, asked.target.as_ref())?;
         let rules = rules(context, caller.identity.check_admin().is_ok());
-        settings::check_not_mistyped(asked.target.as_ref(), None)?;
         let settings = rules.integration(id, space, asked)?;
         let created = settings::unsaved(id, space, context.cluster().now(), settings.clone());
         caller.changed.get_or_init(|| id);
@@ -98,7 +97,6 @@ pub(super) async fn update(
             is_trusted =
                 caller.identity.check_admin().is_ok() && (is_trusted || update.names_address());
         }
-        settings::check_not_mistyped(after.target.as_ref(), before.target.as_ref())?;
         // A stored literal that looks like a reference must not become one.
         if !secrets::has_references(&stored.settings.target) {
             if update.names_target() {

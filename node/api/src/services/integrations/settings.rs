@@ -93,11 +93,6 @@ impl SettingsRules {
             ));
         }
         let target = messages::kafka_target(Some(kafka.clone()));
-        secrets::check_not_mistyped(&target, None).map_err(
-            |InvalidTarget { field, problem }| {
-                Status::invalid_argument(format!("{field}: {problem}"))
-            },
-        )?;
         let settings = self.delivery(&target, asked.delivery)?;
         let topic = "stream".to_owned();
         let of_export = messages::kafka_target(Some(KafkaTarget { topic, ..kafka }));
@@ -324,13 +319,4 @@ fn can_match_in_registry(filter: &TopicFilter) -> bool {
         ] => owner == "+" || owner.parse::<ResourceId>().is_ok(),
         _ => false,
     }
-}
-
-/// `stored` may keep such a secret.
-pub(crate) fn check_not_mistyped(
-    target: Option<&Target>,
-    stored: Option<&Target>,
-) -> Result<(), Status> {
-    let checked = target.map_or(Ok(()), |target| secrets::check_not_mistyped(target, stored));
-    checked.map_err(|invalid| Status::invalid_argument(invalid.to_string()))
 }

@@ -75,6 +75,10 @@ impl Planner<'_> {
             for &(index, table) in batch {
                 self.place = space.place.child("user", index);
                 let present = self.user_named(space.id, &table.name);
+                let password = table.password.as_deref();
+                if let Some(text) = self.check_password(password, present.as_deref()).await? {
+                    self.warn("user", &table.name, &text);
+                }
                 let new = self.check_user(space.id, table, present.as_deref())?;
                 check_unique(names.insert(&table.name))?;
                 stored.push(present.clone());
@@ -307,12 +311,15 @@ impl Planner<'_> {
         user: &User,
         present: Option<&Resource>,
     ) -> Result<NewUser, Status> {
-        self.check_no_placeholder(user.password.as_deref())?;
         let roles = match (&user.roles, &user.rules) {
             (None, None) => vec![UserRole::READ_WRITE.to_owned()],
             (roles, _) => roles.clone().unwrap_or_default(),
         };
-        let password = user.password.clone().map(Value::Text);
+        // As text, the API would also refuse a mistyped reference that the user already has as its password.
+        let password = user.password.clone().map(|text| match self.mode {
+            Mode::Apply => Value::Binary(text.into()),
+            Mode::Seed => Value::Text(text),
+        });
         let password = password.or_else(|| user.password_hash.clone().map(Value::Hash));
         let stored = present.and_then(|present| self.trial.catalog().identity(&present.id));
         let object = ObjectKey::User(space, user.name.as_str().into());

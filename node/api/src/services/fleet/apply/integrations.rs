@@ -21,8 +21,7 @@ use super::{
 use crate::{
     context::{api_context::new_id, prose::counted},
     services::integrations::{
-        SettingsRules, changes::check_not_partitioned, check_level, settings::check_not_mistyped,
-        transforms,
+        SettingsRules, changes::check_not_partitioned, check_level, transforms,
     },
 };
 
@@ -48,7 +47,6 @@ impl Planner<'_> {
                 .named(&space.id, &request.name)
                 .cloned();
             let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
-            check_not_mistyped(request.target.as_ref(), None)?;
             let settings = rules.integration(id, space.id, &request)?;
             let object = ObjectKey::Integration(space.id, request.name.as_str().into());
             if !self.begin_table(object, Some(id), present.is_some()) {

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use mainstay_core::{
     ids::{FolderId, ResourceId, SpaceId},
     state::{
-        catalog::{AccessEdit, Change, Edit, ResourceParent, RouteKey},
+        catalog::{AccessEdit, Change, Edit, Resource, ResourceParent, RouteKey},
         config_file::{Deferral, ObjectChange, ObjectKey, OmittedKeys},
         replica::{FeatureLevel, Outcome, Replica},
     },
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     context::{
         api_context::{ApiContext, new_id},
-        consequences, managed,
+        consequences, managed, secret_lookalikes,
     },
     services::access,
 };
@@ -167,6 +167,8 @@ impl Planner<'_> {
 
     /// Adds an edit to the current step, unless it changes nothing.
     pub(super) fn edit(&mut self, edit: Edit) -> Result<(), Status> {
+        let warnings = secret_lookalikes::check(&self.trial, &edit)?;
+        self.warn_of_step(warnings);
         let Some(step) = self.plan.steps.last_mut() else {
             return Ok(());
         };
@@ -193,18 +195,37 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// A mistyped reference, such as `${secrets.NAME}`, would be a password that every reader of the file knows.
-    pub(super) fn check_no_placeholder(&self, password: Option<&str>) -> Result<(), Status> {
+    /// Refuses a new password that is a mistyped reference, and returns a warning for one that may be.
+    pub(super) async fn check_password(
+        &self,
+        password: Option<&str>,
+        present: Option<&Resource>,
+    ) -> Result<Option<String>, Status> {
         // The passwords of existing firmware may have anything in their middle.
-        let is_placeholder = |text: &str| {
-            text.trim_start().starts_with(['$', '{', '#']) && secret::is_mistyped(text)
+        let is_suspect = |text: &&str| {
+            self.mode == Mode::Apply
+                && text.trim_start().starts_with(['$', '{', '#'])
+                && secret::lookalike(text).is_some()
+                && !self.document.passwords.iter().any(|(_, read)| read == text)
         };
-        if self.mode == Mode::Apply && password.is_some_and(is_placeholder) {
-            return Err(Status::invalid_argument(
-                "password: expected ${secret.NAME}; if this is the password itself, give its password_hash",
-            ));
+        let Some(text) = password.filter(is_suspect) else {
+            return Ok(None);
+        };
+        let stored = present.map_or(&[][..], |present| &present.passwords);
+        match self.context.hasher().find(text.as_bytes(), stored).await? {
+            Some(_) => Ok(None),
+            None => secret_lookalikes::check_secret("password", text),
         }
-        Ok(())
+    }
+
+    /// Adds warnings about the object of the current step.
+    pub(super) fn warn_of_step(&mut self, warnings: impl IntoIterator<Item = String>) {
+        for text in warnings {
+            if let Some(step) = self.plan.steps.last() {
+                let (kind, name) = (step.kind, step.object.name().to_owned());
+                self.warn(kind, &name, &text);
+            }
+        }
     }
 
     /// Names the keys that each update changes.

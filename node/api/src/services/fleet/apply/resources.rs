@@ -34,7 +34,6 @@ impl Planner<'_> {
         labels: &BTreeMap<String, String>,
     ) -> Result<ResourceId, Status> {
         tokio::task::yield_now().await;
-        self.check_no_placeholder(fields.password)?;
         let catalog = match self.mode {
             Mode::Apply => self.trial.catalog(),
             Mode::Seed => self.before.catalog(),
@@ -43,6 +42,9 @@ impl Planner<'_> {
         let known = given.or_else(|| catalog.named(&parent, fields.name));
         let id = known.map_or_else(new_id, Ok)?;
         let present = self.trial.catalog().get(&id).cloned();
+        let warning = self
+            .check_password(fields.password, present.as_deref())
+            .await?;
         let is_named_so = present
             .as_ref()
             .is_some_and(|one| **one.name() == *fields.name);
@@ -74,6 +76,7 @@ impl Planner<'_> {
         let object = ObjectKey::of_resource(&parent, fields.name, id);
         self.begin_table(object, Some(id), present.is_some());
         self.amend(|step| fields.name.clone_into(&mut step.name));
+        self.warn_of_step(warning);
         let omitted = OmittedKeys {
             password: fields.password.is_none() && fields.password_hash.is_none(),
             certificate: fields.certificate.is_none(),
