@@ -1,15 +1,17 @@
 """The rules that a login service grants belong to the session, and mean what they do in EMQX."""
 
 import signal
+import subprocess
 
 import pytest
 from login_service import BAD_CREDENTIAL, Reply, allow
 from test_http_logins import acl, code, login, set_issuer
 
 from support.client5 import Code
+from support.cluster import Cluster
 from support.packets import PUBACK
 from support.polling import until
-from support.spaces import Space
+from support.spaces import Space, cli
 
 
 def own_inbox(request):
@@ -60,6 +62,56 @@ def test_a_login_without_a_grant_does_not_inherit_that_of_its_session(broker, se
     first.disconnect(10)
     broker.cli("user", "passwd", "ann", "--password", "local")
     assert broker.client(broker.login("ann", "local"), "c", clean=False).subscribe("b") == [0x80]
+
+
+def test_the_last_login_is_shown_and_exported_but_applies_to_no_other_session(service, tmp_path):
+    with Cluster(1, default_timing=True) as cluster, Space(cluster) as broker:
+        def log_in_and_leave():
+            broker.client(login(broker, "ann"), "gone").disconnect(10)
+            until("the session has ended", lambda: not broker.cli("client", "list"), 10, 0.1)
+
+        def shown():
+            user = broker.cli("user", "get", "ann")
+            return [rule["filter"] for rule in user.get("rules", [])], user.get("attributes", {})
+
+        def may_publish(*flags):
+            return broker.run("user", "check", "ann", "publish", "own/north/x", *flags)[0] == 0
+
+        def export(name):
+            cli(cluster, "export", tmp_path / name, "--folder-id", cluster.folder_id)
+            return "".join(file.read_text() for file in (tmp_path / name).rglob("*") if file.is_file())
+
+        set_issuer(broker, service, "--cache", "0s")
+        service.reply = allow()
+        log_in_and_leave()
+        assert "own/" not in export("before")
+        service.reply = granted = allow(acl=[acl("allow", "all", "own/${client_attrs.site}/#")], client_attrs={"site": "north"})
+        log_in_and_leave()
+        cluster.restart(0, signal.SIGTERM)
+        assert shown() == (["own/${attr.site}/#"], {"site": "north"})
+        assert may_publish() and may_publish("--client-id", "gone")
+        assert "own/${attr.site}/#" in export("after")
+        # Neither export conflicts with the cluster.
+        for name in ("before", "after"):
+            cli(cluster, "import", tmp_path / name)
+        broker.cli("user", "update", "ann", "--description", "edited")
+        assert may_publish()
+
+        service.reply = allow()
+        assert broker.client(login(broker, "ann"), "plain", clean=False).subscribe("own/north/x") == [0x80]
+        assert shown() == ([], {}) and not may_publish()
+        service.reply = granted
+        broker.client(login(broker, "ann"), "other")
+        assert not may_publish("--client-id", "plain") and may_publish("--client-id", "unknown")
+
+        broker.cli("user", "update", "ann", "--rule", "allow read mine")
+        assert shown() == (["mine"], {}) and not may_publish("--client-id", "unknown")
+        broker.client(login(broker, "ann"), "other")
+        assert shown() == (["mine"], {"site": "north"}), "an export must not lose the user's own rules"
+
+        broker.cli("user", "delete", "ann")
+        cluster.local("backup", "create", tmp_path / "backup")
+        subprocess.run([cluster.program, "backup", "verify", tmp_path / "backup"], check=True, timeout=60)
 
 
 def test_qos_and_retain_of_a_rule_are_enforced(broker, service):

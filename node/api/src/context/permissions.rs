@@ -12,14 +12,10 @@ use mainstay_core::{
 
 use super::to_proto::quoted;
 
-/// Without a client ID, those of the user's first session that has a grant.
+/// Those of the client's session. Without a client ID, those of the user's first session that has a grant. Without such a
+/// session, those of the user's last login.
 pub(crate) fn of_client(state: &Replica, user: &Principal, client_id: &str) -> Option<Permissions> {
-    let key = SessionKey {
-        principal: *user,
-        client_id: ClientId(client_id.into()),
-    };
-    let granted = state.granted_session(user).filter(|_| client_id.is_empty());
-    state.permissions(granted.unwrap_or(&key))
+    with_origin(state, user, client_id).0
 }
 
 pub(crate) fn check(
@@ -29,16 +25,36 @@ pub(crate) fn check(
     action: RuleAction,
     topic: &str,
 ) -> Result<AccessCheck, topic::Error> {
-    let permissions = of_client(state, user, client_id);
+    let (permissions, origin) = with_origin(state, user, client_id);
     let mut check = access::check_with(state.catalog(), user, permissions, action, topic)?;
-    if let Some(key) = state.granted_session(user).filter(|_| client_id.is_empty()) {
-        check.reason = format!(
-            "{} (for the client {})",
-            check.reason,
-            quoted(&key.client_id.0)
-        );
+    if let Some(origin) = origin {
+        check.reason = format!("{} ({origin})", check.reason);
     }
     Ok(check)
+}
+
+/// Also says where the permissions are from, unless they are simply those of this client.
+fn with_origin(
+    state: &Replica,
+    user: &Principal,
+    client_id: &str,
+) -> (Option<Permissions>, Option<String>) {
+    if let Some(key) = state.granted_session(user).filter(|_| client_id.is_empty()) {
+        let origin = format!("for the client {}", quoted(&key.client_id.0));
+        return (state.permissions(key), Some(origin));
+    }
+    let key = SessionKey {
+        principal: *user,
+        client_id: ClientId(client_id.into()),
+    };
+    let mut permissions = state.permissions(&key);
+    match (&mut permissions, state.last_grant(&user.resource_id())) {
+        (Some(own), Some(grant)) if !state.has_session(&key) => {
+            own.set_grant(Some(grant));
+            (permissions, Some("as of the user's last login".to_owned()))
+        }
+        _ => (permissions, None),
+    }
 }
 
 /// Warns of an edit of a user's rules that its sessions do not follow.

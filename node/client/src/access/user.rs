@@ -120,7 +120,7 @@ pub(super) async fn run(session: &Session<'_>, command: &UserCommand) -> Result<
         } => add(session, which, settings, password).await,
         UserCommand::List { space, limit } => list(session, space, *limit).await,
         UserCommand::Get(which) => {
-            let (_, user) = which.fetch(session).await?;
+            let user = which.fetch_to_show(session).await?;
             show::one(session, &user, &user.rules)
         }
         UserCommand::Update(flags) => update(session, flags).await,

@@ -48,6 +48,16 @@ impl WhichUser {
         let user = find(session, &space, self.name.as_deref()).await?;
         Ok((space, user))
     }
+
+    /// Also with what the user's last login granted, so not for an update.
+    pub(super) async fn fetch_to_show(&self, session: &Session<'_>) -> Result<User, Error> {
+        let space = self.space.resolve(session).await?;
+        let request = ListUsersRequest {
+            with_last_login: true,
+            ..request_for(&space, self.name.as_deref())
+        };
+        only_user(session, &space, request).await
+    }
 }
 
 impl PermissionFlags {
@@ -69,14 +79,29 @@ pub(super) async fn find(
     space: &Space,
     name: Option<&str>,
 ) -> Result<User, Error> {
-    let request = ListUsersRequest {
+    only_user(session, space, request_for(space, name)).await
+}
+
+fn request_for(space: &Space, name: Option<&str>) -> ListUsersRequest {
+    ListUsersRequest {
         space_id: space.id.clone(),
         name: name.unwrap_or_default().to_owned(),
         anonymous: name.is_none(),
         ..Default::default()
+    }
+}
+
+async fn only_user(
+    session: &Session<'_>,
+    space: &Space,
+    request: ListUsersRequest,
+) -> Result<User, Error> {
+    let user = if request.anonymous {
+        "anonymous user".to_owned()
+    } else {
+        format!("user {:?}", request.name)
     };
     session.api().users(request).await?.pop().ok_or_else(|| {
-        let user = name.map_or("anonymous user".to_owned(), |name| format!("user {name:?}"));
         Error::refused(
             format!("NOT_FOUND: {space} has no {user}"),
             format!("see `mainstay user list {}`, and `mainstay client refusals` for a refused first login", space.flag()),

@@ -76,7 +76,7 @@ pub(super) async fn list(
     }
     let request = request.clone();
     let list = move || {
-        let (users, next_page_token) = page(state.catalog(), space, &request)?;
+        let (users, next_page_token) = page(&state, space, &request)?;
         let counted = users.iter().filter(|_| request.with_connections);
         let connections = counted.filter_map(|user| {
             let principal = state.catalog().get(&user.id.parse().ok()?)?.principal();
@@ -98,13 +98,19 @@ pub(super) async fn list(
 }
 
 fn page(
-    catalog: &Catalog,
+    state: &Replica,
     space: SpaceId,
     request: &ListUsersRequest,
 ) -> Result<(Vec<User>, String), Status> {
-    let parent = ResourceParent::User(space);
+    let (catalog, parent) = (state.catalog(), ResourceParent::User(space));
     let message = |user: &Arc<Resource>| {
-        let mut message = messages::user(catalog, user, catalog.identity(&user.id)?);
+        let identity = catalog.identity(&user.id)?;
+        let grant = request
+            .with_last_login
+            .then(|| state.last_grant(&user.id))
+            .flatten();
+        let shown = grant.map(|grant| grant.shown_on(identity));
+        let mut message = messages::user(catalog, user, shown.as_ref().unwrap_or(identity));
         if request.with_password_hashes {
             for (shown, stored) in message.passwords.iter_mut().zip(&user.passwords) {
                 shown.hash = stored.phc.to_string();

@@ -43,6 +43,30 @@ impl SessionGrant {
         self.rules.as_deref().unwrap_or_default()
     }
 
+    /// Whether it has rules or attributes from a login service, or from the `acl` of a token.
+    pub(crate) fn replaces_settings(&self) -> bool {
+        self.rules.is_some() || self.replaces_attributes
+    }
+
+    /// The user as operators see it after this login. Its own rules and attributes are never hidden, or an export would lose them.
+    #[doc(hidden)]
+    pub fn shown_on(&self, user: &Identity) -> Identity {
+        let mut shown = user.clone();
+        let settings = &mut shown.settings;
+        // The API's rules have no conditions, and without those the list would allow more.
+        if self.rules.is_some()
+            && (settings.rules.is_empty() || user.granted.has_rules)
+            && !self.has_conditions()
+        {
+            settings.rules = self.rules().to_vec();
+        }
+        let own = std::mem::replace(&mut settings.attributes, self.attributes.clone());
+        if !user.granted.has_attributes {
+            settings.attributes.extend(own);
+        }
+        shown
+    }
+
     /// Whether a rule depends on the QoS or the retain flag.
     pub(crate) fn has_conditions(&self) -> bool {
         self.rules().iter().any(Rule::has_condition)

@@ -761,7 +761,8 @@ fn debug_output_has_no_secret_and_no_payload() {
     };
     scenario.report(spool, 0..0, Some(record.to_block(ClusterTime(0))));
 
-    let text = format!("{:?}", scenario.log);
+    let state = &scenario.log.replica;
+    let text = format!("{:?}", (&scenario.log, &state.integrations, &state.spools));
     assert!(text.contains("hook") && text.contains("database"));
     let as_numbers = format!("{:?}", b"secret");
     assert!(!text.contains("secret") && !text.contains(as_numbers.trim_matches(['[', ']'])));

@@ -37,8 +37,11 @@ impl FeatureLevel {
     /// Everything that release 0.5.0 adds to the log, to snapshots and to the results of apply.
     #[doc(hidden)]
     pub const RELEASE_0_5: Self = Self(9);
+    /// Everything that release 0.6.0 adds to the log, to snapshots and to the results of apply.
+    #[doc(hidden)]
+    pub const RELEASE_0_6: Self = Self(10);
     /// The newest that this build knows.
-    pub const NEWEST: Self = Self::RELEASE_0_5;
+    pub const NEWEST: Self = Self::RELEASE_0_6;
 
     /// Whether this build can go on at this level.
     ///
@@ -62,6 +65,7 @@ impl FeatureLevel {
             7 => Some("0.3.0"),
             8 => Some("0.4.0"),
             9 => Some("0.5.0"),
+            10 => Some("0.6.0"),
             _ => None,
         }
     }

@@ -1,13 +1,14 @@
-//! The grant of each session's latest login. It lasts while the session has a connection or is persistent.
+//! The grant of each session's latest login. It lasts while the session has a connection or is persistent. A user also
+//! records the grant of its last login, so that operators can inspect it after the session has ended.
 
 use std::sync::Arc;
 
 use crate::{
-    ids::{Principal, SessionKey},
+    ids::{Actor, Principal, ResourceId, SessionKey},
     state::{
-        catalog::{Permissions, SessionGrant},
+        catalog::{Catalog, Permissions, RevokedAccess, SessionGrant},
         groups::{GroupName, JoinDenial},
-        replica::Replica,
+        replica::{FeatureLevel, Replica},
     },
 };
 
@@ -21,6 +22,12 @@ impl Replica {
     #[doc(hidden)]
     pub fn grant_of(&self, key: &SessionKey) -> Option<&Arc<SessionGrant>> {
         self.session_grants.get(key)
+    }
+
+    /// What a login service or token granted at the user's last login.
+    #[doc(hidden)]
+    pub fn last_grant(&self, user: &ResourceId) -> Option<&Arc<SessionGrant>> {
+        self.last_grants.get(user)
     }
 
     /// The first session of a user that has a grant.
@@ -57,6 +64,47 @@ impl Replica {
         };
     }
 
+    pub(super) fn record_last_grant(
+        &mut self,
+        user: &Principal,
+        grant: Option<&Arc<SessionGrant>>,
+    ) {
+        let Actor::User(id) = user.actor else { return };
+        // Attributes that an issuer maps from a certificate or token are stored in the user itself.
+        let grant = grant
+            .filter(|grant| grant.replaces_settings() && self.level >= FeatureLevel::RELEASE_0_6);
+        match grant {
+            _ if self.last_grant(&id) == grant => None,
+            Some(grant) => self.last_grants.insert(id, Arc::clone(grant)),
+            None => self.last_grants.remove(&id),
+        };
+    }
+
+    /// After an edit of a user's rules or attributes, operators expect to see those until the next login.
+    pub(super) fn forget_edited_last_grants(
+        &mut self,
+        before: &Catalog,
+        revoked: &[RevokedAccess],
+    ) {
+        for revoked in revoked {
+            let (RevokedAccess::Recheck(_, Some(Actor::User(id)))
+            | RevokedAccess::Principal(Principal {
+                actor: Actor::User(id),
+                ..
+            })) = revoked
+            else {
+                continue;
+            };
+            let [old, new] = [before, &self.catalog].map(|catalog| {
+                let settings = &catalog.identity(id)?.settings;
+                Some((&settings.rules, &settings.attributes))
+            });
+            if old != new {
+                self.last_grants.remove(id);
+            }
+        }
+    }
+
     /// To be called after the session's will is published, which needs the grant.
     pub(super) fn remove_unused_grant(&mut self, key: &SessionKey) {
         if self.grant_of(key).is_some() && !self.has_session(key) {
@@ -64,7 +112,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn has_session(&self, key: &SessionKey) -> bool {
+    #[doc(hidden)]
+    pub fn has_session(&self, key: &SessionKey) -> bool {
         self.owners.get(key).is_some()
             || self.former_owners.get(key).is_some()
             || self.persistent_sessions.number(key).is_some()

@@ -125,6 +125,8 @@ enum Record {
     Managed(config_file::Record),
     LastBackup(WallTime),
     Stream(streams::Record),
+    /// Of a user. Absent before [`FeatureLevel::RELEASE_0_6`].
+    LastGrant(ResourceId, Arc<SessionGrant>),
 }
 
 impl Replica {
@@ -388,6 +390,7 @@ impl Replica {
             .chain(self.data_groups.records().map(Record::DataGroup).map(Ok))
             .chain(self.store.records().map(Record::Store).map(Ok))
             .chain(self.records_of_0_5().map(Ok))
+            .chain(self.records_of_0_6().map(Ok))
             .chain(std::iter::once(Ok(Record::End)))
     }
 
@@ -401,6 +404,11 @@ impl Replica {
             .chain(self.managed.records().map(Record::Managed))
             .chain(self.last_backup.map(Record::LastBackup))
             .chain(self.streams.records().map(Record::Stream))
+    }
+
+    fn records_of_0_6(&self) -> impl Iterator<Item = Record> {
+        let grants = self.last_grants.iter();
+        grants.map(|(user, grant)| Record::LastGrant(*user, Arc::clone(grant)))
     }
 }
 

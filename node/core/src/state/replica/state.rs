@@ -42,7 +42,7 @@ use crate::{
 /// The replicated state after one entry of the log.
 ///
 /// Each session and each interest belongs to an incarnation that runs, or to one that has ended and is not swept yet.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Replica {
     pub(super) applied: Index,
     pub(super) level: FeatureLevel,
@@ -59,6 +59,8 @@ pub struct Replica {
     pub(super) owners: SessionOwners,
     pub(super) former_owners: FormerOwners,
     pub(super) session_grants: OrdMap<Arc<SessionKey>, Arc<SessionGrant>>,
+    /// What each user's last login granted, for operators only: no session gets its permissions from here.
+    pub(super) last_grants: OrdMap<ResourceId, Arc<SessionGrant>>,
     /// The last change of each device in the catalog that has had one.
     pub(super) presence: OrdMap<ResourceId, PresenceChange>,
     pub(super) delayed_wills: DelayedWills,
@@ -75,6 +77,17 @@ pub struct Replica {
     /// Only in the state of a data group, which has nothing else but `spools`.
     pub(super) store: Store,
     pub(super) bug: InjectedBug<ApplyBug>,
+}
+
+/// A derived one would compile the iterators of all maps in each crate that has a state in a `dyn Debug`.
+impl std::fmt::Debug for Replica {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("Replica");
+        fields
+            .field("applied", &self.applied)
+            .field("level", &self.level)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Replica {

@@ -244,11 +244,16 @@ impl Replica {
         if values < SWEEP_BATCH {
             let max = SWEEP_BATCH - values;
             let devices = self.catalog.list(&ResourceParent::Device(id), None);
-            let candidates: Vec<_> = devices.take(max).map(|device| device.id).collect();
+            let users = self
+                .catalog
+                .list(&ResourceParent::User(principal.space), None);
+            let children = devices.chain(users.take_while(|_| of.is_none())).take(max);
+            let candidates: Vec<_> = children.map(|child| child.id).collect();
             self.catalog.purge(id, max);
             for candidate in candidates.into_iter().chain([id]) {
                 if self.catalog.get(&candidate).is_none() {
                     self.presence.remove(&candidate);
+                    self.last_grants.remove(&candidate);
                 }
             }
         }

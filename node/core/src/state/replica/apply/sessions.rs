@@ -106,6 +106,7 @@ impl Replica {
             self.evict(step, &key, &before, CloseReason::Takeover, now);
         }
         self.set_grant(&key, grant);
+        self.record_last_grant(&key.principal, grant);
         self.forward_event(
             step,
             (&key, Epoch(step.position)),

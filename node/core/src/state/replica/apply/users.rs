@@ -20,7 +20,9 @@ impl Replica {
         at: WallTime,
         edit: &AccessEdit,
     ) -> Result<bool, Conflict> {
+        let before = self.catalog.clone();
         let change = self.catalog.edit_access(edit, step.position, at)?;
+        self.forget_edited_last_grants(&before, &change.revoked);
         for id in change.created {
             self.catalog.set_made(id, at);
         }

@@ -231,6 +231,12 @@ impl Replica {
             Record::Managed(record) => self.managed.restore(record),
             Record::LastBackup(made_at) => self.last_backup = Some(made_at),
             Record::Stream(record) => self.read_stream(record)?,
+            Record::LastGrant(user, grant) => check(
+                self.level >= FeatureLevel::RELEASE_0_6
+                    && self.catalog.get(&user).is_some()
+                    && self.last_grants.insert(user, grant).is_none(),
+                "a last grant needs its feature level, and belongs to a user, which has at most one",
+            )?,
             Record::End => {
                 if self.level >= FeatureLevel::RELEASE_0_4 {
                     self.persistent_sessions.share_by_login();
