@@ -128,7 +128,7 @@ def test_every_log_spans_the_zones_and_surplus_nodes_are_evacuated(tmp_path: Pat
             zones = {member["name"]: member["zone"] or "?" for member in status["members"]}
             logs = [[member["name"] for member in status["members"] if member["role"] != "learner"]]
             logs += [[replica["node"] for replica in group["replicas"]] for group in status["data_groups"]]
-            return ["".join(sorted(zones[name] for name in names)) for names in logs] + status["warnings"]
+            return ["".join(sorted(zones[name] for name in names)) for names in logs] + status["warnings"] + status["notes"]
 
         until(lambda: f"all logs span the zones: {cluster.status()}", lambda: zones_of_logs() == ["abc"] * 3, WAIT, 0.2)
 

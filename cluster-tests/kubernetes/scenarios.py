@@ -206,7 +206,7 @@ def upgrade_and_roll_back(release: Release, old: str) -> None:
     ((new, newest_level),) = re.findall(r"mainstay (\S+)\nfeature levels 1 to (\d+)", release.run("mainstay --version"))
     level = release.status()["feature_level"]
     if level == int(newest_level):
-        print(f"SKIPPED: {release.title}: finalization raises nothing, since both releases have feature level {level}")
+        print(f"{release.title}: finalization raises nothing, since both releases have feature level {level}")
     release.check_out(ROOT)
     scale_to(release, 4, "kubectl")
     with release.step(f"upgrade from {old}, with manual finalization"):
@@ -465,7 +465,7 @@ def rotation(release: Release) -> None:
             logs = [[member["name"] for member in status["members"] if member["role"] != "learner"]]
             logs += [[replica["node"] for replica in group["replicas"]] for group in status["data_groups"]]
             is_spread = all(len(log) == 3 and {"mainstay-6", "mainstay-7"} & set(log) for log in logs)
-            return is_spread and "the loss of zone" not in str(status["warnings"])
+            return is_spread and "the loss of zone" not in str(status["notes"])
 
         release.wait("every log spans the zones", are_spread)
     wait_for_backlogs(release)

@@ -257,3 +257,17 @@ def test_a_command_waits_for_a_node_that_stalls_for_seconds():
         cluster.signal(0, signal.SIGCONT)
         output, errors = command.communicate(timeout=60)
         assert command.returncode == 0 and "n0" in output, errors
+
+
+def test_two_zones_need_attention_but_are_healthy():
+    with Cluster(3) as cluster:
+        cluster.kill()
+        for node, zone in enumerate("aab"):
+            cluster.environment = {"MAINSTAY_CLUSTER_ZONE": zone}
+            cluster.start_node(node)
+        for node in range(3):
+            cluster.wait_ready(node)
+        risk = "the loss of zone a would stop the metadata log"
+        assert risk in wait_for_health(cluster, "healthy")["notes"][0]
+        items = cluster.apis[0].get(f"{V1}/attention")["items"]
+        assert [item["kind"] for item in items if risk in item["description"]] == ["cluster_warning"]

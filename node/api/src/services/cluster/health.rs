@@ -54,11 +54,7 @@ pub(super) fn judge(
     let general = outage.or(no_leader).map(str::to_owned);
     let general: Vec<String> = general.into_iter().chain(too_few_voters).collect();
 
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.role != "learner");
-    let logs = LogVoters::all(voters.map(|voter| NodeId(voter.id)), state.data_groups());
+    let logs = logs(status, state);
     let is_current = |log: &LogVoters, node: NodeId| match log.group {
         Some(group) => details
             .iter()
@@ -89,6 +85,27 @@ pub(super) fn judge(
     }
     .to_owned();
     status.health_reasons = reasons;
+}
+
+/// The logs that the loss of one zone would stop. A site with two zones cannot avoid that, so it does not affect `health`.
+pub(super) fn zone_risks(status: &ClusterStatus, state: &Replica) -> Vec<String> {
+    let zoned = status
+        .members
+        .iter()
+        .filter(|member| !member.zone.is_empty());
+    let zones = Vec::from_iter(zoned.map(|member| (NodeId(member.id), member.zone.as_str())));
+    let logs = logs(status, state);
+    logs.iter()
+        .filter_map(|log| log.zone_warning(&zones))
+        .collect()
+}
+
+fn logs(status: &ClusterStatus, state: &Replica) -> Vec<LogVoters> {
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role != "learner");
+    LogVoters::all(voters.map(|voter| NodeId(voter.id)), state.data_groups())
 }
 
 pub(super) fn count_of_warnings(status: &ClusterStatus) -> Option<String> {

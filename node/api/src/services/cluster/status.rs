@@ -198,6 +198,8 @@ pub(super) async fn status(node: &NodeParts, stalls: &Stalls, asks_members: bool
     data_groups::describe(&mut found, &state, &details, control.cluster_time());
     if asks_members {
         health::judge(&mut found, &details, &state, too_few_voters);
+        let zone_risks = health::zone_risks(&found, &state);
+        found.notes.extend(zone_risks);
     }
     found
 }

@@ -1,6 +1,10 @@
 //! What only operators see: the health and warnings of `cluster status`, overload, the nodes' certificates, and dropped messages.
 
-use mainstay_core::{protocol::reason::DropReason, state::stalls::Stalls, time::WallTime};
+use mainstay_core::{
+    protocol::reason::DropReason,
+    state::{replica::Replica, stalls::Stalls},
+    time::WallTime,
+};
 use mainstay_proto::mainstay::v1::{
     AttentionItem, ClusterStatus, NodeStatistics, attention_item::Severity,
 };
@@ -18,7 +22,7 @@ pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem>
         status::status(node, &no_stalls, true),
         node.observer.node_statistics()
     );
-    let mut items = of_status(&status);
+    let mut items = of_status(&status, &node.control.state());
     items.extend(nodes.iter().flat_map(overload::items));
     items.extend(
         nodes
@@ -33,7 +37,7 @@ pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem>
     items
 }
 
-fn of_status(status: &ClusterStatus) -> Vec<AttentionItem> {
+fn of_status(status: &ClusterStatus, state: &Replica) -> Vec<AttentionItem> {
     let mut items = Vec::new();
     let count = health::count_of_warnings(status);
     for reason in status
@@ -83,10 +87,17 @@ fn of_status(status: &ClusterStatus) -> Vec<AttentionItem> {
         items.push(found);
     }
     // A warning has its remedy, and may begin with the name of a node, which must keep its case.
-    items.extend(status.warnings.iter().map(|text| AttentionItem {
-        description: format!("{text}."),
-        ..item::new(Severity::Warning, "cluster_warning", "", "")
-    }));
+    let zone_risks = health::zone_risks(status, state);
+    items.extend(
+        status
+            .warnings
+            .iter()
+            .chain(&zone_risks)
+            .map(|text| AttentionItem {
+                description: format!("{text}."),
+                ..item::new(Severity::Warning, "cluster_warning", "", "")
+            }),
+    );
     items
 }
 

@@ -56,16 +56,6 @@ impl MembershipState {
     pub(crate) fn warnings(&self, members: &[MemberDetails]) -> Vec<String> {
         let mut all = self.own_warnings();
         all.extend(responding(members).flat_map(|member| member.warnings.clone()));
-        let zones = members
-            .iter()
-            .filter_map(|member| Some((member.node, member.zone.as_deref()?)));
-        let zones: Vec<_> = zones.collect();
-        all.extend(
-            self.shared
-                .logs()
-                .iter()
-                .filter_map(|log| log.zone_warning(&zones)),
-        );
         let disagreement = max_voters_disagreement(members);
         // While the members disagree, this node's limit says nothing about the cluster.
         let max_voters = disagreement.is_none().then_some(self.policy.max_voters);
