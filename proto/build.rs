@@ -54,7 +54,46 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("cargo::rerun-if-changed={folder}");
     }
     internal(&root)?;
-    public(&root, &out)
+    public(&root, &out)?;
+    for file in fs::read_dir(&out)? {
+        let path = file?.path();
+        if path.extension().is_some_and(|extension| extension == "rs") {
+            let code = fs::read_to_string(&path)?;
+            fs::write(path, with_default_methods(&with_erased_calls(&code)))?;
+        }
+    }
+    Ok(())
+}
+
+/// `src/erased.rs` says why. If tonic writes these calls differently, that module is unused and the compiler warns.
+fn with_erased_calls(code: &str) -> String {
+    code.replace("grpc.unary(method, req)", "grpc.unary(crate::erased::Handler::new(method), req)")
+        .replace(
+            "self.inner.unary(req, path, codec).await",
+            "crate::erased::decode_response(self.inner.unary(crate::erased::encode_request(req), path, codec).await?)",
+        )
+}
+
+/// Lets each method of a service respond UNIMPLEMENTED by default, so that a new RPC breaks no implementation. tonic's
+/// `generate_default_stubs` would also remove the released associated types of streaming methods.
+fn with_default_methods(code: &str) -> String {
+    const BODY: &str =
+        r#" { Err(tonic::Status::unimplemented("this server does not implement the method")) }"#;
+    let mut is_in_signature = false;
+    let mut result = String::new();
+    for line in code.lines() {
+        // The methods of a client begin with `pub`.
+        is_in_signature |= line.trim_start().starts_with("async fn ");
+        match line.strip_suffix(';').filter(|_| is_in_signature) {
+            Some(end) => {
+                result.extend([end, BODY]);
+                is_in_signature = false;
+            }
+            None => result.push_str(line),
+        }
+        result.push('\n');
+    }
+    result
 }
 
 fn internal(root: &Path) -> Result<(), Box<dyn Error>> {

@@ -119,8 +119,6 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
         "PYTHONPYCACHEPREFIX": f"{target}/pycache",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
-        # Huge pages save rustc about a tenth of its CPU time. The broker's allocator reads another variable.
-        "MALLOC_CONF": "thp:always,metadata_thp:always",
     }
 
 

@@ -4,6 +4,7 @@
 //! Generated code, and what generation cannot say. The modules of the node that read and write these messages turn them into
 //! types of their own.
 
+mod erased;
 pub mod key_proof;
 pub mod rule_text;
 mod secret;

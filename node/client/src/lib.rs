@@ -20,3 +20,6 @@ pub mod iot;
 pub mod access;
 
 pub mod mosquitto;
+
+#[doc(hidden)]
+pub mod boxed;

@@ -15,6 +15,7 @@ use crate::config::{
 ///
 /// # Errors
 /// Names the file, variable, flag or key that is wrong, and what was expected.
+#[inline]
 pub fn load(
     path: &Path,
     environment: &BTreeMap<String, String>,
@@ -31,6 +32,8 @@ pub fn load(
 ///
 /// # Errors
 /// As [`load`].
+// Inlining compiles the large deserializers of `Config` in the unoptimized `mainstay`, which shortens the build.
+#[inline]
 pub fn parse(
     origin: &str,
     text: &str,

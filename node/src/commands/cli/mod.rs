@@ -36,7 +36,7 @@ use std::{
 };
 
 use mainstay_client::{
-    access, api, fleet,
+    access, api, boxed, fleet,
     iot::{self, IotCommand},
     mosquitto,
     output::{self, Printer},
@@ -275,10 +275,12 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Status(target) => block_on(Box::pin(status::overview(&target, &printer)))?,
         Command::Logs { options, remote } => call_api(remote, async |remote| {
-            Box::pin(options.run(remote, &printer)).await
+            boxed::logs(&options, remote, &printer).await
         }),
-        Command::Pub { options, remote } => Ok(block_on(Box::pin(options.run(remote)))??),
-        Command::Sub { options, remote } => Ok(block_on(Box::pin(options.run(remote, &printer)))??),
+        Command::Pub { options, remote } => Ok(block_on(boxed::publish(*options, remote))??),
+        Command::Sub { options, remote } => {
+            Ok(block_on(boxed::subscribe(*options, remote, &printer))??)
+        }
         Command::Client { remote, command } => {
             call_concise(&IotCommand::Client { command }, remote, &printer)
         }
@@ -306,20 +308,19 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             || (options.dir == Path::new("mosquitto") && !options.dir.exists()) =>
         {
             call_api(remote, async |remote| {
-                let import = mosquitto::import(&options, &from_mosquitto, remote, &printer);
-                Box::pin(import).await
+                boxed::import_mosquitto(&options, &from_mosquitto, remote, &printer).await
             })
         }
         Command::Import {
             remote, options, ..
         } => call_api(remote, async |remote| {
-            Box::pin(fleet::import(&options, remote, &printer)).await
+            boxed::import(&options, remote, &printer).await
         }),
         Command::Top { remote, options } => call_api(remote, async |remote| {
-            Box::pin(iot::top(&options, remote, &printer)).await
+            boxed::top(&options, remote, &printer).await
         }),
         Command::Export { remote, options } => call_api(remote, async |remote| {
-            Box::pin(fleet::export(&options, remote, &printer)).await
+            boxed::export(&options, remote, &printer).await
         }),
         Command::Completions { shell } => {
             let mut command = Arguments::tree();
@@ -410,13 +411,12 @@ fn call_access(
     printer: &Printer,
 ) -> Result<(), Failure> {
     call_api(flags, async |flags| {
-        Box::pin(access::run(command, flags, printer)).await
+        boxed::access(command, flags, printer).await
     })
 }
 
 fn call_iot(command: &IotCommand, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
-    // A command is a large future, and runs once.
-    let run = async |flags: &api::Flags| Box::pin(iot::run(command, flags, printer)).await;
+    let run = async |flags: &api::Flags| boxed::iot(command, flags, printer).await;
     if command.calls_api() {
         return call_api(flags, run);
     }
@@ -425,7 +425,7 @@ fn call_iot(command: &IotCommand, flags: api::Flags, printer: &Printer) -> Resul
 
 fn call_concise(command: &IotCommand, flags: api::Flags, printer: &Printer) -> Result<(), Failure> {
     call_api(flags, async |flags| {
-        Box::pin(iot::run_concise(command, flags, printer)).await
+        boxed::iot_concise(command, flags, printer).await
     })
 }
 
